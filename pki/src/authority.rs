@@ -181,6 +181,7 @@ impl Authority {
         params.subject_alt_names = alternative_names(&request.dns_names, &request.addresses)?;
         grant(&mut params, &request.usages);
         set_validity(&mut params, request.validity, self.clock_skew);
+
         let certificate = self.signer.sign(params, &key, None)?;
         Ok(Issued { certificate_pem: format!("{certificate}{}", self.certificate_pem), key_pem: key.serialize_pem() })
     }

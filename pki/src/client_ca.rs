@@ -91,6 +91,7 @@ fn verifying(
         .with_protocol_versions(&policy.versions()?)?
         .with_client_cert_verifier(Arc::new(cas))
         .with_cert_resolver(certificate);
+
     // A resumed session would not be verified against CAs that changed since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

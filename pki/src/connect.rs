@@ -106,10 +106,11 @@ pub async fn served_certificate(address: SocketAddr, config: Arc<ClientConfig>) 
 }
 
 async fn resolve(host: &str, port: u16, lookups: Option<Arc<Semaphore>>) -> io::Result<Vec<SocketAddr>> {
-    let lookups = lookups.filter(|_| host.parse::<IpAddr>().is_err());
-    let Some(lookups) = lookups else {
-        return Ok(lookup_host((host, port)).await?.collect());
+    let lookups = match lookups {
+        Some(lookups) if host.parse::<IpAddr>().is_err() => lookups,
+        _ => return Ok(lookup_host((host, port)).await?.collect()),
     };
+
     let permit = lookups.acquire_owned().await.map_err(io::Error::other)?;
     let host = host.to_owned();
     let looking = spawn_blocking(move || {
@@ -131,6 +132,7 @@ async fn dial(
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let encrypted = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if encrypted { 443 } else { 80 });
+
     let stream = match socket {
         Some(path) => Either::Right(UnixStream::connect(path).await?),
         None => {
@@ -142,6 +144,7 @@ async fn dial(
     if !encrypted {
         return Ok(TokioIo::new(TlsIo::Plain(stream)));
     }
+
     let config =
         config.ok_or_else(|| invalid(format!("{uri} needs TLS, but no certificate authority is configured")))?;
     let name = ServerName::try_from(host.to_owned()).map_err(|e| invalid(format!("{host}: {e}")))?;

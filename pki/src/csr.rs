@@ -20,6 +20,7 @@ pub(crate) fn sign(request_pem: &str, mut params: CertificateParams, signer: &Si
     let (_, pem) = x509_parser::pem::parse_x509_pem(request_pem.as_bytes()).map_err(parse_error)?;
     let (_, request) = X509CertificationRequest::from_der(&pem.contents).map_err(parse_error)?;
     request.verify_signature().map_err(parse_error)?;
+
     for extension in request.requested_extensions().into_iter().flatten() {
         if let ParsedExtension::SubjectAlternativeName(names) = extension {
             for name in &names.general_names {
@@ -27,6 +28,7 @@ pub(crate) fn sign(request_pem: &str, mut params: CertificateParams, signer: &Si
             }
         }
     }
+
     let info = &request.certification_request_info;
     let key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw)?;
     signer.sign(params, &key, Some(info.subject.as_raw()))
@@ -78,7 +80,8 @@ mod tests {
         let authority = Authority::create("test").unwrap();
         let options = SignOptions { usages: vec![Usage::Client], validity: Duration::from_secs(600) };
         let der = |pem: &str| x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap().1.contents;
-        let (signed, ca) = (der(&authority.sign_csr(&request, &options).unwrap()), der(authority.certificate_pem()));
+        let signed = der(&authority.sign_csr(&request, &options).unwrap());
+        let ca = der(authority.certificate_pem());
 
         let identity = Identity::from_der(&signed).unwrap();
         assert_eq!((identity.common_name.as_str(), identity.organizations), ("eve", vec!["dev".into(), "ops".into()]));

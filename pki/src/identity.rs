@@ -11,7 +11,7 @@ use crate::Error;
 pub struct Identity {
     /// The user name.
     pub common_name: String,
-    /// The groups.
+    /// The subject's organizations, which the API server reads as the user's groups.
     pub organizations: Vec<String>,
     /// Expiry of the certificate, in seconds since the epoch.
     pub not_after_unix_seconds: i64,
@@ -24,6 +24,7 @@ impl Identity {
     /// [`Error::Parse`] for bytes that are not a certificate, or a subject that is not text.
     pub fn from_der(der: &[u8]) -> Result<Self, Error> {
         let (_, certificate) = X509Certificate::from_der(der).map_err(|e| Error::Parse(e.to_string()))?;
+
         let subject = certificate.subject();
         let common_name = match subject.iter_common_name().last() {
             Some(name) => name.as_str().map_err(|e| Error::Parse(e.to_string()))?.to_owned(),
@@ -33,6 +34,7 @@ impl Identity {
             .iter_organization()
             .map(|name| name.as_str().map(str::to_owned).map_err(|e| Error::Parse(e.to_string())))
             .collect::<Result<_, _>>()?;
+
         let not_after_unix_seconds = certificate.validity().not_after.timestamp();
         Ok(Self { common_name, organizations, not_after_unix_seconds })
     }

@@ -118,11 +118,14 @@ impl Keyring {
     /// A key cannot be generated.
     pub fn advance(&mut self, kind: KeyKind, phase: Phase, serial: u64) -> Result<(), Error> {
         match kind {
-            KeyKind::Ca => AUTHORITIES.iter().try_for_each(|(stem, name)| {
-                let versions =
-                    self.authorities.get_mut(*stem).ok_or_else(|| Error::malformed(Path::new(stem), "missing"))?;
-                versions.advance(phase, |old| successor(old, &format!("{name}-{serial}")))
-            }),
+            KeyKind::Ca => {
+                for (stem, name) in AUTHORITIES {
+                    let versions =
+                        self.authorities.get_mut(stem).ok_or_else(|| Error::malformed(Path::new(stem), "missing"))?;
+                    versions.advance(phase, |old| successor(old, &format!("{name}-{serial}")))?;
+                }
+                Ok(())
+            }
             // Pods hold tokens for up to a day, so the old key verifies until the next rotation replaces it.
             KeyKind::ServiceAccount if phase == Phase::Retire => Ok(()),
             KeyKind::ServiceAccount => self.service_account.advance(phase, |_| {
@@ -141,6 +144,7 @@ impl Keyring {
     /// A file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<(), Error> {
         fs::create_dir_all(dir.join("etcd")).map_err(|e| Error::file(dir, e))?;
+
         for (stem, _) in AUTHORITIES {
             let versions = self.authorities.get(stem).ok_or_else(|| Error::malformed(Path::new(stem), "missing"))?;
             write_if_changed(&dir.join(format!("{stem}.key")), &versions.active.private, 0o600)?;
@@ -149,6 +153,7 @@ impl Keyring {
                 write_if_changed(&dir.join(CROSS_SIGNED_FILE), &versions.active.cross_signed.concat(), 0o644)?;
             }
         }
+
         write_if_changed(&dir.join("sa.key"), &self.service_account.active.private, 0o600)?;
         write_if_changed(&dir.join("sa.pub"), &self.service_account.bundle(), 0o644)?;
         write_if_changed(&dir.join(ENCRYPTION_FILE), &format!("{:#}\n", self.encryption_config()), 0o600)

@@ -103,7 +103,8 @@ impl ClusterAuthorities {
 }
 
 fn load_or_create(dir: &Path, stem: &str, common_name: &str) -> Result<Authority, Error> {
-    let (certificate, key) = (dir.join(format!("{stem}.crt")), dir.join(format!("{stem}.key")));
+    let certificate = dir.join(format!("{stem}.crt"));
+    let key = dir.join(format!("{stem}.key"));
     if certificate.exists() {
         let authority = Authority::load(&certificate, &key)?;
         if !authority.has_certified_key() {
@@ -137,7 +138,8 @@ mod tests {
     #[test]
     fn an_existing_cluster_gains_front_proxy_certificates_and_keeps_all_others() {
         let dir = tempfile::tempdir().unwrap();
-        let (pki, certs) = (dir.path().join("pki"), dir.path().join("certs"));
+        let pki = dir.path().join("pki");
+        let certs = dir.path().join("certs");
         let names =
             MasterNames { host: "m1".into(), addresses: vec![], api_addresses: vec![], cluster_domain: "local".into() };
         let set_up = || ClusterAuthorities::load_or_create(&pki).unwrap().write_master(&names, &certs).unwrap();

@@ -18,7 +18,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// Reads it from a DER certificate. The certificate must have been verified before.
+    /// Compares a peer's address with the SANs of its DER certificate. The certificate must have been verified before.
     ///
     /// # Errors
     /// [`Error::Parse`] for bytes that are not a certificate, or whose names cannot be read.
@@ -26,7 +26,9 @@ impl Origin {
         let (_, parsed) = X509Certificate::from_der(certificate).map_err(|e| Error::Parse(e.to_string()))?;
         let names = parsed.subject_alternative_name().map_err(|e| Error::Parse(e.to_string()))?;
         let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
-        let (mut addresses, mut hosts) = (Vec::new(), Vec::new());
+
+        let mut addresses = Vec::new();
+        let mut hosts = Vec::new();
         for name in names {
             match name {
                 GeneralName::IPAddress(bytes) => addresses.push(address_in(bytes)?),
@@ -34,6 +36,7 @@ impl Origin {
                 _ => {}
             }
         }
+
         // A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let is_named = addresses.contains(&address.to_canonical());
         Ok(match (is_named, hosts.is_empty()) {

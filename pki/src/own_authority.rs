@@ -35,6 +35,7 @@ impl<V: ?Sized> Trusted<V> {
         if !self.authorities.iter().any(|authority| authority == certificate) {
             return Ok(false);
         }
+
         let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if now < parsed.validity().not_before.timestamp() {
@@ -43,6 +44,7 @@ impl<V: ?Sized> Trusted<V> {
         if now > parsed.validity().not_after.timestamp() {
             return Err(CertificateError::Expired.into());
         }
+
         let usages = parsed.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
         let is_allowed = usages.is_none_or(|usages| {
             let usages = usages.value;

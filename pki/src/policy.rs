@@ -86,6 +86,7 @@ impl TlsPolicy {
         if self.min == Some(TlsVersion::Tls13) {
             return Err(Error::Policy("cipher suites cannot be chosen for TLS 1.3".to_owned()));
         }
+
         // Go knows the ChaCha suites without their hash too.
         let is_named = |suite: &SupportedCipherSuite, name: &str| {
             let known = name_of(suite);
@@ -95,9 +96,11 @@ impl TlsPolicy {
             |name: &str| provider.cipher_suites.iter().any(|suite| suite.tls13().is_none() && is_named(suite, name));
         let names = self.cipher_suites.iter().map(String::as_str).filter(|name| !TLS13_SUITES.contains(name));
         let (offered, others): (Vec<&str>, Vec<&str>) = names.partition(|name| is_offered(name));
+
         // With only TLS 1.3 left, clients that etcd serves would be rejected: fail at startup instead.
         let unknown = others.iter().find(|name| !GO_ONLY_SUITES.contains(name));
-        if let Some(name) = unknown.or(others.first().filter(|_| offered.is_empty())) {
+        let rejected = if offered.is_empty() { unknown.or(others.first()) } else { unknown };
+        if let Some(name) = rejected {
             let known = provider.cipher_suites.iter().filter(|suite| suite.tls13().is_none()).map(name_of);
             let known = known.collect::<Vec<_>>().join(", ");
             return Err(Error::Policy(format!("cipher suite {name} is not supported; supported suites: {known}")));
@@ -107,6 +110,7 @@ impl TlsPolicy {
                 tracing::warn!(suites = ?others, "ignoring unsupported cipher suites");
             });
         }
+
         provider
             .cipher_suites
             .retain(|suite| suite.tls13().is_some() || offered.iter().any(|name| is_named(suite, name)));

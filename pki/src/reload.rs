@@ -100,7 +100,8 @@ pub(crate) struct ReloadingKey(Reloading<CertifiedKey>);
 
 impl ReloadingKey {
     pub(crate) fn load(certificate: &Path, key: &Path) -> Result<Self, Error> {
-        let (certificate, key) = (certificate.to_owned(), key.to_owned());
+        let certificate = certificate.to_owned();
+        let key = key.to_owned();
         let files = vec![certificate.clone(), key.clone()];
         Ok(Self(Reloading::new(files, move || read_key(&certificate, &key).map(Arc::new))?))
     }

@@ -38,12 +38,14 @@ impl MasterCertificates {
             usages: vec![Usage::Server, Usage::Client],
             ..client(&names.host, None)
         };
+
         let mut api =
             CertificateRequest { common_name: "kube-apiserver".into(), usages: vec![Usage::Server], ..host.clone() };
         api.dns_names.extend(["kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(String::from));
         api.dns_names.push(format!("kubernetes.default.svc.{}", names.cluster_domain));
         api.dns_names.extend_from_slice(api_dns_names);
         api.addresses.extend(&names.api_addresses);
+
         let leaves = [
             ("apiserver", "ca", api),
             ("apiserver-kubelet-client", "ca", client("kube-apiserver-kubelet-client", None)),
@@ -95,12 +97,20 @@ impl MasterCertificates {
     /// # Errors
     /// A CA cannot be loaded, or a file cannot be written.
     pub fn issue_all(&self) -> Result<(), Error> {
-        self.leaves.iter().try_for_each(|leaf| self.issue(leaf))
+        for leaf in &self.leaves {
+            self.issue(leaf)?;
+        }
+        Ok(())
     }
 
     /// Issues the certificates that have no file.
     pub(crate) fn issue_missing(&self) -> Result<(), Error> {
-        self.leaves.iter().filter(|leaf| !self.file(leaf.stem, "crt").exists()).try_for_each(|leaf| self.issue(leaf))
+        for leaf in &self.leaves {
+            if !self.file(leaf.stem, "crt").exists() {
+                self.issue(leaf)?;
+            }
+        }
+        Ok(())
     }
 
     fn file(&self, stem: &str, extension: &str) -> PathBuf {

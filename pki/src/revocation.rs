@@ -33,6 +33,7 @@ impl Revoked {
         if lists.is_empty() {
             return Err(Error::malformed(path, "holds no revocation list"));
         }
+
         let mut serials = HashSet::new();
         for list in &lists {
             let parsed = CertificateRevocationList::from_der(list).map_err(|error| Error::malformed(path, error))?;

@@ -101,7 +101,8 @@ fn lengths(der: &[u8]) -> Option<(usize, usize)> {
 
 /// The encoded elements of a DER sequence.
 fn elements(sequence: &[u8]) -> Option<Vec<&[u8]>> {
-    let (mut rest, mut elements) = (sequence.get(lengths(sequence)?.0..)?, Vec::new());
+    let mut rest = sequence.get(lengths(sequence)?.0..)?;
+    let mut elements = Vec::new();
     while !rest.is_empty() {
         let (header, content) = lengths(rest)?;
         let (element, after) = rest.split_at_checked(header + content)?;

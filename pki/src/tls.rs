@@ -72,6 +72,7 @@ pub fn server_config_with(tls: &ServerTls, policy: &TlsPolicy) -> Result<Arc<Ser
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
+
     let mut config = builder.with_cert_resolver(Arc::new(ReloadingKey::load(&tls.cert, &tls.key)?));
     if tls.client_ca.is_some() {
         // A resumed session would not be verified again, whatever was revoked or renewed since.

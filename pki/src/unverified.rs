@@ -52,6 +52,7 @@ pub fn self_signed_server_config(
     let malformed = |error: rustls::pki_types::pem::Error| crate::Error::Parse(error.to_string());
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(issued.certificate_pem.as_bytes()).collect();
     let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).map_err(malformed)?;
+
     let mut config = ServerConfig::builder_with_provider(policy.provider()?)
         .with_protocol_versions(&policy.versions()?)?
         .with_no_client_auth()

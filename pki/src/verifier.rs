@@ -45,20 +45,19 @@ impl AllowedNames {
         if self.common_names.is_empty() && self.host_names.is_empty() {
             return Ok(());
         }
+
         let identity = Identity::from_der(end_entity).map_err(|_| CertificateError::BadEncoding)?;
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let named = self.common_names.contains(&identity.common_name)
             || self.host_names.iter().any(|name| verify_server_name(&parsed, name).is_ok());
-        match named {
-            true => Ok(()),
-            false => {
-                tracing::warn!(
-                    common_name = identity.common_name,
-                    "rejected a certificate without an allowed common name or host name"
-                );
-                Err(CertificateError::ApplicationVerificationFailure.into())
-            }
+        if !named {
+            tracing::warn!(
+                common_name = identity.common_name,
+                "rejected a certificate without an allowed common name or host name"
+            );
+            return Err(CertificateError::ApplicationVerificationFailure.into());
         }
+        Ok(())
     }
 }
 
@@ -99,6 +98,7 @@ impl ClientVerifier {
             let files = vec![crl.clone()];
             Reloading::new(files, move || Revoked::read(&crl).map(Arc::new))
         });
+
         Ok(Self {
             inner: Reloading::new(vec![ca.to_owned()], read)?,
             revoked: revoked.transpose()?,
@@ -125,13 +125,17 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
         let trusted = self.inner.get();
-        let verified = match trusted.includes(end_entity, Usage::Client, now)? {
-            true => ClientCertVerified::assertion(),
-            false => trusted.chains.verify_client_cert(end_entity, intermediates, now)?,
+        let verified = if trusted.includes(end_entity, Usage::Client, now)? {
+            ClientCertVerified::assertion()
+        } else {
+            trusted.chains.verify_client_cert(end_entity, intermediates, now)?
         };
+
         if let Some(revoked) = &self.revoked {
             let revoked = revoked.get();
-            std::iter::once(end_entity).chain(intermediates).try_for_each(|shown| revoked.check(shown))?;
+            for certificate in std::iter::once(end_entity).chain(intermediates) {
+                revoked.check(certificate)?;
+            }
         }
         self.allowed.check(end_entity)?;
         Ok(verified)
@@ -186,6 +190,7 @@ impl ServerVerifier {
             for error in &found.errors {
                 tracing::warn!(%error, "failed to read some of the system's CA certificates");
             }
+
             let mut roots = RootCertStore::empty();
             // A system bundle may hold certificates that rustls cannot parse.
             roots.add_parsable_certificates(found.certs.iter().cloned());
@@ -194,6 +199,7 @@ impl ServerVerifier {
                     "no system CA certificates found; set SSL_CERT_FILE or SSL_CERT_DIR".to_owned(),
                 ));
             }
+
             let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
             let chains = builder.build().map_err(|error| Error::Policy(error.to_string()))?;
             Ok(Arc::new(Trusted::new(found.certs, chains)))
@@ -212,13 +218,13 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
         let trusted = self.inner.get();
-        let verified = match trusted.includes(end_entity, Usage::Server, now)? {
-            true => {
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-                ServerCertVerified::assertion()
-            }
-            false => trusted.chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?,
+        let verified = if trusted.includes(end_entity, Usage::Server, now)? {
+            verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
+            ServerCertVerified::assertion()
+        } else {
+            trusted.chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?
         };
+
         self.allowed.check(end_entity)?;
         Ok(verified)
     }

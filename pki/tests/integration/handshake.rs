@@ -113,10 +113,12 @@ async fn an_authority_may_stand_for_itself_while_it_is_valid_and_for_what_it_is_
         ["root", "expired", "server"].map(|name| fs::read_to_string(path(&format!("{name}.crt"))).unwrap()).concat();
     fs::write(path("trusted.crt"), trusted).unwrap();
     let attempt = async |serving: &str, asking: &str| {
-        let (cert, key) = (path(&format!("{serving}.crt")), path(&format!("{serving}.key")));
+        let cert = path(&format!("{serving}.crt"));
+        let key = path(&format!("{serving}.key"));
         let client_ca = Some(path("trusted.crt"));
         let server = ServerTls { cert, key, client_ca, require_client_cert: true, alpn: vec![] };
-        let (cert, key) = (Some(path(&format!("{asking}.crt"))), Some(path(&format!("{asking}.key"))));
+        let cert = Some(path(&format!("{asking}.crt")));
+        let key = Some(path(&format!("{asking}.key")));
         shake_hands(server, ClientTls { ca: path("trusted.crt"), cert, key, alpn: vec![] }).await
     };
     assert_eq!(attempt("root", "root").await.unwrap().common_name, "root");

@@ -60,7 +60,8 @@ async fn shake((server, client): &(Arc<ServerConfig>, Arc<ClientConfig>)) -> Opt
 #[tokio::test]
 async fn certificates_and_authorities_are_followed_on_both_sides_at_once() {
     let dir = tempfile::tempdir().unwrap();
-    let (one, two) = (Authority::create("one").unwrap(), Authority::create("two").unwrap());
+    let one = Authority::create("one").unwrap();
+    let two = Authority::create("two").unwrap();
     issue(&one, dir.path(), "server", "s");
     issue(&one, dir.path(), "client", "c");
     let configs = both(dir.path(), &TlsPolicy::default());
