@@ -21,7 +21,7 @@ pub enum Error {
     /// The address cannot be listened on.
     #[error("failed to listen on {address}; choose another address with --listen")]
     Listen {
-        /// The address.
+        /// The value of `--listen`.
         address: SocketAddr,
         /// The system's reason.
         #[source]

@@ -55,12 +55,14 @@ pub async fn update(target: &Target<'_>, form: &Parameters) -> Result<Outcome, A
 
 async fn post(user: &User, form: &Parameters) -> Result<Written, Failure> {
     let manifest = Manifest::parse(form.get("manifest"))?;
-    let (api_version, kind) = (meta::api_version(&manifest.object), meta::kind(&manifest.object));
+    let api_version = meta::api_version(&manifest.object);
+    let kind = meta::kind(&manifest.object);
     let unknown = || manifest.error("kind", format!("the cluster has no kind {kind} in {api_version}"));
     let resource = user.resource(|resource| resource.is_kind(api_version, kind)).await?.ok_or_else(unknown)?;
     if !api_version.split('/').all(is_segment) {
         return Err(unknown().into());
     }
+
     let namespace = match (resource.is_namespaced, meta::namespace(&manifest.object)) {
         (false, _) => "",
         (true, "") => form.get("namespace"),
@@ -69,6 +71,7 @@ async fn post(user: &User, form: &Parameters) -> Result<Written, Failure> {
     if resource.is_namespaced && !is_segment(namespace) {
         return Err(manifest.error("metadata.namespace", "not a valid namespace").into());
     }
+
     // The manifest's version, which need not be the preferred one.
     let root = format!("/{}/{api_version}", if resource.group.is_empty() { "api" } else { "apis" });
     let url = write_url(&api_path(&root, namespace, &resource.plural), form);
@@ -79,7 +82,9 @@ async fn post(user: &User, form: &Parameters) -> Result<Written, Failure> {
 
 /// The form's `digest` is that of the object that the editor began with.
 async fn put(target: &Target<'_>, form: &Parameters) -> Result<Written, Failure> {
-    let (mut manifest, api) = (Manifest::parse(form.get("manifest"))?, &target.user.api);
+    let mut manifest = Manifest::parse(form.get("manifest"))?;
+    let api = &target.user.api;
+
     let mut attempts = 0;
     loop {
         let before = api.get(&target.path()).await?;
@@ -88,6 +93,7 @@ async fn put(target: &Target<'_>, form: &Parameters) -> Result<Written, Failure>
                 "The object was changed by someone else after this page was opened. Copy your text, and reload.";
             return Err(FieldError::at(None, message).into());
         }
+
         meta::set_str(&mut manifest.object, "resourceVersion", meta::resource_version(&before));
         attempts += 1;
         match api.write(Method::PUT, &write_url(&target.path(), form), "application/json", &manifest.object).await {

@@ -28,11 +28,15 @@ pub async fn cordon(node: &Target<'_>, is_cordoned: bool) -> Result<Outcome, Api
 /// Cordons the node first, so that no pod arrives after the list, then asks once for the eviction of each pod.
 pub async fn drain(node: &Target<'_>, form: &Parameters) -> Result<Outcome, ApiError> {
     cordon(node, true).await?;
-    let (api, name) = (&node.user.api, &node.object.name);
+
+    let api = &node.user.api;
+    let name = &node.object.name;
     let selection = Selection::of("/api/v1/pods".to_owned()).with_fields(format!("spec.nodeName={name}"));
     let (pods, _) = Collection::<Value>::list(api, &selection).await?;
+
     let consent = Consent { unmanaged: form.has("unmanaged"), empty_dirs: form.has("empty-dirs") };
-    let (mut evictable, mut obstacles) = (Vec::new(), Vec::new());
+    let mut evictable = Vec::new();
+    let mut obstacles = Vec::new();
     for pod in pods.iter() {
         match decide(pod, consent) {
             Decision::Evict => evictable.push(pod),
@@ -43,6 +47,7 @@ pub async fn drain(node: &Target<'_>, form: &Parameters) -> Result<Outcome, ApiE
         }
     }
     refuse(&format!("{name} is cordoned, but no pod was evicted"), &obstacles)?;
+
     for pod in &evictable {
         let object = ObjectRef::new("pods", meta::namespace(pod), meta::name(pod));
         let eviction = json!({
@@ -52,10 +57,13 @@ pub async fn drain(node: &Target<'_>, form: &Parameters) -> Result<Outcome, ApiE
             "deleteOptions": {"preconditions": {"uid": meta::uid(pod)}},
         });
         let result = api.write(Method::POST, &pod_path(&object, "eviction"), "application/json", &eviction).await;
-        if let Some(error) = result.err().filter(|error| error.code() != 404) {
+        if let Err(error) = result
+            && error.code() != 404
+        {
             obstacles.push(format!("{}/{}: {error}", object.namespace, object.name));
         }
     }
+
     let evicted = counted(evictable.len() - obstacles.len(), "pod");
     refuse(&format!("Evicted {evicted}; drain {name} again for the rest"), &obstacles)?;
     Ok(Outcome::message(format!("Cordoned {name}, and evicted {evicted}."), &[]))

@@ -88,7 +88,8 @@ pub struct Api {
 impl Api {
     pub fn new(config: &kube::Config) -> Result<Self, ConnectError> {
         let client = |http1_only| {
-            let (component, head_timeout) = ("dashboard".to_owned(), Some(RESPONSE_TIMEOUT));
+            let component = "dashboard".to_owned();
+            let head_timeout = Some(RESPONSE_TIMEOUT);
             let options = ConnectOptions { component, head_timeout, http1_only, ..ConnectOptions::default() };
             Connection::from_config(config.clone(), options)?.client()
         };
@@ -134,6 +135,7 @@ impl Api {
         let request = Request::builder().method(method).uri(path);
         let request = request.header(header::ACCEPT, JSON).header(header::CONTENT_TYPE, content_type);
         let response = self.send(request, body.to_string().into_bytes().into()).await?;
+
         let warnings = response.headers().get_all(header::WARNING).iter();
         let warnings = warnings.map(|value| warning_text(&String::from_utf8_lossy(value.as_bytes()))).collect();
         Ok((json(response).await?, warnings))
@@ -158,7 +160,9 @@ impl Api {
         if response.status().is_success() {
             return Ok(response);
         }
-        let (code, body) = (response.status().as_u16(), read(response).await?);
+
+        let code = response.status().as_u16();
+        let body = read(response).await?;
         Err(match serde_json::from_slice(&body) {
             Ok(status) => ApiError::of_status(code, &status),
             Err(_) => {

@@ -125,6 +125,7 @@ impl<T: Item> Collection<T> {
         if is_table && self.columns.is_empty() {
             self.columns = meta::list_at(&body, &["columnDefinitions"]).iter().map(Column::new).collect();
         }
+
         let entries = match (is_table, is_list) {
             (false, false) => vec![body],
             _ => match meta::remove(&mut body, &[if is_table { "rows" } else { "items" }]) {
@@ -132,6 +133,7 @@ impl<T: Item> Collection<T> {
                 _ => Vec::new(),
             },
         };
+
         for entry in entries {
             let object = if is_table { &entry["object"] } else { &entry };
             let key = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
@@ -141,6 +143,7 @@ impl<T: Item> Collection<T> {
                 self.items.insert(key, Arc::new(T::of(entry)));
             }
         }
+
         if self.items.len() > OBJECTS_MAX {
             return Err(ApiError::rejected(413, format!("more than {OBJECTS_MAX} objects; choose a namespace")));
         }
@@ -149,7 +152,8 @@ impl<T: Item> Collection<T> {
 
     /// Lists in pages; also returns the list's resourceVersion.
     pub async fn list(api: &Api, selection: &Selection) -> Result<(Self, String), ApiError> {
-        let (mut collection, mut next) = (Self::default(), String::new());
+        let mut collection = Self::default();
+        let mut next = String::new();
         loop {
             let url = selection.url(&[("limit", &PAGE_OBJECTS.to_string()), ("continue", &next)]);
             let page = api.get_as(&url, T::ACCEPT).await?;
@@ -212,6 +216,7 @@ async fn watch<T: Item>(
     let url =
         selection.url(&[("watch", "true"), ("resourceVersion", version), ("timeoutSeconds", &seconds.to_string())]);
     let mut lines = api.lines(&url, T::ACCEPT).await?;
+
     while let Some(line) = lines.next().await {
         let mut event: Value =
             serde_json::from_str(&line?).map_err(|error| ApiError::rejected(502, error.to_string()))?;

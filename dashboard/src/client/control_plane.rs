@@ -25,9 +25,13 @@ pub struct ControlPlane {
 }
 
 pub(super) async fn follow(api: Api, publisher: Publisher<ControlPlane>) {
-    let (mut timeline, mut published) = (Timeline::default(), None::<Arc<Status>>);
-    let (mut ticks, mut polled, mut is_rejected) = (interval(WATCHED_INTERVAL), None::<Instant>, false);
+    let mut timeline = Timeline::default();
+    let mut published = None::<Arc<Status>>;
+    let mut polled = None::<Instant>;
+    let mut is_rejected = false;
+    let mut ticks = interval(WATCHED_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let pause = match (is_rejected, publisher.idle() < WATCHED_FOR) {
@@ -38,9 +42,11 @@ pub(super) async fn follow(api: Api, publisher: Publisher<ControlPlane>) {
         if polled.is_some_and(|polled| polled.elapsed() < pause) {
             continue;
         }
+
         polled = Some(Instant::now());
         let status = fetch(&api).await;
         is_rejected = status.as_ref().is_err_and(|error| !error.is_transient());
+
         match status {
             Ok(status) if published.as_ref() == Some(&status) => {}
             Ok(status) => {

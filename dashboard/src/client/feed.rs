@@ -92,19 +92,23 @@ impl Feeds {
         idle_max: Duration,
         task: impl FnOnce(Publisher<T>) -> Task,
     ) -> watch::Receiver<State<T>> {
-        let (mut entries, key) = (self.entries.lock(), (std::any::TypeId::of::<T>(), key.to_owned()));
+        let mut entries = self.entries.lock();
+        let key = (std::any::TypeId::of::<T>(), key.to_owned());
         if entries.len() >= FEEDS_MAX && !entries.contains_key(&key) {
             let oldest = entries.iter().min_by_key(|(_, entry)| (entry.idle_max, *entry.last_read.lock()));
             if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
                 entries.remove(&oldest);
             }
         }
+
         let entry = entries.entry(key).or_insert_with(|| {
-            let ((sender, receiver), last_read) = (watch::channel(None), Arc::new(Mutex::new(Instant::now())));
+            let (sender, receiver) = watch::channel(None);
+            let last_read = Arc::new(Mutex::new(Instant::now()));
             let publisher = Publisher { state: sender, changed: self.changed.clone(), last_read: last_read.clone() };
             let task = AbortOnDropHandle::new(tokio::spawn(task(publisher)));
             Entry { state: Box::new(receiver), last_read, idle_max, _task: task }
         });
+
         *entry.last_read.lock() = Instant::now();
         entry.state.downcast_ref::<watch::Receiver<State<T>>>().expect("the key includes the type").clone()
     }

@@ -30,6 +30,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Memo<K, V> {
             }
             None => fetch.await?,
         };
+
         let mut entries = self.entries.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.clear();

@@ -191,6 +191,7 @@ impl Status {
             let state = State::new(certificate_health(expires, now), "Certificate expires");
             Some(state.because(format!("on {}; run `xebec certs check`", expires.strftime("%Y-%m-%d"))))
         };
+
         for member in &self.members {
             let report = member.report.clone().unwrap_or_default();
             let failed = |word: &str, error: Option<String>| Some(State::new(Health::Warning, word).because(error?));
@@ -203,6 +204,7 @@ impl Status {
             ];
             problems.extend(states.into_iter().flatten().map(|state| (format!("Master {}", member.name), state)));
         }
+
         problems.extend(self.certificates.iter().filter_map(|one| Some((one.name.clone(), expiry(one.expires)?))));
         problems.retain(|(_, state)| state.health.needs_attention());
         problems
@@ -255,10 +257,14 @@ pub(super) mod tests {
     fn lag_failed_backups_and_expiring_certificates_are_problems() {
         let mut status = status(&[Some(("m1", 2)); 3]);
         assert_eq!(status.problems(Timestamp::UNIX_EPOCH), []);
+
         let ahead = Raft { committed_index: 5000, applied_index: 5000, ..status.members[0].raft.clone().unwrap() };
-        (status.members[0].raft, status.members[1].raft) = (Some(ahead.clone()), Some(ahead));
-        let (certificates_expire, backup_error) = (Timestamp::from_second(3600).ok(), Some("disk full".into()));
+        status.members[0].raft = Some(ahead.clone());
+        status.members[1].raft = Some(ahead);
+        let certificates_expire = Timestamp::from_second(3600).ok();
+        let backup_error = Some("disk full".into());
         status.members[0].report = Some(Report { certificates_expire, backup_error, ..Report::default() });
+
         let problems = status.problems(Timestamp::UNIX_EPOCH);
         let found: Vec<_> = problems.iter().map(|(what, state)| format!("{what}: {}", state.word)).collect();
         assert_eq!(found, ["Master m1: Backup failed", "Master m1: Certificate expires", "Master m3: Lagging"]);

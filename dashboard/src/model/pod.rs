@@ -126,14 +126,17 @@ impl<'a> Container<'a> {
     fn state(&self) -> State {
         let state = &self.status["state"];
         if state["running"].is_object() {
-            return match self.status["ready"] == true || matches!(self.role, "init" | "ephemeral") {
-                true => State::new(Health::Healthy, "Running"),
-                false => State::new(Health::Progressing, "Not ready"),
+            let is_ready = self.status["ready"] == true || matches!(self.role, "init" | "ephemeral");
+            return if is_ready {
+                State::new(Health::Healthy, "Running")
+            } else {
+                State::new(Health::Progressing, "Not ready")
             };
         }
         if state["terminated"].is_object() {
             return termination(&state["terminated"]);
         }
+
         let reason = state["waiting"]["reason"].as_str().unwrap_or("Waiting");
         let health = Health::of_word(reason).min(Health::Progressing);
         State::new(health, reason).because(plain(&state["waiting"]["message"]))

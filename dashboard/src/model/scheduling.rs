@@ -95,11 +95,16 @@ pub struct Rejection {
 /// Upstream's texts are made for totals ("node(s) had ..."); these speak of one node, with its figures.
 fn describe(reason: &Reason, pod: &Value, requests: Amounts, node: Option<&Arc<NodeInfo>>) -> String {
     let shortage = |what: &str, show: fn(i64) -> String, wanted: i64, has: i64, used: i64| {
-        let (wanted, free, has) = (show(wanted), show((has - used).max(0)), show(has));
+        let wanted = show(wanted);
+        let free = show((has - used).max(0));
+        let has = show(has);
         format!("{what}: the pod requests {wanted}, and {free} of {has} is free")
     };
-    let selector =
-        pod["spec"]["nodeSelector"].as_object().filter(|_| pod["spec"]["affinity"]["nodeAffinity"].is_null());
+
+    // With a node affinity as well, the reason does not tell which of the two failed.
+    let has_affinity = !pod["spec"]["affinity"]["nodeAffinity"].is_null();
+    let selector = if has_affinity { None } else { pod["spec"]["nodeSelector"].as_object() };
+
     match (reason, node, selector) {
         (Reason::Resource(what), Some(node), _) if what == "Insufficient cpu" => {
             shortage(what, text::cpu, requests.milli_cpu, node.allocatable.milli_cpu, node.used.milli_cpu)

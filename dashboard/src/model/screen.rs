@@ -35,6 +35,7 @@ impl Frame {
     pub fn new(screen: &Screen) -> Self {
         let (rows, columns) = screen.size();
         let cursor = (!screen.hide_cursor() && screen.scrollback() == 0).then(|| screen.cursor_position());
+
         let runs = |row| {
             let mut runs = Vec::<Run>::new();
             for column in 0..columns {
@@ -48,6 +49,7 @@ impl Frame {
             }
             runs
         };
+
         Self {
             rows: (0..rows).map(runs).collect(),
             application_cursor: screen.application_cursor(),
@@ -65,11 +67,16 @@ fn style(cell: &Cell, is_cursor: bool) -> Style {
         ("wide", cell.is_wide()),
         ("cursor", is_cursor),
     ];
-    let (mut color, mut background) = (css(cell.fgcolor()), css(cell.bgcolor()));
+
+    let mut color = css(cell.fgcolor());
+    let mut background = css(cell.bgcolor());
     if cell.inverse() {
         let or = |color: Option<String>, default: &str| color.or_else(|| Some(format!("var(--console-{default})")));
-        (color, background) = (or(background, "background"), or(color, "text"));
+        std::mem::swap(&mut color, &mut background);
+        color = or(color, "background");
+        background = or(background, "text");
     }
+
     Style { color, background, classes: classes.into_iter().filter(|(_, is)| *is).map(|(class, _)| class).collect() }
 }
 

@@ -41,7 +41,8 @@ impl Row {
     pub fn new(row: &Value) -> Self {
         let object = if row["cells"].is_array() { &row["object"] } else { row };
         let cells: Vec<String> = meta::list_at(row, &["cells"]).iter().map(plain).collect();
-        let (namespace, name) = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
+        let namespace = meta::namespace(object).to_owned();
+        let name = meta::name(object).to_owned();
         let text = format!("{namespace} {name} {}", cells.join(" ")).to_lowercase();
         Self { namespace, name, created: timestamp(&object["metadata"]["creationTimestamp"]), cells, text }
     }

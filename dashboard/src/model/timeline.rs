@@ -37,6 +37,7 @@ impl Timeline {
     pub fn observe(&mut self, status: &Status, now: Timestamp) {
         let is_first = self.responding.is_empty();
         let mut changes = self.member_changes(status, is_first);
+
         let (health, verb) =
             if is_first { (Health::Neutral, "leads") } else { (Health::Progressing, "was elected to lead") };
         if let Some((leader, term)) = status.leader().filter(|(_, term)| *term != self.term) {
@@ -50,6 +51,7 @@ impl Timeline {
                 changes.push((health, format!("{leader} {verb} the {name}")));
             }
         }
+
         for (health, text) in changes {
             let number = self.entries.front().map_or(0, |newest| newest.number + 1);
             self.entries.push_front(Entry { number, seen: now, health, text });
@@ -62,6 +64,7 @@ impl Timeline {
     fn member_changes(&mut self, status: &Status, is_first: bool) -> Vec<(Health, String)> {
         let responding = status.members.iter().map(|member| (member.name.clone(), member.raft.is_some())).collect();
         let mut before = std::mem::replace(&mut self.responding, responding);
+
         let mut changes = Vec::new();
         for (name, responds) in &self.responding {
             changes.extend(match (before.remove(name), responds) {
@@ -84,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_failover_is_recorded_once_and_in_order() {
-        let (old, new) = (Some(("m1", 2)), Some(("m3", 3)));
+        let old = Some(("m1", 2));
+        let new = Some(("m3", 3));
         let mut timeline = Timeline::default();
         for (views, scheduler) in
             [([old; 3], "m1"), ([None, old, old], "m1"), ([None, new, new], "m2"), ([new; 3], "m2"), ([new; 3], "m2")]
@@ -106,7 +110,9 @@ mod tests {
     #[test]
     fn the_timeline_is_bounded() {
         let mut timeline = Timeline::default();
-        (1..1000).for_each(|term| timeline.observe(&status(&[Some(("m1", term))]), Timestamp::UNIX_EPOCH));
+        for term in 1..1000 {
+            timeline.observe(&status(&[Some(("m1", term))]), Timestamp::UNIX_EPOCH);
+        }
         assert_eq!(timeline.entries.len(), ENTRIES_MAX);
     }
 }

@@ -79,6 +79,7 @@ impl Route {
         if !segments.iter().all(|segment| is_segment(segment)) {
             return Self::Unknown;
         }
+
         match segments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             [] => Self::Overview,
             ["control-plane"] => Self::ControlPlane,

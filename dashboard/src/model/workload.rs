@@ -80,12 +80,15 @@ pub fn state(kind: Kind, object: &Value) -> State {
     let Some(Replicas { desired, existing, updated, ready }) = replicas(kind, object) else {
         return batch_state(kind, object);
     };
-    let (progressing, failure) = (condition(object, "Progressing"), condition(object, "ReplicaFailure"));
+
+    let progressing = condition(object, "Progressing");
+    let failure = condition(object, "ReplicaFailure");
     let strategy = &object["spec"]["updateStrategy"];
     let kept = strategy["rollingUpdate"]["partition"].as_i64().unwrap_or(0);
     let is_outdated = strategy["type"] != "OnDelete" && updated + kept < existing;
     let is_observed = object["status"]["observedGeneration"].as_i64().unwrap_or(0) >= meta::generation(object);
     let readiness = format!("{ready} of {desired} pods are ready");
+
     if failure["status"] == "True" {
         State::new(Health::Failed, plain(&failure["reason"])).because(plain(&failure["message"]))
     } else if progressing["reason"] == "ProgressDeadlineExceeded" {
@@ -163,9 +166,11 @@ pub fn rollback_patch(kind: Kind, workload: &Value, revision: &Value) -> (&'stat
     if kind != Kind::Deployment {
         return ("application/strategic-merge-patch+json", revision["data"].clone());
     }
+
     let mut template = revision["spec"]["template"].clone();
     meta::remove(&mut template, &["metadata", "labels", "pod-template-hash"]);
     let mut patch = vec![json!({"op": "replace", "path": "/spec/template", "value": template})];
+
     // The controller copies the cause to the ReplicaSet, which must keep its own.
     let path = format!("/metadata/annotations/{}", CHANGE_CAUSE.replace('/', "~1"));
     match (change_cause(revision), change_cause(workload)) {

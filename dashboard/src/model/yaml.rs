@@ -72,6 +72,7 @@ impl Manifest {
         if text.len() > MANIFEST_BYTES_MAX {
             return Err(FieldError::at(None, format!("the manifest exceeds the limit of {MANIFEST_BYTES_MAX} bytes")));
         }
+
         let document = xebec_yaml::read(text.as_bytes()).map_err(|error| match error {
             xebec_yaml::Error::Invalid { line, message } => FieldError::at(Some(line), message),
             other => FieldError::at(None, other.to_string()),
@@ -81,6 +82,7 @@ impl Manifest {
             let (line, message) = line.map_or((None, &**duplicate), |(line, message)| (line.parse().ok(), message));
             return Err(FieldError::at(line, message));
         }
+
         let lines = field_lines(text)?;
         if meta::api_version(&document.value).is_empty() || meta::kind(&document.value).is_empty() {
             return Err(FieldError::at(Some(1), "an object needs apiVersion and kind"));
@@ -108,8 +110,10 @@ impl Manifest {
         let mut errors: Vec<_> = causes
             .map(|cause| self.error(meta::str_at(cause, &["field"]), meta::str_at(cause, &["message"])))
             .collect();
+
         let unknown = message.split("unknown field \"").skip(1).filter_map(|rest| rest.split('"').next());
         errors.extend(unknown.map(|field| self.error(field, "unknown field")));
+
         // "cannot unmarshal string into Go struct field DeploymentSpec.spec.replicas of type int32"
         let mistyped =
             message.split_once("Go struct field ").and_then(|(_, rest)| rest.split(' ').next()?.split_once('.'));
@@ -149,7 +153,10 @@ enum Open {
 }
 
 fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
-    let (mut lines, mut open, mut is_finished) = (HashMap::new(), Vec::<Open>::new(), false);
+    let mut lines = HashMap::new();
+    let mut open = Vec::<Open>::new();
+    let mut is_finished = false;
+
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| FieldError::at(Some(error.marker().line()), error.info()))?;
         let key = match &event {
@@ -162,6 +169,7 @@ fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
             Event::MappingStart(..) | Event::SequenceStart(..) | Event::Alias(_) => "",
             _ => continue,
         };
+
         // A `---` at the end begins a document that is an empty scalar.
         if is_finished && !matches!(event, Event::Scalar(..) if matches!(key, "" | "~")) {
             return Err(FieldError::at(
@@ -169,6 +177,7 @@ fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
                 "a second document begins here; save one object at a time",
             ));
         }
+
         let path = match open.last_mut() {
             Some(Open::Map(parent, pending)) => {
                 pending.take().unwrap_or_else(|| pending.insert(parent.child(key)).clone())
@@ -177,6 +186,7 @@ fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
             None => Path::default(),
         };
         lines.entry(path.hash()).or_insert(span.start.line());
+
         match event {
             Event::MappingStart(..) => open.push(Open::Map(path, None)),
             Event::SequenceStart(..) => open.push(Open::List(path, 0)),

@@ -20,7 +20,8 @@ pub struct Action<'a> {
 impl Action<'_> {
     /// `key` tells apart several buttons of one action.
     pub fn button(&self, key: &str, content: Markup) -> Markup {
-        let (id, is_dangerous) = (format!("{}{key}", self.name), matches!(self.name, "delete" | "drain"));
+        let id = format!("{}{key}", self.name);
+        let is_dangerous = matches!(self.name, "delete" | "drain");
         html! {
             button.danger[is_dangerous] type="button" data-dialog=(id) { (self.title) }
             dialog id=(id) aria-label=(self.title) {
@@ -44,6 +45,7 @@ pub async fn all(view: &View, subject: &Subject) -> Markup {
     let may_patch = subject.may(view, "patch", "").await;
     let rolls_out = Kind::of_resource(&object.resource).is_some_and(Kind::rolls_out);
     let may_scale = resource.has_subresource("scale") && subject.may(view, "patch", "scale").await;
+
     html! {
         @if may_scale { (action("scale", "Scale").button("", replicas(value))) }
         @if rolls_out && may_patch {

@@ -54,8 +54,10 @@ fn figures(view: &View, status: &Status) -> Markup {
 }
 
 fn master(view: &View, status: &Status, member: &Member) -> Markup {
-    let (state, report) = (status.member_state(member), member.report.clone().unwrap_or_default());
+    let state = status.member_state(member);
+    let report = member.report.clone().unwrap_or_default();
     let leads = ELECTIONS.iter().filter(|(election, _)| status.leaders.get(*election) == Some(&member.name));
+
     let mut list = vec![("Address", html! { (member.url.as_deref().unwrap_or_default()) })];
     if let Some(raft) = &member.raft {
         list.extend([
@@ -73,6 +75,7 @@ fn master(view: &View, status: &Status, member: &Member) -> Markup {
         ("Certificates", html! { @if let Some(end) = report.certificates_expire { (expiry(view, end)) } }),
         ("Backup", html! { (report.backup_error.unwrap_or_default()) }),
     ]);
+
     html! {
         section.card.master.(state.health.class()) id=(format!("master-{}", member.name)) {
             div.title { h2 { (member.name) } (badge(&state)) }
@@ -117,12 +120,14 @@ fn certificates(view: &View, status: &Status) -> Markup {
 async fn leases(view: &View, reason: &ApiError) -> Result<Page, ApiError> {
     let leases = if_permitted(view.objects("leases.coordination.k8s.io", "kube-system").await)?.unwrap_or_default();
     let row = |lease: &Value| {
-        let (spec, name) = (&lease["spec"], meta::name(lease));
-        let (since, renewed) =
-            (age(timestamp(&spec["acquireTime"]), view.now), age(timestamp(&spec["renewTime"]), view.now));
+        let spec = &lease["spec"];
+        let name = meta::name(lease);
+        let since = age(timestamp(&spec["acquireTime"]), view.now);
+        let renewed = age(timestamp(&spec["renewTime"]), view.now);
         html! { tr { td { (name) } td.wrap { (plain(&spec["holderIdentity"])) } td { (since) } td { (renewed) } } }
     };
     let rows = html! { @for lease in leases.iter() { (row(lease)) } };
+
     let body = html! {
         (heading(TITLE, "The leaders, by the Leases in kube-system", html! {}))
         p.notice.neutral {

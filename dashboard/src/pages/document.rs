@@ -83,6 +83,7 @@ async fn navigation(view: &View) -> Markup {
     let of = |ids: &[&str]| -> Vec<&Resource> {
         listable.iter().copied().filter(|resource| ids.contains(&&*resource.id())).collect()
     };
+
     let current = match &view.route {
         Route::List(resource) => resource.as_str(),
         Route::Object(object, _) => &object.resource,
@@ -92,6 +93,7 @@ async fn navigation(view: &View) -> Markup {
         let url = with_query(path, [("namespace", &*view.namespace)]);
         html! { a href=(url) aria-current=[(view.path == path).then_some("page")] { (title) } }
     };
+
     html! {
         (page("/", "Overview"))
         (page("/control-plane", "Control plane"))

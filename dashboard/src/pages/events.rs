@@ -33,6 +33,7 @@ pub async fn recent(
     let Some(events) = if_permitted(view.collection::<Value>(selection).await)? else { return Ok(html! {}) };
     let discovery = view.user.discovery().await?;
     let events = event::newest_first(events.iter().filter(|event| is_wanted(event)));
+
     let names_objects = !fields.starts_with("involvedObject");
     let headers: &[&str] =
         if names_objects { &["Reason", "Object", "Message", "Last seen"] } else { &["Reason", "Message", "Last seen"] };
@@ -51,7 +52,8 @@ pub async fn of(view: &View, object: &Value) -> Result<Markup, ApiError> {
 }
 
 fn row(view: &View, event: &Value, discovery: Option<&Discovery>) -> Markup {
-    let (involved, count) = (&event["involvedObject"], event::count(event));
+    let involved = &event["involvedObject"];
+    let count = event::count(event);
     let health = if event["type"] == "Warning" { Health::Warning } else { Health::Neutral };
     html! {
         tr {

@@ -28,13 +28,15 @@ struct Shown<'a> {
 
 pub async fn page(view: &View, id: &str) -> Result<Page, ApiError> {
     let resource = view.user.resource_by_id(id).await?;
-    let (labels, fields) = (view.query.get("labels").to_owned(), view.query.get("fields").to_owned());
+    let labels = view.query.get("labels").to_owned();
+    let fields = view.query.get("fields").to_owned();
     let selection = Selection { path: resource.list_path(&view.namespace), labels, fields };
     // A selector that is half typed must not take the inputs away.
     let (collection, invalid) = match view.collection::<Row>(selection).await {
         Err(error) if error.code() == 400 => (Default::default(), Some(error)),
         other => (other?, None),
     };
+
     let wanted = Filter::new(view.query.get("filter"));
     let mut rows: Vec<&Row> = collection.iter().filter(|row| row.matches(&wanted)).collect();
     let shown = columns(view, &resource, &collection.columns);
@@ -44,6 +46,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, ApiError> {
         table::sort(&mut rows, column.key, sort.starts_with('-'));
     }
     let paging = paging(view, rows.len(), PAGE_ROWS);
+
     let may_create =
         resource.has_verb("create") && view.user.may(Permission::new("create", &resource, &view.namespace)).await;
     let new = [("apiVersion", &*resource.api_version()), ("kind", &resource.kind), ("namespace", &view.namespace)];
@@ -52,6 +55,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, ApiError> {
         number(collection.len()),
         if resource.is_namespaced { scope(view) } else { "in the cluster".into() }
     );
+
     let body = html! {
         (heading(&resource.title(), subtitle, html! { @if may_create { a.button href=(with_query("/create", new)) { "Create" } } }))
         (filter(view, "Filter", inputs(view, &collection.columns)))
@@ -85,6 +89,7 @@ fn columns<'a>(view: &View, resource: &Resource, columns: &'a [Column]) -> Vec<S
     if resource.is_namespaced && view.namespace.is_empty() {
         shown.push(own("Namespace", SortKey::Namespace));
     }
+
     for (index, column) in columns.iter().enumerate().filter(|(_, column)| !column.is_wide || view.query.has("wide")) {
         let key = match &*column.name {
             "Name" | "Age" | "Created At" => continue,
@@ -93,6 +98,7 @@ fn columns<'a>(view: &View, resource: &Resource, columns: &'a [Column]) -> Vec<S
         };
         shown.push(Shown { name: &column.name, description: &column.description, key });
     }
+
     shown.push(own("Age", SortKey::Age));
     shown
 }

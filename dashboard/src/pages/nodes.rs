@@ -35,9 +35,11 @@ pub async fn overview<'a>(
     pods: Option<impl Iterator<Item = &'a PodSummary>>,
 ) -> Markup {
     let usage = view.user.usage().await;
-    let (mut nodes, loads): (Vec<_>, _) = (nodes.collect(), pods.map(node::loads));
+    let loads = pods.map(node::loads);
+    let mut nodes: Vec<_> = nodes.collect();
     nodes.sort_by_cached_key(|node| node::state(node).health);
     let paging = paging(view, nodes.len(), PAGE_NODES);
+
     let rows = html! {
         @for node in &nodes[paging.range.clone()] {
             @let load = loads.as_ref().map(|loads| loads.get(meta::name(node)).copied().unwrap_or_default());
@@ -66,6 +68,7 @@ fn chart(node: &Value, load: Option<Load>, usage: &UsageHistory, (_, part, show)
         let class = if amount.saturating_mul(10) > whole.saturating_mul(9) { "warning" } else { class };
         html! { span.muted { (title) } (meter(amount, whole, class)) span { (show(amount)) span.muted { " / " (show(whole)) } } }
     };
+
     html! {
         div.chart {
             div.bars {
@@ -78,11 +81,14 @@ fn chart(node: &Value, load: Option<Load>, usage: &UsageHistory, (_, part, show)
 }
 
 pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
-    let (node, fields) = (&subject.value, format!("spec.nodeName={}", subject.reference.name));
+    let node = &subject.value;
+    let fields = format!("spec.nodeName={}", subject.reference.name);
     let selection = Selection::of("/api/v1/pods".to_owned()).with_fields(&fields);
     let pods = if_permitted(view.collection::<PodSummary>(selection).await)?;
     let load = pods.as_ref().map(|pods| node::loads(pods.iter()).into_values().next().unwrap_or_default());
-    let (usage, info) = (view.user.usage().await, &node["status"]["nodeInfo"]);
+
+    let usage = view.user.usage().await;
+    let info = &node["status"]["nodeInfo"];
     let list = [
         (
             "Addresses",
@@ -98,6 +104,7 @@ pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError>
         ("System", html! { (plain(&info["osImage"])) }),
         ("Kernel", html! { (plain(&info["kernelVersion"])) }),
     ];
+
     let all = with_query(&list_url("pods", ""), [("fields", &*fields)]);
     Ok(html! {
         (card("Resources", html! {

@@ -40,6 +40,7 @@ impl Subject {
         if resource.is_namespaced == namespace.is_empty() {
             return Err(missing());
         }
+
         let escaped = name.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=");
         let selection = Selection::of(resource.list_path(namespace)).with_fields(format!("metadata.name={escaped}"));
         let mut value = match view.collection::<Value>(selection).await {
@@ -47,6 +48,7 @@ impl Subject {
             Err(error) if error.is_transient() => return Err(error),
             Err(_) => view.user.api.get(&resource.object_path(namespace, name)).await?,
         };
+
         // A list's items have neither.
         value["apiVersion"] = resource.api_version().into();
         value["kind"] = resource.kind.clone().into();
@@ -82,6 +84,7 @@ pub async fn page(view: &View, reference: &ObjectRef, tab: &str) -> Result<Page,
         ("yaml", "YAML", true),
         ("edit", "Edit", subject.resource.has_verb("update") && subject.may(view, "update", "").await),
     ];
+
     let content = match tabs.iter().find(|(name, ..)| *name == tab) {
         None => return Err(ApiError::rejected(404, "The dashboard has no such page.")),
         Some((_, title, false)) => {
@@ -93,6 +96,7 @@ pub async fn page(view: &View, reference: &ObjectRef, tab: &str) -> Result<Page,
         Some(("edit", ..)) => editor::update(&subject),
         Some(_) => summary(view, &subject).await?,
     };
+
     let body = html! {
         (heading(view, &subject).await)
         nav.tabs aria-label="Views of the object" {

@@ -45,8 +45,11 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
         view.pods(""),
         view.user.control_plane()
     );
-    let (workloads, nodes, all_pods) = (workloads?, if_permitted(nodes)?, if_permitted(all_pods)?);
+    let workloads = workloads?;
+    let nodes = if_permitted(nodes)?;
+    let all_pods = if_permitted(all_pods)?;
     let control_plane = control_plane.ok().map(|reading| view.current(reading).status);
+
     let tree = workloads.tree();
     let roots: Vec<Item> = (tree.roots.iter())
         .map(|(kind, object)| {
@@ -54,6 +57,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
         })
         .collect();
     let pod_healths = || workloads.pods.iter().filter(|pod| !pod.is_finished).map(|pod| pod.health(view.now));
+
     let tiles = html! {
         @if let Some(status) = &control_plane { (control_plane_tile(status)) }
         @if let Some(nodes) = &nodes { (tile("Nodes", &list_url("nodes", ""), "ready", nodes.iter().map(|node| node::state(node).health))) }
@@ -71,7 +75,8 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
 }
 
 fn control_plane_tile(status: &Status) -> Markup {
-    let (state, (up, all)) = (status.state(), status.voters());
+    let state = status.state();
+    let (up, all) = status.voters();
     html! {
         a.tile.(state.health.class()) href="/control-plane" {
             h2 { "Control plane" }
@@ -109,12 +114,14 @@ fn problems(
     let pods = workloads.pods.iter().filter(|pod| pod.health(view.now).needs_attention());
     let pods =
         pods.map(|pod| Item::new("Pod", &ObjectRef::new("pods", &pod.namespace, &pod.name), pod.state(view.now)));
+
     let is_problem = |item: &Item| item.state.health.needs_attention();
     // Causes before effects: a master or a node that is down explains the rest.
     let mut problems: Vec<Item> = masters.chain(nodes).filter(is_problem).collect();
     let causes = problems.len();
     problems.extend(roots.into_iter().chain(pods).filter(is_problem));
     problems[causes..].sort_by_key(|item| item.state.health);
+
     let rows = html! {
         @for Item { kind, name, url, state } in problems.iter().take(PROBLEMS_SHOWN_MAX) {
             tr { td { span.muted { (kind) " " } a href=(url) { (name) } } td { (badge(state)) } td.wrap { (state.detail) } }

@@ -51,12 +51,15 @@ fn links(view: &View, resources: &[&Resource]) -> Markup {
 }
 
 pub async fn kinds(view: &View) -> Result<Page, ApiError> {
-    let (discovery, wanted) = (view.user.discovery().await?, Filter::new(view.query.get("filter")));
+    let discovery = view.user.discovery().await?;
+    let wanted = Filter::new(view.query.get("filter"));
     let matching = discovery.iter().filter(|resource| matches(resource, &wanted)).collect();
+
     let mut groups = BTreeMap::<(bool, &str), Vec<&Resource>>::new();
     for resource in view.user.listable(matching, &view.namespace).await {
         groups.entry((!resource.is_custom(), &resource.group)).or_default().push(resource);
     }
+
     let rows = html! {
         @for ((is_built_in, group), resources) in &groups {
             tr {
@@ -78,15 +81,19 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
     if text.is_empty() {
         return Ok(Page::new("Search", heading("Search", "Type part of a name in the search field.", html! {})));
     }
-    let (discovery, wanted) = (view.user.discovery().await?, Filter::new(text));
+
+    let discovery = view.user.discovery().await?;
+    let wanted = Filter::new(text);
     let built_in = SEARCHED.iter().filter_map(|id| discovery.by_id(id));
     let candidates = built_in.chain(discovery.iter().filter(|resource| resource.is_custom())).collect();
     let mut searched = view.user.listable(candidates, &view.namespace).await;
     let skipped = searched.split_off(searched.len().min(SEARCHED_MAX));
+
     let found: Vec<_> = searched.iter().map(|resource| results(view, resource, &wanted)).collect();
     let found: Vec<Markup> = join_all(found).await.into_iter().flatten().collect();
     let kinds = discovery.iter().filter(|resource| matches(resource, &wanted)).collect();
     let kinds = view.user.listable(kinds, &view.namespace).await;
+
     let body = html! {
         (heading("Search", format!("Names with “{text}” {}", scope(view)), html! {}))
         @if !kinds.is_empty() { (card("Kinds", links(view, &kinds))) }
@@ -103,6 +110,7 @@ async fn results(view: &View, resource: &Resource, wanted: &Filter) -> Option<Ma
         Err(error) => return Some(card(&resource.title(), html! { p.notice.warning { (error) } })),
     };
     let found: Vec<&Row> = all.iter().filter(|row| wanted.matches(&row.name)).collect();
+
     let rest =
         with_query(&list_url(&resource.id(), ""), [("namespace", &*view.namespace), ("filter", view.query.get("q"))]);
     let content = html! {

@@ -22,12 +22,14 @@ use crate::{
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 pub async fn details(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
-    let (object, discovery) = (&subject.value, view.user.discovery().await?);
+    let object = &subject.value;
+    let discovery = view.user.discovery().await?;
     let owners = html! {
         @for owner in meta::list_at(object, &["metadata", "ownerReferences"]) {
             div { (meta::kind(owner)) " " a href=[discovery.resolve(owner, meta::namespace(object))] { (plain(&owner["name"])) } }
         }
     };
+
     let created = timestamp(&object["metadata"]["creationTimestamp"]);
     let list = [
         ("Created", html! { @if created.is_some() { (age(created, view.now)) " ago" } }),
@@ -48,6 +50,7 @@ pub fn content(subject: &Subject) -> Markup {
     let fields = subject.value.as_object().into_iter().flatten();
     let fields = fields.filter(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
     let (maps, others): (Vec<_>, Vec<_>) = fields.partition(|(_, value)| value.is_object());
+
     let is_secret = subject.reference.resource == "secrets";
     let entry = |value: &Value| match value.as_str() {
         Some(base64) if is_secret => {
@@ -55,6 +58,7 @@ pub fn content(subject: &Subject) -> Markup {
         }
         _ => field(value),
     };
+
     html! {
         @if !others.is_empty() { (card("Fields", facts(others.into_iter().map(|(name, value)| (name, field(value)))))) }
         @for (name, map) in maps {

@@ -53,6 +53,7 @@ impl Workloads {
     pub fn tree(&self) -> Tree<'_> {
         let all = || self.owners.iter().flat_map(|(kind, objects)| objects.iter().map(|object| (*kind, object)));
         let uids: HashSet<&str> = all().map(|(_, object)| meta::uid(object)).collect();
+
         let mut tree = Tree { roots: Vec::new(), owned: HashMap::new(), pods: HashMap::new() };
         for (kind, object) in all() {
             match meta::controller_of(object).and_then(|owner| uids.get(owner.uid)) {
@@ -60,6 +61,7 @@ impl Workloads {
                 None => tree.roots.push((kind, object)),
             }
         }
+
         for pod in self.pods.iter() {
             tree.pods.entry(uids.get(&*pod.owner).copied().unwrap_or_default()).or_default().push(pod);
         }
@@ -88,15 +90,18 @@ impl<'a> Tree<'a> {
     }
 
     pub fn workload(&self, view: &View, kind: Kind, object: &Value, depth: usize, is_open: bool) -> Markup {
-        let (state, replicas) = (workload::state(kind, object), workload::replicas(kind, object));
+        let state = workload::state(kind, object);
+        let replicas = workload::replicas(kind, object);
         let is_open = is_open || state.health <= Health::Progressing;
+        let revision = if depth > 0 { workload::revision(object) } else { None };
+
         html! {
             details id=(meta::uid(object)) open[is_open] {
                 summary.branch {
                     span.name {
                         span.kind { (format!("{kind:?}")) } (link(&reference(kind, object)))
                         @if depth == 0 && view.namespace.is_empty() { span.muted { (meta::namespace(object)) } }
-                        @if let Some(revision) = workload::revision(object).filter(|_| depth > 0) { span.muted { "revision " (revision) } }
+                        @if let Some(revision) = revision { span.muted { "revision " (revision) } }
                     }
                     span { (badge(&state)) }
                     span.count { @if let Some(replicas) = replicas {
@@ -123,6 +128,7 @@ impl<'a> Tree<'a> {
             std::cmp::Reverse((workload::revision(object), meta::creation_timestamp(object)))
         });
         let pods = self.pods_of(meta::uid(owner));
+
         html! {
             @for (kind, object) in owned.iter().take(CHILDREN_MAX) { (self.workload(view, *kind, object, depth, *kind == Kind::ReplicaSet)) }
             @if owned.len() > CHILDREN_MAX { p.muted { "and " (owned.len() - CHILDREN_MAX) " older" } }

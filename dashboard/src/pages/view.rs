@@ -124,7 +124,8 @@ pub async fn render(view: &View) -> Page {
 }
 
 fn failure(view: &View, error: ApiError) -> Page {
-    let (code, is_transient_failure) = (error.code(), error.is_transient());
+    let code = error.code();
+    let is_transient_failure = error.is_transient();
     let title = match code {
         401 => "Not signed in",
         403 => "Not permitted",
@@ -139,6 +140,7 @@ fn failure(view: &View, error: ApiError) -> Page {
             @if code == 401 { p { a.button href="/sign-in" { "Sign in again" } } }
         }
     };
+
     if is_transient_failure {
         *view.stale.lock() = Some(error);
     }

@@ -65,6 +65,7 @@ pub fn sparkline(samples: &[i64]) -> Markup {
         format!("{:.1},{:.1}", index as f64 * step, 30.0 - *sample as f64 / top * 30.0)
     };
     let points = samples.iter().enumerate().map(point).collect::<Vec<_>>().join(" ");
+
     html! {
         svg.sparkline viewBox="0 0 120 30" preserveAspectRatio="none" role="img" aria-label="Recent usage" {
             @if samples.len() > 1 {

@@ -28,8 +28,10 @@ const PAGE_WORKLOADS: usize = 25;
 const UNFOLDED_MAX: usize = 5;
 
 pub async fn page(view: &View) -> Result<Page, ApiError> {
-    let (all, wanted) = (Workloads::read(view, &view.namespace).await?, Filter::new(view.query.get("filter")));
+    let all = Workloads::read(view, &view.namespace).await?;
+    let wanted = Filter::new(view.query.get("filter"));
     let tree = all.tree();
+
     let text = |kind: &Kind, object| {
         format!("{kind:?} {} {} {}", meta::namespace(object), meta::name(object), workload::images(object))
     };
@@ -38,6 +40,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
         (workload::state(*kind, object).health != Health::Failed, meta::namespace(object), meta::name(object))
     });
     let others: Vec<_> = tree.pods_of("").iter().copied().filter(|pod| wanted.matches(&pod.name)).collect();
+
     let paging = paging(view, roots.len(), PAGE_WORKLOADS);
     let subtitle =
         format!("{} and {} {}", counted(tree.roots.len(), "workload"), counted(all.pods.len(), "pod"), scope(view));
@@ -58,11 +61,13 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
 
 /// The cards of a workload, and that of the events of its whole tree.
 pub async fn summary(view: &View, subject: &Subject, kind: Kind) -> Result<(Markup, Markup), ApiError> {
-    let (object, namespace) = (&subject.value, &subject.reference.namespace);
+    let object = &subject.value;
+    let namespace = &subject.reference.namespace;
     let all = Workloads::read(view, namespace).await?;
     let tree = all.tree();
     let uids = tree.uids_from(meta::uid(object));
     let is_own = |event: &Value| uids.contains(meta::str_at(event, &["involvedObject", "uid"]));
+
     let cards = html! {
         (rollout(kind, object))
         (card("Pods", html! { div.tree { (tree.workload(view, kind, object, 0, true)) } }))
@@ -76,6 +81,7 @@ fn rollout(kind: Kind, object: &Value) -> Markup {
     let Some(replicas) = workload::replicas(kind, object) else {
         return html! { @if !state.detail.is_empty() { p.notice.(state.health.class()) { (state.word) ": " (state.detail) } } };
     };
+
     let bar = |title: &str, count: i64, class: &str| {
         html! { div { p { (title) " " strong { (count) } " of " (replicas.desired) } (meter(count, replicas.desired, class)) } }
     };
@@ -91,6 +97,7 @@ async fn revisions(view: &View, subject: &Subject, kind: Kind) -> Result<Markup,
     let Some(candidates) = if_permitted(view.objects(&resource, &subject.reference.namespace).await)? else {
         return Ok(html! {});
     };
+
     let may_patch = subject.may(view, "patch", "").await;
     let action = Action { object: &subject.reference, name: "roll-back", title: "Roll back" };
     let rows = html! {

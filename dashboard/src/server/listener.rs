@@ -39,10 +39,12 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
             flags.listen
         )));
     }
+
     let config = kubeconfig(&flags).await?;
     let listen_error = |source| Error::Listen { address: flags.listen, source };
     let listener = TcpListener::bind(flags.listen).await.map_err(listen_error)?;
     let address = listener.local_addr().map_err(listen_error)?;
+
     let sign_in = match &mut hosts {
         Some(hosts) => {
             hosts.extend(flags.allowed_host.iter().cloned());
@@ -54,6 +56,7 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let origins = hosts.map_or_else(|| Origins::loopback(address.ip()), Origins::tls);
     let sessions = Sessions::new(tls.is_some(), address.port());
     let dashboard = Arc::new(Dashboard { origins, sessions, sign_in });
+
     tokio::select! {
         () = stop.cancelled() => {}
         () = accept(listener, tls, dashboard.clone()) => {}
@@ -75,9 +78,11 @@ fn tls(flags: &Flags) -> Result<Option<(TlsAcceptor, Vec<String>)>, Error> {
     let (Some(cert), Some(key)) = (flags.tls_cert_file.clone(), flags.tls_private_key_file.clone()) else {
         return Ok(None);
     };
+
     let chain = xebec_pki::read_certificates(&cert)?;
     let leaf = chain.first().map(|der| CertificateSummary::from_der(der)).transpose()?;
     let names = leaf.into_iter().flat_map(|leaf| leaf.alternative_names).collect();
+
     let tls = ServerTls { cert, key, client_ca: None, require_client_cert: false, alpn: vec![b"http/1.1".to_vec()] };
     Ok(Some((xebec_pki::server_config(&tls)?.into(), names)))
 }
@@ -88,7 +93,8 @@ async fn accept(listener: TcpListener, tls: Option<TlsAcceptor>, dashboard: Arc<
         match listener.accept().await {
             Ok((socket, client)) => {
                 let slot = Arc::new(shares.admit(client.ip()));
-                let (tls, dashboard) = (tls.clone(), dashboard.clone());
+                let tls = tls.clone();
+                let dashboard = dashboard.clone();
                 tokio::spawn(async move {
                     if let Some(Err(error)) = slot.serve(connect(socket, tls, dashboard, slot.clone())).await {
                         tracing::debug!(%error, "connection failed");
@@ -126,6 +132,7 @@ async fn serve(
         let slot = slot.clone();
         async move { Ok::<_, Infallible>(dashboard.respond(request, &slot).await) }
     });
+
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
     builder.serve_connection(TokioIo::new(socket), service).with_upgrades().await.map_err(std::io::Error::other)

@@ -29,14 +29,17 @@ pub fn stream(session: &Session, path: String, query: Parameters) -> Response {
 }
 
 async fn follow(session: &Session, path: &str, query: &Parameters, events: &Events) {
-    let (mut changes, mut sent) = (session.user.changes(), Value::Null);
+    let mut changes = session.user.changes();
+    let mut sent = Value::Null;
     loop {
         session.touch();
         changes.mark_unchanged();
+
         let started = Instant::now();
         let view = View::new(session.user.clone(), path.to_owned(), query.clone()).await;
         let page = pages::render(&view).await;
         let pause = (started.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+
         // A page that failed for the moment leaves what the browser has, such as a half-edited manifest.
         let html = (!page.is_transient_failure).then(|| page.body.into_string());
         let update = json!({"html": html, "stale": view.stale().map(|error| error.to_string())});
@@ -44,6 +47,7 @@ async fn follow(session: &Session, path: &str, query: &Parameters, events: &Even
             events.send("page", &update).await;
             sent = update;
         }
+
         sleep(pause).await;
         // Without a change in that time, the page is rendered for its ages.
         timeout(PAUSE_MAX - pause, changes.changed()).await.ok();

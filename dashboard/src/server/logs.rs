@@ -32,7 +32,9 @@ pub fn stream(session: &Session, pod: &ObjectRef, query: &Parameters) -> Respons
         ("tailLines", TAIL_LINES),
         ("sinceTime", &since),
     ];
-    let (api, url) = (session.user.api.clone(), with_query(&pod_path(pod, "log"), options));
+
+    let api = session.user.api.clone();
+    let url = with_query(&pod_path(pod, "log"), options);
     response::events(session, |events| async move {
         tokio::select! {
             result = follow(&api, &url, Splitter::after(after), &events) => {
@@ -46,12 +48,14 @@ pub fn stream(session: &Session, pod: &ObjectRef, query: &Parameters) -> Respons
 async fn follow(api: &Api, url: &str, mut splitter: Splitter, events: &Events) -> Result<(), ApiError> {
     let mut chunks = api.stream(url, "*/*").await?;
     events.send("lines", &json!([])).await;
+
     while let Some(chunk) = chunks.next().await {
         let lines = splitter.push(&chunk.map_err(|error| ApiError::Unreachable(error.to_string()))?);
         if !lines.is_empty() {
             events.send("lines", &json!(lines)).await;
         }
     }
+
     if let Some(line) = splitter.finish() {
         events.send("lines", &json!([line])).await;
     }

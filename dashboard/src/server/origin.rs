@@ -29,6 +29,7 @@ impl Origins {
         if !self.allows(host) {
             return Err("the Host header does not name this dashboard; see --allowed-host");
         }
+
         let has_effect = !matches!(*method, Method::GET | Method::HEAD) || headers.contains_key(header::UPGRADE);
         let follows_link = value("sec-fetch-mode") == Some("navigate") && value("sec-fetch-dest") == Some("document");
         let is_own = match (value("origin"), value("sec-fetch-site")) {
@@ -40,7 +41,12 @@ impl Origins {
     }
 
     fn allows(&self, host: &str) -> bool {
-        let Some(authority) = host.parse::<Authority>().ok().filter(|_| !host.contains('@')) else { return false };
+        // An authority may have user information, which a Host header must not.
+        if host.contains('@') {
+            return false;
+        }
+        let Ok(authority) = host.parse::<Authority>() else { return false };
+
         let name = authority.host().trim_matches(['[', ']']);
         let parent = name.split_once('.').map(|(_, parent)| parent);
         self.hosts.iter().any(|allowed| match allowed.strip_prefix("*.") {
@@ -61,7 +67,8 @@ mod tests {
 
     #[test]
     fn only_the_dashboards_own_hosts_are_served() {
-        let (local, team) = (Origins::loopback([127, 0, 0, 1].into()), Origins::tls(vec!["*.example.com".into()]));
+        let local = Origins::loopback([127, 0, 0, 1].into());
+        let team = Origins::tls(vec!["*.example.com".into()]);
         for host in ["localhost:8642", "127.0.0.1:9000", "[::1]:8642"] {
             assert!(passes(&local, Method::GET, &[("host", host)]), "{host}");
         }

@@ -83,7 +83,8 @@ pub fn events<F: Future<Output = ()> + Send + 'static>(
     produce: impl FnOnce(Events) -> F,
 ) -> Response {
     let (sender, receiver) = mpsc::channel(EVENTS_QUEUED_MAX);
-    let (producer, ended) = (produce(Events(sender.clone())), session.ended.clone());
+    let producer = produce(Events(sender.clone()));
+    let ended = session.ended.clone();
     tokio::spawn(async move {
         tokio::select! {
             () = producer => {}
@@ -91,6 +92,7 @@ pub fn events<F: Future<Output = ()> + Send + 'static>(
             () = ended.cancelled() => {}
         }
     });
+
     let frames = ReceiverStream::new(receiver).map(|bytes| Ok(Frame::data(bytes)));
     new(200, "text/event-stream", StreamBody::new(frames).boxed_unsync())
 }

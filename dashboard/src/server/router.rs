@@ -52,6 +52,8 @@ impl Dashboard {
                 );
             }
         };
+
+        // Only the assets and the sign-in page are served without a session.
         let path = request.uri().path().to_owned();
         if let Some(name) = path.strip_prefix("/assets/") {
             return assets::serve(name);
@@ -60,14 +62,16 @@ impl Dashboard {
         if path == sign_in::PATH {
             return self.sign_in(request, query).await;
         }
+
         let accepts_events = request.headers().get(header::ACCEPT).is_some_and(|accept| accept == "text/event-stream");
         let Some(session) = self.sessions.of(request.headers()) else {
-            return match is_post || accepts_events {
-                true => failure(&ApiError::rejected(401, "You are signed out. Reload the page to sign in.")),
-                false => response::redirect(&with_query(sign_in::PATH, [("next", &*query.url(&path, &[]))])),
-            };
+            if is_post || accepts_events {
+                return failure(&ApiError::rejected(401, "You are signed out. Reload the page to sign in."));
+            }
+            return response::redirect(&with_query(sign_in::PATH, [("next", &*query.url(&path, &[]))]));
         };
         slot.assign_to(&session.tenant);
+
         match Route::parse(&path) {
             _ if is_post && path == "/sign-out" => {
                 session.ended.cancel();
@@ -89,6 +93,7 @@ impl Dashboard {
         let takes_bearer_token = self.sign_in.takes_bearer_token();
         let page =
             |code, next: &str, error: &str| response::html(code, pages::sign_in(takes_bearer_token, next, error));
+
         // A bearer token is never taken from a URL, which browsers and proxies record.
         let given = match (request.method() == Method::POST, takes_bearer_token) {
             (true, true) => match form(request, SIGN_IN_BYTES_MAX).await {
@@ -98,6 +103,7 @@ impl Dashboard {
             (false, false) if query.has("token") => query,
             _ => return page(200, query.get("next"), ""),
         };
+
         match self.sign_in.authenticate(given.get("token")).await {
             Ok(user) => {
                 // All links are for one user, and work without an API server.

@@ -67,7 +67,8 @@ impl Sessions {
 
     /// Returns the value for `Set-Cookie`.
     pub fn begin(&self, user: Arc<User>, name: &str) -> String {
-        let (secret, mut sessions) = (new_secret(), self.by_digest.lock());
+        let secret = new_secret();
+        let mut sessions = self.by_digest.lock();
         sessions.retain(|_, session| !session.ended.is_cancelled());
         if sessions.len() >= SESSIONS_MAX {
             let count = |tenant: &Arc<str>| sessions.values().filter(|session| session.tenant == *tenant).count();

@@ -68,6 +68,7 @@ async fn by_bearer_token(config: &kube::Config, token: &str) -> Result<User, Api
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(rejected());
     }
+
     let mut config = config.clone();
     config.auth_info.token = Some(token.to_owned().into());
     let user = User::new(&config).map_err(|error| ApiError::rejected(500, error.to_string()))?;

@@ -63,11 +63,13 @@ enum Input {
 pub fn upgrade(session: Session, pod: &ObjectRef, query: &Parameters, request: Request<Incoming>) -> Response {
     let is_upgrade =
         request.headers().get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    let Some(key) = request.headers().get(header::SEC_WEBSOCKET_KEY).filter(|_| is_upgrade) else {
-        return response::text(400, "a terminal needs a WebSocket");
+    let key = match request.headers().get(header::SEC_WEBSOCKET_KEY) {
+        Some(key) if is_upgrade => key,
+        _ => return response::text(400, "a terminal needs a WebSocket"),
     };
     let Ok(slot) = TERMINALS.try_acquire() else { return response::text(429, "too many terminals are open") };
     let accept = derive_accept_key(key.as_bytes());
+
     let command = match query.get("command") {
         "" => vec!["sh", "-c", SHELL],
         given => given.split_whitespace().collect(),
@@ -75,6 +77,7 @@ pub fn upgrade(session: Session, pod: &ObjectRef, query: &Parameters, request: R
     let options = [("container", query.get("container")), ("stdin", "true"), ("stdout", "true"), ("tty", "true")];
     let url =
         with_query(&pod_path(pod, "exec"), options.into_iter().chain(command.iter().map(|word| ("command", *word))));
+
     tokio::spawn(async move {
         if let Ok(upgraded) = hyper::upgrade::on(request).await {
             let config = WebSocketConfig::default().max_message_size(Some(INPUT_BYTES_MAX));
@@ -83,10 +86,14 @@ pub fn upgrade(session: Session, pod: &ObjectRef, query: &Parameters, request: R
         }
         drop(slot);
     });
+
     let headers =
         [(header::UPGRADE, "websocket"), (header::CONNECTION, "Upgrade"), (header::SEC_WEBSOCKET_ACCEPT, &accept)];
-    let switching = response::full(101, "text/plain", "");
-    headers.into_iter().fold(switching, |response, (name, value)| response::with_header(response, name, value))
+    let mut switching = response::full(101, "text/plain", "");
+    for (name, value) in headers {
+        switching = response::with_header(switching, name, value);
+    }
+    switching
 }
 
 async fn serve(api: &Api, url: &str, mut browser: Socket) {
@@ -101,10 +108,12 @@ async fn serve(api: &Api, url: &str, mut browser: Socket) {
 
 /// Returns how the command ended.
 async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut terminal, mut is_changed) = (vt100::Parser::new(24, 80, SCROLLBACK_ROWS), true);
+    let mut terminal = vt100::Parser::new(24, 80, SCROLLBACK_ROWS);
+    let mut is_changed = true;
     let mut frames = interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let frame = |terminal: &vt100::Parser| Message::text(json!({"frame": Frame::new(terminal.screen())}).to_string());
+
     let end = loop {
         tokio::select! {
             _ = frames.tick(), if is_changed => {
@@ -128,18 +137,24 @@ async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn
                 }
                 Some(Some((STATUS, status))) if !status.is_empty() => {
                     let status: Value = serde_json::from_slice(status)?;
-                    break match status["details"]["causes"][0]["message"].as_str().filter(|_| status["reason"] == "NonZeroExitCode") {
-                        Some(code) => format!("The command ended with exit code {code}."),
-                        None => status["message"].as_str().unwrap_or("The command has ended.").to_owned(),
-                    };
+                    break exit_message(&status);
                 }
                 Some(_) => {}
                 None => break "The connection to the container was closed.".to_owned(),
             },
         }
     };
+
     browser.send(frame(&terminal)).await?;
     Ok(end)
+}
+
+/// How the command ended, from the Status that closes an exec stream.
+fn exit_message(status: &Value) -> String {
+    match status["details"]["causes"][0]["message"].as_str() {
+        Some(code) if status["reason"] == "NonZeroExitCode" => format!("The command ended with exit code {code}."),
+        _ => status["message"].as_str().unwrap_or("The command has ended.").to_owned(),
+    }
 }
 
 fn channel(message: &Message) -> Option<(u8, &[u8])> {
@@ -156,7 +171,8 @@ fn apply(input: Input, screen: &mut vt100::Screen) -> Option<Message> {
             message(STDIN, &keys)
         }
         Input::Size(rows, columns) => {
-            let (rows, columns) = (rows.clamp(2, ROWS_MAX), columns.clamp(2, COLUMNS_MAX));
+            let rows = rows.clamp(2, ROWS_MAX);
+            let columns = columns.clamp(2, COLUMNS_MAX);
             screen.set_size(rows, columns);
             message(RESIZE, &json!({"Height": rows, "Width": columns}).to_string())
         }

@@ -20,10 +20,12 @@ use crate::{
 };
 
 pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
-    let (pod, node) = (&subject.value, meta::str_at(&subject.value, &["spec", "nodeName"]));
+    let pod = &subject.value;
+    let node = meta::str_at(&subject.value, &["spec", "nodeName"]);
     let logs = subject.may(view, "get", "log").await.then(|| subject.reference.below("logs"));
     let addresses: Vec<String> =
         meta::list_at(pod, &["status", "podIPs"]).iter().map(|entry| plain(&entry["ip"])).collect();
+
     let list = [
         ("Node", html! { @if !node.is_empty() { (link(&ObjectRef::new("nodes", "", node))) } }),
         ("Address", html! { (addresses.join(", ")) }),
@@ -31,6 +33,7 @@ pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError>
         ("QoS class", html! { (plain(&pod["status"]["qosClass"])) }),
         ("Priority class", html! { (plain(&pod["spec"]["priorityClassName"])) }),
     ];
+
     Ok(html! {
         @if let Some(message) = pod["status"]["message"].as_str() { p.notice.failed { (message) } }
         @if node.is_empty() { (pending::reasons(view, pod).await?) }
@@ -40,10 +43,13 @@ pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError>
 }
 
 fn container(view: &View, container: Container, logs: Option<&str>) -> Markup {
-    let (summary, spec, last) = (container.summary(), container.spec, &container.status["lastState"]["terminated"]);
+    let summary = container.summary();
+    let spec = container.spec;
+    let last = &container.status["lastState"]["terminated"];
+
     let words = ["command", "args"].into_iter().flat_map(|field| meta::list_at(spec, &[field])).map(plain);
-    let (command, started) =
-        (words.collect::<Vec<_>>().join(" "), timestamp(&container.status["state"]["running"]["startedAt"]));
+    let command = words.collect::<Vec<_>>().join(" ");
+    let started = timestamp(&container.status["state"]["running"]["startedAt"]);
     let ports = meta::list_at(spec, &["ports"])
         .iter()
         .map(|port| format!("{}/{}", port["containerPort"], plain(&port["protocol"])));
@@ -52,6 +58,7 @@ fn container(view: &View, container: Container, logs: Option<&str>) -> Markup {
         html! { (amounts.map(|(name, amount)| format!("{name} {}", plain(amount))).collect::<Vec<_>>().join(", ")) }
     };
     let previous_log = logs.map(|logs| with_query(logs, [("container", container.name()), ("previous", "on")]));
+
     let list = [
         ("Image", html! { (summary.image) }),
         ("Command", html! { @if !command.is_empty() { pre { (command) } } }),
@@ -71,6 +78,7 @@ fn container(view: &View, container: Container, logs: Option<&str>) -> Markup {
         ("Readiness probe", probe(&spec["readinessProbe"])),
         ("Liveness probe", probe(&spec["livenessProbe"])),
     ];
+
     html! {
         section.card id=(format!("container-{}", summary.name)) {
             div.title {
@@ -85,7 +93,8 @@ fn container(view: &View, container: Container, logs: Option<&str>) -> Markup {
 }
 
 fn probe(probe: &Value) -> Markup {
-    let (get, number) = (&probe["httpGet"], |field: &str| probe[field].as_i64().unwrap_or(0));
+    let get = &probe["httpGet"];
+    let number = |field: &str| probe[field].as_i64().unwrap_or(0);
     let action = match probe {
         Value::Null => return html! {},
         _ if get.is_object() => format!("GET :{}{}", plain(&get["port"]), plain(&get["path"])),
@@ -93,6 +102,7 @@ fn probe(probe: &Value) -> Markup {
         _ if probe["grpc"].is_object() => format!("gRPC :{}", plain(&probe["grpc"]["port"])),
         _ => meta::list_at(probe, &["exec", "command"]).iter().map(plain).collect::<Vec<_>>().join(" "),
     };
+
     html! {
         code { (action) }
         span.muted { " every " (number("periodSeconds")) " s, timeout " (number("timeoutSeconds")) " s, fails after " (number("failureThreshold")) }

@@ -44,6 +44,7 @@ fn by_node(view: &View, pod: &Value, explanation: &Explanation) -> Markup {
         }
         Explanation::Unfit(rejections) => rejections,
     };
+
     let paging = paging(view, rejections.len(), PAGE_NODES);
     let rows = html! {
         @for rejection in &rejections[paging.range.clone()] {
@@ -63,13 +64,20 @@ async fn explain(view: &View, pod: &Value) -> Result<Option<Explanation>, ApiErr
         |error: serde_json::Error| ApiError::rejected(422, format!("failed to run the scheduler's filters: {error}"));
     let placed = Selection::of("/api/v1/pods".to_owned()).with_fields(PlacedPod::FIELDS);
     let Some(placed) = if_permitted(view.collection::<PlacedPod>(placed).await)? else { return Ok(None) };
+
     let has_claim = |volume: &Value| volume["persistentVolumeClaim"].is_object() || volume["ephemeral"].is_object();
     let needs_volumes = meta::list_at(pod, &["spec", "volumes"]).iter().any(has_claim);
+
     let mut cluster = Cluster::default();
     for resource in Cluster::RESOURCES.into_iter().filter(|id| needs_volumes || matches!(*id, "nodes" | "namespaces")) {
         let Some(objects) = if_permitted(view.objects(resource, "").await)? else { return Ok(None) };
-        objects.iter().try_for_each(|object| cluster.add(resource, object)).map_err(invalid)?;
+        for object in objects.iter() {
+            cluster.add(resource, object).map_err(invalid)?;
+        }
     }
-    placed.iter().for_each(|placed| cluster.place(placed));
+    for placed_pod in placed.iter() {
+        cluster.place(placed_pod);
+    }
+
     cluster.explain(pod).map(Some).map_err(invalid)
 }
