@@ -54,12 +54,14 @@ pub fn parse_nanos(text: &str) -> Result<i64, Error> {
         let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let (unit, after) = after.split_at(unit_end);
         let (_, nanos) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?;
+
         total += scaled(number, *nanos).ok_or_else(error)?;
         if total > i128::from(i64::MAX) + 1 {
             return Err(error());
         }
         rest = after;
     }
+
     i64::try_from(if negative { -total } else { total }).map_err(|_| error())
 }
 

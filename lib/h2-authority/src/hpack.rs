@@ -56,6 +56,7 @@ pub fn authority(bytes: &[u8], from: usize) -> Option<Literal> {
         if !has_value {
             continue;
         }
+
         let is_authority = match index {
             0 => fields.string()?.text().is_some_and(|name| name == AUTHORITY),
             index => index == AUTHORITY_INDEX,
@@ -105,6 +106,7 @@ impl<'b> Fields<'b> {
         if value < all_set {
             return Some(value);
         }
+
         for number in 0..INTEGER_BYTES_MAX {
             let byte = self.take(1)?[0];
             value += usize::from(byte & LOW_BITS) << (7 * number);
@@ -133,19 +135,22 @@ impl Coded<'_> {
         if !self.is_huffman {
             return Some(self.bytes.to_vec());
         }
+
         let mut text = Vec::new();
         // The bits since the last character: how many, and how far they are above the first code of that length.
-        let (mut bits, mut above) = (0, 0);
+        let mut bits = 0;
+        let mut above = 0;
         for bit in self.bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| (byte >> shift) & 1)) {
             let characters = CHARACTERS.get(bits)?;
             above = 2 * above + usize::from(bit);
-            (bits, above) = match characters.get(above) {
-                Some(character) => {
-                    text.push(*character);
-                    (0, 0)
-                }
-                None => (bits + 1, above - characters.len()),
-            };
+            if let Some(character) = characters.get(above) {
+                text.push(*character);
+                bits = 0;
+                above = 0;
+            } else {
+                bits += 1;
+                above -= characters.len();
+            }
         }
         Some(text)
     }
@@ -179,7 +184,8 @@ mod tests {
     #[test]
     fn strings_of_any_length_round_trip() {
         for length in [0, 126, 127, 128, 254, 255, 256, 16_510, 16_511] {
-            let (mut block, text) = (vec![0x41], vec![b'x'; length]);
+            let mut block = vec![0x41];
+            let text = vec![b'x'; length];
             put_literal(&mut block, &text);
             assert_eq!(authority(&block, 0), Some(Literal { place: 1..block.len(), text }));
         }

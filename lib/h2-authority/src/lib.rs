@@ -60,6 +60,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewriting<S> {
                 this.rewriter = None;
                 break;
             }
+
+            // The caller's buffer serves as scratch space: the bytes reach the caller through the rewriter.
             let before = into.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(cx, into))?;
             match &into.filled()[before..] {
@@ -68,6 +70,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewriting<S> {
             }
             into.set_filled(before);
         }
+
         Pin::new(&mut this.stream).poll_read(cx, into)
     }
 }
@@ -120,6 +123,7 @@ impl AuthorityRewriter {
                 self.stage = Stage::Over;
             }
         }
+
         while matches!(self.stage, Stage::BeforeRequests | Stage::Rewriting)
             && let [high, middle, low, kind, ..] = self.held[..]
         {
@@ -132,6 +136,7 @@ impl AuthorityRewriter {
                 frame_bytes => self.pass(frame_bytes),
             }
         }
+
         if self.stage == Stage::Over {
             self.end();
         }
@@ -168,10 +173,12 @@ fn rewrite(frame: &[u8]) -> Option<Vec<u8>> {
     if text.is_empty() || Authority::try_from(&text[..]).is_ok() {
         return None;
     }
+
     let name: Vec<u8> = text.iter().map(|&byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' }).collect();
     let mut rewritten = frame[..place.start].to_vec();
     hpack::put_literal(&mut rewritten, &name);
     rewritten.extend_from_slice(&frame[place.end..]);
+
     let payload_bytes = rewritten.len() - HEAD_BYTES;
     (&mut rewritten[..LENGTH_BYTES]).put_uint(payload_bytes as u64, LENGTH_BYTES);
     Some(rewritten)
@@ -180,7 +187,9 @@ fn rewrite(frame: &[u8]) -> Option<Vec<u8>> {
 /// The bytes that the server reads from a connection that sends these pieces and closes.
 pub fn mend_authorities<'p>(pieces: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
     let mut rewriter = AuthorityRewriter::default();
-    pieces.into_iter().for_each(|piece| rewriter.feed(piece));
+    for piece in pieces {
+        rewriter.feed(piece);
+    }
     rewriter.end();
     rewriter.ready.into()
 }

@@ -147,6 +147,7 @@ impl Signer {
             (Some(pair), _) => pair.public().to_vec(),
             (None, Some(given)) => given,
         };
+
         let check = method.check();
         Ok(Self { name: name.to_owned(), keys: Keys::Pair { pair, public, check } })
     }
@@ -166,6 +167,7 @@ impl Signer {
             Keys::Secret(key) => return Ok(hmac::sign(key, message).as_ref().to_vec()),
             Keys::Pair { pair, .. } => pair.as_ref().ok_or(Error::VerifyOnly)?,
         };
+
         match pair {
             Pair::Ed25519(pair) => Ok(pair.sign(message).as_ref().to_vec()),
             Pair::Ecdsa(pair) => {

@@ -43,6 +43,7 @@ pub fn missing_packages() -> Vec<&'static str> {
     if !Path::new(CNI_BIN_DIR).join("ptp").exists() {
         missing.push("containernetworking-plugins");
     }
+
     missing.sort_unstable();
     missing.dedup();
     missing
@@ -65,6 +66,7 @@ pub fn check_kernel() -> Result<()> {
         );
     }
     check_probe_packages(&missing_packages())?;
+
     let probe = format!("xebec-probe-{}", std::process::id());
     if !shell::succeeds("ip", &["netns", "add", &probe]) {
         bail!("this kernel (or sandbox) does not allow network namespaces: `ip netns add` failed");
@@ -72,12 +74,14 @@ pub fn check_kernel() -> Result<()> {
     let nftables = shell::succeeds("ip", &["netns", "exec", &probe, "nft", "add", "table", "ip", "probe"]);
     let veth = shell::succeeds("ip", &["-n", &probe, "link", "add", "pv0", "type", "veth", "peer", "name", "pv1"]);
     shell::run("ip", &["netns", "del", &probe])?;
+
     if !nftables {
         bail!("this kernel has no nftables (module nf_tables), which the service proxy needs");
     }
     if !veth {
         bail!("this kernel has no virtual Ethernet pairs (module veth), which connect the hosts");
     }
+
     let filesystems = std::fs::read_to_string("/proc/filesystems")?;
     if !filesystems.contains("overlay") && !shell::succeeds("modprobe", &["overlay"]) {
         bail!("this kernel has no overlay file system (module overlay), which containers' images need");
@@ -136,7 +140,8 @@ mod tests {
     fn an_address_to_come_is_in_use_by_who_listens_on_all() {
         let to_come = |port| SocketAddr::new(Ipv4Addr::new(198, 51, 100, 1).into(), port);
         let listen = |address: Ipv4Addr| TcpListener::bind((address, 0)).unwrap();
-        let (on_all, on_one) = (listen(Ipv4Addr::UNSPECIFIED), listen(Ipv4Addr::LOCALHOST));
+        let on_all = listen(Ipv4Addr::UNSPECIFIED);
+        let on_one = listen(Ipv4Addr::LOCALHOST);
         let refusal = check_port_free(to_come(on_all.local_addr().unwrap().port())).unwrap_err();
         assert!(refusal.to_string().contains("is in use"));
         check_port_free(to_come(on_one.local_addr().unwrap().port())).unwrap();

@@ -85,11 +85,13 @@ impl Slot {
         if self.pid().is_some() {
             return Ok(false);
         }
+
         let output = OpenOptions::new()
             .create(true)
             .append(true)
             .open(&self.log)
             .with_context(|| format!("cannot write {}", self.log.display()))?;
+
         // setsid and nsenter both exec in place, so the child's pid is the program's. Only the network namespace is
         // entered: mounts must be seen by container runtime and node agent alike.
         let mut command = Command::new("setsid");
@@ -104,9 +106,11 @@ impl Slot {
             .stderr(output)
             .spawn()
             .with_context(|| format!("cannot start {}", launch.argv.join(" ")))?;
+
         let pid = i32::try_from(child.id())?;
         let start_ticks = start_ticks(pid).with_context(|| format!("{} exited immediately", launch.argv[0]))?;
         fs::write(&self.record, serde_json::to_vec(&Record { pid, start_ticks })?)?;
+
         // Reaped, or every process that a long chaos run kills would stay a zombie until the run ends.
         std::thread::Builder::new().name("reaper".to_owned()).spawn(move || child.wait())?;
         Ok(true)

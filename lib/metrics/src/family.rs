@@ -58,6 +58,7 @@ pub fn encode_families(prefixes: &[&str]) -> String {
         if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
             let mut own = String::new();
             text::encode_registry(&mut own, registry).expect("writing to a String cannot fail");
+
             // The library writes OpenMetrics, where a counter's samples end in `_total` and its metadata does not. Upstream
             // has counters with and without that suffix.
             let base = name.trim_end_matches("_total");
@@ -71,7 +72,7 @@ pub fn encode_families(prefixes: &[&str]) -> String {
     encoded
 }
 
-/// A counter.
+/// A Prometheus counter: a value that only grows, for each set of labels.
 pub struct Counter {
     name: &'static str,
     help: &'static str,
@@ -93,7 +94,7 @@ impl Counter {
     }
 }
 
-/// A gauge.
+/// A Prometheus gauge: a value that may rise and fall, for each set of labels.
 pub struct Gauge {
     name: &'static str,
     help: &'static str,
@@ -129,7 +130,7 @@ impl MetricConstructor<histogram::Histogram> for Buckets {
     }
 }
 
-/// A histogram.
+/// A Prometheus histogram: observations counted in buckets, for each set of labels.
 pub struct Histogram {
     name: &'static str,
     help: &'static str,

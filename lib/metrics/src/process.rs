@@ -16,7 +16,8 @@ const RESIDENT_PAGES: usize = 21;
 /// The name, help text and value of each metric that is available. A name that ends in `_total` is a counter's.
 pub fn samples() -> Vec<(&'static str, &'static str, f64)> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let (stat, limits) = (read("/proc/self/stat"), read("/proc/self/limits"));
+    let stat = read("/proc/self/stat");
+    let limits = read("/proc/self/limits");
     let fields: Vec<&str> =
         stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
     let field = |place: usize| fields.get(place)?.parse::<f64>().ok();
@@ -24,10 +25,12 @@ pub fn samples() -> Vec<(&'static str, &'static str, f64)> {
         let limit = limits.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next())?;
         if limit == "unlimited" { Some(u64::MAX as f64) } else { limit.parse().ok() }
     };
+
     let cpu = field(USER_TICKS).zip(field(SYSTEM_TICKS)).map(|(user, system)| (user + system) / TICKS_PER_SECOND);
     let booted = read("/proc/stat").lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse::<f64>().ok());
     let started = booted.zip(field(START_TICKS)).map(|(booted, ticks)| booted + ticks / TICKS_PER_SECOND);
     let open = fs::read_dir("/proc/self/fd").ok().map(|open| open.count() as f64);
+
     let all = [
         ("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.", cpu),
         ("process_virtual_memory_bytes", "Virtual memory size in bytes.", field(VIRTUAL_BYTES)),

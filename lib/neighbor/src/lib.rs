@@ -27,12 +27,13 @@ const TARGET_LINK_ADDRESS: [u8; 2] = [2, 1];
 pub fn parse_arp(frame: &[u8]) -> Option<(Heard, (Mac, Ipv4Addr))> {
     let arp = frame.get(12..42)?.strip_prefix(&ARP_HEADER)?;
     let address = |at: usize| <[u8; 4]>::try_from(&arp[at..at + 4]).ok().map(Ipv4Addr::from);
-    let (mac, sender, target) = (arp[2..8].try_into().ok()?, address(8)?, address(18)?);
+    let mac = arp[2..8].try_into().ok()?;
+    let sender = address(8)?;
+    let target = address(18)?;
+
     let is_request = arp[..2] == [0, 1] && sender != target;
-    Some((
-        if is_request { Heard::Request(target.into()) } else { Heard::Announcement(sender.into(), mac) },
-        (mac, sender),
-    ))
+    let heard = if is_request { Heard::Request(target.into()) } else { Heard::Announcement(sender.into(), mac) };
+    Some((heard, (mac, sender)))
 }
 
 /// An Ethernet frame that says that `mac` has `address`: a reply to one host, or an announcement (RFC 5227, section 2.3).
@@ -91,7 +92,9 @@ mod tests {
 
     #[test]
     fn packets_are_read_as_they_were_written() {
-        let (mac, ipv4, ipv6) = ([2; 6], Ipv4Addr::new(192, 0, 2, 1), "2001:db8::ab:cdef".parse().unwrap());
+        let mac = [2; 6];
+        let ipv4 = Ipv4Addr::new(192, 0, 2, 1);
+        let ipv6 = "2001:db8::ab:cdef".parse().unwrap();
         assert_eq!(parse_arp(&arp(mac, ipv4, None)), Some((Heard::Announcement(ipv4.into(), mac), (mac, ipv4))));
         assert_eq!(parse_ndp(&advertisement(mac, ipv6, false)), Some(Heard::Announcement(ipv6.into(), mac)));
         assert_eq!((parse_arp(&[0; 41]), parse_ndp(&[135; 23])), (None, None));

@@ -109,6 +109,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
             this.buffer.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
+
         loop {
             let waiting = this.buffer.len();
             let parts = [IoSlice::new(&this.buffer), IoSlice::new(bytes)];
@@ -116,6 +117,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
             if sent == 0 {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
+
             this.buffer.advance(sent.min(waiting));
             if sent > waiting {
                 this.buffer = BytesMut::new();

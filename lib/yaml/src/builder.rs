@@ -118,20 +118,24 @@ impl Builder {
         if self.maps > MAPS_MAX || self.values > VALUES_MAX {
             return Err(Error::TooLarge);
         }
+
         if anchor != 0 {
             self.anchors.insert(anchor, copy(&node, &mut self.copied_bytes)?);
         }
+
         let Some(parent) = self.open.last_mut() else {
             self.document.value = node.value;
             return Ok(());
         };
         parent.node.bytes += node.bytes;
         parent.node.depth = parent.node.depth.max(node.depth + 1);
+
         match (&mut parent.node.value, parent.key.take()) {
             (Value::Array(items), _) => items.push(node.value),
             (Value::Object(map), Some(key)) if key.is_merge_key => merge(map, node, &mut parent.merged)?,
             (Value::Object(map), Some(key)) => {
-                let (key, duplicates) = (key_text(key)?, &mut self.document.duplicate_keys);
+                let key = key_text(key)?;
+                let duplicates = &mut self.document.duplicate_keys;
                 if map.contains_key(&key) && !parent.merged.remove(&key) && duplicates.len() < DUPLICATE_KEYS_MAX {
                     duplicates.push(format!("line {}: key {key:?} already set in map", node.line));
                 }
@@ -162,6 +166,7 @@ fn merge(map: &mut Map<String, Value>, source: Node, merged: &mut HashSet<String
         Value::Array(items) => items,
         other => vec![other],
     };
+
     for item in sources.into_iter().rev() {
         let Value::Object(entries) = item else {
             return Err(invalid(source.line, "map merge requires map or sequence of maps as the value"));
