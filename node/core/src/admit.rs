@@ -52,11 +52,13 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>) -> Opti
 pub fn short_resource(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<(String, String)> {
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref()).map(resources::amounts);
     let requests = |pod: &Pod| resources::pod_requests(pod).into_iter().chain([("pods".to_owned(), 1)]);
+
     let mut used = resources::Amounts::new();
     for (name, amount) in others.iter().flat_map(|other| requests(other)) {
         let sum = used.entry(name).or_default();
         *sum = sum.saturating_add(amount);
     }
+
     for (name, wanted) in requests(pod).filter(|(_, wanted)| *wanted > 0) {
         let capacity = match allocatable.as_ref()?.get(&name) {
             Some(capacity) => *capacity,
@@ -64,6 +66,7 @@ pub fn short_resource(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<(String
             // Any other resource that the node does not list is cluster-wide, and a scheduler extender's to count.
             None => continue,
         };
+
         let used = used.get(&name).copied().unwrap_or(0);
         if used.saturating_add(wanted) > capacity {
             let message = format!(
@@ -91,6 +94,7 @@ pub fn misfit(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<Rejection> {
             "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector".into(),
         );
     }
+
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
     let found = taints.find(|each| each.effect == "NoExecute" && !taint::is_tolerated(each, tolerations))?;

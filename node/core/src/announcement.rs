@@ -21,7 +21,11 @@ const SKEW_MAX_MILLIS: u64 = 800;
 pub fn addresses(service: &Service) -> Vec<IpAddr> {
     let is_ours =
         service.metadata.annotations.as_ref().is_some_and(|all| all.get(ANNOTATION).is_some_and(|by| by == "metal"));
-    let status = service.status.as_ref().filter(|_| is_ours).and_then(|status| status.load_balancer.as_ref());
+    if !is_ours {
+        return Vec::new();
+    }
+
+    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     status
         .into_iter()
         .flat_map(|status| status.ingress.iter().flatten())

@@ -22,6 +22,7 @@ pub fn conflist(pod_cidrs: &[IpNet], mtu: u32, leases_dir: &str) -> String {
             IpNet::V6(_) => json!({"dst": "::/0"}),
         })
         .collect();
+
     let mut ptp = json!({
         "type": "ptp",
         "ipMasq": false,
@@ -30,6 +31,7 @@ pub fn conflist(pod_cidrs: &[IpNet], mtu: u32, leases_dir: &str) -> String {
     if mtu > 0 {
         ptp["mtu"] = json!(mtu);
     }
+
     let list = json!({
         "cniVersion": "0.4.0",
         "name": NETWORK_NAME,

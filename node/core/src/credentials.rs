@@ -48,12 +48,14 @@ pub fn parse(document: &[u8]) -> Result<Keyring, &'static str> {
     let mut value: serde_json::Value = serde_json::from_slice(document).map_err(|_| "invalid JSON")?;
     let entries = value.get_mut("auths").map(serde_json::Value::take).unwrap_or(value);
     let entries: BTreeMap<String, Entry> = serde_json::from_value(entries).map_err(|_| "not a Docker configuration")?;
+
     let read = |(pattern, Entry { mut credential, auth }): (String, Entry)| {
         if !auth.is_empty() {
             let decoded = base64::engine::general_purpose::STANDARD_NO_PAD.decode(auth.trim().trim_end_matches('='));
             let text = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
             let (user, password) = text.split_once(':').ok_or("the auth field is not user:password in base64")?;
-            (credential.username, credential.password) = (user.to_owned(), password.to_owned());
+            credential.username = user.to_owned();
+            credential.password = password.to_owned();
         }
         Ok((pattern, credential))
     };
@@ -106,10 +108,13 @@ pub fn matches(pattern: &str, image: &str) -> bool {
         let (name, port) = host.rsplit_once(':').unwrap_or((host, ""));
         (name.split('.').collect(), port)
     }
+
     let repository = repository(image);
     let (host, path) = repository.split_once('/').unwrap_or_default();
     let (pattern_host, prefix) = split_pattern(pattern);
-    let ((globs, pattern_port), (labels, port)) = (labels_and_port(pattern_host), labels_and_port(host));
+    let (globs, pattern_port) = labels_and_port(pattern_host);
+    let (labels, port) = labels_and_port(host);
+
     pattern_port == port
         && globs.len() == labels.len()
         && globs.iter().zip(labels).all(|(glob, label)| glob_matches(glob, label))

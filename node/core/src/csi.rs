@@ -72,11 +72,13 @@ pub fn pending_expansion(claim: &PersistentVolumeClaim) -> Option<(i64, Value)> 
     let step = status.allocated_resource_statuses.as_ref().and_then(|all| all.get("storage"));
     let is_pending = conditions.iter().any(|condition| condition.type_ == "FileSystemResizePending")
         || step.is_some_and(|step| matches!(step.as_str(), "NodeResizePending" | "NodeResizeInProgress"));
-    if step.is_some_and(|step| step == "NodeResizeInfeasible") {
+    if !is_pending || step.is_some_and(|step| step == "NodeResizeInfeasible") {
         return None;
     }
+
     let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref();
-    let size = status.allocated_resources.as_ref().or(requests)?.get("storage").filter(|_| is_pending)?;
+    let size = status.allocated_resources.as_ref().or(requests)?.get("storage")?;
+
     let kept: Vec<_> = conditions.iter().filter(|condition| !condition.type_.contains("Resiz")).collect();
     let status = json!({"capacity": {"storage": size}, "conditions": kept, "allocatedResourceStatuses": null});
     Some((

@@ -112,16 +112,20 @@ impl Inventory {
             let selected = self.assignments.iter().filter(|each| each.resource == resource && selects(each));
             selected.flat_map(|each| each.device_ids.clone()).collect()
         };
+
         let own = ids(&|each| each.pod_uid == pod::uid(pod) && each.container == container);
         if let Some(id) = own.difference(&healthy).next() {
             return Err(format!("the assigned device {id} of {resource} is unhealthy, or its plugin is not running"));
         }
+
         // An init container has exited before the next container starts, and the scheduler counts on that.
         let has_exited = |each: &Assignment| {
             each.pod_uid == pod::uid(pod) && pod::long_running_containers(pod).all(|spec| spec.name != each.container)
         };
         let reusable = &(&ids(&has_exited) - &ids(&|each| !has_exited(each))) & &healthy;
-        let (required, free) = (if own.is_empty() { reusable } else { own }, &healthy - &ids(&|_| true));
+        let required = if own.is_empty() { reusable } else { own };
+        let free = &healthy - &ids(&|_| true);
+
         match required.len() + free.len() {
             available if available < count => Err(format!(
                 "requested number of devices unavailable for {resource}. Requested: {count}, Available: {available}"

@@ -175,6 +175,7 @@ impl Records {
         let name = service.metadata.name.clone().unwrap_or_default();
         self.remove(&namespace, &name);
         let Some(entry) = entry(service, slices) else { return };
+
         let service_name = format!("{name}.{namespace}.svc.{}", self.domain);
         let of_service = entry.cluster_ips().iter().map(|address| (*address, service_name.clone()));
         let of_backends =
@@ -182,12 +183,14 @@ impl Records {
         for (address, pointer) in of_service.chain(of_backends) {
             self.reverse.entry(address).or_default().insert((pointer, namespace.clone(), name.clone()));
         }
+
         self.services.insert((namespace, name), entry);
     }
 
     /// Removes the records of one Service.
     pub fn remove(&mut self, namespace: &str, name: &str) {
         let Some(entry) = self.services.remove(&(namespace.to_owned(), name.to_owned())) else { return };
+
         let of_backends = entry.backends().iter().map(|backend| backend.address);
         for address in entry.cluster_ips().iter().copied().chain(of_backends) {
             if let Some(names) = self.reverse.get_mut(&address) {
@@ -210,6 +213,7 @@ impl Records {
         if name == self.domain {
             return self.answer_apex(kind);
         }
+
         let Some(inner) = name.strip_suffix(&self.domain).and_then(|rest| rest.strip_suffix('.')) else {
             return Answer::NotOurs;
         };
@@ -254,6 +258,7 @@ impl Records {
         let Some(entry) = self.services.get(&(namespace.to_owned(), service.to_owned())) else {
             return Answer::NoName;
         };
+
         let base = format!("{service}.{namespace}.svc.{}", self.domain);
         match (head, entry) {
             ([], Entry::External(target)) => self.answer_alias(name, target, kind),
@@ -388,9 +393,11 @@ fn locations(name: &str, base: &str, entry: &Entry, wanted: &dyn Fn(&Port) -> bo
         }
         Entry::External(_) => {}
     }
+
     let places: BTreeSet<(u16, &String)> = targets.iter().map(|(port, host, _)| (*port, host)).collect();
     let weight = u16::try_from(places.len()).map_or(1, |count| (100 / count.max(1)).max(1));
     let location = |(port, target): (u16, &String)| record(name, Data::Srv { weight, port, target: target.clone() });
+
     let hosts: BTreeSet<(&String, IpAddr)> = targets.iter().map(|(_, host, address)| (host, *address)).collect();
     let additionals = hosts.into_iter().map(|(host, address)| record(host, Data::from(address))).collect();
     (places.into_iter().map(location).collect(), additionals)
@@ -420,12 +427,14 @@ fn entry<'a>(service: &Service, slices: impl IntoIterator<Item = &'a EndpointSli
     if spec.cluster_ip.as_deref() == Some("None") {
         return Some(Entry::Headless(backends(slices)));
     }
+
     let families = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     let addresses: BTreeSet<IpAddr> = families.filter_map(|address| address.parse().ok()).collect();
     let ports = spec.ports.iter().flatten().filter_map(|port| {
         let number = u16::try_from(port.port).ok()?;
         Some(self::port(port.name.as_deref(), port.protocol.as_deref(), number))
     });
+
     Some(Entry::Cluster {
         addresses: addresses.into_iter().collect(),
         ports: ports.collect(),
@@ -453,6 +462,7 @@ fn backends<'a>(slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Vec<Back
                 Some(port(candidate.name.as_deref(), candidate.protocol.as_deref(), number))
             })
             .collect();
+
         for endpoint in &slice.endpoints {
             // Ready ones only; `publishNotReadyAddresses` has made the others ready in the slice already.
             if endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) == Some(false) {

@@ -87,6 +87,7 @@ pub fn expand_within(
 ) -> Result<String, TooLarge> {
     // No reference begins in this tail, and each `$(` there would search all of it.
     let unclosed_bytes = text.len() - text.rfind(')').unwrap_or(0);
+
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -112,6 +113,7 @@ pub fn expand_within(
             rest = &rest[1..];
         }
     }
+
     out.push_str(rest);
     Ok(out)
 }
@@ -143,6 +145,7 @@ pub fn environment_within(
             order.push(name);
         }
     };
+
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         let (data, kind, name, optional) = if let Some(config) = &source.config_map_ref {
@@ -152,6 +155,7 @@ pub fn environment_within(
         } else {
             continue;
         };
+
         match data {
             Some(data) => {
                 for (key, value) in data {
@@ -164,6 +168,7 @@ pub fn environment_within(
             None => return Err(BuildError::Invalid(Error::NoObject { kind, name: name.clone() })),
         }
     }
+
     let links = service_links(pod, services);
     // `$(NAME)` sees service links, but a variable of the pod wins over a link.
     let mut visible: BTreeMap<String, String> = links.iter().cloned().collect();
@@ -181,11 +186,13 @@ pub fn environment_within(
         visible.insert(variable.name.clone(), value.clone());
         set(variable.name.clone(), value, &mut known);
     }
+
     for (name, value) in links {
         if !known.contains_key(&name) {
             set(name, value, &mut known);
         }
     }
+
     Ok(order.into_iter().filter_map(|name| known.remove(&name).map(|value| (name, value))).collect())
 }
 
@@ -202,6 +209,7 @@ fn source_value(
     if let Some(resource) = &source.resource_field_ref {
         return Ok(Some(resource_value(pod, container, resource, facts)));
     }
+
     let (data, kinds, name, key, optional) = if let Some(config) = &source.config_map_key_ref {
         (objects.config_maps.get(&config.name), ("configmap", "ConfigMap"), &config.name, &config.key, config.optional)
     } else if let Some(secret) = &source.secret_key_ref {
@@ -209,6 +217,7 @@ fn source_value(
     } else {
         return Ok(Some(String::new()));
     };
+
     match data.map(|data| data.get(key)) {
         Some(Some(value)) => Ok(Some(String::from_utf8_lossy(value).into_owned())),
         _ if optional == Some(true) => Ok(None),
@@ -231,6 +240,7 @@ pub fn field_value(pod: &Pod, field: &ObjectFieldSelector, facts: &DownwardValue
     };
     let subscript = |prefix: &str| path.strip_prefix(prefix)?.strip_suffix("']");
     let metadata = &pod.metadata;
+
     Ok(match path {
         "metadata.name" => pod::name(pod).to_owned(),
         "metadata.namespace" => pod::namespace(pod).to_owned(),
@@ -301,6 +311,7 @@ pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector,
     let resources = container.resources.as_ref();
     let limits = resources.and_then(|resources| resources.limits.as_ref());
     let list = if list == "limits" { limits } else { resources.and_then(|resources| resources.requests.as_ref()) };
+
     let amount = if name == "cpu" { resources::milli_value } else { resources::whole_value };
     let positive = |quantity| Some(amount(quantity)).filter(|amount| *amount > 0);
     let value = list.and_then(|list| list.get(name)).and_then(positive).unwrap_or(match field.resource.as_str() {
@@ -308,6 +319,7 @@ pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector,
         "limits.memory" => facts.node_memory_bytes,
         _ => 0,
     });
+
     let divisor = field.divisor.as_ref().and_then(positive).unwrap_or(if name == "cpu" { 1000 } else { 1 });
     value.unsigned_abs().div_ceil(divisor.unsigned_abs()).to_string()
 }
@@ -316,9 +328,11 @@ pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector,
 fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
     let all = pod::spec(pod).enable_service_links.unwrap_or(true);
     let mut links = Vec::new();
+
     // The pod's own namespace comes first, since its Service `kubernetes` hides the default one.
     let mut services = services.to_vec();
     services.sort_by_key(|service| service.metadata.namespace.as_deref() != Some(pod::namespace(pod)));
+
     let mut linked = BTreeSet::new();
     for service in services {
         let name = service.metadata.name.as_deref().unwrap_or_default();
@@ -327,6 +341,7 @@ fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
         if !is_api && (!all || namespace != pod::namespace(pod)) {
             continue;
         }
+
         let Some(spec) = &service.spec else { continue };
         let Some(ip) = spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty() && *ip != "None") else { continue };
         let prefix = name.to_uppercase().replace('-', "_");
@@ -335,6 +350,7 @@ fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
         if !linked.insert(name) {
             continue;
         }
+
         let host = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
         links.push((format!("{prefix}_SERVICE_HOST"), ip.to_owned()));
         links.push((format!("{prefix}_SERVICE_PORT"), first.port.to_string()));
@@ -344,6 +360,7 @@ fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
                 links.push((format!("{prefix}_SERVICE_PORT_{port_name}"), port.port.to_string()));
             }
         }
+
         let url = |port: &k8s_openapi::api::core::v1::ServicePort| {
             let protocol = port.protocol.as_deref().unwrap_or("TCP").to_lowercase();
             (format!("{protocol}://{host}:{}", port.port), protocol)

@@ -138,6 +138,7 @@ pub fn volume_files_within(
                     expiration_seconds: source.expiration_seconds.unwrap_or(3600),
                 };
                 let token = tokens.get(&projection).ok_or_else(|| Error::Token(projection.audience.clone()))?;
+
                 // Only its owner or the pod's group can read a token, where either is known.
                 let has_group =
                     pod::spec(pod).security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
@@ -149,6 +150,7 @@ pub fn volume_files_within(
     } else {
         return Ok(None);
     }
+
     Ok(Some(files.files))
 }
 
@@ -180,6 +182,7 @@ fn add(
         }
         return Ok(());
     };
+
     for item in items {
         match data.get(&item.key) {
             Some(value) => {
@@ -208,6 +211,7 @@ fn downward(
         } else {
             continue;
         };
+
         let file = File { content: content.into_bytes(), mode: item.mode.unwrap_or(mode) };
         files.insert(&item.path, file)?;
     }

@@ -41,15 +41,21 @@ pub fn collect(
     if size_bytes == 0 || used_bytes < part(policy.high_percent) {
         return Vec::new();
     }
-    let mut to_free = used_bytes.saturating_sub(part(policy.low_percent));
+
+    // Least recently used first.
     unused.retain(|image| now.duration_since(image.since) >= AGE_MIN);
     unused.sort_by(|a, b| (a.used, a.since, &a.id).cmp(&(b.used, b.since, &b.id)));
-    let needed = unused.into_iter().take_while(|image| {
-        let goes = to_free > 0;
+
+    let mut to_free = used_bytes.saturating_sub(part(policy.low_percent));
+    let mut ids = Vec::new();
+    for image in unused {
+        if to_free == 0 {
+            break;
+        }
         to_free = to_free.saturating_sub(image.size_bytes);
-        goes
-    });
-    needed.map(|image| image.id).collect()
+        ids.push(image.id);
+    }
+    ids
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub fn restore(pod: &Pod, actual: Actual) -> Actual {
         for state in [&status.state, &status.last_state].into_iter().flatten() {
             let Some(lost) = rebuild(status, state, &actual) else { continue };
             let known: Vec<&Container> = containers.iter().filter(|each| each.name == lost.name).collect();
+
             // Only the last two runs are shown; an earlier one was removed on purpose.
             let later_runs = known.iter().filter(|each| each.restart_count >= lost.restart_count).count();
             if later_runs < 2 && known.iter().all(|each| each.id != lost.id && each.restart_count != lost.restart_count)
@@ -23,6 +24,7 @@ pub fn restore(pod: &Pod, actual: Actual) -> Actual {
             }
         }
     }
+
     Actual::new(actual.sandboxes, containers)
 }
 
@@ -45,6 +47,7 @@ fn rebuild(status: &ContainerStatus, state: &ContainerState, actual: &Actual) ->
         },
         None => state.terminated.clone()?,
     };
+
     let is_previous = end.container_id != status.container_id;
     let started_at = end.started_at.map(|time| time.0);
     let created_at = started_at.unwrap_or(Timestamp::UNIX_EPOCH);

@@ -116,6 +116,7 @@ pub fn render(policies: &[&Policy], pods: &[(&Pod, Vec<IpAddr>)]) -> Rendered {
             truncated.insert(name.to_owned());
         }
     }
+
     Rendered { has_egress: table.chains.contains_key("egress"), transaction: table.transaction(), truncated }
 }
 
@@ -228,6 +229,7 @@ impl<'a> Namespace<'a> {
             };
             statements.extend(port_matches.iter().map(|port_match| format!("{peer_match}{port_match}accept")));
         }
+
         self.charge(statements.len() * RULE_COST)?;
         Some(statements)
     }

@@ -229,15 +229,18 @@ pub fn intent_after(history: &History, pod: &Pod, actual: &Actual, now: Timestam
         let grace_seconds = pod.metadata.deletion_grace_period_seconds.unwrap_or(grace);
         return Intent::Terminate { cause: Cause::Deleted, grace_seconds };
     }
+
     let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
     if matches!(pod::phase(pod), "Succeeded" | "Failed") {
         let cause = if reason == Some("DeadlineExceeded") { Cause::Deadline } else { Cause::Finished };
         return Intent::Terminate { cause, grace_seconds: grace };
     }
+
     if termination::is_recorded(pod) {
         let grace_seconds = if pod::is_evicted(pod) { EVICTION_GRACE_SECONDS.min(grace) } else { grace };
         return Intent::Terminate { cause: Cause::Finished, grace_seconds };
     }
+
     if deadline(pod).is_some_and(|deadline| now >= deadline) {
         return Intent::Terminate { cause: Cause::Deadline, grace_seconds: grace };
     }
@@ -363,12 +366,14 @@ impl Run<'_> {
         let spec = pod::spec(pod);
         // A main container in this sandbox means that initialization was over, whatever was collected since.
         let initialized = spec.containers.iter().any(|main| self.current(&main.name).is_some());
+
         // Ephemeral containers do not wait for the pod's initialization.
         for ephemeral in pod::ephemeral_containers(pod) {
             if self.actual.newest(&ephemeral.name).is_none() {
                 self.start(&ephemeral, 0, None);
             }
         }
+
         let mut gate = Gate::Open;
         for init in pod::init_containers(pod) {
             gate = if pod::is_sidecar(init) {
@@ -382,11 +387,13 @@ impl Run<'_> {
                 break;
             }
         }
+
         if gate == Gate::Open || initialized {
             for main in &spec.containers {
                 self.keep_running(main);
             }
         }
+
         self.actions.extend(self.history.stops(&self.actual.sandboxes[1..]));
         self.collect_garbage();
         self.actions
@@ -420,6 +427,7 @@ impl Run<'_> {
         let Some(newest) = self.actual.newest(&spec.name) else {
             return self.start(spec, 0, None);
         };
+
         let here = newest.sandbox_id == self.sandbox.id;
         match newest.state {
             State::Running | State::Unknown if !here => {
@@ -433,11 +441,13 @@ impl Run<'_> {
             State::Running => self.check_running(spec, &newest.clone()),
             // A crash between making and starting it; nothing ran, so it is no restart.
             State::Created => {
-                let (id, count) = (newest.id.clone(), newest.restart_count);
+                let id = newest.id.clone();
+                let count = newest.restart_count;
                 // Some runtimes leave a container whose start failed in this state.
                 if let Some((until, _)) = self.knowledge.backoff.wait(&spec.name, newest.created_at, self.desired.now) {
                     return self.actions.push(Action::WakeAt(until));
                 }
+
                 self.actions.push(Action::RemoveContainer { id });
                 self.start(spec, count, None);
             }
@@ -496,6 +506,7 @@ impl Run<'_> {
             }
             *earlier += 1;
         }
+
         for sandbox in self.actual.sandboxes.iter().filter(|sandbox| !sandbox.ready) {
             if !kept_in.contains(&sandbox.id.as_str()) {
                 self.actions.push(Action::RemoveSandbox { id: sandbox.id.clone() });

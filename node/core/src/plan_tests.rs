@@ -183,7 +183,8 @@ fn a_deleted_pod_ends_with_its_sandbox_last() {
     }));
     pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(at(NOW)));
     pod.metadata.deletion_grace_period_seconds = Some(7);
-    let (up, down) = ([sandbox(0, true)], [sandbox(0, false)]);
+    let up = [sandbox(0, true)];
+    let down = [sandbox(0, false)];
     let sidecar = |state| container("s", 0, 0, state, 0);
     let main = |state| container("m", 0, 0, state, 0);
     check(&pod, &up, &[sidecar(State::Running), main(State::Running)], &["kill m0 7s PodEnds"]);

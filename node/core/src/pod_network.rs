@@ -71,8 +71,12 @@ pub enum Hop {
 
 /// The next hop to each range of the other nodes. `links` are the subnets of this node's interfaces.
 pub fn hops(mode: Mode, links: &[IpNet], peers: impl IntoIterator<Item = Peer>) -> BTreeMap<IpNet, Hop> {
+    if !matches!(mode, Mode::Auto | Mode::Vxlan) {
+        return BTreeMap::new();
+    }
+
     let mut hops = BTreeMap::new();
-    for peer in peers.into_iter().filter(|_| matches!(mode, Mode::Auto | Mode::Vxlan)) {
+    for peer in peers {
         for range in &peer.ranges {
             let is_neighbour = |address: &&IpAddr| {
                 mode == Mode::Auto
@@ -119,10 +123,12 @@ pub fn commands(
     applied: &BTreeMap<IpNet, Hop>,
     wanted: &BTreeMap<IpNet, Hop>,
 ) -> (String, String) {
-    let (mut ip, mut bridge) = (String::new(), String::new());
+    let mut ip = String::new();
+    let mut bridge = String::new();
     for range in present.iter().filter(|range| !wanted.contains_key(range)) {
         ip += &format!("route del {range} proto {PROTOCOL}\n");
     }
+
     let changed: Vec<_> =
         wanted.iter().filter(|(range, hop)| !present.contains(range) || applied.get(range) != Some(hop)).collect();
     if changed.iter().any(|(_, hop)| matches!(hop, Hop::Tunnel(_))) {
@@ -136,17 +142,20 @@ pub fn commands(
         }
         ip += &format!("link set {DEVICE} up\n");
     }
+
     for (range, hop) in changed {
         match hop {
             Hop::Direct(node) => ip += &format!("route replace {range} via {node} proto {PROTOCOL}\n"),
             Hop::Tunnel(node) => {
-                let (gateway, mac) = (range.network(), mac(*node));
+                let gateway = range.network();
+                let mac = mac(*node);
                 bridge += &format!("fdb replace {mac} dev {DEVICE} dst {node} self permanent\n");
                 ip += &format!("neigh replace {gateway} lladdr {mac} dev {DEVICE} nud permanent\n");
                 ip += &format!("route replace {range} via {gateway} dev {DEVICE} onlink proto {PROTOCOL}\n");
             }
         }
     }
+
     (ip, bridge)
 }
 

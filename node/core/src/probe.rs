@@ -66,6 +66,7 @@ impl Machine {
             value.and_then(|v| u32::try_from(v).ok()).filter(|v| *v > 0).unwrap_or(default)
         };
         let delay = SignedDuration::from_secs(i64::from(probe.initial_delay_seconds.unwrap_or(0).max(0)));
+
         Self {
             kind,
             period: seconds(probe.period_seconds, 10),
@@ -126,10 +127,11 @@ impl Machine {
         if self.run < threshold {
             return None;
         }
+
         let changed = first || self.verdict != success || (!success && self.kind != Kind::Readiness);
         self.verdict = success;
         if !success && self.kind != Kind::Readiness {
-            // The container is about to be killed: a fresh run of failures has to accuse its successor.
+            // The container is about to be killed; its successor's failures count from zero.
             self.run = 0;
         }
         changed.then_some(success)

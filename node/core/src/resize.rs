@@ -38,14 +38,15 @@ pub enum Step {
 
 /// The step for one container.
 pub fn step(spec: &Spec, found: &Container, knowledge: &WorkerState) -> Step {
-    let (Some(has), wanted) = (current(found, knowledge), spec.resources.clone().unwrap_or_default()) else {
-        return Step::Keep;
-    };
+    let Some(has) = current(found, knowledge) else { return Step::Keep };
+    let wanted = spec.resources.clone().unwrap_or_default();
+
     let amounts = |resources: &ResourceRequirements, name: &str| {
         [&resources.requests, &resources.limits].map(|list| list.as_ref().and_then(|list| list.get(name)).cloned())
     };
     let changed: Vec<&str> =
         ["cpu", "memory"].into_iter().filter(|name| amounts(&has, name) != amounts(&wanted, name)).collect();
+
     let restarts = |name: &&str| {
         let mut policies = spec.resize_policy.iter().flatten();
         policies.any(|policy| policy.resource_name == **name && policy.restart_policy == "RestartContainer")
@@ -153,7 +154,9 @@ fn growth(from: [i64; 2], to: [i64; 2]) -> [i64; 2] {
 
 fn shortage(wanted: [i64; 2], used: [i64; 2], node: [i64; 2]) -> Option<Refusal> {
     let refusals = ["cpu", "memory"].into_iter().enumerate().filter_map(|(index, name)| {
-        let (wanted, used, capacity) = (wanted[index], used[index], node[index]);
+        let wanted = wanted[index];
+        let used = used[index];
+        let capacity = node[index];
         if wanted > capacity {
             let message =
                 format!("Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}");
@@ -166,6 +169,7 @@ fn shortage(wanted: [i64; 2], used: [i64; 2], node: [i64; 2]) -> Option<Refusal>
             ),
         })
     });
+
     refusals.min_by_key(|refusal| refusal.reason != "Infeasible")
 }
 

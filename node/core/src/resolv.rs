@@ -52,7 +52,7 @@ pub fn parse(text: &str) -> Resolv {
 /// `behind_stub`, the list of servers that systemd-resolved forwards to, is taken instead.
 pub fn reachable_from_pods(host: Resolv, behind_stub: Option<Resolv>) -> Resolv {
     let is_remote = |server: &String| !server.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let mut chosen = behind_stub.filter(|_| !host.servers.iter().any(is_remote)).unwrap_or(host);
+    let mut chosen = if host.servers.iter().any(is_remote) { host } else { behind_stub.unwrap_or(host) };
     chosen.servers.retain(is_remote);
     chosen
 }
@@ -76,6 +76,7 @@ pub fn for_pod_with_warnings(
         "ClusterFirst" => !pod::host_network(pod),
         _ => false,
     };
+
     let mut resolv = match policy {
         "None" => Resolv::default(),
         _ if cluster && !cluster_dns.is_empty() => {
@@ -88,6 +89,7 @@ pub fn for_pod_with_warnings(
         }
         _ => host.clone(),
     };
+
     if let Some(extra) = &spec.dns_config {
         resolv.servers.extend(extra.nameservers.iter().flatten().cloned());
         resolv.searches.extend(extra.searches.iter().flatten().cloned());
@@ -108,6 +110,7 @@ pub fn for_pod_with_warnings(
             "The node has no --cluster-dns. Falling back to \"Default\" policy.".to_owned(),
         ));
     }
+
     for (kind, list, entries_max) in
         [("Nameserver", &mut resolv.servers, SERVERS_MAX), ("Search Line", &mut resolv.searches, SEARCHES_MAX)]
     {
@@ -117,6 +120,7 @@ pub fn for_pod_with_warnings(
         while list.join(" ").len() > LINE_BYTES_MAX {
             list.pop();
         }
+
         if list.len() < seen.len() {
             warnings.push((
                 "DNSConfigForming",
@@ -138,9 +142,11 @@ pub fn host_name(pod: &Pod, domain: &str) -> (String, Option<String>) {
     if let Some(name) = spec.hostname_override.clone().filter(|name| !name.is_empty()) {
         return (name, None);
     }
+
     let mut name = spec.hostname.clone().unwrap_or_else(|| pod::name(pod).to_owned());
     name.truncate(name.floor_char_boundary(HOST_NAME_BYTES_MAX));
     let name = name.trim_end_matches(['-', '.']).to_owned();
+
     let full = spec
         .subdomain
         .as_deref()

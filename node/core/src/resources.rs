@@ -137,7 +137,7 @@ pub fn pod_limit(pod: &Pod, name: &str) -> Option<i64> {
     let mut containers = pod::spec(pod).containers.iter().chain(groups.next().unwrap_or_default());
 
     let is_limited = containers.all(|container| container_limit(pod, container, name).is_some());
-    pod_limits(pod).get(name).copied().filter(|_| is_limited)
+    if is_limited { pod_limits(pod).get(name).copied() } else { None }
 }
 
 /// The CFS quota for a limit in thousandths of a CPU.

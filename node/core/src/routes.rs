@@ -24,12 +24,15 @@ pub fn wanted<'a>(own_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> 
         if node.metadata.name.as_deref() == Some(own_name) {
             continue;
         }
+
         let spec = node.spec.as_ref();
         let single = spec.and_then(|spec| spec.pod_cidr.as_ref());
         let ranges = spec.and_then(|spec| spec.pod_cidrs.as_ref()).into_iter().flatten().chain(single);
+
         let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref()).into_iter().flatten();
         let internal = addresses.filter(|address| address.type_ == "InternalIP");
         let Some(gateway) = internal.filter_map(|address| address.address.parse().ok()).next() else { continue };
+
         for range in ranges.filter_map(|range| range.parse::<Ipv4Net>().ok()) {
             routes.insert(range.trunc(), gateway);
         }

@@ -87,6 +87,7 @@ impl HostSecurity {
         if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
             return reject("PodOSNotSupported", "spec.os.name: this node runs only linux pods");
         }
+
         let context = spec.security_context.clone().unwrap_or_default();
         if context.supplemental_groups_policy.as_deref().is_some_and(|policy| policy != "Merge")
             && !runtime.supplemental_groups_policy
@@ -94,6 +95,7 @@ impl HostSecurity {
             let message = "spec.securityContext.supplementalGroupsPolicy: the container runtime supports only Merge";
             return reject("SupplementalGroupsPolicyNotSupported", message);
         }
+
         for sysctl in context.sysctls.iter().flatten() {
             if let Some(problem) = self.sysctl_problem(pod, &sysctl.name) {
                 let name = &sysctl.name;
@@ -103,6 +105,7 @@ impl HostSecurity {
                 );
             }
         }
+
         spec.containers.iter().chain(pod::init_containers(pod)).try_for_each(|each| self.check_container(pod, each))
     }
 
@@ -126,6 +129,7 @@ impl HostSecurity {
         if let Some(field) = unsupported::of_container(container) {
             return reject("UnsupportedField", &format!("{field} is not supported on this node"));
         }
+
         match apparmor_profile(pod, container).as_ref().map(|profile| profile.type_.as_str()) {
             None | Some("Unconfined") => {}
             Some("RuntimeDefault" | "Localhost") if self.apparmor => {}
@@ -134,6 +138,7 @@ impl HostSecurity {
             }
             Some(_) => return reject("AppArmor", "securityContext.appArmorProfile: unknown type"),
         }
+
         if !self.selinux && selinux_options(pod, container).is_some_and(needs_selinux) {
             return reject("SELinuxNotSupported", "securityContext.seLinuxOptions: SELinux is not enabled on the host");
         }
@@ -159,6 +164,7 @@ impl HostSecurity {
             let pattern = sysctl_name(pattern);
             pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
         };
+
         if !name.split(['.', '/']).all(is_part) {
             Some("invalid name")
         } else if !is_network && !is_ipc {
@@ -242,6 +248,7 @@ pub fn apparmor_profile(pod: &Pod, container: &Container) -> Option<AppArmorProf
         };
         Some(AppArmorProfile { type_: type_.to_owned(), localhost_profile })
     };
+
     let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
     own.or_else(annotated).or_else(|| pod::spec(pod).security_context.as_ref()?.app_armor_profile.clone())
 }
@@ -286,7 +293,8 @@ mod tests {
 
     #[test]
     fn an_selinux_level_alone_is_admitted_with_a_warning() {
-        let (host, pod) = (HostSecurity::default(), with_context(json!({"seLinuxOptions": {"level": "s0:c0,c1"}})));
+        let host = HostSecurity::default();
+        let pod = with_context(json!({"seLinuxOptions": {"level": "s0:c0,c1"}}));
         assert_eq!(host.admit(&pod), Ok(()));
         assert!(host.warning(&pod, &pod::spec(&pod).containers[0]).is_some());
     }

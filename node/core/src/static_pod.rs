@@ -21,12 +21,14 @@ pub fn from_manifest(manifest: &Value, node: &str, uid: &str) -> Result<Pod, Str
     if (meta::api_version(manifest), meta::kind(manifest)) != ("v1", "Pod") {
         return Err("the manifest must have apiVersion v1 and kind Pod".into());
     }
+
     let decoded = codec::decode_value(&GroupVersionKind::new("", "v1", "Pod"), manifest).map_err(|e| e.to_string())?;
     if let Some(error) = decoded.strict.first() {
         return Err(error.to_string());
     }
     let given: Pod = serde_json::from_value(decoded.value).map_err(|error| error.to_string())?;
     check(&given)?;
+
     let mut annotations = given.metadata.annotations.clone().unwrap_or_default();
     annotations.remove(labels::CONFIG_MIRROR);
     annotations.extend([(labels::CONFIG_SOURCE.into(), "file".into()), (labels::CONFIG_HASH.into(), uid.into())]);
@@ -38,6 +40,7 @@ pub fn from_manifest(manifest: &Value, node: &str, uid: &str) -> Result<Pod, Str
         annotations: Some(annotations),
         ..ObjectMeta::default()
     };
+
     let mut pod = Pod { metadata, spec: given.spec, status: None };
     set_defaults(&mut pod, node);
     validate::pod_fields(&pod)?;
@@ -49,6 +52,7 @@ fn check(pod: &Pod) -> Result<(), String> {
     if let Some(problem) = name_rules::dns_subdomain(pod::name(pod)).first() {
         return Err(format!("metadata.name: {problem}"));
     }
+
     let containers: Vec<_> = spec.containers.iter().chain(pod::init_containers(pod)).collect();
     if spec.containers.is_empty() || containers.iter().any(|each| each.image.as_deref().unwrap_or_default().is_empty())
     {
@@ -59,6 +63,7 @@ fn check(pod: &Pod) -> Result<(), String> {
     {
         return Err(format!("spec.containers: duplicate name {:?}", found.name));
     }
+
     let volumes = || spec.volumes.iter().flatten();
     let mut projections = volumes().filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
     let references = [
@@ -82,10 +87,12 @@ fn set_defaults(pod: &mut Pod, node: &str) {
     spec.node_name = Some(node.to_owned());
     let class = SYSTEM_PRIORITIES.iter().find(|(name, _)| Some(*name) == spec.priority_class_name.as_deref());
     spec.priority = spec.priority.or(class.map(|(_, priority)| *priority));
+
     // Deleting its mirror pod does not stop a static pod, so a NoExecute taint could only delete it again and again.
     let toleration =
         Toleration { operator: Some("Exists".into()), effect: Some("NoExecute".into()), ..Toleration::default() };
     spec.tolerations.get_or_insert_default().push(toleration);
+
     let host_network = spec.host_network == Some(true);
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         if let Some(resources) = &mut container.resources {
@@ -93,8 +100,10 @@ fn set_defaults(pod: &mut Pod, node: &str) {
                 resources.requests.get_or_insert_default().entry(name).or_insert(limit);
             }
         }
-        for port in container.ports.iter_mut().flatten().filter(|_| host_network) {
-            port.host_port.get_or_insert(port.container_port);
+        if host_network {
+            for port in container.ports.iter_mut().flatten() {
+                port.host_port.get_or_insert(port.container_port);
+            }
         }
     }
 }
@@ -114,6 +123,7 @@ pub fn mirror(pod: &Pod, node: &str, node_uid: &str) -> Pod {
         controller: Some(true),
         block_owner_deletion: None,
     };
+
     let mut metadata = ObjectMeta { uid: None, owner_references: Some(vec![owner]), ..pod.metadata.clone() };
     metadata.annotations.get_or_insert_default().insert(labels::CONFIG_MIRROR.into(), pod::uid(pod).to_owned());
     Pod { metadata, spec: pod.spec.clone(), status: None }

@@ -34,6 +34,7 @@ pub fn exceeded(pod: &Pod, volumes: &BTreeMap<String, i64>, containers: &BTreeMa
         }
         total += if source.medium.as_deref().unwrap_or_default().is_empty() { *used } else { 0 };
     }
+
     for container in &pod::spec(pod).containers {
         let limit = resources::own_limit(&container.resources, RESOURCE);
         let used = containers.get(&container.name).copied().unwrap_or(0);
@@ -44,6 +45,7 @@ pub fn exceeded(pod: &Pod, volumes: &BTreeMap<String, i64>, containers: &BTreeMa
             ));
         }
     }
+
     let limit = resources::pod_limits(pod).get(RESOURCE).copied().filter(|limit| (1..total).contains(limit))?;
     Some(format!(
         "Pod ephemeral local storage usage exceeds the total limit of containers {}.",

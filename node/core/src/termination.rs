@@ -57,7 +57,9 @@ impl Termination {
 
     /// Writes the order into a status, where it survives a restart of the agent.
     pub fn record(&self, status: &mut PodStatus, now: Timestamp) {
-        (status.reason, status.message) = (Some(self.reason.to_owned()), Some(self.message.clone()));
+        status.reason = Some(self.reason.to_owned());
+        status.message = Some(self.message.clone());
+
         if self.is_disruption {
             let conditions = status.conditions.get_or_insert_default();
             conditions.retain(|condition| condition.type_ != "DisruptionTarget");
@@ -104,11 +106,14 @@ pub fn preemption_victims_for<'a>(
     if !fits(&kept) {
         return None;
     }
+
     candidates.sort_by_cached_key(|pod| {
         let class = ["Guaranteed", "Burstable"].iter().position(|class| *class == pod::qos_class(pod));
         let requests = resources::pod_requests(pod);
         (class.unwrap_or(2), requests.get("memory").copied(), requests.get("cpu").copied())
     });
+
+    // Each candidate is spared if the preemptor still fits beside it.
     candidates.retain(|candidate| {
         kept.push(candidate);
         let is_victim = !fits(&kept);

@@ -41,6 +41,7 @@ pub fn of_container(container: &k8s_openapi::api::core::v1::Container) -> Option
 fn find(root: &Value, fields: &[&str]) -> Option<String> {
     let matches =
         |pattern: &str, text: &str| pattern.strip_suffix('*').map_or(pattern == text, |start| text.starts_with(start));
+
     let is_set = |field: &&&str| {
         let (path, wanted) = field.split_once('=').unwrap_or((field, "*"));
         let mut values = vec![root];
@@ -53,5 +54,6 @@ fn find(root: &Value, fields: &[&str]) -> Option<String> {
         }
         values.iter().any(|value| matches(wanted, value.to_string().trim_matches('"')))
     };
+
     fields.iter().find(is_set).map(|field| (*field).to_owned())
 }

@@ -20,6 +20,7 @@ pub fn path_component(name: &str) -> Cow<'_, str> {
     if name.bytes().enumerate().all(|(index, byte)| is_plain(index, byte)) {
         return Cow::Borrowed(name);
     }
+
     let encode =
         |(index, byte)| if is_plain(index, byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     Cow::Owned(name.bytes().enumerate().map(encode).collect())
@@ -69,17 +70,21 @@ pub fn pod_fields(pod: &Pod) -> Result<(), String> {
     word("spec.hostname", spec.hostname.as_deref().unwrap_or_default())?;
     word("spec.hostnameOverride", spec.hostname_override.as_deref().unwrap_or_default())?;
     word("spec.subdomain", spec.subdomain.as_deref().unwrap_or_default())?;
+
     for alias in spec.host_aliases.iter().flatten() {
         address("spec.hostAliases.ip", &alias.ip)?;
         alias.hostnames.iter().flatten().try_for_each(|name| word("spec.hostAliases.hostnames", name))?;
     }
+
     if let Some(dns) = &spec.dns_config {
         dns.nameservers.iter().flatten().try_for_each(|server| address("spec.dnsConfig.nameservers", server))?;
         dns.searches.iter().flatten().try_for_each(|domain| word("spec.dnsConfig.searches", domain))?;
         let options = dns.options.iter().flatten().flat_map(|option| [&option.name, &option.value]);
         options.flatten().try_for_each(|text| word("spec.dnsConfig.options", text))?;
     }
+
     spec.volumes.iter().flatten().try_for_each(|volume| label("spec.volumes.name", &volume.name))?;
+
     let Some(context) = &spec.security_context else { return Ok(()) };
     id("spec.securityContext.runAsUser", context.run_as_user)?;
     id("spec.securityContext.runAsGroup", context.run_as_group)?;

@@ -69,12 +69,14 @@ pub(crate) fn save_kubeconfig_ca(path: &Path, identities: &Identities) -> Result
     let config = xebec_client::read_kubeconfig(path).map_err(|error| wrong(error.to_string()))?;
     let cluster = config.clusters.into_iter().find_map(|named| named.cluster);
     let cluster = cluster.ok_or_else(|| wrong("the file defines no cluster".into()))?;
+
     let pem = match (cluster.certificate_authority_data, cluster.certificate_authority) {
         (Some(data), _) => base64::Engine::decode(&base64::engine::general_purpose::STANDARD, data)
             .map_err(|error| wrong(error.to_string()))?,
         (None, Some(file)) => std::fs::read(&file).map_err(|error| Error::io(file, error))?,
         (None, None) => return Err(wrong("the cluster has no certificate-authority".into())),
     };
+
     let target = identities.ca();
     write_atomically(&target, &pem, 0o644).map_err(|error| Error::io(target.display().to_string(), error))
 }
@@ -94,6 +96,7 @@ pub(crate) async fn run(
     let client = connection.client()?;
     // Heartbeats have their own connection, so that other traffic cannot delay them.
     let heartbeat_client = connection.separate().client()?;
+
     let machine = Machine::measure(&flags).map_err(|reason| Error::flag("capacity", reason))?;
     let settings = settings(&flags, &name, &machine)?;
     let options = options(&flags, &machine)?;
@@ -146,16 +149,19 @@ pub(crate) async fn run(
         crate::resource_flags::host_options(&flags, &machine, &client)?,
         stop.clone(),
     );
+
     let mut loops = Loops::new(stop.clone());
     let node = node_config(&flags, &kubelet, machine, port)?;
     loops.spawn("node status", (nodes.clone(), stop.clone()), move |(nodes, stop)| {
         node_object::run(node.clone(), heartbeat_client.clone(), nodes, runtime.clone(), stop)
     });
+
     let addresses = CsrSpec::serving(&name, node_ip(&flags)?);
     let own = CsrSpec::client(&name);
     loops.spawn("certificates", (client.clone(), addresses.clone(), stop.clone()), move |(client, serving, stop)| {
         certificates(identity.clone(), client, own.clone(), serving, stop)
     });
+
     loops.tasks.spawn(server::run(
         listener,
         kubelet.clone(),
@@ -164,6 +170,7 @@ pub(crate) async fn run(
         client.clone(),
         stop.clone(),
     ));
+
     if let Some(resources) = kubelet.host.dynamic_resources.clone() {
         loops.spawn("resource slices", (name.clone(), stop.clone()), move |(name, stop)| {
             stop.run_until_cancelled_owned(dra::wipe_abandoned_slices(resources.clone(), name)).map(drop)
@@ -177,22 +184,28 @@ pub(crate) async fn run(
         let sandbox_image = flags.pod_infra_container_image.clone();
         loops.spawn("image GC", kubelet.clone(), move |kubelet| collect_images(kubelet, policy, sandbox_image.clone()));
     }
+
     if !hollow {
         let policy = flags.eviction_policy()?;
         loops.spawn("eviction", kubelet.clone(), move |kubelet| evict_under_pressure(kubelet, policy.clone()));
         if let Some(grace) = flags.shutdown_grace()? {
             loops.spawn("shutdown", kubelet.clone(), move |kubelet| shutdown::run(kubelet, grace));
         }
+
         if flags.pod_network != Mode::None {
             loops.tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
         }
+
         let bytes_max = flags.container_log_max_bytes;
         let files_max = flags.container_log_max_files as usize;
         loops.spawn("log rotation", kubelet.clone(), move |kubelet| rotate_logs(kubelet, bytes_max, files_max));
     }
+
     if let Some(services) = services.clone() {
         let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
-        masters.into_iter().for_each(|masters| masters.follow(&slices));
+        if let Some(masters) = masters {
+            masters.follow(&slices);
+        }
         let network = Network::open(flags, name, nodes.clone(), services, slices);
         if let Some(enforcer) = kubelet.options.network_policy.clone() {
             let runtime = kubelet.parts.runtime.clone();
@@ -201,11 +214,13 @@ pub(crate) async fn run(
         }
         network.start(&mut loops, &stop);
     }
+
     if let Some(volumes) = node_volumes {
         loops.spawn("volumes", (kubelet.clone(), pods.clone(), nodes.clone()), move |(kubelet, pods, nodes)| {
             volumes.clone().maintain(kubelet, pods, nodes)
         });
     }
+
     loops.tasks.spawn(follow_pods(kubelet, client, pods, (nodes, services), stop.clone()));
     while let Some(ended) = loops.tasks.join_next().await {
         ended.map_err(|error| Error::Defect(error.to_string()))?;
@@ -223,6 +238,7 @@ async fn check_cni_plugins(kubelet: Arc<Kubelet>, bin_dir: PathBuf) {
             return;
         }
     };
+
     if dirs.is_empty() {
         dirs.push(bin_dir);
     }
@@ -251,6 +267,7 @@ async fn follow_pods(
         if let Some(services) = &services {
             services.synced().await;
         }
+
         kubelet.follow(&pods);
         if kubelet.parts.runtime.is_real() {
             let mirror =
@@ -258,6 +275,7 @@ async fn follow_pods(
             restart::after_panics("mirror pods", kubelet.clone(), mirror).await;
         }
     };
+
     let known = |uid: &str| pods.is_synced().then(|| pods.list().iter().any(|found| pod::uid(found) == uid));
     tokio::join!(stop.run_until_cancelled(from_api), kubelet.clone().watch_runtime(known));
 }
@@ -274,6 +292,7 @@ async fn certificates(
     let follow =
         crate::cluster_ca::follow(identities.clone(), client.clone(), [own.clone(), serving.clone()], stop.clone());
     let serve = bootstrap::rotate(identities.clone(), client.clone(), serving, stop.clone());
+
     if identity.own_certificate {
         tokio::join!(serve, follow, bootstrap::rotate(identities, client, own, stop));
     } else {
@@ -301,6 +320,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
     if flags.resolv_conf != Path::new(machine::RESOLV_CONF) {
         std::fs::read(&flags.resolv_conf).map_err(|error| Error::flag("resolv-conf", error))?;
     }
+
     let mut credentials = NodeCredentials::from_file(flags.data_dir.join("config.json"));
     if let (Some(config), Some(dir)) =
         (&flags.image_credential_provider_config, &flags.image_credential_provider_bin_dir)
@@ -308,6 +328,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         let loaded = credentials.with_providers(config, dir);
         credentials = loaded.map_err(|reason| Error::flag("image-credential-provider-config", reason))?;
     }
+
     let devices = DevicePlugins::open(&flags.device_plugin_dir, &flags.data_dir);
     let cgroups = CgroupOptions {
         mount: "/sys/fs/cgroup".into(),
@@ -317,6 +338,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         pod_pids: Some(flags.pod_max_pids).filter(|pids| *pids > 0),
         systemctl: "systemctl".into(),
     };
+
     Ok(Options {
         security,
         nodes: None,
@@ -364,6 +386,7 @@ fn node_config(flags: &Flags, kubelet: &Kubelet, machine: Machine, port: u16) ->
         (key.to_owned(), value.to_owned())
     };
     let taints = flags.register_with_taints.iter().map(|text| parse_taint(text)).collect::<Result<Vec<_>, _>>();
+
     Ok(NodeConfig {
         name: settings.node_name.clone(),
         ip: settings.node_ip,
@@ -384,17 +407,20 @@ type RealParts = (Arc<dyn Runtime>, HostVolumes, Option<Arc<dyn ImageImporter>>)
 fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealParts, Error> {
     let endpoint = &flags.container_runtime_endpoint;
     let runtime = CriRuntime::connect(endpoint).map_err(|reason| Error::flag("container-runtime-endpoint", reason))?;
+
     let pods_dir = settings.data_dir.join("pods");
     let memory_dir = flags.memory_dir.clone().or_else(|| machine::memory_dir(name)).unwrap_or_else(|| {
         tracing::warn!("neither /run nor /dev/shm is a tmpfs; Secrets are stored on disk");
         settings.data_dir.join("memory")
     });
+
     for dir in [&pods_dir, &memory_dir, &flags.pod_logs_dir, &flags.container_logs_dir] {
         std::fs::create_dir_all(dir).map_err(|error| Error::io(dir.display().to_string(), error))?;
     }
     let owner_only = std::os::unix::fs::PermissionsExt::from_mode(0o700);
     std::fs::set_permissions(&memory_dir, owner_only)
         .map_err(|error| Error::io(memory_dir.display().to_string(), error))?;
+
     let volumes =
         HostVolumes { pods_dir, memory_dir, cgroups: Some(("/sys/fs/cgroup".into(), settings.cgroup_root.clone())) };
     let importer =

@@ -119,7 +119,11 @@ impl Identities {
     /// Seconds for which the certificate is still good, if it is one of `common_name`.
     fn seconds_left(&self, stem: &str, common_name: &str) -> Option<i64> {
         let (certificate, key) = self.pair(stem);
-        let chain = read_certificates(&certificate).ok().filter(|_| key.exists())?;
+        if !key.exists() {
+            return None;
+        }
+
+        let chain = read_certificates(&certificate).ok()?;
         let identity = Identity::from_der(chain.first()?).ok()?;
         (identity.common_name == common_name).then(|| identity.not_after_unix_seconds - Timestamp::now().as_second())
     }
@@ -129,7 +133,8 @@ impl Identities {
         let is_fresh = || {
             let chain = read_certificates(&self.pair(csr.stem).0).ok()?;
             let summary = CertificateSummary::from_der(chain.first()?).ok()?;
-            let (start, end) = (summary.not_before_unix_seconds, summary.not_after_unix_seconds);
+            let start = summary.not_before_unix_seconds;
+            let end = summary.not_after_unix_seconds;
             let has_all = csr.addresses.iter().all(|address| summary.alternative_names.contains(&address.to_string()));
             Some(has_all && (end - now.as_second()) * 100 > (end - start) * RENEW_AT_REMAINING_PERCENT)
         };
@@ -211,6 +216,7 @@ pub async fn discover_ca(
                 Err(_) => {}
             }
         }
+
         attempts += 1;
         pause(RETRY, stop).await;
     }
@@ -247,7 +253,8 @@ pub async fn obtain(
     csr: &CsrSpec,
     stop: &CancellationToken,
 ) -> Result<(), BootstrapError> {
-    let (mut attempts, mut refusals) = (0_u32, 0_u32);
+    let mut attempts = 0_u32;
+    let mut refusals = 0_u32;
     while !stop.is_cancelled() {
         match request(identities, client, csr, stop).await.inspect_err(|_| csr.metrics().1.inc(&[])) {
             Ok(()) => return Ok(()),
@@ -260,6 +267,7 @@ pub async fn obtain(
             }
             Err(_) => {}
         }
+
         attempts += 1;
         pause(RETRY, stop).await;
     }
@@ -274,6 +282,7 @@ async fn request(
 ) -> Result<(), BootstrapError> {
     let dns_names = if csr.addresses.is_empty() { Vec::new() } else { vec![csr.node.clone()] };
     let key = KeyAndRequest::generate(&csr.common_name(), Some("system:nodes"), &dns_names, &csr.addresses)?;
+
     let name = format!("node-csr-{}", uuid::Uuid::new_v4().simple());
     let api = Api::<CertificateSigningRequest>::all(client.clone());
     let object = CertificateSigningRequest {
@@ -286,12 +295,15 @@ async fn request(
         },
         status: None,
     };
+
     // A master on the same machine approves the request that it finds here.
     let path = identities.dir.join(format!("{}.csr.json", csr.stem));
     write_atomically(&path, serde_json::json!(object).to_string().as_bytes(), 0o644)
         .map_err(|source| BootstrapError::File { path: path.clone(), source })?;
     api.create(&PostParams::default(), &object).await?;
-    let (begun, mut warned) = (tokio::time::Instant::now(), false);
+
+    let begun = tokio::time::Instant::now();
+    let mut warned = false;
     while begun.elapsed() < SIGNING_MAX && !stop.is_cancelled() {
         let status = api.get(&name).await?.status.unwrap_or_default();
         let refused =
@@ -300,6 +312,7 @@ async fn request(
             let reason = refused.message.clone().unwrap_or_else(|| refused.type_.clone());
             return Err(BootstrapError::Denied { name, reason });
         }
+
         if let Some(certificate) = status.certificate.filter(|bytes| !bytes.0.is_empty()) {
             let certificate_pem = String::from_utf8_lossy(&certificate.0).into_owned();
             let issued = Issued { certificate_pem, key_pem: key.key_pem };
@@ -308,12 +321,14 @@ async fn request(
             tracing::info!(node = csr.node, signer = csr.signer, "certificate obtained");
             return Ok(());
         }
+
         let waited = begun.elapsed();
         if waited >= PENDING_POLL_MAX && !std::mem::replace(&mut warned, true) {
             tracing::warn!(node = csr.node, csr = name, "certificate signing request is still pending; see its events");
         }
         pause((waited / 20).clamp(RETRY, PENDING_POLL_MAX), stop).await;
     }
+
     if stop.is_cancelled() {
         return Ok(());
     }
@@ -355,7 +370,8 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_by_its_own_dates_and_for_a_new_address() {
         let dir = tempfile::tempdir().unwrap();
-        let (identities, csr) = (Identities::new(dir.path()).unwrap(), CsrSpec::serving("n", [192, 0, 2, 1].into()));
+        let identities = Identities::new(dir.path()).unwrap();
+        let csr = CsrSpec::serving("n", [192, 0, 2, 1].into());
         let day = |days: u64| Duration::from_hours(24 * days);
         let request = CertificateRequest {
             common_name: csr.common_name(),

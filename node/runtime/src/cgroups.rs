@@ -54,7 +54,11 @@ pub(crate) struct Cgroups {
 impl Cgroups {
     pub(crate) fn new(options: CgroupOptions, driver: Driver, root: &str) -> Self {
         let version = crate::kernel::cgroup_version(&options.mount);
-        let root = Name::root(options.systemd_root.as_deref().filter(|_| driver == Driver::Systemd).unwrap_or(root));
+        let root = match &options.systemd_root {
+            Some(systemd_root) if driver == Driver::Systemd => Name::root(systemd_root),
+            _ => Name::root(root),
+        };
+
         tracing::info!(?driver, ?version, root = root.path(driver), "cgroup driver selected");
         Self { options, driver, version, root, applied: Mutex::default(), burstable: Default::default() }
     }
@@ -92,6 +96,7 @@ impl Cgroups {
         for size in sizes {
             let bytes = limits.get(size).unwrap_or(&0).to_string();
             fs::write(dir.join(format!("hugetlb.{}.{suffix}", size.cgroup_name())), &bytes)?;
+
             // Since Linux 5.7. With it `mmap` fails, where the other limit alone kills the process at its first access.
             let reservations = dir.join(format!("hugetlb.{}.rsvd.{suffix}", size.cgroup_name()));
             if reservations.exists() {
@@ -105,6 +110,7 @@ impl Cgroups {
     pub(crate) async fn apply(&self, pod: PodCgroup<'_>) -> io::Result<()> {
         let _timer = crate::metrics::CGROUP_MANAGER.start(&[("operation_type", "update")]);
         self.set(self.root.clone(), self.options.all_pods).await?;
+
         match pod.qos_class {
             "BestEffort" => self.set(self.root.class(pod.qos_class), Limits::weighted(0)).await?,
             "Burstable" => {
@@ -126,6 +132,7 @@ impl Cgroups {
         if applied.get(&name) == Some(&limits) {
             return Ok(());
         }
+
         match self.driver {
             Driver::Cgroupfs => self.write(&name, limits)?,
             Driver::Systemd => {
@@ -138,6 +145,7 @@ impl Cgroups {
                 }
             }
         }
+
         applied.insert(name, limits);
         Ok(())
     }
@@ -163,6 +171,7 @@ impl Cgroups {
             let controller = file.split('.').next().unwrap_or_default();
             let dir = self.dir(&self.hierarchy(controller), name);
             let written = self.create(&dir, controller).and_then(|()| fs::write(dir.join(file), &value));
+
             // A kernel may lack a controller; that matters only where it has a limit to enforce.
             let is_unlimited = value == "-1" || value.starts_with("max");
             if let Err(error) = written
@@ -197,6 +206,7 @@ impl Cgroups {
             Version::V1 => fs::read_dir(&self.options.mount)?.flatten().map(|entry| entry.path()).collect(),
             Version::V2 => vec![self.options.mount.clone()],
         };
+
         for name in QOS_CLASSES.map(|class| self.root.pod(class, uid)) {
             let dirs: Vec<PathBuf> = hierarchies.iter().map(|hierarchy| self.dir(hierarchy, &name)).collect();
             let was_applied = self.applied.lock().await.remove(&name).is_some();
@@ -207,6 +217,7 @@ impl Cgroups {
             }
             dirs.iter().filter(|dir| dir.exists()).try_for_each(fs::remove_dir)?;
         }
+
         let was_burstable = self.burstable.lock().remove(uid).is_some();
         if was_burstable { self.weigh_burstable().await } else { Ok(()) }
     }

@@ -38,12 +38,14 @@ async fn check(
     let published = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get("kube-root-ca.crt").await?;
     let bundle = published.data.unwrap_or_default().remove("ca.crt").unwrap_or_default();
     let authorities = subjects(&bundle)?;
+
     let read =
         |path: &Path| fs::read_to_string(path).map_err(|source| BootstrapError::File { path: path.to_owned(), source });
     if read(&identities.ca())? != bundle {
         xebec_pki::write_private(&identities.ca(), &bundle)?;
         tracing::info!(?authorities, "cluster CA bundle updated");
     }
+
     for csr in certificates {
         let issuer = CertificateSummary::from_pem(&read(&identities.pair(csr.stem).0)?)?.issuer;
         // The first CA of the bundle is the one that signs.

@@ -92,10 +92,13 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
     if let Some(duplicate) = document.duplicate_keys.first() {
         return Err(duplicate.clone());
     }
-    let (fixed, mut errors) = (fixed(), Vec::new());
+
+    let fixed = fixed();
+    let mut errors = Vec::new();
     let Some(config) = document.value.as_object().filter(|config| config.contains_key("kind")) else {
         return Err("the file must have `kind: KubeletConfiguration`".into());
     };
+
     for (key, value) in config {
         match FIELDS.iter().find(|(name, ..)| name == key) {
             Some((_, id, _)) if is_unset(value) || flags.given.ids.iter().any(|given| given == id) => {}
@@ -114,6 +117,7 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
             None => check_fixed(key, value, &fixed[key], &mut errors),
         }
     }
+
     if errors.is_empty() { Ok(flags) } else { Err(errors.join("; ")) }
 }
 
@@ -126,7 +130,9 @@ fn is_unset(value: &Value) -> bool {
 fn check_fixed(path: &str, value: &Value, expected: &Value, errors: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
-            fields.iter().for_each(|(key, value)| check_fixed(&format!("{path}.{key}"), value, &expected[key], errors));
+            for (key, value) in fields {
+                check_fixed(&format!("{path}.{key}"), value, &expected[key], errors);
+            }
         }
         _ if value == expected || is_unset(value) || expected.is_null() && (*value == 0 || *value == "0") => {}
         _ if expected.is_null() => errors.push(format!("{path}: unknown or unsupported field; remove it")),
@@ -141,6 +147,7 @@ fn flag_text(key: &str, value: &Value) -> String {
         let part = |name: &str| taint[name].as_str().unwrap_or_default();
         format!("{}={}:{}", part("key"), part("value"), part("effect")).replace("=:", ":")
     };
+
     let words: Vec<String> = match value {
         Value::Array(items) if key == "registerWithTaints" => items.iter().map(taint).collect(),
         Value::Array(items) => items.iter().map(text).collect(),
@@ -161,7 +168,8 @@ fn flag_text(key: &str, value: &Value) -> String {
 fn parse(id: &str, value: &str) -> Result<Flags, String> {
     let command = Flags::augment_args(Command::new("node").no_binary_name(true));
     let name = command.get_arguments().find(|flag| flag.get_id() == id).and_then(clap::Arg::get_long);
-    let argument = name.filter(|_| !value.is_empty()).map(|name| format!("--{name}={value}"));
+    let argument = if value.is_empty() { None } else { name.map(|name| format!("--{name}={value}")) };
+
     let parsed = command.try_get_matches_from(argument).and_then(|matches| Flags::from_arg_matches(&matches));
     parsed.map_err(|error| error.to_string().lines().next().unwrap_or_default().replace("error: ", ""))
 }
@@ -171,6 +179,7 @@ pub(crate) fn effective(flags: &Flags) -> Value {
     fn signals<T: ToString>(signals: &Signals<T>) -> Map<String, Value> {
         signals.0.iter().map(|(signal, value)| (signal.name().to_owned(), value.to_string().into())).collect()
     }
+
     let hard: Signals<Threshold> = flags.hard_thresholds();
     let duration = GoDuration::to_string;
     let mut config = fixed();
@@ -208,6 +217,7 @@ pub(crate) fn effective(flags: &Flags) -> Value {
         "staticPodPath": flags.pod_manifest_path.as_ref().map(|path| path.to_string_lossy()),
         "systemReserved": resources::parse_list(&flags.system_reserved).ok(),
     });
+
     let own = &flags.given.resources;
     let resource_settings = json!({
         "cpuManagerPolicy": own.cpu_manager_policy,
@@ -218,6 +228,7 @@ pub(crate) fn effective(flags: &Flags) -> Value {
         "seccompDefault": own.seccomp_default == Some(true),
         "singleProcessOOMKill": own.single_process_oom_kill,
     });
+
     for (key, value) in [settings, resource_settings].iter().filter_map(Value::as_object).flatten() {
         if !value.is_null() {
             config[key] = value.clone();
@@ -272,8 +283,8 @@ mod tests {
             shutdownGracePeriodCriticalPods: 8s\nstaticPodPath: /s\nsystemReserved: {memory: 9Mi}\ncpuManagerPolicy: static\nfailSwapOn: true\n\
             memorySwap: {swapBehavior: LimitedSwap}\nprotectKernelDefaults: true\nreservedSystemCPUs: 0-1\nseccompDefault: true\n\
             singleProcessOOMKill: true";
-        let (config, given) =
-            (read(parse("port", "").unwrap(), fields).unwrap(), xebec_yaml::read(fields.as_bytes()).unwrap().value);
+        let config = read(parse("port", "").unwrap(), fields).unwrap();
+        let given = xebec_yaml::read(fields.as_bytes()).unwrap().value;
         for (key, ..) in FIELDS.iter().filter(|(key, ..)| *key != "evictionHard") {
             assert!(config[key] == given[key] && !given[key].is_null(), "{key}: {}", config[key]);
         }

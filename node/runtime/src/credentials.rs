@@ -92,6 +92,7 @@ impl NodeCredentials {
         {
             return Err("the file is not a kubelet.config.k8s.io/v1 CredentialProviderConfig".into());
         }
+
         for Provider { name, api_version, default_cache_duration, .. } in &config.providers {
             parse_duration(default_cache_duration)?;
             if api_version != API_VERSION {
@@ -101,6 +102,7 @@ impl NodeCredentials {
                 return Err(format!("provider {name:?}: no such program in {}", bin_dir.display()));
             }
         }
+
         Ok(Self { bin_dir: bin_dir.to_owned(), providers: config.providers, ..self })
     }
 
@@ -115,10 +117,15 @@ impl NodeCredentials {
                 keyrings.push((&provider.name, provider.keyring(&self.bin_dir, image).await));
             }
         }
-        let keyrings = keyrings.into_iter().filter_map(|(source, keyring)| {
-            keyring.inspect_err(|error| tracing::warn!(source, error, "failed to get registry credentials")).ok()
-        });
-        keyrings.flat_map(|keyring| credentials::lookup(&keyring, image)).collect()
+
+        let mut found = Vec::new();
+        for (source, keyring) in keyrings {
+            match keyring {
+                Ok(keyring) => found.extend(credentials::lookup(&keyring, image)),
+                Err(error) => tracing::warn!(source, error, "failed to get registry credentials"),
+            }
+        }
+        found
     }
 }
 
@@ -127,11 +134,13 @@ impl Provider {
         let repository = credentials::repository(image);
         let registry = repository.split('/').next().unwrap_or_default();
         let keys = [("Image", repository.as_str()), ("Registry", registry), ("Global", "")];
+
         let mut cache = self.cache.lock().await;
         cache.retain(|_, (_, expiry)| Instant::now() < *expiry);
         if let Some((keyring, _)) = keys.iter().find_map(|(_, key)| cache.get(*key)) {
             return Ok(keyring.clone());
         }
+
         let request = json!({"apiVersion": API_VERSION, "kind": "CredentialProviderRequest", "image": repository});
         let mut command = Command::new(bin_dir.join(&self.name));
         command.args(&self.args).envs(self.env.iter().map(|variable| (&variable.name, &variable.value)));
@@ -139,6 +148,7 @@ impl Provider {
         // The parser's error could quote a password.
         let response: Response = serde_json::from_slice(&output.map_err(|error| error.to_string())?)
             .map_err(|_| "the output is not a CredentialProviderResponse")?;
+
         let (_, key) = keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or("invalid cacheKeyType")?;
         let lifetime = parse_duration(response.cache_duration.as_ref().unwrap_or(&self.default_cache_duration))?;
         let keyring = response.auth.unwrap_or_default();

@@ -101,11 +101,13 @@ impl Server {
                 .await
                 .map_err(|source| Error::Interface { interface: interface.clone(), source })?;
         }
+
         let address = SocketAddr::from((address, options.port));
         let tcp = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
         // With port 0 both get the same one.
         let address = tcp.local_addr().map_err(|source| Error::Listen { address, source })?;
         let udp = UdpSocket::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+
         let records = Arc::new(RwLock::new(Records::new(&options.domain)));
         Ok(Self { udp, tcp, options, stub_domains, records })
     }
@@ -130,6 +132,7 @@ impl Server {
             ready: Box::new(move || services.is_synced() && slices.is_synced()),
         };
         let responder = Arc::new(responder);
+
         tokio::select! {
             () = stop.cancelled() => {}
             () = serve::udp(Arc::new(self.udp), responder.clone()) => {}
@@ -141,7 +144,9 @@ impl Server {
 /// Keeps the records current: each change of a Service or of one of its slices rebuilds that Service's records.
 fn follow(records: &Arc<RwLock<Records>>, services: &Cache<Service>, slices: &Cache<EndpointSlice>) {
     let rebuild = {
-        let (records, services, slices) = (records.clone(), services.clone(), slices.clone());
+        let records = records.clone();
+        let services = services.clone();
+        let slices = slices.clone();
         move |key: &ObjectKey| {
             let mut records = records.write();
             let Some(service) = services.get(key) else { return records.remove(&key.namespace, &key.name) };
@@ -150,6 +155,7 @@ fn follow(records: &Arc<RwLock<Records>>, services: &Cache<Service>, slices: &Ca
             records.set(&service, own);
         }
     };
+
     let of_service = rebuild.clone();
     services.on_change(move |change| of_service(&change.key));
     slices.on_change(move |change| {

@@ -234,10 +234,12 @@ impl Flags {
     }
 
     pub(crate) fn eviction_policy(&self) -> Result<Policy, Error> {
-        let (soft, periods) = (&self.eviction_soft.0, &self.eviction_soft_grace_period.0);
+        let soft = &self.eviction_soft.0;
+        let periods = &self.eviction_soft_grace_period.0;
         if !soft.keys().eq(periods.keys()) {
             return Err(Error::flag("eviction-soft-grace-period", "it must list the same signals as --eviction-soft"));
         }
+
         Ok(Policy {
             hard: self.hard_thresholds().0,
             soft: soft.iter().map(|(signal, threshold)| (*signal, (*threshold, periods[signal].0))).collect(),
@@ -249,7 +251,8 @@ impl Flags {
 
     /// `None` if graceful shutdown is off.
     pub(crate) fn shutdown_grace(&self) -> Result<Option<ShutdownGrace>, Error> {
-        let (total, critical) = (self.shutdown_grace_period.0, self.shutdown_grace_period_critical_pods.0);
+        let total = self.shutdown_grace_period.0;
+        let critical = self.shutdown_grace_period_critical_pods.0;
         if critical > total {
             return Err(Error::flag(
                 "shutdown-grace-period-critical-pods",

@@ -35,6 +35,7 @@ pub(crate) async fn serve(listener: UnixListener, routes: Routes) {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
             Some(_) = connections.join_next() => continue,
         };
+
         match accepted {
             Ok((stream, _)) => {
                 let routes = routes.clone();

@@ -83,6 +83,7 @@ impl Machine {
         let pods_dir = if is_real { &flags.kubelet_dir } else { &flags.data_dir };
         let disk_bytes = pods_dir.ancestors().find(|dir| dir.exists()).map_or(0, |dir| disk(dir).0);
         let huge_pages = if is_real { kernel::huge_pages() } else { BTreeMap::new() };
+
         let mut capacity: Resources = [
             ("cpu".to_owned(), Quantity(kernel::cpu_count().to_string())),
             ("memory".to_owned(), Quantity(format!("{}Ki", memory_bytes() / 1024))),
@@ -92,6 +93,7 @@ impl Machine {
         .into();
         capacity.extend(huge_pages.iter().map(|(size, bytes)| (size.resource(), resources::binary_quantity(*bytes))));
         capacity.extend(resources::parse_list(&flags.capacity)?);
+
         let mut allocatable = capacity.clone();
         let mut reserved =
             [resources::parse_list(&flags.system_reserved)?, resources::parse_list(&flags.kube_reserved)?];
@@ -99,6 +101,7 @@ impl Machine {
             reserved[0].insert("cpu".into(), Quantity(cpus.len().to_string()));
             reserved[1].remove("cpu");
         }
+
         let mut pids = None;
         for (name, kept) in reserved.into_iter().flatten() {
             if name == "pid" {
@@ -106,6 +109,7 @@ impl Machine {
             } else if !capacity.contains_key(&name) {
                 return Err(format!("cannot reserve {name:?}: the node has no such resource"));
             }
+
             if let Some(amount) = allocatable.get_mut(&name) {
                 *amount = if name == "cpu" {
                     Quantity(format!("{}m", (resources::milli_value(amount) - resources::milli_value(&kept)).max(0)))
@@ -114,23 +118,28 @@ impl Machine {
                 };
             }
         }
+
         let amounts = resources::amounts(&allocatable);
         let all_pods = Limits {
             memory_bytes: amounts.get("memory").copied(),
             pids,
             ..Limits::weighted(amounts.get("cpu").copied().unwrap_or(0))
         };
+
         // Pods are evicted at the hard thresholds, so the scheduler must not count on what lies beyond them.
         let margins = [
             ("memory", flags.eviction_hard.memory_available, huge_pages.values().sum::<i64>().unsigned_abs()),
             ("ephemeral-storage", flags.eviction_hard.nodefs_available, 0),
         ];
-        for (name, threshold, set_aside) in margins.into_iter().filter(|_| is_real) {
-            let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
-            let left =
-                amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity))).saturating_sub(set_aside);
-            allocatable.insert(name.to_owned(), Quantity(left.to_string()));
+        if is_real {
+            for (name, threshold, set_aside) in margins {
+                let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
+                let left =
+                    amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity))).saturating_sub(set_aside);
+                allocatable.insert(name.to_owned(), Quantity(left.to_string()));
+            }
         }
+
         Ok(Self { capacity, allocatable, all_pods })
     }
 }
@@ -144,6 +153,7 @@ pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
         .find_map(|line| line.strip_prefix("PRETTY_NAME="))
         .map_or_else(|| "Linux".to_owned(), |name| name.trim_matches('"').to_owned());
     let uuids = ["/sys/class/dmi/id/product_uuid", "/etc/machine-id"].map(read);
+
     NodeSystemInfo {
         architecture: architecture().to_owned(),
         boot_id: read("/proc/sys/kernel/random/boot_id"),

@@ -52,11 +52,14 @@ impl Discovered {
     /// Follows the EndpointSlice `default/kubernetes`. An empty one is ignored.
     pub(crate) fn follow(self, slices: &Cache<EndpointSlice>) {
         slices.on_change(move |change| {
-            let is_api = change.key == xebec_client::ObjectKey::new("default", "kubernetes");
-            let listed = change.new.as_deref().filter(|_| is_api).map(endpoints).unwrap_or_default();
+            if change.key != xebec_client::ObjectKey::new("default", "kubernetes") {
+                return;
+            }
+            let listed = change.new.as_deref().map(endpoints).unwrap_or_default();
             if listed.is_empty() || *self.addresses.borrow() == listed {
                 return;
             }
+
             let text: String = listed.iter().map(|address| format!("{address}\n")).collect();
             if let Err(error) = write_atomically(&self.file, text, 0o644) {
                 tracing::warn!(%error, "failed to save the list of masters");
@@ -80,8 +83,10 @@ pub(crate) async fn balance(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let listed = discovered.map(|discovered| discovered.addresses).unwrap_or_default();
-    let (mut listed, mut backends) = (listed.subscribe(), Addresses::new());
+    let mut listed = listed.subscribe();
+    let mut backends = Addresses::new();
     let own = listener.local_addr().ok();
+
     loop {
         let handle =
             listener.try_clone().and_then(TcpListener::from_std).map_err(|error| Error::io("balancer", error))?;
@@ -114,6 +119,7 @@ async fn next_backends(
             }
         }
         wanted.retain(|address| Some(*address) != own);
+
         if !wanted.is_subset(current) {
             return &wanted | current;
         } else if wanted == *current || wanted.is_empty() {
@@ -121,6 +127,7 @@ async fn next_backends(
         } else if complete_at.elapsed() >= REMOVAL_DELAY {
             return wanted;
         }
+
         tokio::select! {
             Ok(()) = listed.changed() => {}
             () = tokio::time::sleep(if current.is_empty() { RESOLVE_RETRY } else { RESOLVE_PERIOD }) => {}
@@ -158,7 +165,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = host_and_port(&format!("https://localhost:{}", named.local_addr().unwrap().port())).unwrap();
-        let (discovered, stop) = (Discovered::load(dir.path().join("masters")), CancellationToken::new());
+        let discovered = Discovered::load(dir.path().join("masters"));
+        let stop = CancellationToken::new();
         tokio::spawn(balance(listener.into_std().unwrap(), vec![server], Some(discovered.clone()), stop.clone()));
         reach(address, &named).await;
 

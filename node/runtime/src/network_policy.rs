@@ -176,6 +176,7 @@ impl Enforcer {
     async fn watch_policies(self: &Arc<Self>, api: Api<ConfigMap>, stop: CancellationToken) -> Policies {
         let config_maps = Cache::builder(api).start(stop);
         let policies = Policies::default();
+
         let parsed = policies.clone();
         let enforcer = self.clone();
         config_maps.on_change(move |change| {

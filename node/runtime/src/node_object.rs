@@ -130,6 +130,7 @@ impl NodeUpdater {
             ("beta.kubernetes.io/arch", machine::architecture()),
         ];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
+
         let provided = self.config.external_cloud.then(|| (PROVIDED_IP.to_owned(), self.config.ip.to_string()));
         let mut node = Node {
             metadata: ObjectMeta {
@@ -143,6 +144,7 @@ impl NodeUpdater {
             spec: Some(spec(&self.config.taints, self.config.provider_id.clone(), self.config.external_cloud)),
             status: None,
         };
+
         loop {
             node.status = Some(self.status(&NodeStatus::default()).await);
             match self.api.create(&PostParams::default(), &node).await {
@@ -170,7 +172,9 @@ impl NodeUpdater {
             Err(_) => NodeStatus::default(),
         };
         let mut reported = None;
-        let (marked_unknown, mut state) = (self.marked_unknown(), self.config.state.clone());
+        let marked_unknown = self.marked_unknown();
+        let mut state = self.config.state.clone();
+
         loop {
             // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. As upstream's kubelet
             // does, it reads the Node from the API server, and retries soon after a failure, since it may be marked unreachable
@@ -182,6 +186,7 @@ impl NodeUpdater {
             {
                 written = stored;
             }
+
             let status = self.status(&written).await;
             let ready =
                 status.conditions.iter().flatten().any(|found| found.type_ == "Ready" && found.status == "True");
@@ -197,6 +202,7 @@ impl NodeUpdater {
                 for name in self.withdrawn() {
                     patch["status"]["allocatable"][name] = Value::Null;
                 }
+
                 match self.api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Strategic(patch)).await
                 {
                     Ok(_) => {
@@ -211,6 +217,7 @@ impl NodeUpdater {
                     Err(error) => tracing::warn!(%error, "failed to update node status; retrying"),
                 }
             }
+
             let pause = if ready && is_answered { CHECK_PERIOD } else { CHECK_PERIOD_UNREADY };
             tokio::select! {
                 () = tokio::time::sleep(jitter(pause, JITTER)) => {}
@@ -220,17 +227,22 @@ impl NodeUpdater {
         }
     }
 
-    /// Notified when controllers call this node silent.
+    /// Notified when the node lifecycle controller sets this node's conditions to Unknown.
     fn marked_unknown(&self) -> Arc<Notify> {
-        let (called, name) = (Arc::new(Notify::new()), self.config.name.clone());
-        let caller = Arc::clone(&called);
+        let marked = Arc::new(Notify::new());
+        let wake = Arc::clone(&marked);
+        let name = self.config.name.clone();
         self.nodes.on_change(move |change| {
-            let status = change.new.as_ref().filter(|_| change.key.name == name).and_then(|node| node.status.as_ref());
+            if change.key.name != name {
+                return;
+            }
+
+            let status = change.new.as_ref().and_then(|node| node.status.as_ref());
             if status.is_some_and(|status| status.conditions.iter().flatten().any(|found| found.status == "Unknown")) {
-                caller.notify_one();
+                wake.notify_one();
             }
         });
-        called
+        marked
     }
 
     /// The Node's capacity and allocatable resources.
@@ -250,7 +262,8 @@ impl NodeUpdater {
     /// Resources that were taken out of the Node's capacity again.
     fn withdrawn(&self) -> Vec<String> {
         let (capacity, allocatable) = self.stored_resources();
-        let (own, state) = (&self.config.machine.allocatable, self.config.state.borrow());
+        let own = &self.config.machine.allocatable;
+        let state = self.config.state.borrow();
         let is_kept =
             |name: &String| capacity.contains_key(name) || own.contains_key(name) || state.devices.contains_key(name);
         allocatable.into_keys().filter(|name| !is_kept(name)).collect()
@@ -260,6 +273,7 @@ impl NodeUpdater {
         let config = &self.config;
         let runtime = self.runtime.report().await;
         let state = config.state.borrow().clone();
+
         let ready = match runtime.not_ready.as_deref().or(state.is_shutting_down.then_some("node is shutting down")) {
             None => ("Ready", true, "KubeletReady", "kubelet is posting ready status".to_owned()),
             Some(reason) => ("Ready", false, "KubeletNotReady", reason.to_owned()),
@@ -270,13 +284,12 @@ impl NodeUpdater {
             (pressure.condition(), holds, reason, format!("kubelet has {message}"))
         });
         let conditions = pressures.into_iter().chain([ready]);
-        let devices = |count: fn(&(usize, usize)) -> usize| {
-            state.devices.iter().map(move |(name, counts)| (name.clone(), Quantity(count(counts).to_string())))
-        };
+
         let now = Time(Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default());
         let conditions = conditions
             .map(|(type_, holds, reason, message)| condition(old, type_, holds, reason, message, &now))
             .collect();
+
         // The runtime's order varies, and each change would be a write.
         let mut images = runtime.images;
         images.sort_by(|a, b| (b.size_bytes, &a.names).cmp(&(a.size_bytes, &b.names)));
@@ -285,8 +298,13 @@ impl NodeUpdater {
             .take(IMAGES_MAX)
             .map(|image| ContainerImage { names: Some(image.names), size_bytes: i64::try_from(image.size_bytes).ok() })
             .collect();
+
         let ips = [config.ip].into_iter().chain(config.secondary_ip);
         let addresses = ips.map(|ip| NodeAddress { type_: "InternalIP".into(), address: ip.to_string() });
+
+        let devices = |count: fn(&(usize, usize)) -> usize| {
+            state.devices.iter().map(move |(name, counts)| (name.clone(), Quantity(count(counts).to_string())))
+        };
         NodeStatus {
             addresses: Some(
                 addresses.chain([NodeAddress { type_: "Hostname".into(), address: config.name.clone() }]).collect(),
@@ -329,6 +347,7 @@ impl NodeUpdater {
                 }
                 _ => {}
             }
+
             failing = outcome.is_err();
             tokio::time::sleep(jitter(if failing { RETRY.min(period) } else { period }, JITTER)).await;
         }
@@ -342,6 +361,8 @@ impl NodeUpdater {
             Err(error) if failure::is_not_found(&error) => {}
             outcome => return outcome.map(drop),
         }
+
+        // The Node owns its Lease, so that both are deleted together.
         let node = self.api.get(&self.config.name).await?;
         let lease = Lease {
             metadata: ObjectMeta {
@@ -391,7 +412,7 @@ fn pressure_text(pressure: Pressure, holds: bool) -> (&'static str, &'static str
 }
 
 fn spec(taints: &[Taint], provider_id: Option<String>, external_cloud: bool) -> NodeSpec {
-    let uninitialized = parse_taint(UNINITIALIZED).ok().filter(|_| external_cloud);
+    let uninitialized = if external_cloud { parse_taint(UNINITIALIZED).ok() } else { None };
     let taints: Vec<Taint> = taints.iter().cloned().chain(uninitialized).collect();
     NodeSpec { taints: Some(taints).filter(|taints| !taints.is_empty()), provider_id, ..Default::default() }
 }

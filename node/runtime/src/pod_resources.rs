@@ -58,6 +58,7 @@ impl Lister {
             devices: devices(&inventory.assigned(uid, &container.name)),
             cpu_ids: cpu_ids(self.0.host.allocations.read().exclusive_cpus(uid, &container.name)),
         });
+
         api::PodResources {
             name: pod::name(pod).into(),
             namespace: pod::namespace(pod).into(),

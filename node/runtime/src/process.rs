@@ -17,6 +17,7 @@ pub(crate) async fn output(command: &mut Command, input: &[u8], timeout: Duratio
             // A program may exit without reading; its exit status decides.
             stdin.write_all(input).await.ok();
         }
+
         let output = child.wait_with_output().await?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
@@ -24,6 +25,7 @@ pub(crate) async fn output(command: &mut Command, input: &[u8], timeout: Duratio
         }
         Ok(output.stdout)
     };
+
     let result = tokio::time::timeout(timeout, run).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     result.map_err(|error| io::Error::new(error.kind(), format!("{program}: {error}")))
 }

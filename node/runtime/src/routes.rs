@@ -56,6 +56,7 @@ pub(crate) async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, n
         }
     });
     nodes.synced().await;
+
     let mut applied = BTreeMap::new();
     let mut ignored = BTreeSet::new();
     loop {
@@ -65,6 +66,7 @@ pub(crate) async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, n
         let routable = pod_cidr::routable(others.iter().map(AsRef::as_ref), &cluster, &own.ranges);
         warn_of_ignored(&others, &routable, &mut ignored);
         let peers = routable.into_iter().map(|(node, range)| Peer { ranges: vec![range], ..Peer::of(node) }).collect();
+
         let pause = match reconcile(mode, &own, peers, &mut applied).await {
             Ok(()) => CHECK_INTERVAL,
             Err(error) => {
@@ -99,6 +101,7 @@ async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTre
     let is_tunnel = |hop: &Hop| matches!(hop, Hop::Tunnel(_));
     // The tunnel needs this node's own range, which comes with its next change.
     wanted.retain(|_, hop| !(is_tunnel(hop) && own.ranges.is_empty()));
+
     let mut device = String::new();
     if wanted.values().any(is_tunnel) && nix::net::if_::if_nametoindex(DEVICE).is_err() {
         let address = own.addresses.first().copied();
@@ -107,6 +110,7 @@ async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTre
         device = pod_network::create_device(subnet.addr(), interface);
     }
     let (ip, bridge) = pod_network::commands(&own.ranges, &present().await?, applied, &wanted);
+
     // `-force`: one node's trouble does not hold up the others.
     let mut result = Ok(());
     for (program, input) in
@@ -117,6 +121,7 @@ async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTre
                 .await;
         result = result.and(ran.map(drop));
     }
+
     if result.is_ok() && *applied != wanted {
         tracing::info!(
             routes = wanted.len(),

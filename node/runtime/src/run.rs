@@ -76,15 +76,18 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
         let file = std::fs::read(&path).map_err(|error| Error::io(path.display().to_string(), error))?;
         flags = config_file::apply(flags, &file).map_err(|reason| Error::flag("config", reason))?;
     }
+
     // Before the node waits for its certificate, so that a mistake shows at once.
     flags.eviction_policy().and(flags.shutdown_grace())?;
     if flags.servers.is_empty() && flags.kubeconfig.is_none() {
         return Err(Error::flag("server", "either --server or --kubeconfig is required"));
     }
+
     let name = match &flags.node_name {
         Some(name) => name.clone(),
         None => host_name()?,
     };
+
     let mut tasks: JoinSet<Result<(), Error>> = JoinSet::new();
     let discovered = (!flags.disable_master_discovery).then(|| Discovered::load(flags.data_dir.join("masters")));
     let servers = servers(&flags, discovered.clone(), &mut tasks, &stop)?;
@@ -97,7 +100,10 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
         Some(count) => {
             let turn = Arc::new(tokio::sync::Semaphore::new(BOOTSTRAPS_AT_ONCE));
             for index in 0..count {
-                let (flags, servers, stop, turn) = (flags.clone(), servers.clone(), stop.clone(), turn.clone());
+                let flags = flags.clone();
+                let servers = servers.clone();
+                let stop = stop.clone();
+                let turn = turn.clone();
                 let name = format!("{name}-{index}");
                 tasks.spawn(async move {
                     let dir = flags.data_dir.join(&name);
@@ -115,6 +121,8 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
             }
         }
     }
+
+    // The first failure stops all other tasks.
     let mut first_error = None;
     while let Some(ended) = tasks.join_next().await {
         let outcome = ended.unwrap_or_else(|error| Err(Error::Defect(error.to_string())));
@@ -141,10 +149,12 @@ fn servers(
     if flags.hollow.is_some() || flags.servers.is_empty() {
         return Ok(flags.servers.clone());
     }
+
     let backends = flags.servers.iter().map(|url| masters::host_and_port(url)).collect::<Result<Vec<_>, _>>()?;
     let listener = std::net::TcpListener::bind(flags.balancer_listen)
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
         .map_err(|source| BalancerError::Listen { listen: flags.balancer_listen, source })?;
+
     tasks.spawn(masters::balance(listener, backends, discovered, stop.clone()));
     Ok(vec![format!("https://{}", flags.balancer_listen)])
 }
@@ -159,6 +169,7 @@ async fn identity(
 ) -> Result<Option<Identity>, Error> {
     std::fs::create_dir_all(&data_dir).map_err(|error| Error::io(data_dir.display().to_string(), error))?;
     let identities = Identities::new(&data_dir)?;
+
     if let Some(kubeconfig) = &flags.kubeconfig {
         let options = ConnectOptions {
             kubeconfig: Some(kubeconfig.clone()),
@@ -170,6 +181,7 @@ async fn identity(
         let connection = Connection::open(options).await?;
         return Ok(Some(Identity { connection, identities, own_certificate: false }));
     }
+
     if !identities.has_ca() {
         let hash = flags.ca_cert_hash.as_deref();
         let hash = hash.ok_or_else(|| {
@@ -177,6 +189,7 @@ async fn identity(
         })?;
         bootstrap::discover_ca(&identities, servers, hash, stop).await?;
     }
+
     let base = ConnectOptions {
         servers: servers.to_vec(),
         ca_file: Some(identities.ca()),
@@ -194,6 +207,7 @@ async fn identity(
     if stop.is_cancelled() {
         return Ok(None);
     }
+
     let (cert, key) = identities.pair(csr.stem);
     let options = ConnectOptions { cert_file: Some(cert), key_file: Some(key), ..base };
     Ok(Some(Identity { connection: Connection::open(options).await?, identities, own_certificate: true }))

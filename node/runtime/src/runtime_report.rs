@@ -74,7 +74,8 @@ mod tests {
     /// Services must keep their endpoints while a killed runtime restarts, since its containers keep running.
     #[test]
     fn a_runtime_that_is_restarted_does_not_make_its_node_unready() {
-        let (mut last_report, now) = (LastReport::default(), Instant::now());
+        let mut last_report = LastReport::default();
+        let now = Instant::now();
         let silence = || Err("connection refused".to_owned());
         assert!(last_report.hear(silence(), now).not_ready.is_some(), "it was never there");
         let report = RuntimeReport { version: "containerd://1.6".to_owned(), ..RuntimeReport::default() };

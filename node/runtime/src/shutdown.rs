@@ -53,6 +53,7 @@ async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Resu
     let mut monitor = spawn(Command::new("busctl").args(["monitor", "--json=short", "--match", SIGNAL]))?;
     let mut messages = BufReader::new(monitor.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?).lines();
     let mut lock = Some(take_lock()?);
+
     loop {
         let line = tokio::select! {
             line = messages.next_line() => line?.ok_or_else(|| io::Error::other("busctl monitor has exited"))?,
@@ -60,6 +61,7 @@ async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Resu
                 return Err(io::Error::other(format!("systemd-inhibit has exited: {}", status?)));
             }
         };
+
         match is_shutdown(&line) {
             Some(true) => {
                 tracing::info!("the machine is shutting down; stopping pods");
@@ -78,7 +80,10 @@ async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Resu
 /// The argument of a `PrepareForShutdown` message from `busctl`.
 fn is_shutdown(line: &str) -> Option<bool> {
     let message: Value = serde_json::from_str(line).ok()?;
-    message["payload"]["data"][0].as_bool().filter(|_| message["member"] == "PrepareForShutdown")
+    if message["member"] != "PrepareForShutdown" {
+        return None;
+    }
+    message["payload"]["data"][0].as_bool()
 }
 
 /// The lock is held until this is dropped, or until the agent dies: then `cat` reads the end of its input.
@@ -109,6 +114,7 @@ async fn raise_delay_limit(wanted: Duration) -> io::Result<Duration> {
     if delay_limit().await? >= wanted {
         return Ok(wanted);
     }
+
     let path = PathBuf::from(LOGIND_DROP_IN);
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     let seconds = wanted.as_secs_f64().ceil();
@@ -117,6 +123,7 @@ async fn raise_delay_limit(wanted: Duration) -> io::Result<Duration> {
         format!("# Written by xebec for --shutdown-grace-period.\n[Login]\nInhibitDelayMaxSec={seconds}\n"),
         0o644,
     )?;
+
     let mut reload = Command::new("systemctl");
     process::output(reload.args(["kill", "--signal=SIGHUP", "systemd-logind"]), &[], process::TIMEOUT).await?;
 

@@ -70,14 +70,18 @@ impl Monitor {
             let key = if signal == Signal::AllocatableMemory { Signal::Memory } else { signal };
             let hard = policy.hard.get(&key).map(|threshold| (*threshold, Duration::ZERO, true));
             let soft = policy.soft.get(&key).map(|(threshold, grace)| (*threshold, *grace, false));
+
             for (threshold, grace, is_hard) in hard.into_iter().chain(soft) {
-                let (threshold, since) = (threshold.amount(capacity), before.get(&(signal, is_hard)).copied());
+                let threshold = threshold.amount(capacity);
+                let since = before.get(&(signal, is_hard)).copied();
                 let was_due = since.is_some_and(|since| now.saturating_sub(since) >= grace);
-                let reclaim = policy.minimum_reclaim.get(&key).filter(|_| was_due);
+                // Once eviction is due, it goes on until the minimum reclaim is free as well.
+                let reclaim = if was_due { policy.minimum_reclaim.get(&key) } else { None };
                 let wanted = threshold.saturating_add(reclaim.map_or(0, |reclaim| reclaim.amount(capacity)));
                 if capacity == 0 || available >= wanted {
                     continue;
                 }
+
                 self.crossed_since.insert((signal, is_hard), since.unwrap_or(now));
                 self.last_under.insert(signal.pressure(), now);
                 if was_due || grace.is_zero() {
@@ -85,6 +89,8 @@ impl Monitor {
                 }
             }
         }
+
+        // A condition outlasts its cause by the transition period, so that it does not flap.
         self.last_under.retain(|_, last| *last == now || now.saturating_sub(*last) < policy.transition_period);
         Verdict { conditions: self.last_under.keys().copied().collect(), shortage }
     }

@@ -36,6 +36,7 @@ pub fn victim<'a>(policy: &Policy, shortage: Shortage, pods: &[(&'a Pod, PodUsag
         (can_be_requested && excess <= 0, pod::spec(pod).priority.unwrap_or(0), Reverse(excess))
     };
     let (pod, _) = pods.iter().filter(|(pod, _)| !pod::is_critical(pod)).min_by_key(rank)?;
+
     let amount = |amount: u64| Threshold::Bytes(amount as f64);
     let message = format!(
         "The node was low on resource: {resource}. Threshold quantity: {}, available: {}. ",
@@ -55,6 +56,7 @@ pub fn rejection(pod: &Pod, conditions: &BTreeSet<Pressure>) -> Option<Rejection
         *pressure != Pressure::Memory
             || pod::qos_class(pod) == "BestEffort" && !taint::is_tolerated(&memory_taint, tolerations)
     };
+
     let names: Vec<&str> = conditions.iter().map(|pressure| pressure.condition()).collect();
     (conditions.iter().any(is_affected) && !pod::is_critical(pod)).then(|| Rejection {
         reason: "Evicted",
@@ -77,8 +79,8 @@ mod tests {
     fn order(signal: Signal, pods: &[(Pod, u64)]) -> String {
         let usage = |used| PodUsage { memory_bytes: used, processes: used, ..PodUsage::default() };
         let mut left: Vec<_> = pods.iter().map(|(pod, used)| (pod, usage(*used))).collect();
-        let (shortage, mut order) =
-            (Shortage { signal, threshold: 100 << 20, available: 0, is_hard: true }, Vec::new());
+        let shortage = Shortage { signal, threshold: 100 << 20, available: 0, is_hard: true };
+        let mut order = Vec::new();
         while let Some((found, _)) = victim(&Policy::default(), shortage, &left) {
             order.push(pod::name(found));
             left.retain(|(pod, _)| *pod != found);
@@ -101,7 +103,8 @@ mod tests {
 
     #[test]
     fn only_a_soft_threshold_grants_a_grace_period() {
-        let (pod, policy) = (pod("p", 0, None), Policy { pod_grace_seconds_max: 20, ..Policy::default() });
+        let pod = pod("p", 0, None);
+        let policy = Policy { pod_grace_seconds_max: 20, ..Policy::default() };
         let evict = |is_hard| {
             let shortage = Shortage { signal: Signal::Memory, threshold: 100 << 20, available: 1 << 10, is_hard };
             victim(&policy, shortage, &[(&pod, PodUsage::default())]).unwrap().1

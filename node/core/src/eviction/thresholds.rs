@@ -20,9 +20,11 @@ pub enum Threshold {
 impl Threshold {
     /// Whether so little is free that the threshold is crossed. A size of 0 means that nothing is known.
     #[must_use]
+    #[allow(clippy::cast_precision_loss)] // Thresholds are coarse; a petabyte is still exact to the byte.
     pub fn is_crossed(self, free_bytes: u64, size_bytes: u64) -> bool {
-        #[allow(clippy::cast_precision_loss)] // Thresholds are coarse; a petabyte is still exact to the byte.
-        let (free, size) = (free_bytes as f64, size_bytes as f64);
+        let free = free_bytes as f64;
+        let size = size_bytes as f64;
+
         size_bytes > 0
             && match self {
                 Self::Percent(percent) => free * 100.0 < size * percent,

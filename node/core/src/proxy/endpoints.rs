@@ -91,6 +91,7 @@ impl<A: Family> Candidates<A> {
         let nodes = hints.and_then(|hints| hints.for_nodes.as_ref()).into_iter().flatten().map(|hint| &*hint.name);
         let zones = hints.and_then(|hints| hints.for_zones.as_ref()).into_iter().flatten().map(|hint| &*hint.name);
         let levels: [(Vec<&str>, _); 2] = [(nodes.collect(), Some(node)), (zones.collect(), zone)];
+
         for (hinted, (names, own)) in self.hinted.iter_mut().zip(levels) {
             match hinted {
                 _ if names.is_empty() => *hinted = None,
@@ -112,12 +113,14 @@ impl<A: Family> Candidates<A> {
         let serving = conditions.and_then(|conditions| conditions.serving).unwrap_or(ready);
         let terminating = conditions.and_then(|conditions| conditions.terminating).unwrap_or(false);
         let here = endpoint.node_name.as_deref() == Some(node);
+
         // Upstream uses the first address only; they are fungible.
         let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else { return };
         let target = Endpoint { address, port };
         if ready {
             self.add_hints(endpoint, target, node, zone);
         }
+
         let (all, local) = match (ready, serving && terminating) {
             (true, _) => (&mut self.ready, &mut self.ready_here),
             (false, true) => (&mut self.draining, &mut self.draining_here),
@@ -193,6 +196,7 @@ pub fn truncated_services<'a>(
         let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()).map_or(0, Vec::len);
         ports > ports_max(service, by_service.get(&key_of(service)).map(Vec::as_slice).unwrap_or_default())
     };
+
     services
         .into_iter()
         .filter(is_truncated)
@@ -233,6 +237,7 @@ fn ports_of<A: Family>(
     let Some(spec) = &service.spec else { return Vec::new() };
     let unproxied = is_unproxied(service);
     let external_name = spec.type_.as_deref() == Some("ExternalName");
+
     let families = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     // Headless Services have "None", which is no address.
     let cluster_ip = families.filter_map(|address| address.parse::<A>().ok()).next();
@@ -240,6 +245,7 @@ fn ports_of<A: Family>(
     if unproxied || external_name {
         return Vec::new();
     }
+
     let backends = backends::<A>(slices);
     let build = |port: &ApiPort| build(options, zone, service, port, cluster_ip, &backends);
     spec.ports.iter().flatten().take(ports_max(service, slices)).filter_map(build).collect()
@@ -260,6 +266,7 @@ fn build<A: Family>(
         "SCTP" => "sctp",
         _ => return None,
     };
+
     let port_name = port.name.as_deref().unwrap_or_default();
     let mut candidates = Candidates::new();
     for (slice, number) in backends.get(&(port.protocol.as_deref().unwrap_or("TCP"), port_name)).into_iter().flatten() {
@@ -267,16 +274,19 @@ fn build<A: Family>(
             candidates.add(endpoint, *number, &options.node_name, zone);
         }
     }
+
     let affinity = (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
         let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());
         let seconds = config.and_then(|config| config.timeout_seconds).and_then(|seconds| u32::try_from(seconds).ok());
         seconds.unwrap_or(AFFINITY_SECONDS).clamp(1, AFFINITY_SECONDS_MAX)
     });
+
     let parse = |addresses: &[String]| addresses.iter().filter_map(|address| address.parse().ok()).collect();
     let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let ingress = ingress.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
     // "Proxy" addresses belong to a balancer that sends to node ports itself (KEP-1860).
     let ingress = ingress.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
+
     let metadata = &service.metadata;
     let name = format!(
         "{}/{}/{protocol}/{port_name}",
@@ -328,6 +338,7 @@ pub struct UdpTarget<A = Ipv4Addr> {
 pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>]) -> BTreeSet<UdpTarget<A>> {
     let now: BTreeMap<&str, &ServicePort<A>> = after.iter().map(|port| (port.name.as_str(), port)).collect();
     let known: BTreeMap<&str, &ServicePort<A>> = before.iter().map(|port| (port.name.as_str(), port)).collect();
+
     let mut stale = BTreeSet::new();
     let mut forget = |port: &ServicePort<A>, endpoint: Option<A>| {
         let addresses = std::iter::once(port.cluster_ip).chain(port.external_ips.iter().copied());
@@ -338,6 +349,7 @@ pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>
             stale.insert(UdpTarget { address: None, port: node_port, endpoint });
         }
     };
+
     for port in before.iter().filter(|port| port.protocol == "udp") {
         let remaining = now.get(port.name.as_str()).map(|port| port.cluster.clone()).unwrap_or_default();
         let gone: Vec<_> = port.cluster.difference(&remaining).collect();
@@ -349,6 +361,7 @@ pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>
             forget(port, Some(endpoint.address));
         }
     }
+
     for port in after.iter().filter(|port| port.protocol == "udp" && port.any) {
         if known.get(port.name.as_str()).is_none_or(|before| !before.any) {
             forget(port, None);

@@ -13,7 +13,9 @@ const MASQUERADE_MARK: &str = "0x4000";
 pub(super) fn render<A: Family>(options: &Options<A>, ports: &[ServicePort<A>], node_port_ranges: &[IpNet]) -> Ruleset {
     let mut rules = Ruleset::new::<A>();
     base::<A>(&mut rules, node_port_ranges);
-    ports.iter().for_each(|port| service(&mut rules, options, port));
+    for port in ports {
+        service(&mut rules, options, port);
+    }
     rules
 }
 
@@ -26,6 +28,7 @@ fn base<A: Family>(rules: &mut Ruleset, node_port_ranges: &[IpNet]) {
         to_node +=
             &format!(" {ip} daddr {{ {} }}", if own.is_empty() { A::NO_HOST.to_string() } else { own.join(", ") });
     }
+
     for (chain, rule) in [
         ("nat-prerouting", "jump services".to_owned()),
         ("nat-output", "jump services".to_owned()),
@@ -76,6 +79,7 @@ fn service<A: Family>(rules: &mut Ruleset, options: &Options<A>, port: &ServiceP
         let entry = format!("external-{}", suffix(port));
         external(rules, port, &entry, &cluster_chain, from_pods.as_deref());
     }
+
     let uses_local = (port.internal_local || (outside && port.external_local)) && !port.local.is_empty();
     let uses_cluster = (!port.internal_local || outside) && port.any;
     if uses_cluster {
@@ -117,10 +121,12 @@ fn external<A: Family>(
         rules.rule(entry, "jump mark-for-masquerade");
         rules.rule(entry, format!("goto {cluster_chain}"));
     }
+
     let at = |address: &A| format!("{address} . {} . {}", port.protocol, port.port);
     for address in &port.external_ips {
         rules.element("service-ips", at(address), format!("goto {entry}"));
     }
+
     let gate = if port.source_ranges.is_empty() || port.load_balancer_ips.is_empty() {
         entry.to_owned()
     } else {
@@ -134,6 +140,7 @@ fn external<A: Family>(
     for address in &port.load_balancer_ips {
         rules.element("service-ips", at(address), format!("goto {gate}"));
     }
+
     if let Some(number) = port.node_port {
         rules.element("node-ports", format!("{} . {number}", port.protocol), format!("goto {entry}"));
     }
@@ -141,25 +148,30 @@ fn external<A: Family>(
 
 /// One chain that chooses among endpoints, and one chain per endpoint.
 fn balance<A: Family>(rules: &mut Ruleset, port: &ServicePort<A>, chain: &str, endpoints: &BTreeSet<Endpoint<A>>) {
-    let (ip, seconds) = (A::NFT, port.affinity_seconds.unwrap_or(0));
+    let ip = A::NFT;
+    let seconds = port.affinity_seconds.unwrap_or(0);
     // Names cannot have colons.
     let name =
         |endpoint: &Endpoint<A>| format!("{}/{}/{}", suffix(port), endpoint.address, endpoint.port).replace(':', ".");
     let target = |endpoint: &Endpoint<A>| format!("endpoint-{}", name(endpoint));
     let client = |endpoint: &Endpoint<A>| format!("affinity-{}/{seconds}", name(endpoint));
+
     if port.affinity_seconds.is_some() {
         for endpoint in endpoints {
             rules.rule(chain, format!("{ip} saddr @{} goto {}", client(endpoint), target(endpoint)));
         }
     }
+
     let choices: Vec<String> =
         endpoints.iter().enumerate().map(|(index, endpoint)| format!("{index} : goto {}", target(endpoint))).collect();
     rules.rule(chain, format!("numgen random mod {} vmap {{ {} }}", endpoints.len(), choices.join(", ")));
+
     for endpoint in endpoints {
         let name = target(endpoint);
         if rules.chains.contains_key(&name) {
             continue;
         }
+
         // A pod that reaches itself through its Service would answer itself directly: masquerade (hairpin).
         rules.rule(&name, format!("{ip} saddr {} jump mark-for-masquerade", endpoint.address));
         if let Some(seconds) = port.affinity_seconds {

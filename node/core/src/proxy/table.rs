@@ -102,33 +102,41 @@ impl Ruleset {
     fn changes(&self, previous: &Self) -> String {
         let mut text = String::new();
         let mut line = |verb: &str, rest: &str| text += &self.command(verb, rest);
+
         for (name, seconds) in differing(&self.sets, &previous.sets) {
             line(
                 "add set",
                 &format!("{name} {{ type {}; flags dynamic,timeout; timeout {seconds}s; }}", self.address_type),
             );
         }
+
         // In this order, because nothing may refer to a chain or set that does not exist yet, or is deleted.
         for (name, _) in differing(&previous.chains, &self.chains) {
             line("flush chain", name);
         }
         let is_new = |name: &&String| !previous.chains.contains_key(*name) && !has_hook(name);
-        self.chains.keys().filter(is_new).for_each(|name| line("add chain", name));
-        for (name, rules) in differing(&self.chains, &previous.chains) {
-            rules.iter().for_each(|rule| line("add rule", &format!("{name} {rule}")));
+        for name in self.chains.keys().filter(is_new) {
+            line("add chain", name);
         }
+        for (name, rules) in differing(&self.chains, &previous.chains) {
+            for rule in rules {
+                line("add rule", &format!("{name} {rule}"));
+            }
+        }
+
         for ((map, key), _) in differing(&previous.elements, &self.elements) {
             line("delete element", &format!("{map} {{ {key} }}"));
         }
         for ((map, key), verdict) in differing(&self.elements, &previous.elements) {
             line("add element", &format!("{map} {{ {key} : {verdict} }}"));
         }
-        previous
-            .chains
-            .keys()
-            .filter(|name| !self.chains.contains_key(*name))
-            .for_each(|name| line("delete chain", name));
-        differing(&previous.sets, &self.sets).for_each(|(name, _)| line("delete set", name));
+
+        for name in previous.chains.keys().filter(|name| !self.chains.contains_key(*name)) {
+            line("delete chain", name);
+        }
+        for (name, _) in differing(&previous.sets, &self.sets) {
+            line("delete set", name);
+        }
         text
     }
 

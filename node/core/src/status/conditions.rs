@@ -53,6 +53,7 @@ fn resizes(inputs: &Inputs<'_>, details: &Details) -> Vec<Condition> {
     if let Some(resize::Refusal { reason, message }) = details.resize_pending.clone() {
         conditions.push(Condition { name: RESIZE_PENDING, holds: true, reason: Some(reason), message: Some(message) });
     }
+
     if inputs.knowledge.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.knowledge) {
         let message = details.resize_error.clone();
         conditions.push(Condition {
@@ -136,6 +137,7 @@ fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>, details: &D
                 before.filter(|found| found.status == status).and_then(|found| found.last_transition_time.clone());
             let since = since.unwrap_or(Time(inputs.now));
             let asked_in = if condition.name == RESIZE_PENDING { details.resize_generation } else { None };
+
             PodCondition {
                 type_: condition.name.to_owned(),
                 status: status.to_owned(),

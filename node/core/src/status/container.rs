@@ -96,6 +96,7 @@ fn not_started(inputs: &Inputs<'_>, spec: &Spec) -> ContainerState {
     {
         return ContainerState { terminated: Some(lost_containers::unknown_end()), ..Default::default() };
     }
+
     match inputs.knowledge.waiting.get(&spec.name) {
         Some((reason, message)) if inputs.pod.metadata.deletion_timestamp.is_none() => {
             waiting(reason, Some(message.clone()))
@@ -137,9 +138,11 @@ fn terminated(inputs: &Inputs<'_>, found: &Container) -> ContainerState {
         ("", _) => "Error",
         (given, _) => given,
     };
+
     let spec = pod::spec(inputs.pod);
     let containers = pod::containers(inputs.pod).count() + spec.ephemeral_containers.iter().flatten().count();
     let message = &found.message[..found.message.floor_char_boundary(POD_MESSAGES_BYTES_MAX / containers.max(1))];
+
     let terminated = ContainerStateTerminated {
         exit_code: found.exit_code,
         reason: Some(reason.to_owned()),

@@ -160,14 +160,17 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
         "Failed" => return "Failed",
         _ => {}
     }
+
     let is_running = |status: &ContainerStatus| status.state.as_ref().is_some_and(|state| state.running.is_some());
     let stopped = mains.iter().filter(|status| !is_running(status)).filter_map(exit_code);
-    let (mut ended, mut succeeded) = (0, 0);
+    let mut ended = 0;
+    let mut succeeded = 0;
     for code in stopped {
         ended += 1;
         succeeded += usize::from(code == 0);
     }
     let running = mains.iter().filter(|status| is_running(status)).count();
+
     if let Intent::Terminate { cause, .. } = inputs.intent
         && inputs.actual.is_stopped()
     {
@@ -178,6 +181,7 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
             && ended == mains.len();
         return if good { "Succeeded" } else { "Failed" };
     }
+
     let specs = pod::init_containers(inputs.pod);
     let initializing = specs.iter().zip(inits).filter(|(spec, _)| !pod::is_sidecar(spec)).any(|(_, s)| !s.ready);
     if (initializing && running == 0 && ended == 0) || running + ended < mains.len() {

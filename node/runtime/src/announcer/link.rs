@@ -53,6 +53,7 @@ impl Sockets {
     pub(super) fn listen(&mut self, address: IpAddr, link: &Link) -> io::Result<()> {
         #[allow(deprecated, reason = "a Socket owns its descriptor, which is all that the unsafe successor demands")]
         let open = |domain, protocol| AsyncFd::new(Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?);
+
         match (address, &self.ndp) {
             (IpAddr::V4(_), _) if self.arp.is_none() => {
                 self.arp = Some(open(Domain::PACKET, i32::from(ETH_P_ARP.to_be()).into())?)
@@ -125,6 +126,7 @@ impl Sockets {
             }
             _ => return,
         };
+
         if let Err(error) = sent {
             tracing::warn!(%address, %error, "failed to announce a load balancer's address");
         }
@@ -138,6 +140,7 @@ async fn next<A: SockaddrLike, T>(socket: &Option<AsyncFd<Socket>>, parse: impl 
     loop {
         // Other packets must not keep the announcements from being sent.
         tokio::task::coop::consume_budget().await;
+
         let received =
             socket.async_io(Interest::READABLE, |socket| Ok(recvfrom::<A>(socket.as_raw_fd(), &mut buffer)?)).await;
         if let Some(parsed) = received.ok().and_then(|(length, from)| parse(&buffer[..length.min(PACKET_BYTES)], from?))

@@ -50,11 +50,15 @@ struct State {
 impl Announcer {
     pub(crate) async fn run(self) {
         let is_changed = Arc::new(AtomicBool::new(true));
-        let (of_service, of_slice) = (is_changed.clone(), is_changed.clone());
+        let of_service = is_changed.clone();
+        let of_slice = is_changed.clone();
         self.services.on_change(move |_| of_service.store(true, Ordering::Relaxed));
         self.slices.on_change(move |_| of_slice.store(true, Ordering::Relaxed));
         tokio::join!(self.services.synced(), self.slices.synced(), self.nodes.synced());
-        let (mut state, started, mut chosen) = (State::default(), Instant::now(), Instant::now());
+
+        let mut state = State::default();
+        let started = Instant::now();
+        let mut chosen = Instant::now();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -64,12 +68,14 @@ impl Announcer {
                 (heard, index, sender) = state.sockets.receive() => state.hear(heard, index, sender, started.elapsed()),
                 _ = ticks.tick() => {}
             }
+
             if chosen.elapsed() >= TICK && is_changed.swap(false, Ordering::Relaxed)
                 || chosen.elapsed() >= RECHECK_INTERVAL
             {
                 state.choose(&self.wanted(), started.elapsed());
                 chosen = Instant::now();
             }
+
             state.announce(started.elapsed());
             if state.candidates.is_empty() {
                 ticks.reset_after(IDLE_TICK);
@@ -85,6 +91,7 @@ impl Announcer {
         {
             return BTreeSet::new();
         }
+
         let has_local_endpoint = |service: &Service| {
             let slices = self.slices.namespace(service.metadata.namespace.as_deref().unwrap_or_default());
             let is_own = |slice: &&EndpointSlice| {
@@ -95,6 +102,7 @@ impl Announcer {
         let is_local = |service: &Service| {
             service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
         };
+
         let services = self.services.list();
         let mut wanted: BTreeSet<_> = services
             .iter()
@@ -124,6 +132,7 @@ impl State {
         for address in wanted {
             let on_link = interfaces.iter().find(|(_, subnet)| subnet.contains(address) && subnet.addr() != *address);
             let Some(link) = on_link.and_then(|(name, _)| Link::find(name)) else { continue };
+
             let entry = match before.remove(address).filter(|(known, _)| *known == link) {
                 Some(entry) => entry,
                 None => match self.sockets.listen(*address, &link) {
@@ -136,7 +145,10 @@ impl State {
             };
             self.candidates.insert(*address, entry);
         }
-        before.iter().for_each(|(address, (link, _))| self.sockets.leave(*address, link));
+
+        for (address, (link, _)) in &before {
+            self.sockets.leave(*address, link);
+        }
     }
 
     fn hear(&mut self, heard: Heard, index: usize, sender: link::Sender, now: Duration) {
@@ -146,6 +158,7 @@ impl State {
         else {
             return;
         };
+
         match heard {
             Heard::Announcement(_, from) => candidate.hear(from, now),
             Heard::Request(_) if candidate.is_holder() => self.sockets.send(address, link, Some(sender)),

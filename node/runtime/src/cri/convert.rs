@@ -41,6 +41,7 @@ pub(super) fn info(name: String, status: &cri::StatusResponse, reported: cri::Ru
     let default_runtime = config["containerd"]["defaultRuntimeName"].as_str().unwrap_or("runc");
     let is_systemd = config["containerd"]["runtimes"][default_runtime]["options"]["SystemdCgroup"].as_bool();
     let bin_dirs = config["cni"]["binDirs"].as_array().into_iter().flatten().chain([&config["cni"]["binDir"]]);
+
     RuntimeInfo {
         cgroup_driver: reported.linux.map(|linux| driver(linux.cgroup_driver == cri::CgroupDriver::Systemd as i32)),
         // CRI-O does not tell; systemd is its default.
@@ -82,6 +83,7 @@ pub(super) fn sandbox(status: cri::PodSandboxStatus) -> Sandbox {
             ips.push(ip);
         }
     }
+
     Sandbox {
         id: status.id,
         attempt: status.metadata.unwrap_or_default().attempt,
@@ -131,9 +133,11 @@ pub(super) fn image(found: cri::Image) -> ImageInfo {
 }
 
 pub(super) fn stats(stats: cri::ContainerStats) -> Option<ContainerStats> {
-    let (attributes, memory, layer) =
-        (stats.attributes?, stats.memory.unwrap_or_default(), stats.writable_layer.unwrap_or_default());
+    let attributes = stats.attributes?;
+    let memory = stats.memory.unwrap_or_default();
+    let layer = stats.writable_layer.unwrap_or_default();
     let of = |value: Option<cri::UInt64Value>| value.map_or(0, |value| value.value);
+
     let usage = Usage {
         pod_uid: attributes.labels.get(labels::POD_UID)?.clone(),
         container: attributes.labels.get(labels::CONTAINER_NAME)?.clone(),

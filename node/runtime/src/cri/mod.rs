@@ -138,6 +138,7 @@ impl Runtime for CriRuntime {
         let status =
             operation("status", CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest { verbose: true }))
                 .await?;
+
         let config = async {
             match self.runtime.clone().runtime_config(cri::RuntimeConfigRequest {}).await {
                 Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(Default::default())),
@@ -193,6 +194,7 @@ impl Runtime for CriRuntime {
     async fn observe(&self, pod_uid: &str) -> Result<Actual, RuntimeError> {
         let (listed_sandboxes, listed) =
             tokio::try_join!(self.sandboxes(Some(pod_uid)), self.containers(Some(pod_uid)))?;
+
         let mut sandboxes = Vec::with_capacity(listed_sandboxes.len());
         for sandbox in listed_sandboxes {
             let request = cri::PodSandboxStatusRequest { pod_sandbox_id: sandbox.id, verbose: false };
@@ -202,6 +204,7 @@ impl Runtime for CriRuntime {
                 Err(error) => return Err(error),
             }
         }
+
         let mut containers = Vec::with_capacity(listed.len());
         for container in listed {
             let request = cri::ContainerStatusRequest { container_id: container.id, verbose: false };
@@ -214,6 +217,7 @@ impl Runtime for CriRuntime {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(Actual::new(sandboxes, containers))
     }
 
@@ -320,6 +324,7 @@ impl Runtime for CriRuntime {
                 response => response.map(|response| response.map(Some)),
             }
         };
+
         let answer =
             operation("exec_sync", timeout + EXEC_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
         let output = [answer.stdout, answer.stderr].concat();

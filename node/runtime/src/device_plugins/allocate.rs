@@ -31,10 +31,12 @@ impl DevicePlugins {
             let plugin = self.plugins.lock().get(&resource).cloned();
             let mut plugin = plugin.ok_or_else(|| format!("the device plugin of {resource} has not registered"))?;
             let devices_ids = self.assign(&mut plugin, pod, &spec.name, &resource, count).await?;
+
             let container_requests = vec![ContainerAllocateRequest { devices_ids: devices_ids.clone() }];
             let response = call(&resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
             let response = response.container_responses.into_iter().next();
             extend(config, response.ok_or_else(|| format!("the device plugin of {resource} returned no allocation"))?);
+
             if plugin.options.pre_start_required {
                 call(&resource, plugin.client.pre_start_container(PreStartContainerRequest { devices_ids })).await?;
             }
@@ -53,6 +55,7 @@ impl DevicePlugins {
         let _exclusive = self.allocation.lock().await;
         let choice = self.inventory.lock().choice(pod, container, resource, count)?;
         let picked = choice.pick(&preferred(plugin, resource, &choice).await?);
+
         let mut inventory = self.inventory.lock();
         inventory.assign(pod::uid(pod), container, resource, picked.clone());
         self.save(&inventory).map_err(|error| format!("failed to save device assignments: {error}"))?;
@@ -64,6 +67,7 @@ async fn preferred(plugin: &mut Plugin, resource: &str, choice: &Choice) -> Resu
     if !plugin.options.get_preferred_allocation_available || choice.required.len() >= choice.count {
         return Ok(Vec::new());
     }
+
     let container_requests = vec![ContainerPreferredAllocationRequest {
         available_device_ids: choice.required.union(&choice.free).cloned().collect(),
         must_include_device_ids: choice.required.iter().cloned().collect(),
@@ -89,6 +93,7 @@ fn extend(config: &mut cri::ContainerConfig, allocation: ContainerAllocateRespon
     let variables: Vec<_> = variables.filter(|new| config.envs.iter().all(|old| old.key != new.key)).collect();
     config.envs.extend(variables);
     config.annotations = allocation.annotations.into_iter().chain(std::mem::take(&mut config.annotations)).collect();
+
     config.mounts.extend(allocation.mounts.into_iter().map(|mount| cri::Mount {
         container_path: mount.container_path,
         host_path: mount.host_path,

@@ -54,6 +54,7 @@ impl DevicePlugins {
         let remedy =
             |error| io::Error::other(format!("{}: {error}; drain the node and delete the file", checkpoint.display()));
         let inventory = Mutex::new(inventory.map_err(remedy)?);
+
         Ok(Self {
             dir: dir.to_owned(),
             checkpoint,

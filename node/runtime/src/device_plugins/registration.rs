@@ -60,6 +60,7 @@ impl Registration for Registry {
         if endpoint.is_empty() || endpoint.contains('/') {
             return Err(Status::invalid_argument(format!("the endpoint {endpoint:?} is not a file name")));
         }
+
         self.add(resource_name, self.devices.dir.join(endpoint), options.unwrap_or_default())?;
         Ok(Response::new(Empty {}))
     }
@@ -80,11 +81,13 @@ impl Registry {
         if !devices::is_extended_resource(&resource_name) {
             return Err(Status::invalid_argument(format!("the ResourceName {resource_name:?} is invalid")));
         }
+
         let plugin = Plugin {
             client: DevicePluginClient::new(unix_channel(socket)),
             options,
             replaced: self.kubelet.stop.child_token(),
         };
+
         let mut plugins = self.devices.plugins.lock();
         if plugins.len() >= RESOURCES_MAX && !plugins.contains_key(&resource_name) {
             return Err(Status::resource_exhausted(format!("a node has at most {RESOURCES_MAX} device plugins")));
@@ -92,6 +95,7 @@ impl Registry {
         if let Some(old) = plugins.insert(resource_name.clone(), plugin.clone()) {
             old.replaced.cancel();
         }
+
         tracing::info!(resource = resource_name, "device plugin registered");
         tokio::spawn(self.clone().follow(resource_name, plugin));
         Ok(())
@@ -106,7 +110,8 @@ impl Registry {
     }
 
     async fn list_and_watch(&self, resource: &str, plugin: &Plugin) -> Result<(), Status> {
-        let (mut client, deadline) = (plugin.client.clone(), tokio::time::Instant::now() + CONNECT_MAX);
+        let mut client = plugin.client.clone();
+        let deadline = tokio::time::Instant::now() + CONNECT_MAX;
         let options = loop {
             match tokio::time::timeout_at(deadline, client.get_device_plugin_options(Empty {})).await {
                 Ok(Ok(options)) => break options.into_inner(),
@@ -116,6 +121,7 @@ impl Registry {
             }
         };
         self.devices.plugins.lock().entry(resource.to_owned()).and_modify(|plugin| plugin.options = options);
+
         let mut lists = client.list_and_watch(Empty {}).await?.into_inner();
         while let Some(list) = lists.message().await? {
             let devices: Vec<_> =

@@ -28,7 +28,9 @@ impl Cache {
     pub(super) fn get(&self, query: &[u8], tcp: bool) -> Option<Vec<u8>> {
         let entries = self.0.lock();
         let entry = entries.get(&(query.to_vec(), tcp)).filter(|entry| Instant::now() < entry.expires)?;
-        let (mut response, age) = (entry.response.clone(), entry.stored.elapsed().as_secs() as u32);
+
+        let mut response = entry.response.clone();
+        let age = entry.stored.elapsed().as_secs() as u32;
         for record in response.answers.iter_mut().chain(&mut response.authorities).chain(&mut response.additionals) {
             record.ttl = record.ttl.saturating_sub(age);
         }
@@ -36,20 +38,29 @@ impl Cache {
     }
 
     pub(super) fn put(&self, query: &[u8], tcp: bool, bytes: &[u8]) {
-        let Some(response) = Message::from_vec(bytes).ok().filter(|_| bytes.len() <= RESPONSE_BYTES_MAX) else {
+        if bytes.len() > RESPONSE_BYTES_MAX {
             return;
-        };
+        }
+        let Ok(response) = Message::from_vec(bytes) else { return };
+
         let is_final = matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+        if !is_final || response.metadata.truncation {
+            return;
+        }
+
         // A negative response has its TTL in the SOA among its authorities (RFC 2308).
         let ttl = response.answers.iter().chain(&response.authorities).map(|record| record.ttl).min();
-        let Some(ttl) = ttl.filter(|_| is_final && !response.metadata.truncation) else { return };
-        let (stored, mut entries) = (Instant::now(), self.0.lock());
+        let Some(ttl) = ttl else { return };
+
+        let stored = Instant::now();
+        let mut entries = self.0.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.retain(|_, entry| stored < entry.expires);
             if entries.len() >= ENTRIES_MAX * 3 / 4 {
                 entries.clear();
             }
         }
+
         let expires = stored + Duration::from_secs(ttl.min(TTL_SECONDS_MAX).into());
         entries.insert((query.to_vec(), tcp), Entry { response, stored, expires });
     }
@@ -63,7 +74,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_response_ages_and_expires() {
-        let (cache, mut response) = (Cache::default(), Message::query());
+        let cache = Cache::default();
+        let mut response = Message::query();
         response.add_answer(Record::from_rdata(Name::root(), 10, RData::A(A::new(192, 0, 2, 7))));
         cache.put(b"q", false, &response.to_vec().unwrap());
         let ttl = || cache.get(b"q", false).map(|bytes| Message::from_vec(&bytes).unwrap().answers[0].ttl);

@@ -41,6 +41,7 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
     if query.metadata.message_type != MessageType::Query {
         return Reply::None;
     }
+
     let mut answer = Message::response(query.metadata.id, query.metadata.op_code);
     answer.metadata.recursion_desired = query.metadata.recursion_desired;
     answer.metadata.recursion_available = true;
@@ -52,6 +53,7 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
             return with_code(answer, ResponseCode::BADVERS);
         }
     }
+
     if query.metadata.op_code != OpCode::Query {
         return with_code(answer, ResponseCode::NotImp);
     }
@@ -60,6 +62,7 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
     if !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {
         return with_code(answer, ResponseCode::Refused);
     }
+
     let found = records.answer(&question.name().to_ascii(), kind(question.query_type()));
     if matches!(found, Answer::NotOurs) {
         answer.metadata.response_code = ResponseCode::Refused;
@@ -68,11 +71,13 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
     if !ready {
         return with_code(answer, ResponseCode::ServFail);
     }
+
     answer.metadata.authoritative = true;
     if fill(records, &mut answer, question, found).is_none() {
         // A name the cluster accepted but the wire does not: a Service cannot have such a one.
         return with_code(answer, ResponseCode::ServFail);
     }
+
     match external_target(records, &answer, question) {
         Some(target) => Reply::Chase(Box::new(answer), Box::new(target)),
         None => Reply::Now(Box::new(answer)),
@@ -130,9 +135,10 @@ fn fill(records: &Records, answer: &mut Message, question: &Query, found: Answer
             // Clients take the first address. Aliases keep their place before it.
             let aliases = answers.iter().take_while(|found| matches!(found.data, Data::Cname(_))).count();
             rand::seq::SliceRandom::shuffle(&mut answers[aliases..], &mut rand::rng());
+
             let asked = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
             for found in &answers {
-                // The asker's own spelling comes back: some compare it (draft-vixie-dnsext-dns0x20).
+                // The client's spelling is echoed, since some compare it (draft-vixie-dnsext-dns0x20).
                 let name = if found.name == asked { question.name().clone() } else { name(&found.name)? };
                 answer.add_answer(record(records, name, &found.data)?);
             }
@@ -165,8 +171,8 @@ fn record(records: &Records, owner: Name, data: &records::Data) -> Option<Record
         Data::Txt(text) => RData::TXT(TXT::new(vec![text.clone()])),
         Data::Ns(target) => RData::NS(NS(name(target)?)),
         Data::Soa => {
-            let (primary, mailbox) =
-                (format!("ns.dns.{}", records.domain()), format!("hostmaster.{}", records.domain()));
+            let primary = format!("ns.dns.{}", records.domain());
+            let mailbox = format!("hostmaster.{}", records.domain());
             let minimum = TTL_SECONDS;
             RData::SOA(SOA::new(
                 name(&primary)?,
@@ -179,6 +185,7 @@ fn record(records: &Records, owner: Name, data: &records::Data) -> Option<Record
             ))
         }
     };
+
     let ttl = if matches!(data, RData::TXT(_)) { VERSION_TTL_SECONDS } else { TTL_SECONDS };
     Some(Record::from_rdata(owner, ttl, data))
 }

@@ -85,6 +85,7 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
     let shares = ConnectionShares::new(FORWARDS_MAX);
     let mut forwards = JoinSet::new();
     let mut buffer = vec![0; QUESTION_BYTES_MAX];
+
     loop {
         while forwards.try_join_next().is_some() {}
         let (read, client) = match socket.recv_from(&mut buffer).await {
@@ -96,6 +97,7 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
                 continue;
             }
         };
+
         let packet = &buffer[..read];
         match responder.reply(packet) {
             Reply::None => {}
@@ -105,7 +107,9 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
                 }
             }
             Reply::Chase(response, target) => {
-                let (socket, responder, limit) = (socket.clone(), responder.clone(), udp_limit(packet));
+                let socket = socket.clone();
+                let responder = responder.clone();
+                let limit = udp_limit(packet);
                 let slot = shares.admit(client.ip());
                 forwards.spawn(async move {
                     if let Some(answer) = slot.serve(responder.chase(response, target, false, limit)).await.flatten() {
@@ -114,7 +118,9 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
                 });
             }
             Reply::Forward(refusal) => {
-                let (socket, responder, packet) = (socket.clone(), responder.clone(), packet.to_vec());
+                let socket = socket.clone();
+                let responder = responder.clone();
+                let packet = packet.to_vec();
                 let slot = shares.admit(client.ip());
                 forwards.spawn(async move {
                     if let Some(answer) = slot.serve(responder.forward(refusal, &packet, false)).await.flatten() {
@@ -170,6 +176,7 @@ async fn serve_connection(mut stream: TcpStream, responder: &Responder) -> std::
             Ok(Err(error)) => return Err(error),
             Err(_) => return Ok(()),
         };
+
         let answer = match responder.reply(&packet) {
             Reply::None => return Ok(()),
             Reply::Now(message) => encode(&message, usize::from(u16::MAX)),
@@ -177,6 +184,7 @@ async fn serve_connection(mut stream: TcpStream, responder: &Responder) -> std::
             Reply::Forward(refusal) => responder.forward(refusal, &packet, true).await,
         };
         let Some(answer) = answer else { return Ok(()) };
+
         let length = u16::try_from(answer.len()).map_err(|_| std::io::ErrorKind::InvalidData)?;
         stream.write_all(&[&length.to_be_bytes()[..], &answer].concat()).await?;
     }

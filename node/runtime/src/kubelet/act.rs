@@ -82,6 +82,7 @@ impl Worker {
                     self.kubelet.event(&step.pod, None, true, "NetworkNotReady", message.into());
                     return Ok(Outcome::RetryAt(step.now));
                 }
+
                 return Ok(self.start(step, &name, restart_count, after_failure).await);
             }
             Action::ResizeContainer { id, name } => {
@@ -115,6 +116,7 @@ impl Worker {
         {
             return Ok(Outcome::Blocked);
         }
+
         let kubelet = &self.kubelet;
         let runtime = &kubelet.parts.runtime;
         if let Some(resources) = &kubelet.host.dynamic_resources {
@@ -130,6 +132,7 @@ impl Worker {
                 "Pod sandbox changed, it will be killed and re-created.".into(),
             );
         }
+
         if runtime.is_real() {
             kubelet.import_images().await;
             std::fs::create_dir_all(kubelet.pod_logs_dir(pod))?;

@@ -66,7 +66,9 @@ impl Worker {
     /// Fails the pod, or records its allocation. What the runtime knows already, or what is ending, was decided about before.
     pub(super) async fn admit(&mut self, pod: &mut Pod, actual: &Actual) -> io::Result<()> {
         let is_new = *actual == Actual::default() && pod.metadata.deletion_timestamp.is_none() && !pod::has_ended(pod);
-        match if is_new { self.kubelet.admit(pod, &self.features).await } else { Ok(Vec::new()) } {
+        let admission = if is_new { self.kubelet.admit(pod, &self.features).await } else { Ok(Vec::new()) };
+
+        match admission {
             Ok(predecessors) => {
                 self.kubelet.admitted.lock().insert(self.uid.clone());
                 self.resources.predecessors = predecessors;
@@ -74,6 +76,7 @@ impl Worker {
             }
             Err(Denial { reason, message }) => {
                 self.kubelet.event(pod, None, true, &reason, message.trim_start_matches(PREFIX).to_owned());
+
                 let old = pod.status.take().unwrap_or_default();
                 let failed =
                     PodStatus { phase: Some("Failed".into()), reason: Some(reason), message: Some(message), ..old };
@@ -118,6 +121,7 @@ impl Kubelet {
         if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, present.iter().copied()) {
             return Err(Rejection { reason, message: message.to_owned() }.into());
         }
+
         let mut predecessors: Vec<&Pod> = neighbors.leaving.iter().map(AsRef::as_ref).collect();
         predecessors.retain(|other| admit::refusal(pod, [*other]).is_some());
         if !has_started(pod)
@@ -133,6 +137,7 @@ impl Kubelet {
     /// Preempts what a critical pod needs, and returns the victims.
     fn make_fit<'a>(&self, pod: &Pod, node: &Node, others: &[&'a Pod]) -> Result<Vec<&'a Pod>, Denial> {
         let Some(rejection) = admit::misfit(pod, node, others) else { return Ok(Vec::new()) };
+
         let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
         if pod::is_critical(pod)
             && let Some(victims) = termination::preemption_victims_for(pod, others, fits)
@@ -142,6 +147,7 @@ impl Kubelet {
             }
             return Ok(victims);
         }
+
         Err(match admit::short_resource(pod, node, others) {
             Some((resource, _)) => Denial { reason: format!("OutOf{resource}"), message: rejection.message },
             None => rejection.into(),

@@ -35,6 +35,7 @@ impl AllocationStore {
                 )));
             }
         };
+
         Ok(Self { current: Mutex::new(saved.clone()), checkpoint: Some((path, Mutex::new(saved))) })
     }
 

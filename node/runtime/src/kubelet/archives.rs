@@ -55,6 +55,7 @@ impl CtrImporter {
                 }
             }
         }
+
         found.sort();
         Ok(found)
     }
@@ -67,11 +68,13 @@ impl ImageImporter for CtrImporter {
         let failed = |error: std::io::Error| RuntimeError::Failed(format!("{}: {error}", self.dir.display()));
         let archives = self.new_archives().map_err(failed)?;
         let count = archives.len();
+
         for (path, version) in archives {
             let mut command = Command::new("ctr");
             command.args(["-n", "k8s.io", "-a", &self.socket, "images", "import"]).arg(&path);
             let imported = process::output(&mut command, &[], IMPORT_MAX).await;
             imported.map_err(|error| RuntimeError::Failed(format!("{}: {error}", path.display())))?;
+
             tracing::info!(archive = %path.display(), "image archive imported");
             self.imported.lock().insert(path, version);
         }
@@ -98,6 +101,7 @@ async fn image_names(archive: &Path) -> Result<Vec<String>, RuntimeError> {
         let Some(document) = output.ok().and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok()) else {
             continue;
         };
+
         is_read = true;
         for entry in document.get("manifests").unwrap_or(&document).as_array().into_iter().flatten() {
             let annotated = ["io.containerd.image.name", "org.opencontainers.image.ref.name"].iter();
@@ -106,5 +110,6 @@ async fn image_names(archive: &Path) -> Result<Vec<String>, RuntimeError> {
             names.extend(found.filter_map(Value::as_str).map(str::to_owned));
         }
     }
+
     if is_read { Ok(names) } else { Err(RuntimeError::Failed(format!("{}: no image index", archive.display()))) }
 }

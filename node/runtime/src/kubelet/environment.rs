@@ -40,12 +40,14 @@ impl Kubelet {
         if !self.parts.runtime.is_real() {
             return Ok(Vec::new());
         }
+
         let objects = self.parts.objects.for_container(pod, spec).await?;
         let services = self.parts.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
         let services: Vec<&Service> = services.iter().map(AsRef::as_ref).collect();
 
         let pod = env::with_default_limits(pod, &self.allocatable());
         let mut spec = pod::container(&pod, &spec.name).unwrap_or(spec).clone();
+
         let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
         let mut reads = ByteBudget::new(READ_BYTES_MAX);
         for variable in spec.env.take().unwrap_or_default() {
@@ -53,6 +55,7 @@ impl Kubelet {
             budget.charge(resolved.value.as_ref().map_or(0, String::len)).map_err(BuildError::from)?;
             spec.env.get_or_insert_default().push(resolved);
         }
+
         Ok(env::environment_within(
             &pod,
             &spec,
@@ -82,6 +85,8 @@ impl Kubelet {
         } else {
             return Ok(Some(variable));
         };
+
+        // Literals are expanded later, which must leave this value as it is.
         Ok(Some(EnvVar { name: variable.name, value: Some(value.replace('$', "$$")), value_from: None }))
     }
 }

@@ -52,7 +52,8 @@ impl Handle {
     /// As [`Self::pod`], but of the status only the phase and whether it has started are sure to be current. That nearly
     /// always spares the copy.
     pub(super) fn pod_for_admission(&self) -> Arc<Pod> {
-        let (pod, own) = (self.updates.borrow().pod.clone(), self.status.load_full());
+        let pod = self.updates.borrow().pod.clone();
+        let own = self.status.load_full();
         let summary = |status: &PodStatus| (status.phase.clone(), status.start_time.is_some());
         if own.is_none_or(|own| Some(summary(&own)) == pod.status.as_ref().map(summary)) { pod } else { self.pod() }
     }

@@ -49,8 +49,10 @@ impl Hook {
     ) -> Option<Self> {
         let spec = pod::container(&step.pod, name)?;
         let handler = select(spec.lifecycle.clone()?)?;
+
         let of_sandbox = step.actual.sandboxes.first().and_then(|sandbox| sandbox.ips.first().cloned());
         let pod_ip = if pod::host_network(&step.pod) { Some(kubelet.host_ip()) } else { of_sandbox };
+
         Some(Self {
             kubelet: kubelet.clone(),
             kind,
@@ -98,6 +100,7 @@ impl Hook {
                 self.warn("LifecycleHTTPFallback", warning);
             }
         }
+
         Ok(())
     }
 }

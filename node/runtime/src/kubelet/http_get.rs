@@ -63,6 +63,7 @@ pub(super) async fn http_get(
         port: port(&get.port, spec)?,
         path: format!("/{}", get.path.as_deref().map_or("", |path| path.strip_prefix('/').unwrap_or(path))),
     };
+
     let attempt = async {
         let mut get = get.clone();
         let mut fallback = None;
@@ -82,8 +83,10 @@ pub(super) async fn http_get(
                 }
                 Err(error) => return Err(format!("Get \"{}{}\": {error}", target.authority(), target.path)),
             };
-            let (status, location) = (response.status, response.headers.get(header::LOCATION));
-            let location = location.and_then(|location| location.to_str().ok()).filter(|_| status.is_redirection());
+
+            let status = response.status;
+            let location = if status.is_redirection() { response.headers.get(header::LOCATION) } else { None };
+            let location = location.and_then(|location| location.to_str().ok());
             match location.and_then(|location| target.redirected(location)) {
                 Some(next) => target = next,
                 None if status.is_success() || purpose == Purpose::Hook => return Ok(fallback),
@@ -98,6 +101,7 @@ pub(super) async fn http_get(
         }
         Err(format!("stopped after {REDIRECTS_MAX} redirects"))
     };
+
     tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
 }
 
@@ -147,6 +151,7 @@ impl Target {
                 return Some(Self { path: format!("{dir}/{location}"), ..self.clone() });
             }
         };
+
         let uri: Uri = absolute.parse().ok()?;
         let is_tls = uri.scheme_str() == Some("https");
         (uri.host()?.trim_matches(['[', ']']) == self.host).then(|| Self {
@@ -173,6 +178,7 @@ impl Target {
     {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let _driver = AbortOnDropHandle::new(tokio::spawn(connection));
+
         let own = get.http_headers.as_deref().unwrap_or_default();
         let program = if self.purpose == Purpose::Hook { "kube-lifecycle" } else { "kube-probe" };
         let agent = &format!("{program}/{}", xebec_api::version::RELEASE);
@@ -185,9 +191,13 @@ impl Target {
         // An empty value turns one of these two off.
         let headers = headers
             .filter(|(name, value)| !value.is_empty() || !["accept", "user-agent"].contains(&&*name.to_lowercase()));
-        let request =
-            headers.fold(Request::get(escaped(&self.path)), |request, (name, value)| request.header(name, value));
+
+        let mut request = Request::get(escaped(&self.path));
+        for (name, value) in headers {
+            request = request.header(name, value);
+        }
         let (parts, body) = sender.send_request(request.body(Empty::<Bytes>::new())?).await?.into_parts();
+
         // Only the status decides, so a body that is too long or cut short is no failure.
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map(|body| body.to_bytes());
         Ok((parts, body.unwrap_or_default()))

@@ -29,6 +29,7 @@ pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image
             tracing::warn!(%error, "failed to garbage-collect images");
             kubelet.node_warning("ImageGCFailed", error.to_string());
         }
+
         tokio::select! {
             () = kubelet.stop.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
@@ -60,6 +61,7 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
     let Some(path) = kubelet.parts.runtime.image_dir().await? else { return Ok(()) };
     let (size, free) = machine::disk(&path);
     let ids = image_gc::collect(policy, size, free, unused, kubelet.parts.clock.now());
+
     let used_percent = size.saturating_sub(free) * 100 / size.max(1);
     if ids.is_empty() && used_percent > policy.high_percent.into() {
         kubelet.node_warning(
@@ -67,6 +69,7 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
             format!("The image file system is {used_percent}% full, and no image can be removed"),
         );
     }
+
     remove(kubelet, ids).await
 }
 
@@ -88,6 +91,7 @@ async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Un
     if let Some(importer) = &kubelet.parts.importer {
         names.extend(importer.names().await?);
     }
+
     // The runtime knows of pods before the kubelet does, and of images whose tag has moved.
     names.extend(runtime.images_in_use().await?);
     for found in kubelet.pods().into_iter().filter(|found| !pod::has_ended(found)) {
@@ -96,6 +100,8 @@ async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Un
         let containers = pod::spec(&found).containers.iter().chain(pod::init_containers(&found)).cloned();
         names.extend(containers.chain(pod::ephemeral_containers(&found)).filter_map(|container| container.image));
     }
+
+    // Several names may mean one image, so IDs are compared.
     let mut used = BTreeSet::new();
     for name in names {
         match runtime.image(&name).await {
@@ -104,16 +110,18 @@ async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Un
             found => used.extend(found?.map(|image| image.id)),
         }
     }
+
     let now = kubelet.parts.clock.now();
     let images = runtime.images().await?;
     seen.retain(|id, _| images.iter().any(|image| image.id == *id));
+
     let mut unused = Vec::new();
     for image in images {
-        let entry = seen.entry(image.id.clone()).or_insert((now, None));
+        let (first_seen, last_used) = seen.entry(image.id.clone()).or_insert((now, None));
         if used.contains(&image.id) || image.pinned {
-            entry.1 = Some(now);
+            *last_used = Some(now);
         } else {
-            unused.push(Unused { id: image.id, size_bytes: image.size_bytes, since: entry.0, used: entry.1 });
+            unused.push(Unused { id: image.id, size_bytes: image.size_bytes, since: *first_seen, used: *last_used });
         }
     }
     Ok(unused)

@@ -45,6 +45,7 @@ impl Worker {
             tagged => tagged.map_err(|error| failure("InvalidImageName", "InspectFailed", error.to_string()))?,
         };
         let policy = policy.unwrap_or(if image.ends_with(":latest") { "Always" } else { "IfNotPresent" });
+
         let present = kubelet.present_or_import(&image).await;
         let present = present.map_err(|error| {
             failure("ImageInspectError", "InspectFailed", format!("Failed to inspect image {name:?}: {error}"))
@@ -60,6 +61,7 @@ impl Worker {
             kubelet.event(&step.pod, Some(container), false, "Pulled", message);
             return Ok(found);
         }
+
         if policy == "Never" {
             let message = format!("Container image {name:?} is not present with pull policy of Never");
             return Err(failure("ErrImageNeverPull", "ErrImageNeverPull", message));
@@ -87,6 +89,7 @@ impl Worker {
             if step.now.duration_since(failed).unsigned_abs() < ERROR_SHOWN {
                 return Err(NotStarted { reason: "ErrImagePull", message: cause, events: Vec::new(), retry_at: None });
             }
+
             let waiting = failure("ImagePullBackOff", "BackOff", format!("Back-off pulling image {name:?}"));
             return Err(NotStarted {
                 message: format!("{}: ErrImagePull: {cause}", waiting.message),
@@ -97,6 +100,7 @@ impl Worker {
 
         let event = |reason, message| self.kubelet.event(&step.pod, Some(container), false, reason, message);
         event("Pulling", format!("Pulling image {name:?}"));
+
         let began = Instant::now();
         match self.kubelet.pull(image, credentials, sandbox).await {
             Ok(found) => {
@@ -143,6 +147,7 @@ impl Kubelet {
         if let Some(found) = runtime.image(image).await? {
             return Ok(Some(found));
         }
+
         let Some(importer) = &self.parts.importer else { return Ok(None) };
         let count = importer
             .import_new()
@@ -152,6 +157,7 @@ impl Kubelet {
         if count == 0 && !self.is_ours(image) {
             return Ok(None);
         }
+
         // The runtime's CRI side learns of imports from its own events, a moment later.
         let mut waited = Duration::ZERO;
         loop {

@@ -55,6 +55,7 @@ impl LogPaths {
             .filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
             .map(|entry| entry.path())
             .collect();
+
         rotated.sort();
         rotated.push(self.current());
         rotated
@@ -149,11 +150,13 @@ pub(super) fn last_lines(path: &Path, lines: usize) -> io::Result<String> {
     let text = String::from_utf8_lossy(&bytes);
     let records = text.split_terminator('\n').filter_map(|record| {
         let mut fields = record.splitn(4, ' ').skip(1);
-        let (stream, tag) = (fields.next()?, fields.next()?);
+        let stream = fields.next()?;
+        let tag = fields.next()?;
         let end = if tag.starts_with('P') { "" } else { "\n" };
         // The first record may have lost its beginning.
         matches!(stream, "stdout" | "stderr").then(|| format!("{}{end}", fields.next().unwrap_or_default()))
     });
+
     let records: Vec<String> = records.collect();
     Ok(records[records.len().saturating_sub(lines)..].concat())
 }

@@ -22,12 +22,15 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, client: kube::Client, pods: Cache
     // By the mirror's UID.
     let mut reporters: HashMap<String, (Reporter, DropGuard)> = HashMap::new();
     let mut writes_due = Instant::now();
+
     loop {
         tokio::time::sleep(PERIOD).await;
         let Some(mut unmirrored) = kubelet.static_pods.lock().clone() else { continue };
         let mut mirrors = pods.list();
         mirrors.retain(|pod| static_pod::mirrored_uid(pod).is_some());
         reporters.retain(|uid, _| mirrors.iter().any(|mirror| pod::uid(mirror) == uid));
+
+        // A current mirror gets its static pod's status; any other is deleted.
         let mut stale = Vec::new();
         for mirror in &mirrors {
             let is_source = |pod: &Arc<Pod>| Some(pod::uid(pod)) == static_pod::mirrored_uid(mirror);
@@ -38,11 +41,18 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, client: kube::Client, pods: Cache
                 let spawn = || (Reporter::spawn(Some(client.clone()), mirror, stop.clone()), stop.clone().drop_guard());
                 reporters.entry(pod::uid(mirror).to_owned()).or_insert_with(spawn).0.send(status, mirror);
             }
+
+            // Even a stale mirror holds the name, so its successor is created in a later round.
             unmirrored
                 .retain(|pod| (pod::namespace(pod), pod::name(pod)) != (pod::namespace(mirror), pod::name(mirror)));
         }
+
         let node_uid = nodes.get(&ObjectKey::cluster(node_name)).and_then(|node| node.metadata.uid.clone());
-        let Some(node_uid) = node_uid.filter(|_| Instant::now() >= writes_due) else { continue };
+        let Some(node_uid) = node_uid else { continue };
+        if Instant::now() < writes_due {
+            continue;
+        }
+
         let missing: Vec<Pod> = unmirrored.iter().map(|pod| static_pod::mirror(pod, node_name, &node_uid)).collect();
         for pod in stale.into_iter().map(AsRef::as_ref).chain(&missing) {
             if let Err(error) = delete_or_create(&client, pod).await {

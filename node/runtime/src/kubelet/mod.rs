@@ -240,6 +240,7 @@ impl Kubelet {
         if static_pod::mirrored_uid(&update.pod).is_some() {
             return;
         }
+
         let uid = pod::uid(&update.pod).to_owned();
         let mut workers = self.workers.lock();
         if let Some(handle) = workers.get(&uid) {
@@ -248,6 +249,7 @@ impl Kubelet {
         if update.gone && !self.has_pod_files(&uid) {
             return;
         }
+
         let handle = worker::spawn(self.clone(), uid.clone(), update, self.stop.child_token());
         workers.insert(uid, handle);
     }
@@ -293,14 +295,17 @@ impl Kubelet {
             });
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(follow));
         }
+
         if let Some(devices) = self.options.device_plugins.clone() {
             let served = crate::device_plugins::serve(self.clone(), devices);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve device plugins")));
         }
+
         if let Some(dir) = self.host.kubelet_dir.clone() {
             let served = crate::pod_resources::serve(self.clone(), dir);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve the PodResources API")));
         }
+
         let kubelet = self.clone();
         let known = move |uid: &str| match labels::is_static_uid(uid) {
             true => kubelet.static_pods.lock().as_ref().map(|pods| pods.iter().any(|pod| pod::uid(pod) == uid)),
@@ -352,7 +357,9 @@ impl Kubelet {
         self.admitted.lock().remove(uid);
         self.addresses.lock().remove(uid);
         self.counters.forget_pod(uid);
-        self.options.network_policy.iter().for_each(|policies| policies.forget(uid));
+        if let Some(policies) = &self.options.network_policy {
+            policies.forget(uid);
+        }
     }
 
     pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &str, message: String) {
@@ -360,6 +367,7 @@ impl Kubelet {
         if pod.metadata.name.is_none() {
             return;
         }
+
         let kind = if warning { xebec_client::EventType::Warning } else { xebec_client::EventType::Normal };
         let mut regarding = kube::Resource::object_ref(pod, &());
         regarding.field_path = container.map(|name| {
@@ -370,6 +378,7 @@ impl Kubelet {
             };
             format!("spec.{list}{{{name}}}")
         });
+
         recorder.event_on(regarding, kind, reason, message);
     }
 

@@ -19,6 +19,7 @@ impl Kubelet {
         let mut actual = self.parts.runtime.observe(pod::uid(pod)).await?;
         let addresses = tunnel::addresses(pod, &actual, self.parts.settings.node_ip);
         self.addresses.lock().insert(pod::uid(pod).to_owned(), addresses);
+
         if self.parts.runtime.is_real() {
             for container in actual.containers.iter_mut().filter(|container| container.state == State::Exited) {
                 if let Some(message) = self.termination_message(pod, container) {
@@ -36,11 +37,13 @@ impl Kubelet {
         if !bytes.is_empty() {
             return Some(String::from_utf8_lossy(&bytes).into_owned());
         }
+
         let spec = pod::container(pod, &container.name)?;
         let from_logs = spec.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
         if !from_logs || container.exit_code == 0 {
             return None;
         }
+
         let paths = LogPaths::of(self, pod, &container.name, container.restart_count);
         let text = super::logs::last_lines(&paths.current(), MESSAGE_LOG_LINES_MAX).ok()?;
         let cut = text.ceil_char_boundary(text.len().saturating_sub(MESSAGE_LOG_BYTES_MAX));

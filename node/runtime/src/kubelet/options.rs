@@ -56,7 +56,8 @@ pub(crate) struct Detected {
 impl Kubelet {
     pub(crate) async fn detected(&self) -> Result<&Detected, RuntimeError> {
         let detect = || async {
-            let (info, settings) = (self.parts.runtime.info().await?, &self.parts.settings);
+            let info = self.parts.runtime.info().await?;
+            let settings = &self.parts.settings;
             let cgroups = self.options.cgroups.clone().map(|options| {
                 let driver = info.cgroup_driver.or(options.driver).or(info.likely_cgroup_driver);
                 if options.driver.is_some() && options.driver != driver {
@@ -66,6 +67,7 @@ impl Kubelet {
             });
             Ok(Detected { host: Host { ip: self.host_ip(), runtime_name: info.name.clone() }, cgroups, info })
         };
+
         self.detected.get_or_try_init(detect).await
     }
 

@@ -43,6 +43,7 @@ impl Kubelet {
     pub(super) async fn orphan_spec(&self, actual: &Actual) -> Result<PodSpec, RuntimeError> {
         let host_network = actual.sandbox().map(|sandbox| sandbox.ips.is_empty());
         let mut spec = PodSpec { host_network, ..PodSpec::default() };
+
         for container in actual.alive() {
             let annotations = self.parts.runtime.container_details(&container.id).await?.annotations;
             let text = |name: &str| annotations.get(name).map_or("", String::as_str);

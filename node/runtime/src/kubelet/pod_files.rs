@@ -68,11 +68,9 @@ impl Kubelet {
 
         let logs = LogPaths::of(self, pod, &container.name, container.restart_count);
         self.unlink_logs(&logs.current());
-        for path in logs.all().into_iter().chain([self.termination_file(
-            pod::uid(pod),
-            &container.name,
-            container.restart_count,
-        )]) {
+
+        let termination_file = self.termination_file(pod::uid(pod), &container.name, container.restart_count);
+        for path in logs.all().into_iter().chain([termination_file]) {
             if let Err(error) = fs::remove_file(&path)
                 && error.kind() != io::ErrorKind::NotFound
             {
@@ -87,6 +85,7 @@ impl Kubelet {
         if !self.parts.runtime.is_real() {
             return;
         }
+
         // By the UID alone: an orphan's name may be unknown.
         let roots = self.options.pod_logs_dir.clone().into_iter().chain([self.parts.settings.logs_dir()]);
         let mut dirs: Vec<PathBuf> =

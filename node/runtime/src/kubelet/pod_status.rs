@@ -51,6 +51,7 @@ impl Worker {
         details.is_hollow = !runtime.is_real();
         details.secondary_host_ip = self.kubelet.host.secondary_ip.map(|ip| ip.to_string());
         details.history.prune(actual);
+
         details.users.retain(|id, _| exists(id));
         for container in &actual.containers {
             if self.features.supplemental_groups_policy
@@ -93,6 +94,7 @@ impl Worker {
                 () = self.wake.notified() => *was_woken = true,
                 Ok(()) = updates.changed() => {}
             }
+
             let pod = Pod { status: self.current_pod().status, ..Pod::clone(&step.pod) };
             if step.intent != Intent::Run {
                 // A failure shows again in the next step.
@@ -147,6 +149,7 @@ impl Worker {
         if new.reason != old.reason && new.reason.as_deref() == Some(DEADLINE_EXCEEDED) {
             self.kubelet.event(pod, None, false, DEADLINE_EXCEEDED, new.message.clone().unwrap_or_default());
         }
+
         let is_resizing =
             |status: &PodStatus| status.conditions.iter().flatten().any(|each| each.type_ == RESIZE_IN_PROGRESS);
         if is_resizing(old) && !is_resizing(new) {

@@ -139,6 +139,7 @@ impl VolumeTask {
         let mut inputs = shared.input.subscribe();
         let mut changes = shared.kubelet.parts.objects.changes(pod::uid(&inputs.borrow().pod));
         let has_content = files::has_content(&self.volume);
+
         let mut retry = RETRY_FIRST;
         loop {
             changes.mark_unchanged();
@@ -170,6 +171,8 @@ impl VolumeTask {
         let shared = self.shared.clone();
         let name = self.volume.name.clone();
         let failed = |source| VolumeError::File { volume: name.clone(), source };
+
+        // A slow set-up is reported at each deadline, but not cancelled.
         let mut set_up = Box::pin(panics::catch(COMPONENT, self.set_up(input)));
         loop {
             match tokio::time::timeout(DEADLINE, &mut set_up).await {
@@ -239,6 +242,7 @@ impl Shared {
                 mounted,
             }
         });
+
         self.ready.lock().insert(name.clone(), ready);
         self.wake.notify_one();
     }

@@ -25,7 +25,10 @@ const CLEANUP_MAX: Duration = Duration::from_secs(30);
 
 /// Evicts pods by `policy` until the kubelet stops.
 pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
-    let (mut monitor, began, mut has_removed_images) = (Monitor::default(), Instant::now(), false);
+    let mut monitor = Monitor::default();
+    let began = Instant::now();
+    let mut has_removed_images = false;
+
     let work = async {
         loop {
             let verdict = monitor.observe(&policy, &measure(&kubelet).await, began.elapsed());
@@ -36,6 +39,7 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
                     format!("Attempting to reclaim {}", shortage.signal.resource()),
                 );
             }
+
             let relieved = match verdict.shortage {
                 // Dead containers and unused images go before any pod does.
                 Some(shortage) if shortage.signal.pressure() == Pressure::Disk && !has_removed_images => {
@@ -47,12 +51,17 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
                     evict(&kubelet, &policy, shortage).await
                 }
             };
-            if !relieved.inspect_err(|error| tracing::warn!(%error, "failed to relieve node pressure")).unwrap_or(false)
-            {
+
+            let is_relieved = relieved.unwrap_or_else(|error| {
+                tracing::warn!(%error, "failed to relieve node pressure");
+                false
+            });
+            if !is_relieved {
                 tokio::time::sleep(PERIOD).await;
             }
         }
     };
+
     kubelet.stop.run_until_cancelled(work).await;
 }
 
@@ -63,6 +72,7 @@ async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {
         (Signal::Memory, left(memory, machine::memory_used_bytes())),
         (Signal::Pids, left(machine::pids_max(), host::processes())),
     ]);
+
     // A hung runtime must not hide a shortage of memory.
     let runtime = &kubelet.parts.runtime;
     let image_dir = tokio::time::timeout(PERIOD, runtime.image_dir()).await.ok().and_then(Result::ok).flatten();
@@ -74,6 +84,7 @@ async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {
         measured.insert(bytes, Availability { available: available.bytes, capacity: capacity.bytes });
         measured.insert(inodes, Availability { available: available.inodes, capacity: capacity.inodes });
     }
+
     let limit = kubelet.options.cgroups.as_ref().and_then(|cgroups| u64::try_from(cgroups.all_pods.memory_bytes?).ok());
     if let Some(limit) = limit.filter(|limit| *limit < memory)
         && let Some(used) = kubelet.cgroups().and_then(|cgroups| host::working_set_bytes(&cgroups.root_dir("memory")))
@@ -109,6 +120,7 @@ fn excess_usage(stats: &PodStats, resource: &str) -> String {
             _ => return None,
         };
         let used = i64::try_from(used).ok()?;
+
         let own = pod::container(&stats.pod, name)?.resources.as_ref();
         let request = own.and_then(|own| own.requests.as_ref()?.get(resource)).map_or(0, resources::whole_value);
         (used > request).then(|| {
@@ -122,16 +134,21 @@ fn excess_usage(stats: &PodStats, resource: &str) -> String {
 /// Evicts one pod and waits until it has stopped; `false` if there is no shortage or no pod to evict.
 async fn evict(kubelet: &Arc<Kubelet>, policy: &Policy, shortage: Option<Shortage>) -> Result<bool, RuntimeError> {
     let Some(shortage) = shortage else { return Ok(false) };
+
     let stats = kubelet.pod_stats(kubelet.active_pods()).await?;
     let part = disk_part(kubelet, shortage.signal).await;
     let pods: Vec<_> = stats.iter().map(|each| (&*each.pod, each.usage_of(part))).collect();
     let Some((victim, mut termination)) = eviction::victim(policy, shortage, &pods) else { return Ok(false) };
+
     let own = stats.iter().find(|each| pod::uid(&each.pod) == pod::uid(victim));
     termination.message.extend(own.map(|own| excess_usage(own, shortage.signal.resource())));
 
-    let (name, namespace, signal) = (pod::name(victim), pod::namespace(victim), shortage.signal.name());
+    let name = pod::name(victim);
+    let namespace = pod::namespace(victim);
+    let signal = shortage.signal.name();
     tracing::warn!(pod = name, namespace, signal, shortage.available, "evicting a pod for node pressure");
     kubelet.counters.count("kubelet_evictions", &[("eviction_signal", signal)]);
+
     let grace = Duration::from_secs(u64::try_from(termination.grace_seconds(victim)).unwrap_or(0));
     if tokio::time::timeout(grace + CLEANUP_MAX, kubelet.terminate(pod::uid(victim), termination)).await.is_err() {
         tracing::warn!(pod = name, namespace, "an evicted pod has not stopped in time");

@@ -65,7 +65,10 @@ impl Probes {
                 }
             }
         }
+
+        // Dropping a task stops it.
         self.tasks.retain(|key, _| wanted.contains_key(key));
+
         let shared_pod = std::cell::LazyCell::new(|| Arc::new(pod.clone()));
         for (key, (container, spec, probe)) in wanted {
             if self.tasks.contains_key(&key) {
@@ -79,6 +82,7 @@ impl Probes {
                 }
                 continue;
             }
+
             let started_at = container.started_at.unwrap_or(container.created_at);
             let sandbox = actual.sandbox();
             let pod_ip = if pod::host_network(pod) {
@@ -86,10 +90,12 @@ impl Probes {
             } else {
                 sandbox.and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
             };
+
             let mut machine = Machine::new(key.1, probe, started_at);
             if let Some(verdict) = self.state.lock().verdicts.get(&key) {
                 machine.resume(*verdict);
             }
+
             let task = ProbeTask {
                 kubelet: self.kubelet.clone(),
                 state: self.state.clone(),
@@ -126,6 +132,7 @@ impl ProbeTask {
             let clock = &self.kubelet.parts.clock;
             let pause = Duration::try_from(self.machine.due().duration_since(clock.now())).unwrap_or_default();
             tokio::time::sleep(pause).await;
+
             let began = clock.now();
             let limit = Duration::try_from(self.machine.timeout()).unwrap_or(Duration::from_secs(1));
             let attempt = panics::catch(COMPONENT, self.attempt(limit)).await;
@@ -133,6 +140,7 @@ impl ProbeTask {
             self.count(
                 attempt.as_ref().map_or("unknown", |result| if result.is_ok() { "successful" } else { "failed" }),
             );
+
             let result = match attempt {
                 Ok(result) => result,
                 Err(error) => {
@@ -146,6 +154,7 @@ impl ProbeTask {
                 let message = format!("{} probe failed: {reason}", self.kind.name());
                 self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
             }
+
             if let Some(verdict) = self.machine.observe(result.is_ok(), began) {
                 self.state.lock().verdicts.insert((self.id.clone(), self.kind), verdict);
                 self.wake.notify_one();
@@ -172,10 +181,12 @@ impl ProbeTask {
     /// The outer error means that the runtime could not run the probe, which says nothing about the container.
     async fn attempt(&self, limit: Duration) -> Result<Result<(), String>, RuntimeError> {
         let Some(exec) = &self.probe.exec else { return Ok(self.ask(limit).await) };
+
         let variables = self.spec.env.iter().flatten();
         let known = variables.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?))).collect();
         let command =
             expand_command(exec.command.as_deref(), &known).map_err(|error| RuntimeError::Failed(error.to_string()))?;
+
         match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
             Ok(answer) if answer.exit_code == 0 => Ok(Ok(())),
             Ok(answer) => Ok(Err(String::from_utf8_lossy(&answer.output).trim().to_owned())),
@@ -194,6 +205,7 @@ impl ProbeTask {
             }
             return Ok(());
         }
+
         if let Some(socket) = &self.probe.tcp_socket {
             let port = http_get::port(&socket.port, &self.spec)?;
             let host = socket.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(&self.pod_ip);
@@ -204,6 +216,7 @@ impl ProbeTask {
                 Err(_) => Err(format!("dial tcp {host}:{port}: no response within {limit:?}")),
             };
         }
+
         if let Some(grpc) = &self.probe.grpc {
             let service = grpc.service.clone().unwrap_or_default();
             let call = ask_grpc(&self.pod_ip, grpc.port, service);
@@ -220,8 +233,10 @@ async fn ask_grpc(ip: &str, port: i32, service: String) -> Result<(), String> {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{ip}:{port}")).map_err(|e| e.to_string())?;
     let channel = endpoint.connect().await.map_err(|error| error.to_string())?;
     let mut client = health::health_client::HealthClient::new(channel);
+
     let answer =
         client.check(health::HealthCheckRequest { service }).await.map_err(|error| error.message().to_owned())?;
+
     let status = answer.into_inner().status;
     if status == health::health_check_response::ServingStatus::Serving as i32 {
         Ok(())

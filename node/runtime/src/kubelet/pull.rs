@@ -59,6 +59,7 @@ impl Puller {
                 PullRecords::lost()
             }
         };
+
         let slots = Semaphore::new(parallel_max.unwrap_or(u16::MAX).into());
         Self { slots, dir, records: Mutex::new(records) }
     }
@@ -94,6 +95,7 @@ impl Kubelet {
                 Ok(data) => data.as_ref().ok_or("not found").and_then(credentials::of_secret).map_err(str::to_owned),
                 Err(error) => Err(error.to_string()),
             };
+
             match keyring {
                 Ok(keyring) => {
                     let secret_uid = self.parts.objects.pull_secret_uid(pod, name).await;
@@ -118,15 +120,19 @@ impl Kubelet {
         sandbox: &SandboxSpec,
     ) -> Result<ImageInfo, RuntimeError> {
         let _slot = self.puller.slots.acquire().await;
+
         let is_private = !of_pod.is_empty();
         let mut attempts: Vec<_> = of_pod.into_iter().map(|each| (each.identities(), Some(each.credential))).collect();
         attempts.extend(self.options.credentials.lookup(image).await.into_iter().map(|each| (Vec::new(), Some(each))));
         if attempts.is_empty() {
             attempts.push((Vec::new(), None));
         }
+
+        // Recorded first, so that a crash during the pull does not leave a private image open to all pods.
         if is_private {
             self.puller.update(|records| records.begin(image))?;
         }
+
         let mut errors = Vec::new();
         for (identities, credential) in attempts {
             // `server_address` stays empty: containerd drops the credentials unless it is a URL of the very host it dials.
@@ -140,6 +146,7 @@ impl Kubelet {
                 errors.push(error.to_string());
                 continue;
             }
+
             let found = self.parts.runtime.image(image).await?;
             let found = found.ok_or_else(|| RuntimeError::NotFound("the image, after it was pulled".into()))?;
             self.puller.update(|records| {
@@ -155,6 +162,7 @@ impl Kubelet {
             })?;
             return Ok(found);
         }
+
         if is_private {
             self.puller.update(|records| records.end(image))?;
         }

@@ -16,8 +16,10 @@ const PERIOD_IDLE: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bool> + Send) {
     let mut before: HashMap<String, Fingerprint> = HashMap::new();
-    let (mut first, mut interval) = (true, None);
+    let mut first = true;
+    let mut interval = None;
     let mut sweep_due = Instant::now();
+
     loop {
         let idle = kubelet.workers.lock().is_empty() && before.is_empty() && !first;
         tokio::select! {
@@ -25,6 +27,8 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
             () = tokio::time::sleep(if first { Duration::ZERO } else if idle { PERIOD_IDLE } else { PERIOD }) => {}
         }
         first = false;
+
+        // Dropping the previous timer records the interval.
         interval.replace(metrics::RELIST_INTERVAL.start(&[]));
         let _timer = metrics::RELIST_DURATION.start(&[]);
         let found = match kubelet.parts.runtime.relist().await {
@@ -35,6 +39,8 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
             }
         };
         let found: HashMap<String, Fingerprint> = found.into_iter().map(|pod| (pod.pod.uid.clone(), pod)).collect();
+
+        // Changed pods wake their workers; orphans get a worker that stops them.
         for (uid, fingerprint) in &found {
             let changed = before.get(uid) != Some(fingerprint);
             if changed && kubelet.wake(uid) {
@@ -47,12 +53,14 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
         for uid in before.keys().filter(|uid| !found.contains_key(*uid)) {
             kubelet.wake(uid);
         }
+
         if let Some(devices) = &kubelet.options.device_plugins {
             // A pod that was deleted while the agent was away, and that the runtime has lost too, gets no worker.
             devices.release(|uid| {
                 known(uid) == Some(false) && !found.contains_key(uid) && !kubelet.workers.lock().contains_key(uid)
             });
         }
+
         if Instant::now() >= sweep_due {
             sweep_due = Instant::now() + SWEEP_PERIOD;
             let with_claims = kubelet.host.dynamic_resources.iter().flat_map(|resources| resources.users());
@@ -61,6 +69,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
                 kubelet.adopt_uid(uid);
             }
         }
+
         before = found;
     }
 }

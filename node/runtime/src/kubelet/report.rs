@@ -43,6 +43,7 @@ impl Reporter {
     pub(super) fn spawn(client: Option<kube::Client>, pod: &Pod, stop: CancellationToken) -> Self {
         let (wanted, receiver) = watch::channel(Wanted::default());
         let is_idle = watch::Sender::new(true);
+
         if let Some(client) = client {
             let writer = Writer {
                 is_idle: is_idle.clone(),
@@ -59,6 +60,7 @@ impl Reporter {
                 }
             });
         }
+
         Self { wanted, is_idle }
     }
 
@@ -169,6 +171,7 @@ impl Writer {
             let patch = Patch::Strategic(json!({"metadata": {"uid": self.uid}, "status": changes}));
             stored = Stored::of(&self.api.patch_status(&self.name, &PatchParams::default(), &patch).await?);
         }
+
         self.written = status.clone();
         self.stored = Some(stored);
         Ok(true)
@@ -184,6 +187,7 @@ impl Writer {
                 Err(error) => return classify(error),
             }
         }
+
         if wanted.delete {
             let preconditions = Some(Preconditions { uid: Some(self.uid.clone()), resource_version: None });
             let params = DeleteParams { grace_period_seconds: Some(0), preconditions, ..Default::default() };

@@ -81,6 +81,7 @@ impl Kubelet {
             let latest: Vec<&Pod> = pods.iter().map(AsRef::as_ref).collect();
             resize::refusal_in_turn(desired, allocated, &others, &latest, [node["cpu"], node["memory"]])
         };
+
         self.host.allocations.update(|all| all.set_resources(if refusal.is_none() { desired } else { allocated }))?;
         Ok(refusal)
     }
@@ -125,6 +126,7 @@ impl Worker {
             self.resize_event(&desired, "Started", None);
             return Ok(desired);
         };
+
         let wanted: String = pod::containers(&desired).map(resize::text).collect();
         if previous.as_ref() != Some(&refusal) || wanted != self.resources.refused {
             self.resources.refused = wanted;
@@ -231,6 +233,7 @@ impl Worker {
                 )));
             }
         }
+
         runtime.update_container(id, wanted).await
     }
 }

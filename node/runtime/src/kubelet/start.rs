@@ -70,6 +70,7 @@ impl Worker {
 
         let started = self.try_start(step, &spec, restart_count).await;
         let reason = started.as_ref().err().map(|failure| failure.reason);
+
         let previous = step.actual.newest(name);
         let mut state = self.state.lock();
         if previous.is_some_and(|previous| state.is_outdated(&spec, previous)) {
@@ -117,6 +118,7 @@ impl Worker {
         let mut termination = self.termination.clone();
         let left = plan::deadline(&step.pod)
             .map(|deadline| deadline.duration_since(self.now()).try_into().unwrap_or_default());
+
         tokio::select! {
             biased;
             true = async { deleted.await.is_ok() } => None,
@@ -176,6 +178,7 @@ impl Worker {
 
         let ensure = |name, policy| self.ensure_image(step, sandbox_spec, &spec.name, name, policy);
         let image = ensure(spec.image.as_deref().unwrap_or_default(), spec.image_pull_policy.as_deref()).await?;
+
         let mut volume_images = BTreeMap::new();
         for volume in pod::spec(pod).volumes.iter().flatten() {
             if let Some(source) = &volume.image

@@ -42,9 +42,11 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, path: PathBuf) {
 fn apply(kubelet: &Arc<Kubelet>, wanted: Vec<Arc<Pod>>) {
     let is_wanted = |pod: &Pod| wanted.iter().any(|each| pod::uid(each) == pod::uid(pod));
     let before = kubelet.static_pods.lock().replace(wanted.clone()).unwrap_or_default();
+
     for pod in before.into_iter().filter(|pod| !is_wanted(pod)) {
         kubelet.update(PodUpdate { pod, gone: true });
     }
+
     for pod in wanted {
         // A changed manifest is a new pod, which may need the old one's host ports and files.
         if kubelet.pod(pod::namespace(&pod), pod::name(&pod)).is_none() {
@@ -56,11 +58,13 @@ fn apply(kubelet: &Arc<Kubelet>, wanted: Vec<Arc<Pod>>) {
 impl Manifests {
     /// Returns `false` if the directory cannot be listed, which says nothing about its pods.
     fn read(&mut self, path: &Path, node: &str) -> bool {
-        let (listed, mut errors) = (list(path), BTreeSet::new());
+        let listed = list(path);
+        let mut errors = BTreeSet::new();
         match &listed {
             Ok(files) => self.pods.retain(|file, _| files.contains(file)),
             Err(error) => errors.extend([(path.to_owned(), error.to_string())]),
         }
+
         for file in listed.iter().flatten() {
             let loaded = load(file, node).and_then(|pod| {
                 let same_name =
@@ -75,6 +79,8 @@ impl Manifests {
                 Err(error) => errors.extend([(file.clone(), error)]),
             }
         }
+
+        // Each error is logged once, not at every scan.
         for (file, error) in errors.difference(&self.errors) {
             tracing::error!(file = %file.display(), error, "failed to read a static pod manifest");
         }

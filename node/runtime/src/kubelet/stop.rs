@@ -102,6 +102,7 @@ impl Worker {
                 due.push(kill);
             }
         }
+
         // An ephemeral container dies with the container whose processes it shares, so it gets its signal first.
         due.sort_by_key(|kill| pod::container(&step.pod, &kill.name).is_some());
         due

@@ -150,6 +150,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         state,
         kubelet,
     };
+
     tokio::spawn(stop.run_until_cancelled_owned(Box::pin(worker.run())));
     handle
 }
@@ -158,6 +159,7 @@ impl Worker {
     async fn run(mut self) {
         self.probes.lock().resume(&self.updates.borrow().pod);
         let mut pending_since = (pod::phase(&self.updates.borrow().pod) != "Running").then(Instant::now);
+
         loop {
             let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
             let span = self.span();
@@ -185,6 +187,7 @@ impl Worker {
                 }
             }
         }
+
         self.kubelet.forget(&self.uid);
     }
 
@@ -196,6 +199,7 @@ impl Worker {
     fn report_failure(&self, error: &StepError) {
         let pod = self.updates.borrow().pod.clone();
         tracing::warn!(pod = pod::name(&pod), namespace = pod::namespace(&pod), %error, "failed to sync pod; retrying");
+
         let reason = match error {
             // The Node reports a runtime that is down; its pods run on.
             StepError::Runtime(_) => return,
@@ -250,11 +254,13 @@ impl Worker {
             }
             self.volumes.sync(&step.pod);
         }
+
         if step.intent == Intent::Run {
             if let Some(eviction) = self.exceeded_storage(&step, &mut actions).await {
                 self.begin_termination(&eviction);
                 return Ok(Next::Again);
             }
+
             match self.enforce_allocation(&step).await {
                 Ok(()) => {}
                 Err(error) if step.actual.sandboxes.is_empty() => return Err(StepError::Sandbox(error)),
@@ -265,6 +271,7 @@ impl Worker {
                 }
             }
         }
+
         self.act(&step, actions).await
     }
 
@@ -283,6 +290,7 @@ impl Worker {
         if pod.spec.is_none() {
             pod.spec = Some(self.kubelet.orphan_spec(&actual).await?);
         }
+
         if let Some(turn) = &self.admission {
             self.features = self.kubelet.parts.runtime.features().await?;
             turn.wait().await;

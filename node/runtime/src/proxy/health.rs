@@ -51,6 +51,7 @@ impl HealthServers {
     pub(super) async fn update(&mut self, is_healthy: bool, checks: BTreeMap<u16, HealthCheck>) -> bool {
         let ports: Vec<u16> = checks.keys().copied().chain(self.own_port).collect();
         *self.state.lock() = State { is_healthy, checks };
+
         self.listeners.retain(|port, _| ports.contains(port));
         for port in &ports {
             if self.listeners.contains_key(port) {
@@ -64,6 +65,7 @@ impl HealthServers {
                 Err(error) => tracing::warn!(port, %error, "failed to listen for health checks; retrying"),
             }
         }
+
         self.listeners.len() == ports.len()
     }
 }
@@ -87,6 +89,7 @@ async fn serve(listener: TcpListener, port: u16, state: Arc<Mutex<State>>) {
             tokio::time::sleep(ACCEPT_RETRY).await;
             continue;
         };
+
         let state = state.clone();
         let service = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(respond(&state.lock(), port))));
         let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);

@@ -71,7 +71,8 @@ pub(crate) struct Proxy {
 
 /// Runs the proxy for IPv4 until `stop`. Failures are logged and retried; the rules stay when it ends.
 pub async fn run(options: Options, services: Cache<Service>, slices: Cache<EndpointSlice>, stop: CancellationToken) {
-    let (nodes, health) = (Cache::fixed([]), HealthServers::default());
+    let nodes = Cache::fixed([]);
+    let health = HealthServers::default();
     let proxy = Proxy { ipv4: options, ipv6: None, node_port_ranges: Vec::new(), nodes, health };
     stop.run_until_cancelled(proxy.run(services, slices)).await;
 }
@@ -90,23 +91,31 @@ impl Proxy {
         let changed = self.changes(&services, &slices);
         // Rules from half a cluster would cut off the other half.
         tokio::join!(services.synced(), slices.synced(), self.nodes.synced());
-        let (mut ipv4, mut ipv6) = (Table::new(self.ipv4.clone()), self.ipv6.clone().map(Table::new));
-        let (mut pause, mut pending) = (RETRY_MIN, None);
+
+        let mut ipv4 = Table::new(self.ipv4.clone());
+        let mut ipv6 = self.ipv6.clone().map(Table::new);
+        let mut pause = RETRY_MIN;
+        let mut pending = None;
         let mut warned = std::collections::BTreeSet::new();
+
         loop {
             let timer = metrics::PROXY_SYNC.start(&[]);
-            let (node, services, slices) =
-                (self.nodes.get(&ObjectKey::cluster(&self.ipv4.node_name)), services.list(), slices.list());
+            let node = self.nodes.get(&ObjectKey::cluster(&self.ipv4.node_name));
+            let services = services.list();
+            let slices = slices.list();
+
             let truncated = truncated_services(services.iter().map(AsRef::as_ref), slices.iter().map(AsRef::as_ref));
             for service in truncated.difference(&warned) {
                 tracing::warn!(service, "Service exceeds the limit of rules; its last ports are not served");
             }
             warned = truncated;
+
             let zone = node.as_deref().and_then(zone);
             let mut result = ipv4.sync(zone, &services, &slices, &self.node_port_ranges).await;
             if let Some(ipv6) = &mut ipv6 {
                 result = result.and(ipv6.sync(zone, &services, &slices, &self.node_port_ranges).await);
             }
+
             let checks = health_checks(
                 &self.ipv4.node_name,
                 services.iter().map(AsRef::as_ref),
@@ -114,6 +123,7 @@ impl Proxy {
             );
             let is_served = self.health.update(result.is_ok(), checks).await;
             drop(timer);
+
             if let Err(error) = result {
                 tracing::error!(%error, ?pause, "failed to apply service rules; retrying");
                 tokio::time::sleep(pause).await;
@@ -122,6 +132,8 @@ impl Proxy {
             }
             pause = RETRY_MIN;
             drop(pending.take());
+
+            // Waits for a change, and checks meanwhile that no other program has removed the rules.
             while tokio::time::timeout(nftables::CHECK_INTERVAL, changed.notified()).await.is_err() {
                 let mut is_intact = ipv4.check().await;
                 if let Some(ipv6) = &mut ipv6 {
@@ -131,6 +143,8 @@ impl Proxy {
                     break;
                 }
             }
+
+            // A burst of changes goes into one transaction.
             pending = Some(metrics::NETWORK_PROGRAMMING.start(&[]));
             let first = Instant::now();
             while first.elapsed() < SETTLE_MAX && tokio::time::timeout(SETTLE, changed.notified()).await.is_ok() {}
@@ -139,9 +153,12 @@ impl Proxy {
 
     fn changes(&self, services: &Cache<Service>, slices: &Cache<EndpointSlice>) -> Arc<Notify> {
         let changed = Arc::new(Notify::new());
-        let (of_service, of_slice, of_node) = (changed.clone(), changed.clone(), changed.clone());
+        let of_service = changed.clone();
+        let of_slice = changed.clone();
+        let of_node = changed.clone();
         services.on_change(move |_| of_service.notify_one());
         slices.on_change(move |_| of_slice.notify_one());
+
         let name = self.ipv4.node_name.clone();
         self.nodes.on_change(move |change| {
             if change.key.name == name && change.old.as_deref().and_then(zone) != change.new.as_deref().and_then(zone) {

@@ -35,6 +35,7 @@ impl<A: Family> Table<A> {
         if self.checked.elapsed() > nftables::CHECK_INTERVAL {
             self.check().await;
         }
+
         let ports =
             self.options.service_ports(zone, services.iter().map(AsRef::as_ref), slices.iter().map(AsRef::as_ref));
         let ruleset = self.options.render(&ports, node_port_ranges);
@@ -106,6 +107,7 @@ async fn delete_flows<A: Family>(targets: BTreeSet<UdpTarget<A>>) {
         for (flag, address) in [("--orig-dst", target.address), ("--reply-src", target.endpoint)] {
             conntrack.args(address.iter().flat_map(|address| [flag.to_owned(), address.to_string()]));
         }
+
         // It also exits with an error when there was nothing to delete.
         let result = process::output(&mut conntrack, &[], process::TIMEOUT).await;
         if let Some(error) = result.err().filter(|error| error.kind() != io::ErrorKind::Other) {

@@ -18,6 +18,7 @@ impl Permission {
         if *method == Method::CONNECT || matches!(first, "exec" | "attach" | "portForward") {
             return Some(Self { verb: "create", subresource: "proxy" });
         }
+
         let verb = match *method {
             Method::GET | Method::HEAD => "get",
             Method::POST => "create",
@@ -25,6 +26,7 @@ impl Permission {
             Method::DELETE => "delete",
             _ => return None,
         };
+
         let subresource = match first {
             "metrics" => "metrics",
             "stats" => "stats",

@@ -14,10 +14,15 @@ pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Ex
     let mut metrics = Exposition::at(snapshot.time);
     metrics.add("machine_cpu_cores", &[], cores as f64);
     metrics.add("machine_memory_bytes", &[], memory_bytes as f64);
+
     for stats in &snapshot.pods {
-        stats.containers.iter().for_each(|each| container(&mut metrics, stats, each, memory_bytes));
+        for each in &stats.containers {
+            container(&mut metrics, stats, each, memory_bytes);
+        }
+
         for interface in &stats.interfaces {
-            let (namespace, name) = (pod::namespace(&stats.pod), pod::name(&stats.pod));
+            let namespace = pod::namespace(&stats.pod);
+            let name = pod::name(&stats.pod);
             let labels =
                 [("id", &*stats.cgroup), ("interface", &interface.name), ("namespace", namespace), ("pod", name)];
             for (direction, values) in [("receive", interface.received), ("transmit", interface.transmitted)] {
@@ -31,7 +36,8 @@ pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Ex
 }
 
 fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container, machine_memory_bytes: i64) {
-    let (pod, stats) = (&*of_pod.pod, &container.stats);
+    let pod = &*of_pod.pod;
+    let stats = &container.stats;
     let Some(spec) = pod::container(pod, &stats.usage.container) else { return };
     let id = format!("{}/{}", of_pod.cgroup, stats.id);
     let labels = [
@@ -42,6 +48,7 @@ fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container,
         ("namespace", pod::namespace(pod)),
         ("pod", pod::name(pod)),
     ];
+
     let limits = resources::cgroup(pod, spec, machine_memory_bytes);
     let mut values = vec![
         ("cpu_usage_seconds_total", stats.usage.cpu_nanoseconds as f64 / 1e9),
@@ -64,7 +71,9 @@ fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container,
             ("cpu_cfs_throttled_seconds_total", stat("throttled_time") / 1e9 + stat("throttled_usec") / 1e6),
         ]);
     }
-    values.into_iter().for_each(|(name, value)| metrics.add(&format!("container_{name}"), &labels, value));
+    for (name, value) in values {
+        metrics.add(&format!("container_{name}"), &labels, value);
+    }
 
     for (device, values) in &container.disk_io {
         let labels = [&labels[..], &[("device", device)]].concat();

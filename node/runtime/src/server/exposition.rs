@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn samples_are_grouped_and_label_values_escaped() {
-        let (mut exposition, counters) = (Exposition::default(), Counters::default());
+        let mut exposition = Exposition::default();
+        let counters = Counters::default();
         ["a", "b", "a"].into_iter().for_each(|uid| counters.count("x_total", &[("pod_uid", uid)]));
         counters.forget_pod("b");
         exposition.add("y", &[("image", "\"\n")], 0.5);

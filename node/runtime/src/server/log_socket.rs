@@ -35,6 +35,7 @@ pub(super) fn serve(key: &HeaderValue, mut request: Request<Incoming>, chunks: C
     let Some(protocol) = negotiate(request.headers()) else {
         return plain(StatusCode::BAD_REQUEST, format!("unsupported WebSocket subprotocol; use {BINARY} or {BASE64}"));
     };
+
     let client = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let sent = async { send(TokioIo::new(client.await.map_err(io::Error::other)?), protocol, chunks).await };
@@ -60,8 +61,10 @@ async fn send(client: impl AsyncRead + AsyncWrite + Unpin, protocol: &str, mut c
         BASE64 => Message::Text(STANDARD.encode(data).into()),
         _ => Message::Binary(data),
     };
+
     // Upstream begins with an empty message, by which clients know that the stream is open.
     socket.send(message(Bytes::new())).await.map_err(io::Error::other)?;
+
     loop {
         let chunk = tokio::select! {
             chunk = chunks.recv() => chunk,

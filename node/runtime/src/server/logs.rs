@@ -75,7 +75,9 @@ impl Wanted {
     /// record before was partial.
     fn shown(&self, line: &[u8], is_mid_line: &mut bool) -> Option<Vec<u8>> {
         let mut words = line.splitn(4, |byte| *byte == b' ');
-        let (time, _stream, tag) = (words.next()?, words.next()?, words.next()?);
+        let time = words.next()?;
+        let _stream = words.next()?;
+        let tag = words.next()?;
         let content = words.next().unwrap_or_default();
         let time = std::str::from_utf8(time).ok()?;
         if let Some(since) = self.since
@@ -83,6 +85,7 @@ impl Wanted {
         {
             return None;
         }
+
         let mut shown = Vec::with_capacity(line.len());
         if !std::mem::replace(is_mid_line, tag.starts_with(b"P")) && self.timestamps {
             shown.extend_from_slice(format!("{:.9} ", time.parse::<Timestamp>().ok()?).as_bytes());
@@ -107,6 +110,7 @@ pub(super) async fn serve(
         Ok(wanted) => wanted,
         Err(reason) => return plain(StatusCode::BAD_REQUEST, reason),
     };
+
     let Some(found) = kubelet.pod(namespace, name) else {
         return plain(StatusCode::NOT_FOUND, format!("pod {name:?} not found"));
     };
@@ -118,6 +122,7 @@ pub(super) async fn serve(
     let Some(instance) = instance else {
         return plain(StatusCode::BAD_REQUEST, absence(&found, container, wanted.previous));
     };
+
     let paths = LogPaths::of(kubelet, &found, container, instance.restart_count);
     let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, io::Error>>(PIECES_MAX);
     let reader = Reader {
@@ -129,6 +134,7 @@ pub(super) async fn serve(
         is_mid_line: false,
         sender,
     };
+
     tokio::spawn(async move {
         let sender = reader.sender.clone();
         if let Err(error) = reader.run(paths).await
@@ -138,6 +144,7 @@ pub(super) async fn serve(
             sender.send(Err(error)).await.ok();
         }
     });
+
     if let Some(key) = websocket::key(request.headers()) {
         return log_socket::serve(&key, request, receiver);
     }
@@ -234,6 +241,7 @@ impl Cursor {
                 None => &found[found.partition_point(|(_, other)| other.mtime() < own.mtime())..],
             };
         }
+
         match later.iter().find(|(_, metadata)| metadata.len() > 0) {
             Some((path, _)) => open(path, 0).await,
             None => Ok(None),
@@ -287,7 +295,8 @@ impl Reader {
 
 /// The file and the offset at which the last `lines` records begin. Only those records are read.
 async fn tail_start(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
-    let (mut newlines, mut start) = (0, (0, 0));
+    let mut newlines = 0;
+    let mut start = (0, 0);
     for (index, path) in files.iter().enumerate().rev() {
         let Some(mut file) = open(path, 0).await? else { continue };
         let mut end = file.get_ref().metadata().await?.len();
@@ -296,6 +305,7 @@ async fn tail_start(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)>
             let mut block = Vec::new();
             file.seek(SeekFrom::Start(begin)).await?;
             (&mut file).take(end - begin).read_to_end(&mut block).await?;
+
             for (at, _) in block.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
                 if newlines == lines {
                     return Ok((index, begin + at as u64 + 1));

@@ -22,28 +22,25 @@ pub(super) fn pods(kubelet: &Kubelet) -> Response<Body> {
 }
 
 pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<Body>, RuntimeError> {
-    let (kubelet, mut metrics) = (&context.kubelet, Exposition::default());
+    let kubelet = &context.kubelet;
+    let mut metrics = Exposition::default();
     match path {
         [] => {
             // The kubelet's own metrics matter most when the runtime is down.
             let snapshot = context.stats.snapshot(kubelet).await.unwrap_or_default();
             metrics = own(&kubelet.parts.settings.node_name, &snapshot);
             kubelet.counters.expose("kubelet_", &mut metrics);
+
             let mounted: usize = kubelet.volume_meters.count();
-            let desired: usize = kubelet
-                .pods()
-                .iter()
-                .filter(|pod| !pod::has_ended(pod))
-                .map(|pod| {
-                    pod::used_volumes(pod)
-                        .iter()
-                        .filter(|each| each.host_path.is_none() && each.image.is_none())
-                        .count()
-                })
-                .sum();
+            let mut desired = 0;
+            for pod in kubelet.pods().iter().filter(|pod| !pod::has_ended(pod)) {
+                let volumes = pod::used_volumes(pod);
+                desired += volumes.iter().filter(|each| each.host_path.is_none() && each.image.is_none()).count();
+            }
             for (state, count) in [("actual_state_of_world", mounted), ("desired_state_of_world", desired)] {
                 metrics.add("volume_manager_total_volumes", &[("state", state)], count as f64);
             }
+
             let version = [("git_version", crate::machine::KUBELET_VERSION)];
             metrics.add("kubernetes_build_info", &version, 1.0);
             metrics.append(xebec_metrics::encode(&crate::metrics::KUBELET_PREFIXES));
@@ -54,12 +51,14 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
             metrics = cadvisor::render(&*context.stats.snapshot(kubelet).await?, cores, machine::memory_bytes());
         }
         ["resource"] => {
-            let (cpu_nanoseconds, memory_bytes) = (machine::cpu_nanoseconds(), machine::memory_used_bytes());
+            let cpu_nanoseconds = machine::cpu_nanoseconds();
+            let memory_bytes = machine::memory_used_bytes();
             let node = Usage { cpu_nanoseconds, memory_bytes, ..Usage::default() };
             metrics = resource(&node, &kubelet.pods(), &kubelet.parts.runtime.usage().await?, Timestamp::now());
         }
         _ => return Ok(plain(StatusCode::NOT_FOUND, "404 page not found")),
     }
+
     Ok(metrics.response())
 }
 
@@ -69,15 +68,19 @@ fn own(node: &str, snapshot: &Snapshot) -> Exposition {
     metrics.add("kubelet_running_pods", &[], snapshot.pods.len() as f64);
     let running: usize = snapshot.pods.iter().map(|stats| stats.containers.len()).sum();
     metrics.add("kubelet_running_containers", &[("container_state", "running")], running as f64);
+
     let mut claims = std::collections::BTreeMap::new();
     for stats in &snapshot.pods {
         let namespace = pod::namespace(&stats.pod);
         // Release 0.1.0 has these two here.
-        stats.containers.iter().for_each(|each| add_container(&mut metrics, &stats.pod, &each.stats.usage));
+        for each in &stats.containers {
+            add_container(&mut metrics, &stats.pod, &each.stats.usage);
+        }
         claims.extend(
             stats.volumes.iter().filter_map(|volume| Some(((namespace, volume.claim.as_deref()?), volume.file_system))),
         );
     }
+
     for ((namespace, claim), file_system) in claims {
         for (name, value) in [
             ("capacity_bytes", file_system.capacity.bytes),
@@ -100,7 +103,9 @@ fn resource(node: &Usage, pods: &[Arc<Pod>], usage: &[Usage], now: Timestamp) ->
     add_usage(&mut metrics, "node", &[], &[node]);
     for pod in pods {
         let own: Vec<&Usage> = usage.iter().filter(|each| each.pod_uid == pod::uid(pod)).collect();
-        own.iter().for_each(|each| add_container(&mut metrics, pod, each));
+        for each in &own {
+            add_container(&mut metrics, pod, each);
+        }
         add_usage(&mut metrics, "pod", &[("namespace", pod::namespace(pod)), ("pod", pod::name(pod))], &own);
     }
     metrics

@@ -94,6 +94,7 @@ pub(crate) async fn run(
             () = tokio::time::sleep(CERTIFICATE_POLL) => {}
         }
     }
+
     let (cert, key) = identity.identities.pair(identity.stem);
     let tls = ServerTls {
         cert,
@@ -110,6 +111,7 @@ pub(crate) async fn run(
         }
     };
     let acceptor = tokio_rustls::TlsAcceptor::from(config);
+
     let context = Arc::new(Context {
         kubelet,
         reviewer: Reviewer::new(client),
@@ -117,12 +119,14 @@ pub(crate) async fn run(
         config: kubelet_config,
         tunnels: ConnectionShares::new(tunnel::TUNNELS_MAX),
     });
+
     let shares = ConnectionShares::new(CONNECTIONS_MAX);
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         let Ok((stream, client)) = accepted else {
             tokio::time::sleep(ACCEPT_RETRY).await;
             continue;
         };
+
         let slot = Arc::new(shares.admit(client.ip()));
         let connection = serve(stream, acceptor.clone(), context.clone(), slot.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move { slot.serve(connection).await }));
@@ -153,6 +157,7 @@ async fn serve(
     if let Err(error) = detect_dead_peer(&stream) {
         tracing::debug!(%error, "failed to enable TCP keepalive");
     }
+
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%error, "kubelet TLS handshake failed"),
@@ -160,6 +165,7 @@ async fn serve(
     };
     let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let Ok(peer) = peer.map(|der| xebec_pki::Identity::from_der(der)).transpose() else { return };
+
     let service = service_fn(move |request| {
         let context = context.clone();
         let peer = peer.clone();
@@ -186,6 +192,7 @@ async fn answer(
             return plain(StatusCode::UNAUTHORIZED, "Unauthorized");
         }
     };
+
     let path = request.uri().path().to_owned();
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let Some(permission) = access::Permission::of(request.method(), &parts) else {
@@ -194,17 +201,20 @@ async fn answer(
     match context.reviewer.may(peer, permission.on(&context.kubelet.parts.settings.node_name)).await {
         Ok(true) => {}
         Ok(false) => {
-            let (user, access::Permission { verb, subresource }) = (&peer.common_name, permission);
+            let user = &peer.common_name;
+            let access::Permission { verb, subresource } = permission;
             let message = format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource={subresource})");
             return plain(StatusCode::FORBIDDEN, message);
         }
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, format!("Authorization error: {error}")),
     }
+
     // The API server follows logs for all tenants, so each namespace's count as a client of their own.
     match parts.as_slice() {
         ["containerLogs", namespace, ..] => slot.assign_to(&format!("{}/{namespace}", peer.common_name)),
         _ => slot.assign_to(&peer.common_name),
     }
+
     match (request.method(), parts.as_slice()) {
         (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,
         (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
@@ -222,7 +232,8 @@ async fn answer(
         }
         (&Method::GET | &Method::POST, [kind @ ("exec" | "attach"), namespace, pod, container])
         | (&Method::GET | &Method::POST, [kind @ ("exec" | "attach"), namespace, pod, _, container]) => {
-            let (kind, target) = (kind.to_string(), [namespace, pod, container].map(|part| part.to_string()));
+            let kind = kind.to_string();
+            let target = [namespace, pod, container].map(|part| part.to_string());
             stream::serve(context.kubelet.clone(), &kind, target, request).await
         }
         (&Method::GET | &Method::POST, ["portForward", namespace, pod] | ["portForward", namespace, pod, _]) => {

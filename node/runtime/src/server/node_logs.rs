@@ -20,10 +20,11 @@ pub(super) async fn serve(root: &Path, parts: &[&str], query: Option<&str>) -> R
 
 async fn read(root: &Path, parts: &[&str]) -> io::Result<Response<Body>> {
     // A pod with a hostPath below the directory could otherwise link to any file of the machine.
-    let (root, path) = (root.canonicalize()?, root.join(parts.join("/")).canonicalize()?);
-    if !path.starts_with(root) {
+    let path = root.join(parts.join("/")).canonicalize()?;
+    if !path.starts_with(root.canonicalize()?) {
         return Err(io::ErrorKind::NotFound.into());
     }
+
     let mut response = plain(StatusCode::OK, "");
     if path.is_file() {
         let chunks = ReaderStream::new(tokio::fs::File::open(path).await?).map_ok(Frame::data);
@@ -36,6 +37,7 @@ async fn read(root: &Path, parts: &[&str]) -> io::Result<Response<Body>> {
         names.sort();
         response = plain(StatusCode::OK, names.join("\n"));
     }
+
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, header::HeaderValue::from_static("nosniff"));
     Ok(response)
 }

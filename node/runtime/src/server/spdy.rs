@@ -83,6 +83,7 @@ where
     let (read, write) = tokio::io::split(stream);
     // One framer a direction: each direction has a compressor of its own, and neither waits for the other.
     let mut framer = Framer::new(write, tokio::io::empty());
+
     let mut ids = HashMap::new();
     for (index, channel) in channels.iter().enumerate() {
         // A client's streams have odd numbers.
@@ -93,6 +94,7 @@ where
         framer.write_frame(&Frame::SynStream(frame)).await.map_err(failed)?;
         ids.insert(*channel, stream_id);
     }
+
     let by_id = ids.iter().map(|(channel, id)| (*id, *channel)).collect();
     let outputs = [Channel::Stdout, Channel::Stderr, Channel::Error];
     let open = channels.iter().filter(|channel| outputs.contains(channel)).count();
@@ -127,12 +129,14 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> Reader<S> {
         if self.open == 0 {
             return Ok(None);
         }
+
         let frame = match self.framer.read_frame().await {
             Ok(frame) => frame,
             // The runtime closes the connection when the process exits, after all its output.
             Err(spdystream_rs::Error::ConnectionClosed) => return Ok(None),
             Err(error) => return Err(failed(error)),
         };
+
         let received = match frame {
             Frame::Data(data) => match self.channels.get(&data.stream_id) {
                 Some(channel) => {

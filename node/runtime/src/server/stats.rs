@@ -112,7 +112,8 @@ impl Measured {
 }
 
 fn summary(node: &str, pods: &[Arc<Pod>], first: &Sample, last: &Sample) -> Value {
-    let (time, seconds) = (last.time.to_string(), (last.at - first.at).as_secs_f64());
+    let time = last.time.to_string();
+    let seconds = (last.at - first.at).as_secs_f64();
     let with_stats = |mut entry: Value, measured: Measured| {
         let Counters { cpu_nanoseconds, memory_bytes } = measured.counters;
         let nano_cores = (measured.cpu_used_nanoseconds as f64 / seconds) as u64;
@@ -120,18 +121,22 @@ fn summary(node: &str, pods: &[Arc<Pod>], first: &Sample, last: &Sample) -> Valu
         entry["memory"] = json!({"time": time, "workingSetBytes": memory_bytes});
         entry
     };
+
     let pods = pods.iter().map(|pod| {
-        let (mut total, mut containers) = (Measured::default(), Vec::new());
+        let mut total = Measured::default();
+        let mut containers = Vec::new();
         for (key, counters) in last.containers.iter().filter(|((uid, _), _)| uid == pod::uid(pod)) {
             let measured = Measured::between(first.containers.get(key), *counters);
             total.add(measured);
             containers.push(with_stats(json!({"name": key.1}), measured));
         }
         containers.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+
         let reference = json!({"name": pod::name(pod), "namespace": pod::namespace(pod), "uid": pod::uid(pod)});
         with_stats(json!({"podRef": reference, "containers": containers}), total)
     });
     let pods: Vec<Value> = pods.collect();
+
     json!({"node": with_stats(json!({"nodeName": node}), Measured::between(Some(&first.node), last.node)), "pods": pods})
 }
 

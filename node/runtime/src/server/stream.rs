@@ -56,16 +56,21 @@ async fn open(kubelet: &Kubelet, kind: &str, target: &[String; 3], query: &str) 
     let [namespace, name, container] = target;
     let not_found = |what: String| Refusal(StatusCode::NOT_FOUND, what);
     let failed = |error: crate::runtime::RuntimeError| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+
     let found = kubelet.pod(namespace, name).ok_or_else(|| not_found(format!("pod {name:?} not found")))?;
     let runtime = &kubelet.parts.runtime;
     let actual = runtime.observe(pod::uid(&found)).await.map_err(failed)?;
+
     let pairs = query_pairs(query);
     let flag = |names: [&str; 2]| {
         pairs.iter().any(|(key, value)| names.contains(&key.as_str()) && matches!(value.as_str(), "1" | "true"))
     };
-    let (stdin, stdout, stderr) = (flag(["input", "stdin"]), flag(["output", "stdout"]), flag(["error", "stderr"]));
+    let stdin = flag(["input", "stdin"]);
+    let stdout = flag(["output", "stdout"]);
+    let stderr = flag(["error", "stderr"]);
     let tty = flag(["tty", "tty"]);
     let stderr = stderr && !tty;
+
     let stream = if kind == "portForward" {
         let sandbox = actual.sandbox().ok_or_else(|| not_found(format!("pod {name:?} is not running")))?;
         let port = pairs.iter().filter(|(key, _)| key == "port").filter_map(|(_, value)| value.parse().ok()).collect();
@@ -81,8 +86,10 @@ async fn open(kubelet: &Kubelet, kind: &str, target: &[String; 3], query: &str) 
             StreamRequest::Attach(cri::AttachRequest { container_id, stdin, tty, stdout, stderr })
         }
     };
+
     let url = runtime.stream_url(stream).await.map_err(failed)?;
     let url = url.parse().map_err(|error| Refusal(StatusCode::BAD_GATEWAY, format!("{url}: {error}")))?;
+
     let wanted = [
         (Channel::Error, true),
         (Channel::Stdin, stdin),
@@ -98,10 +105,12 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 async fn connect(opened: Opened, kind: &str, mut request: Request<Incoming>) -> Result<Response<Body>, Failure> {
     let headers = request.headers();
     let protocol = if kind == "portForward" { TUNNEL_PROTOCOL } else { V5_PROTOCOL };
-    let own = websocket::key(headers).filter(|_| websocket::offered(headers).any(|offered| offered == protocol));
-    let Some(key) = own else {
+    let is_offered = websocket::offered(headers).any(|offered| offered == protocol);
+    let key = if is_offered { websocket::key(headers) } else { None };
+    let Some(key) = key else {
         return pass_through(opened.url, request).await;
     };
+
     let runtime_protocol = if kind == "portForward" { RUNTIME_PORT_PROTOCOL } else { RUNTIME_PROTOCOL };
     let mut spdy = HeaderMap::new();
     spdy.insert(header::UPGRADE, HeaderValue::from_static("SPDY/3.1"));
@@ -110,6 +119,7 @@ async fn connect(opened: Opened, kind: &str, mut request: Request<Incoming>) -> 
     let Some(backend) = backend else {
         return Ok(plain(head.status(), "the container runtime rejected the stream"));
     };
+
     let client = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let ended = async {
@@ -134,9 +144,11 @@ async fn pass_through(url: Uri, mut request: Request<Incoming>) -> Result<Respon
         headers.remove(name);
     }
     let (head, backend) = upgrade(&url, request.method().clone(), headers).await?;
+
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = head.status();
     *answer.headers_mut() = head.headers().clone();
+
     if let Some(mut backend) = backend {
         let client = hyper::upgrade::on(&mut request);
         tokio::spawn(async move {
@@ -163,15 +175,18 @@ async fn upgrade(url: &Uri, method: Method, headers: HeaderMap) -> Result<(Respo
             tracing::debug!(%error, "the runtime's stream ended");
         }
     });
+
     let path = url.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     let mut request = Request::builder().method(method).uri(path).body(Empty::<Bytes>::new())?;
     *request.headers_mut() = headers;
     request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority.as_str())?);
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+
     let mut answer = sender.send_request(request).await?;
     let mut head = Response::new(());
     *head.status_mut() = answer.status();
     *head.headers_mut() = answer.headers().clone();
+
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Ok((head, None));
     }

@@ -12,7 +12,8 @@ use crate::{
 };
 
 pub(super) fn add(summary: &mut Value, snapshot: &Snapshot) {
-    let (node, time) = (&mut summary["node"], snapshot.time.to_string());
+    let node = &mut summary["node"];
+    let time = snapshot.time.to_string();
     let available = u64::try_from(machine::memory_bytes()).unwrap_or(0).saturating_sub(machine::memory_used_bytes());
     node["memory"]["availableBytes"] = available.into();
     node["fs"] = fs(&time, snapshot.node_fs, snapshot.node_fs.used);
@@ -20,6 +21,7 @@ pub(super) fn add(summary: &mut Value, snapshot: &Snapshot) {
     node["runtime"] = json!({"imageFs": fs(&time, snapshot.image_fs, images)});
     node["network"] = network(&time, &snapshot.interfaces);
     node["rlimit"] = json!({"time": time, "maxpid": machine::pids_max(), "curproc": host::processes()});
+
     for entry in summary["pods"].as_array_mut().into_iter().flatten() {
         if let Some(stats) = snapshot.pods.iter().find(|stats| entry["podRef"]["uid"] == pod::uid(&stats.pod)) {
             add_pod(entry, stats, snapshot, &time);
@@ -28,12 +30,14 @@ pub(super) fn add(summary: &mut Value, snapshot: &Snapshot) {
 }
 
 fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str) {
-    let (usage, status) = (stats.usage(), stats.pod.status.clone().unwrap_or_default());
+    let usage = stats.usage();
+    let status = stats.pod.status.clone().unwrap_or_default();
     entry["startTime"] = json!(status.start_time);
     entry["network"] = network(time, &stats.interfaces);
     entry["ephemeral-storage"] =
         fs(time, snapshot.node_fs, DiskUsage { bytes: usage.disk_bytes, inodes: usage.inodes });
     entry["process_stats"] = json!({"process_count": stats.processes});
+
     let volumes = stats.volumes.iter().map(|volume| {
         let mut entry = fs(time, volume.file_system, volume.used);
         entry["name"] = json!(volume.name);
@@ -43,13 +47,16 @@ fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str)
         entry
     });
     entry["volume"] = volumes.collect();
+
     let statuses: Vec<_> =
         [status.container_statuses, status.init_container_statuses].into_iter().flatten().flatten().collect();
     for entry in entry["containers"].as_array_mut().into_iter().flatten() {
         let Some(container) = stats.containers.iter().find(|each| entry["name"] == each.stats.usage.container) else {
             continue;
         };
-        let (own, state) = (&container.stats, statuses.iter().find(|each| entry["name"] == each.name));
+
+        let own = &container.stats;
+        let state = statuses.iter().find(|each| entry["name"] == each.name);
         entry["startTime"] =
             json!(state.and_then(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref()));
         entry["rootfs"] = fs(time, snapshot.image_fs, DiskUsage { bytes: own.layer_bytes, inodes: own.layer_inodes });

@@ -50,6 +50,7 @@ async fn open(
         Ok(pod) => pod,
         Err(error) => return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: {error}")),
     };
+
     let client = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let relayed = async { relay(TokioIo::new(client.await.map_err(io::Error::other)?), pod).await };
@@ -68,9 +69,11 @@ async fn dial(target: SocketAddr) -> io::Result<TcpStream> {
 }
 
 async fn relay(client: impl AsyncRead + AsyncWrite, pod: TcpStream) -> io::Result<()> {
-    let ((from_client, to_client), (from_pod, to_pod)) = (tokio::io::split(client), pod.into_split());
+    let (from_client, to_client) = tokio::io::split(client);
+    let (from_pod, to_pod) = pod.into_split();
     let mut inbound = std::pin::pin!(copy(from_client, to_pod));
     let mut outbound = std::pin::pin!(copy(from_pod, to_client));
+
     tokio::select! {
         closed = &mut inbound => {
             closed?;
@@ -118,7 +121,8 @@ mod tests {
     #[tokio::test]
     async fn bytes_flow_both_ways_and_a_new_tunnel_displaces_the_oldest() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (target, slots) = (listener.local_addr().unwrap(), ConnectionShares::new(1));
+        let target = listener.local_addr().unwrap();
+        let slots = ConnectionShares::new(1);
         let (_, mut displaced) = connect(target, &slots).await;
         let _first = listener.accept().await.unwrap();
         let (head, mut client) = connect(target, &slots).await;

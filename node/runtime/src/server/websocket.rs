@@ -32,7 +32,7 @@ const TUNNEL_BYTES: usize = 32 << 10;
 /// The `Sec-WebSocket-Key` of a WebSocket upgrade; `None` for any other request.
 pub(super) fn key(headers: &HeaderMap) -> Option<HeaderValue> {
     let is_upgrade = headers.get(header::UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket");
-    headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_upgrade).cloned()
+    if is_upgrade { headers.get(header::SEC_WEBSOCKET_KEY).cloned() } else { None }
 }
 
 /// The subprotocols that the client offers, in its order of preference.
@@ -45,6 +45,7 @@ pub(super) fn offered(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 pub(super) fn accept(key: &HeaderValue, protocol: &'static str) -> Response<Body> {
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+
     let headers = answer.headers_mut();
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -73,12 +74,14 @@ where
     let (mut to_client, mut from_client) = socket.split();
     let (writer, mut reader) = spdy::open(backend, channels).await?;
     let writer = Arc::new(writer);
+
     let outward = async {
         while let Some(received) = reader.next(&writer).await? {
             let Received::Data(channel, data) = received else { continue };
             if data.is_empty() {
                 continue;
             }
+
             let mut message = Vec::with_capacity(data.len() + 1);
             message.push(channel.number());
             message.extend_from_slice(&data);
@@ -86,6 +89,7 @@ where
         }
         to_client.send(normal_closure()).await.map_err(io::Error::other)
     };
+
     let inward = async {
         while let Some(message) = from_client.next().await {
             let data = match message.map_err(io::Error::other)? {
@@ -103,6 +107,7 @@ where
         }
         Ok(())
     };
+
     tokio::select! {
         ended = outward => ended,
         ended = inward => ended,
@@ -118,6 +123,7 @@ where
     let socket = WebSocketStream::from_raw_socket(client, Role::Server, None).await;
     let (mut to_client, mut from_client) = socket.split();
     let (mut read, mut write) = tokio::io::split(backend);
+
     let outward = async {
         let mut buffer = vec![0; TUNNEL_BYTES];
         loop {
@@ -129,6 +135,7 @@ where
             to_client.send(message).await.map_err(io::Error::other)?;
         }
     };
+
     let inward = async {
         while let Some(message) = from_client.next().await {
             match message.map_err(io::Error::other)? {
@@ -139,6 +146,7 @@ where
         }
         write.shutdown().await
     };
+
     tokio::select! {
         ended = outward => ended,
         ended = inward => ended,

@@ -13,7 +13,8 @@ impl DiskUsage {
     /// What is under a directory, without following symlinks or entering other file systems.
     pub(crate) fn under(root: &Path) -> Self {
         let device = fs::metadata(root).map(|metadata| metadata.dev()).ok();
-        let (mut dirs, mut usage) = (vec![root.to_owned()], Self::default());
+        let mut dirs = vec![root.to_owned()];
+        let mut usage = Self::default();
         while let Some(dir) = dirs.pop() {
             for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
                 let Some(metadata) = entry.metadata().ok().filter(|metadata| Some(metadata.dev()) == device) else {
@@ -39,9 +40,9 @@ pub(crate) struct FileSystem {
 
 impl FileSystem {
     pub(crate) fn of(path: &Path) -> Self {
-        let (Ok(stat), Ok(metadata)) = (nix::sys::statvfs::statvfs(path), fs::metadata(path)) else {
-            return Self::default();
-        };
+        let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Self::default() };
+        let Ok(metadata) = fs::metadata(path) else { return Self::default() };
+
         let usage = |blocks: u64, inodes: u64| DiskUsage { bytes: blocks * stat.fragment_size(), inodes };
         Self {
             id: metadata.dev(),
@@ -72,7 +73,8 @@ fn parse_interfaces(text: &str) -> Vec<Interface> {
     let interface = |line: &str| {
         let (name, counters) = line.trim_start().split_once(':')?;
         let counters: Vec<u64> = counters.split_whitespace().map_while(|counter| counter.parse().ok()).collect();
-        let (received, transmitted) = (*counters.first_chunk()?, *counters.get(8..)?.first_chunk()?);
+        let received = *counters.first_chunk()?;
+        let transmitted = *counters.get(8..)?.first_chunk()?;
         (name != "lo" && !name.starts_with("veth")).then(|| Interface { name: name.to_owned(), received, transmitted })
     };
     text.lines().filter_map(interface).collect()

@@ -84,6 +84,7 @@ impl PodStats {
                     .map(|each| DiskUsage { bytes: each.stats.layer_bytes, inodes: each.stats.layer_inodes }),
             );
         }
+
         let of_containers = self.containers.iter().map(|each| each.stats.usage.memory_bytes).sum();
         PodUsage {
             memory_bytes: self.working_set_bytes.unwrap_or(0).max(of_containers),
@@ -128,8 +129,10 @@ impl Kubelet {
 
     pub(crate) async fn pod_stats(self: &Arc<Self>, pods: Vec<Arc<Pod>>) -> Result<Vec<PodStats>, RuntimeError> {
         let only = if let [pod] = pods.as_slice() { Some(pod::uid(pod)) } else { None };
-        let (containers, kubelet) = (self.parts.runtime.container_stats(only).await?, self.clone());
+        let containers = self.parts.runtime.container_stats(only).await?;
+        let kubelet = self.clone();
         let volumes = futures::future::join_all(pods.iter().map(|pod| self.volume_meters.read(pod::uid(pod)))).await;
+
         let measure = move || {
             pods.into_iter().zip(volumes).map(|(pod, volumes)| kubelet.measure(pod, volumes, &containers)).collect()
         };
@@ -138,7 +141,9 @@ impl Kubelet {
 
     fn measure(&self, pod: Arc<Pod>, volumes: Vec<Volume>, all: &[ContainerStats]) -> PodStats {
         let cgroup = |controller: &str| self.cgroups().map(|cgroups| cgroups.pod_dir(controller, &pod));
-        let (by_cpu, logs) = (cgroup("cpu").map(|dir| children(&dir)).unwrap_or_default(), self.pod_logs_dir(&pod));
+        let by_cpu = cgroup("cpu").map(|dir| children(&dir)).unwrap_or_default();
+        let logs = self.pod_logs_dir(&pod);
+
         let container = |stats: &ContainerStats| {
             // Each runtime and driver names a container's cgroup differently, but always with its ID.
             let own = by_cpu.iter().find(|dir| dir.to_string_lossy().contains(&stats.id));
@@ -154,8 +159,14 @@ impl Kubelet {
         let mut containers: Vec<_> =
             all.iter().filter(|each| each.usage.pod_uid == pod::uid(&pod)).map(container).collect();
         containers.sort_by(|a, b| a.stats.usage.container.cmp(&b.stats.usage.container));
-        let process = by_cpu.iter().find_map(|dir| host::number(&dir.join("cgroup.procs")));
-        let process = process.filter(|_| !pod::host_network(&pod));
+
+        // Any process of the pod shows its network namespace.
+        let process = if pod::host_network(&pod) {
+            None
+        } else {
+            by_cpu.iter().find_map(|dir| host::number(&dir.join("cgroup.procs")))
+        };
+
         PodStats {
             cgroup: self.cgroup_parent(&pod),
             containers,

@@ -25,6 +25,7 @@ pub(super) fn write(root: &Path, files: &Files, owners: &BTreeMap<String, u32>, 
                 // Each retry would leave another partial copy.
                 return fs::remove_dir_all(root.join(&name)).and(Err(error));
             }
+
             match fs::remove_file(root.join(DATA_NEW)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => symlink(&name, root.join(DATA_NEW))?,
@@ -73,6 +74,7 @@ fn link_visible_names(root: &Path, files: &Files) -> io::Result<()> {
             fs::remove_file(root.join(&*name))?;
         }
     }
+
     for name in wanted {
         let link = root.join(name);
         if fs::symlink_metadata(&link).is_err() {

@@ -63,6 +63,7 @@ fn mount_medium(path: &Path, request: &VolumeRequest) -> io::Result<()> {
     let mount = |source: &str, kind: &str, options: String| {
         mount::mount(Some(source), path, Some(kind), MsFlags::empty(), Some(options.as_str()))
     };
+
     match medium(&request.volume) {
         None | Some("Memory") => {
             let own = request.volume.empty_dir.as_ref().and_then(|source| source.size_limit.as_ref());
@@ -72,6 +73,7 @@ fn mount_medium(path: &Path, request: &VolumeRequest) -> io::Result<()> {
                 Some(request.values.node_memory_bytes),
             ];
             let bytes = limits.into_iter().flatten().filter(|limit| *limit > 0).min().unwrap_or(0);
+
             match mount("tmpfs", "tmpfs", format!("size={bytes},noswap")) {
                 // `noswap` needs Linux 6.4.
                 Err(Errno::EINVAL) => mount("tmpfs", "tmpfs", format!("size={bytes}"))?,

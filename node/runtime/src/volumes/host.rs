@@ -115,7 +115,8 @@ mod tests {
         let mut objects = Objects::default();
         objects.config_maps.insert("m".into(), [("k".to_owned(), b"1".to_vec())].into());
         let mount = |objects: Objects| {
-            let (volumes, pod) = (volumes.clone(), pod.clone());
+            let volumes = volumes.clone();
+            let pod = pod.clone();
             async move { volumes.mount(&pod, &objects, &Tokens::new(), &DownwardValues::default()).await.unwrap() }
         };
         let mounts = mount(objects.clone()).await;

@@ -49,10 +49,12 @@ impl LocalDirs {
                 let remedy = "restore it, or create it with mode 777 to start with an empty volume";
                 return Err(io::Error::other(format!("the directory {} is missing; {remedy}", path.display())));
             }
+
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
             ownership::set_dir_mode(&path, 0o777, None)?;
             fs::File::open(&self.volumes)?.sync_all()?;
         }
+
         fs::write(marker, "")?;
         Ok(path)
     }

@@ -73,6 +73,7 @@ impl NodeVolumes {
         let key = (pod::uid(&request.pod).to_owned(), request.volume.name.clone());
         let known = self.records.of(&key.0).remove(&key.1);
         let source = Source::of(request).filter(|source| source.driver != LOCAL_DRIVER);
+
         if let Some(record) = &known
             && self.ready.lock().contains(&key)
         {
@@ -138,6 +139,7 @@ impl NodeVolumes {
         } else {
             self.pod_dirs.volume_dir(request, "local-volume")
         };
+
         let record =
             Record { source: Some(path.clone()), ..known.unwrap_or(Record::new(target, Kind::Mount, read_only)) };
         self.save(request, &record)?;
@@ -157,6 +159,7 @@ impl NodeVolumes {
         if !self.records.list().iter().any(|other| other.is_complete && !other.read_only && other.uses(path)) {
             return ownership::apply(&request.pod, path).await;
         }
+
         let current = tokio::fs::metadata(path).await?.gid();
         if let Some(wanted) = request.fs_group().filter(|wanted| *wanted != current) {
             let name = request.dir_name();
@@ -210,14 +213,18 @@ impl NodeVolumes {
             let mut pause = MAINTENANCE_INTERVAL;
             loop {
                 tokio::time::sleep(pause).await;
+
                 let node = nodes.get(&ObjectKey::cluster(&self.csi.node_name));
                 self.adopt_orphans(&kubelet, &pods);
                 let results = [self.delete_local(node.as_deref()).await, self.csi.report_in_use().await];
                 let error = results.into_iter().find_map(Result::err);
-                error.iter().for_each(|error| tracing::warn!(%error, "failed to clean up volumes; retrying"));
+                if let Some(error) = &error {
+                    tracing::warn!(%error, "failed to clean up volumes; retrying");
+                }
                 pause = if error.is_some() { MAINTENANCE_RETRY } else { MAINTENANCE_INTERVAL };
             }
         };
+
         tokio::join!(self.csi.register_drivers(&kubelet), self.csi.update_attach_limits(), cleanup);
     }
 

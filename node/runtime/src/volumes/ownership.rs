@@ -52,10 +52,12 @@ fn change(path: &Path, group: u32, depth: usize) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
-    let (metadata, own) = (pinned.metadata()?, PathBuf::from(format!("/proc/self/fd/{}", pinned.as_raw_fd())));
+    let metadata = pinned.metadata()?;
+    let own = PathBuf::from(format!("/proc/self/fd/{}", pinned.as_raw_fd()));
     if metadata.is_symlink() {
         return Ok(());
     }
+
     let mut result = Ok(());
     if metadata.is_dir() {
         if depth == DEPTH_MAX {
@@ -65,6 +67,7 @@ fn change(path: &Path, group: u32, depth: usize) -> io::Result<()> {
             result = result.and(change(&entry?.path(), group, depth + 1));
         }
     }
+
     // After its entries, so that `OnRootMismatch` repeats a walk that was interrupted.
     result = result.and(chown(&own, None, Some(group)));
     let added = if metadata.is_dir() { DIRECTORY_MODE } else { FILE_MODE };
@@ -86,7 +89,8 @@ mod tests {
 
     #[test]
     fn every_file_is_changed_and_no_link_is_followed() {
-        let (volume, outside) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let volume = tempfile::tempdir().unwrap();
+        let outside = tempfile::NamedTempFile::new().unwrap();
         let file = volume.path().join("a/b");
         fs::create_dir(volume.path().join("a")).unwrap();
         File::options().write(true).create_new(true).mode(0o400).open(&file).unwrap();

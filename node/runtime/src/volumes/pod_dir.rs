@@ -49,6 +49,7 @@ impl PodDirVolumes {
         if earlier.path.exists() {
             return earlier;
         }
+
         let (plugin, is_mount) = match &request.volume {
             Volume { config_map: Some(_), .. } => ("configmap", false),
             Volume { downward_api: Some(_), .. } => ("downward-api", true),

@@ -119,6 +119,7 @@ impl Records {
         own.remove(name);
         own.extend(record.map(|record| (name.to_owned(), record.clone())));
         new.retain(|_, own| !own.is_empty());
+
         if new != *all {
             write_atomically(&self.path, serde_json::to_vec(&new)?, 0o644)?;
             *all = new;

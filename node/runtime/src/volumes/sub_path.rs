@@ -43,6 +43,7 @@ pub(crate) fn read(volume: &Path, part: &str, bytes_max: u64) -> io::Result<Vec<
 /// with the mode of the volume's root.
 pub(crate) fn pin(volume: &Path, part: &str, target: &Path) -> io::Result<()> {
     let source = open(volume, part, Missing::Create)?;
+
     unpin(target)?;
     target.parent().map_or(Ok(()), fs::create_dir_all)?;
     if source.metadata()?.is_dir() {
@@ -50,6 +51,7 @@ pub(crate) fn pin(volume: &Path, part: &str, target: &Path) -> io::Result<()> {
     } else {
         File::create(target)?;
     }
+
     let source_path = format!("/proc/self/fd/{}", source.as_raw_fd());
     // Not recursive: unmounting a copy of a shared submount would unmount the original too.
     Ok(mount::mount(Some(source_path.as_str()), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
@@ -87,10 +89,12 @@ fn open(volume: &Path, part: &str, missing: Missing) -> io::Result<File> {
     if part.starts_with('/') || part.split('/').any(|component| component == "..") {
         return Err(escapes());
     }
+
     let root = volume.canonicalize()?;
     let path = root.join(part);
     let existing = path.ancestors().find(|ancestor| missing == Missing::Fail || ancestor.exists()).unwrap_or(&root);
     let resolved = existing.canonicalize()?;
+
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut opened = fcntl::open(&root, flags, Mode::empty())?;
     let mode = Mode::from_bits_truncate(stat::fstat(&opened)?.st_mode);
@@ -100,6 +104,7 @@ fn open(volume: &Path, part: &str, missing: Missing) -> io::Result<File> {
     for component in path.strip_prefix(existing).map_err(|_| escapes())? {
         opened = create_dir(&opened, component, mode)?;
     }
+
     let opened = File::from(opened);
     if opened.metadata()?.is_symlink() { Err(escapes()) } else { Ok(opened) }
 }
@@ -110,6 +115,7 @@ fn create_dir(parent: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd>
         Err(Errno::EEXIST) => false,
         created => created.map(|()| true)?,
     };
+
     let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let dir = fcntl::openat(parent, name, flags, Mode::empty())?;
     if is_new {
@@ -128,7 +134,8 @@ mod tests {
     #[test]
     fn sub_paths_stay_inside_the_volume() {
         let dir = tempfile::tempdir().unwrap();
-        let (volume, outside) = (dir.path().canonicalize().unwrap().join("v"), dir.path().join("outside"));
+        let volume = dir.path().canonicalize().unwrap().join("v");
+        let outside = dir.path().join("outside");
         [&volume, &outside].into_iter().try_for_each(fs::create_dir).unwrap();
         let resolve = |part: &str, missing| {
             open(&volume, part, missing).and_then(|file| fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())))

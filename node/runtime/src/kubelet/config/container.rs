@@ -95,6 +95,7 @@ fn annotations(inputs: &ContainerInputs) -> HashMap<String, String> {
         (labels::GRACE_PERIOD, pod::grace_seconds(pod).to_string()),
         (labels::NODE, kubelet.parts.settings.node_name.clone()),
     ];
+
     if let Some(hook) = spec.lifecycle.as_ref().and_then(|hooks| hooks.pre_stop.as_ref()) {
         all.push((labels::PRE_STOP, json!(hook).to_string()));
     }
@@ -107,5 +108,6 @@ fn annotations(inputs: &ContainerInputs) -> HashMap<String, String> {
             inputs.volume_images.values().map(|image| &*image.id).collect::<Vec<_>>().join(","),
         ));
     }
+
     all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }

@@ -82,6 +82,7 @@ fn linux(kubelet: &Kubelet, pod: &Pod, volumes: &ReadyVolumes) -> cri::LinuxPodS
     let mut own = Pod { spec: pod.spec.clone(), ..Pod::default() };
     let overhead = own.spec.get_or_insert_default().overhead.take().map(|overhead| resources::amounts(&overhead));
     let sysctls = pod::spec(pod).security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
+
     cri::LinuxPodSandboxConfig {
         cgroup_parent: kubelet.cgroup_parent(pod),
         security_context: Some(security::of_sandbox(kubelet, pod, volumes)),

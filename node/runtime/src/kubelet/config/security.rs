@@ -87,6 +87,7 @@ pub(super) fn of_container(inputs: &ContainerInputs) -> Result<cri::LinuxContain
         seccomp: Some(seccomp(&kubelet.host, own.seccomp_profile.or(of_pod.seccomp_profile).unwrap_or_default())),
         ..Default::default()
     };
+
     if own.proc_mount.as_deref() != Some("Unmasked") {
         context.masked_paths = [&MASKED_PATHS.map(String::from)[..], &kubelet.host.masked_paths].concat();
         context.readonly_paths = READ_ONLY_PATHS.map(String::from).into();
@@ -158,7 +159,11 @@ fn apparmor(wanted: AppArmorProfile) -> cri::SecurityProfile {
 }
 
 fn selinux(host: &HostSecurity, options: Option<&SELinuxOptions>) -> Option<cri::SeLinuxOption> {
-    let SELinuxOptions { user, role, type_, level } = options.filter(|_| host.selinux)?.clone();
+    if !host.selinux {
+        return None;
+    }
+
+    let SELinuxOptions { user, role, type_, level } = options?.clone();
     let [user, role, r#type, level] = [user, role, type_, level].map(Option::unwrap_or_default);
     Some(cri::SeLinuxOption { user, role, r#type, level })
 }
@@ -174,6 +179,7 @@ fn namespaces(pod: &Pod) -> cri::NamespaceOption {
     } else {
         cri::NamespaceMode::Container as i32
     };
+
     cri::NamespaceOption {
         network: if pod::host_network(pod) { node } else { own },
         pid,

@@ -27,6 +27,7 @@ impl Volume<'_> {
             Some(name) if self.has(capability::EXPAND_VOLUME) && !self.source.read_only => name,
             _ => return Ok(()),
         };
+
         let claim = self.claims().get(name).await.map_err(io::Error::other)?;
         let capacity = csi::capacity_bytes(&claim);
         let seen = *self.csi.sizes.lock().entry(target.to_owned()).or_insert(capacity);
@@ -47,6 +48,7 @@ impl Volume<'_> {
             let step = if is_infeasible { "NodeResizeInfeasible" } else { "NodeResizeInProgress" };
             self.patch_claim(name, csi::failed_expansion(&claim, step, &error.to_string(), Timestamp::now())).await?;
         }
+
         // A volume that cannot grow, or not while it is in use, is usable at its old size.
         if is_infeasible || code == Some(Code::FailedPrecondition) {
             self.request.event(EventType::Warning, "FileSystemResizeFailed", error.to_string());

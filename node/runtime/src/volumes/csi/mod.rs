@@ -74,7 +74,9 @@ impl Csi {
         let volumes = self.records.csi_volumes();
         let in_use: BTreeSet<String> =
             volumes.iter().filter(|volume| volume.is_attachable).map(|volume| volume.unique_name()).collect();
+
         if reported.as_ref() != Some(&in_use) {
+            // After a failed patch, the stored list is unknown.
             *reported = None;
             let patch = Patch::Merge(json!({"status": {"volumesInUse": in_use}}));
             Api::<Node>::all(self.client.clone())

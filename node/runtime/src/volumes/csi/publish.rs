@@ -61,6 +61,7 @@ impl Csi {
         let capabilities = listed.into_iter().filter_map(|capability| Some(capability.rpc?.r#type)).collect();
         let driver =
             Api::<CSIDriver>::all(self.client.clone()).get_opt(&source.driver).await.map_err(io::Error::other)?;
+
         Ok(Volume {
             csi: self,
             request,
@@ -218,6 +219,7 @@ impl Volume<'_> {
         if *is_block || path.exists() {
             return Ok(());
         }
+
         let data = json!({
             "attachmentID": attachment_name(driver, handle, &self.csi.node_name),
             "driverName": driver,
@@ -235,14 +237,13 @@ impl Volume<'_> {
 
     pub(super) fn capability(&self) -> Option<rpc::VolumeCapability> {
         let group = pod::spec(self.pod).security_context.as_ref().and_then(|context| context.fs_group);
+        let group = if self.has(capability::VOLUME_MOUNT_GROUP) { group } else { None };
         let mount = volume_capability::MountVolume {
             fs_type: self.source.fs_type.clone(),
             mount_flags: self.source.mount_options.clone(),
-            volume_mount_group: group
-                .filter(|_| self.has(capability::VOLUME_MOUNT_GROUP))
-                .map(|group| group.to_string())
-                .unwrap_or_default(),
+            volume_mount_group: group.map(|group| group.to_string()).unwrap_or_default(),
         };
+
         let access_type = if self.source.is_block {
             volume_capability::AccessType::Block(rpc::Empty {})
         } else {
@@ -260,7 +261,9 @@ impl Volume<'_> {
         if !own.is_attachable {
             return Ok(Strings::new());
         }
-        let (api, deadline) = (Api::<VolumeAttachment>::all(self.csi.client.clone()), Instant::now() + ATTACH_WAIT_MAX);
+
+        let api = Api::<VolumeAttachment>::all(self.csi.client.clone());
+        let deadline = Instant::now() + ATTACH_WAIT_MAX;
         let name = attachment_name(&own.driver, &own.handle, &self.csi.node_name);
         loop {
             // The Node authorizer forbids one that does not exist.
@@ -270,6 +273,7 @@ impl Volume<'_> {
             if status.attached {
                 return Ok(status.attachment_metadata.into_iter().flatten().collect());
             }
+
             if Instant::now() >= deadline {
                 let reason = status.attach_error.and_then(|error| error.message).map(|message| format!(": {message}"));
                 return Err(io::Error::other(format!(
@@ -288,6 +292,7 @@ impl Volume<'_> {
             create_dir(staging)?;
         }
         self.write_volume_data(staging)?;
+
         let request = rpc::NodeStageVolumeRequest {
             volume_id: own.handle.clone(),
             publish_context: publish_context.clone(),
@@ -303,15 +308,22 @@ impl Volume<'_> {
         // The driver creates the target itself.
         target.parent().map(create_dir).transpose()?;
         self.write_volume_data(target)?;
+
         let mut volume_context: Strings = self.source.attributes.clone().into_iter().collect();
         if self.driver.as_ref().is_some_and(|driver| driver.pod_info_on_mount == Some(true)) {
             volume_context.extend(csi::pod_info(self.pod, self.source.claim.is_none()));
         }
+
         let mut secrets = self.secret(self.source.publish_secret.as_ref()).await?;
         let are_secrets =
             self.driver.as_ref().is_some_and(|driver| driver.service_account_token_in_secrets == Some(true));
         let tokens = self.tokens().await?.map(|tokens| ("csi.storage.k8s.io/serviceAccount.tokens".to_owned(), tokens));
-        if are_secrets { &mut secrets } else { &mut volume_context }.extend(tokens);
+        if are_secrets {
+            secrets.extend(tokens);
+        } else {
+            volume_context.extend(tokens);
+        }
+
         let request = rpc::NodePublishVolumeRequest {
             volume_id: own.handle.clone(),
             publish_context,
@@ -329,6 +341,7 @@ impl Volume<'_> {
         let Some(SecretReference { name: Some(name), namespace: Some(namespace) }) = reference else {
             return Ok(Strings::new());
         };
+
         let secret =
             Api::<Secret>::namespaced(self.csi.client.clone(), namespace).get(name).await.map_err(io::Error::other)?;
         Ok(secret
@@ -343,9 +356,11 @@ impl Volume<'_> {
     async fn tokens(&self) -> io::Result<Option<String>> {
         let accounts = Api::<ServiceAccount>::namespaced(self.csi.client.clone(), pod::namespace(self.pod));
         let account = pod::spec(self.pod).service_account_name.as_deref().unwrap_or("default");
+
         let mut tokens = HashMap::new();
         for wanted in self.driver.iter().flat_map(|driver| driver.token_requests.iter().flatten()) {
-            let (name, uid) = (self.pod.metadata.name.clone(), self.pod.metadata.uid.clone());
+            let name = self.pod.metadata.name.clone();
+            let uid = self.pod.metadata.uid.clone();
             let spec = TokenRequestSpec {
                 audiences: Some(wanted.audience.clone()).filter(|audience| !audience.is_empty()).into_iter().collect(),
                 expiration_seconds: wanted.expiration_seconds,
@@ -356,11 +371,13 @@ impl Volume<'_> {
                     uid,
                 }),
             };
+
             let issued = accounts
                 .create_token_request(account, &PostParams::default(), &TokenRequest { spec, ..Default::default() })
                 .await;
             tokens.insert(&wanted.audience, issued.map_err(io::Error::other)?.status);
         }
+
         Ok(if tokens.is_empty() { None } else { Some(serde_json::to_string(&tokens)?) })
     }
 }

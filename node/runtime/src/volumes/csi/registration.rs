@@ -97,6 +97,7 @@ impl Csi {
             },
             _ => self.add_driver(&info, socket).await,
         };
+
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let status = RegistrationStatus { plugin_registered: result.is_ok(), error };
         let notified = call("NotifyRegistrationStatus", plugin.notify_registration_status(status)).await;
@@ -112,6 +113,7 @@ impl Csi {
                 info.r#type, info.supported_versions
             )));
         }
+
         let driver = NodeClient::new(unix_channel(endpoint(info, socket)));
         self.publish_driver(&info.name, driver.clone()).await?;
         self.drivers.lock().insert(info.name.clone(), driver);
@@ -172,9 +174,11 @@ impl Csi {
             topology_keys: Some(labels.keys().cloned().collect()),
             allocatable: count.map(|count| VolumeNodeResources { count: Some(count) }),
         };
+
         let published = async {
             let patch = Patch::Merge(json!({"metadata": {"labels": labels}}));
             Api::<Node>::all(self.client.clone()).patch(&self.node_name, &PatchParams::default(), &patch).await?;
+
             // A driver's ID and topology are immutable, so an entry with others goes first.
             let is_outdated = |other: &CSINodeDriver| {
                 other.name == entry.name
@@ -191,8 +195,11 @@ impl Csi {
     }
 
     async fn update_csi_node(&self, change: impl FnOnce(&mut Vec<CSINodeDriver>)) -> Result<(), kube::Error> {
-        let (nodes, api) = (Api::<Node>::all(self.client.clone()), Api::<CSINode>::all(self.client.clone()));
-        let (node, old) = (nodes.get(&self.node_name).await?, api.get_opt(&self.node_name).await?);
+        let nodes = Api::<Node>::all(self.client.clone());
+        let api = Api::<CSINode>::all(self.client.clone());
+        let node = nodes.get(&self.node_name).await?;
+        let old = api.get_opt(&self.node_name).await?;
+
         let mut new = old.clone().unwrap_or_default();
         new.metadata.name = Some(self.node_name.clone());
         new.metadata.owner_references = node.owner_ref(&()).map(|owner| vec![owner]);
@@ -202,6 +209,7 @@ impl Csi {
             Some(old) if old != new => drop(api.replace(&self.node_name, &PostParams::default(), &new).await?),
             Some(_) => {}
         }
+
         let ids: BTreeMap<_, _> = new.spec.drivers.iter().map(|driver| (&driver.name, &driver.node_id)).collect();
         let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
         if node.metadata.annotations.as_ref().and_then(|all| all.get(NODE_IDS)) != ids.as_ref() {

@@ -78,7 +78,8 @@ fn as_grpc_go(request: &api::RegisterRequest) -> Vec<u8> {
 
 /// Starts a kubelet and then the plugin, and waits until its devices are allocatable.
 async fn start(machine: &Machine) -> Agent {
-    let (dir, socket) = (machine.path("plugins"), machine.path("plugins/kubelet.sock"));
+    let dir = machine.path("plugins");
+    let socket = machine.path("plugins/kubelet.sock");
     std::fs::remove_file(&socket).ok();
     let devices = Arc::new(DevicePlugins::open(&dir, machine.dir.path()).unwrap());
     let agent = machine.start(Options { device_plugins: Some(devices), ..Options::default() });

@@ -19,7 +19,8 @@ async fn a_container_that_cannot_start_backs_off() {
 async fn a_pull_does_not_hold_up_its_pods_deletion() {
     let machine = Machine::new();
     machine.state.lock().stalled.push("PullImage");
-    let (agent, pod) = (machine.start(Options::default()), pod("p", json!({})));
+    let agent = machine.start(Options::default());
+    let pod = pod("p", json!({}));
     agent.send(&pod);
     wait("the pull begins", || !machine.state.lock().waiting.is_empty()).await;
     agent.delete(&pod).await;
@@ -52,7 +53,8 @@ async fn probes_that_cannot_run_change_nothing_even_across_a_restart_of_the_agen
 async fn sidecars_stop_last_in_reverse_order() {
     let machine = Machine::new();
     let sidecars = ["a", "b"].map(|name| json!({"name": name, "image": "app:1", "restartPolicy": "Always"}));
-    let (agent, pod) = (machine.start(Options::default()), pod("p", json!({"initContainers": sidecars})));
+    let agent = machine.start(Options::default());
+    let pod = pod("p", json!({"initContainers": sidecars}));
     agent.run(&pod).await;
     agent.delete(&pod).await;
     assert_eq!(machine.state.lock().stops.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>(), ["c", "b", "a"]);

@@ -21,7 +21,8 @@ async fn only_the_two_required_conditions_decide_readiness() {
 
 #[tokio::test]
 async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_status() {
-    let (slices, plain) = ("/n.slice/n-besteffort.slice/n-besteffort-podp.slice", "/n/besteffort/podp");
+    let slices = "/n.slice/n-besteffort.slice/n-besteffort-podp.slice";
+    let plain = "/n/besteffort/podp";
     for (reported, flag, verbose, expected) in [
         (Some(CgroupDriver::Systemd), Some(Driver::Cgroupfs), false, slices),
         (Some(CgroupDriver::Cgroupfs), None, true, plain),
@@ -63,7 +64,8 @@ async fn logs_are_where_collectors_look_and_go_with_their_pod() {
     let machine = Machine::new();
     fs::create_dir(machine.path("containers")).unwrap();
     fs::create_dir_all(machine.path("data/pods-logs/d_old_old")).unwrap();
-    let (pod_logs_dir, container_logs_dir) = (Some(machine.path("pods")), Some(machine.path("containers")));
+    let pod_logs_dir = Some(machine.path("pods"));
+    let container_logs_dir = Some(machine.path("containers"));
     let agent = machine.start(Options { pod_logs_dir, container_logs_dir, ..Options::default() });
     let new = pod("p", json!({}));
     agent.run(&new).await;

@@ -120,7 +120,8 @@ impl State {
             "PullImage" => {
                 let request: cri::PullImageRequest = read(body);
                 self.pulls.push(request.clone());
-                let (name, auth) = (request.image.unwrap().image, request.auth.unwrap_or_default());
+                let name = request.image.unwrap().image;
+                let auth = request.auth.unwrap_or_default();
                 // As containerd does, credentials with an address that is no URL are dropped.
                 let given = Some(&auth.password).filter(|_| auth.server_address.is_empty());
                 if self.passwords.get(&name).is_some_and(|password| Some(password) != given) {
