@@ -21,15 +21,18 @@ pub fn test() -> Result<()> {
     }
     run_visibly(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
     run_visibly(Command::new(venv.join("bin/pip")).args(["install", "--quiet", MOTO]))?;
+
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let mut moto = Command::new(venv.join("bin/moto_server"));
     moto.args(["--host", "127.0.0.1", "--port", &address.port().to_string()]).stderr(Stdio::null());
     let mut moto = moto.env("AWS_EC2_METADATA_DISABLED", "true").spawn().context("failed to start moto")?;
+
     let result = wait_for(START_LIMIT, "moto to listen", || Ok(TcpStream::connect(address).ok())).and_then(|_| {
         let mut test =
             cargo(&["test", "-p", "xebec-controllers", "--features", "xebec-controllers/moto", "--lib", "moto_tests"])?;
         run_visibly(test.env("MOTO_URL", format!("http://{address}")))
     });
+
     moto.kill()?;
     moto.wait()?;
     result

@@ -67,6 +67,7 @@ pub fn install_missing(need: Need) -> Result<()> {
     if !installed("make") {
         missing.push("make");
     }
+
     install(&missing)
 }
 
@@ -84,6 +85,7 @@ pub fn install(packages: &[&str]) -> Result<()> {
     if packages.is_empty() {
         return Ok(());
     }
+
     let list = packages.join(" ");
     if !preflight::is_root() {
         bail!("missing packages; as root: apt-get install {list}");
@@ -91,6 +93,7 @@ pub fn install(packages: &[&str]) -> Result<()> {
     if !installed("apt-get") {
         bail!("apt-get not found; install the equivalents of these Debian packages: {list}");
     }
+
     eprintln!("installing {list}");
     let script = format!(
         "export DEBIAN_FRONTEND=noninteractive; apt-get update -q && apt-get install -qy --no-install-recommends {list}"
@@ -113,9 +116,11 @@ pub fn etcd() -> Result<PathBuf> {
     if !installed("go") {
         bail!("`go` is not installed");
     }
+
     eprintln!("building etcd {ETCD_VERSION} once; this takes a few minutes on two cores");
     let work = dir.join("build");
     fs::create_dir_all(&work).with_context(|| format!("cannot create {}", work.display()))?;
+
     for (name, package) in missing {
         // `go install` rejects etcd's go.mod, which has `replace` directives. They are ignored when etcd is a dependency of
         // another module.
@@ -125,6 +130,7 @@ pub fn etcd() -> Result<PathBuf> {
         }
         fs::rename(work.join(name), dir.join(name))?;
     }
+
     fs::remove_dir_all(&work)?;
     Ok(dir)
 }

@@ -19,6 +19,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
     let (bug, arguments) = split(arguments)?;
     // Network namespaces need root and system packages; without root, members share the loopback address.
     build::install_missing(if preflight::is_root() { Need::Cluster } else { Need::Build })?;
+
     let mut command = Command::new(build::xebec(Profile::Release)?);
     command.arg("chaos").args(&arguments);
     if let Some(bug) = bug {
@@ -30,12 +31,14 @@ pub fn run(arguments: &[String]) -> Result<()> {
         // Members and masters inherit the variable from the run.
         command.arg("--binary").arg(failpoints::mutable()?).env(VARIABLE, bug);
     }
+
     Err(command.exec()).context("cannot start xebec")
 }
 
 /// Separates the value of `--failpoint`, or of its former name `--mutation`, from the other arguments.
 fn split(arguments: &[String]) -> Result<(Option<String>, Vec<String>)> {
-    let (mut bug, mut others) = (None, Vec::new());
+    let mut bug = None;
+    let mut others = Vec::new();
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         match word.strip_prefix("--failpoint").or_else(|| word.strip_prefix("--mutation")) {

@@ -67,6 +67,7 @@ pub fn options() -> Result<Vec<String>> {
         eprintln!("{ORIGIN} is missing or invalid: building without PGO, so the binary will be slower");
         return Ok(Vec::new());
     };
+
     let here = Origin::of_this_checkout()?;
     if taken.compiler != here.compiler {
         eprintln!(
@@ -80,6 +81,7 @@ pub fn options() -> Result<Vec<String>> {
             "Cargo.lock has changed since {PGO_PROFILE} was taken: this build will be slower; `cargo xtask profile` takes another"
         );
     }
+
     let counts = shared_copy(&root().join(PGO_PROFILE))?;
     // Functions that were edited since are compiled without profile data.
     let flags = format!("[\"-Cprofile-use={}\", \"-Cllvm-args=-no-pgo-warn-mismatch\"]", counts.display());
@@ -107,11 +109,13 @@ pub fn take() -> Result<()> {
     let tool = profdata()?;
     let work = target_dir().join("profile");
     let raw = work.join("raw");
+
     eprintln!("building an instrumented xebec");
     let mut build = Profile::Dist.cargo(&["build", "--package", "xebec-cli", "--target-dir"])?;
     build.arg(work.join("target"));
     build.env("CARGO_ENCODED_RUSTFLAGS", format!("-Cprofile-generate={}", raw.display()));
     run_visibly(&mut build)?;
+
     // Build scripts are instrumented too.
     if raw.exists() {
         fs::remove_dir_all(&raw)?;
@@ -126,6 +130,7 @@ pub fn take() -> Result<()> {
     fs::write(&text, worth_keeping(&all)?)?;
     merge(&tool, &["--sparse"], &[text], &root().join(PGO_PROFILE))?;
     fs::write(root().join(ORIGIN), Origin::of_this_checkout()?.text())?;
+
     fs::remove_dir_all(&work)?;
     println!("{PGO_PROFILE} is new: commit it with {ORIGIN}");
     Ok(())
@@ -151,11 +156,13 @@ fn profdata() -> Result<OsString> {
         let value = about.lines().find_map(|line| line.strip_prefix(name));
         value.map(str::trim).with_context(|| format!("rustc -vV does not print its {name}"))
     };
+
     let component = shell::run(&rustc(), &["--print", "sysroot"])?;
     let component = Path::new(component.trim()).join("lib/rustlib").join(value("host:")?).join("bin/llvm-profdata");
     if component.exists() {
         return Ok(component.into());
     }
+
     let version = value("LLVM version:")?;
     let major = version.split_once('.').map_or(version, |(major, _)| major);
     let name = format!("llvm-profdata-{major}");
@@ -196,7 +203,8 @@ mod tests {
                 "{name}\n# Func Hash:\n5000\n# Num Counters:\n2\n# Counter Values:\n{counts}\n# Num Value Kinds:\n1"
             )
         };
-        let (idle, busy) = (function("idle", "9999\n0"), function("busy", "0\n10000"));
+        let idle = function("idle", "9999\n0");
+        let busy = function("busy", "0\n10000");
         let text = format!("# IR level Instrumentation Flag\n:ir\n{idle}\n\n{busy}\n\n");
         assert_eq!(worth_keeping(&text).unwrap(), format!("# IR level Instrumentation Flag\n:ir\n{busy}\n\n"));
     }

@@ -51,18 +51,22 @@ const GROUP: &str = "root:x:0:\nnobody:x:65534:\nuser-defined-in-image:x:1000:\n
 /// Returns `dir/images`, built first if it is missing or was built by another version of this code. `dir` holds `agnhost`
 /// and `sample-apiserver`.
 pub fn ensure(dir: &Path) -> Result<PathBuf> {
-    let (images, staged) = (dir.join("images"), dir.join("images.new"));
+    let images = dir.join("images");
+    let staged = dir.join("images.new");
     let sources = (include_str!("images.rs"), include_str!("oci.rs"));
     let version = format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(sources));
     if fs::read_to_string(images.join("version")).is_ok_and(|built| built == version) {
         return Ok(images);
     }
+
     let missing = PROGRAMS.iter().filter(|(program, _)| shell::find_program(program).is_none());
     build::install(&missing.map(|(_, package)| *package).collect::<Vec<_>>())?;
+
     eprintln!("building the stand-in images");
     remove_if_present(&staged)?;
     write_all(&Store::create(&staged)?, dir)?;
     fs::write(staged.join("version"), version)?;
+
     remove_if_present(&images)?;
     fs::rename(&staged, &images)?;
     Ok(images)
@@ -78,8 +82,10 @@ fn write_all(store: &Store, programs: &Path) -> Result<()> {
 
     let pause = store.layer(pause)?;
     store.image("pause:3.10.1", &[&pause], json!({"Entrypoint": ["/pause"], "User": "65535:65535"}))?;
+
     let setuid = store.layer(|tree| tree.compile(EUID_C, "/usr/local/bin/nnp", 0o4755))?;
     store.image("nonewprivs:1.3", &[&base, &setuid], json!({"Cmd": ["/usr/local/bin/nnp"]}))?;
+
     let nginx = store.layer(|tree| {
         tree.program(&installed("nginx")?, "/usr/sbin/nginx")?;
         tree.file("/etc/nginx/nginx.conf", NGINX_CONF)?;
@@ -88,8 +94,10 @@ fn write_all(store: &Store, programs: &Path) -> Result<()> {
     for reference in ["nginx:1.14-4", "nginx:1.15-4"] {
         store.image(reference, &[&base, &nginx], json!({"Cmd": ["nginx", "-g", "daemon off;"]}))?;
     }
+
     let etcd = store.layer(|tree| tree.program(&installed("etcd")?, "/usr/local/bin/etcd"))?;
     store.image("etcd:3.6.6-0", &[&base, &etcd], json!({"Cmd": ["etcd"]}))?;
+
     let sample = store.layer(|tree| tree.program(&programs.join("sample-apiserver"), "/sample-apiserver"))?;
     store.image("sample-apiserver:1.29.2", &[&base, &sample], json!({"Entrypoint": ["/sample-apiserver"]}))
 }
@@ -98,8 +106,11 @@ fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 
     let agnhost = store.layer(|tree| {
         tree.program(&programs.join("agnhost"), "/agnhost")?;
         tree.link("/agnhost-2", "agnhost")?;
-        let (key, certificate) = (tree.at("/localhost.key")?, tree.at("/localhost.crt")?);
-        let (key, certificate) = (key.to_string_lossy(), certificate.to_string_lossy());
+
+        let key = tree.at("/localhost.key")?;
+        let certificate = tree.at("/localhost.crt")?;
+        let key = key.to_string_lossy();
+        let certificate = certificate.to_string_lossy();
         let request = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-days", "3650"];
         shell::run("openssl", &[&request[..], &["-keyout", &key, "-out", &certificate]].concat())?;
         // A test key, which containers must read as any user.
@@ -108,6 +119,7 @@ fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 
     for reference in ["agnhost:2.55", "agnhost:2.59"] {
         store.image(reference, &[base, tools, &agnhost], json!({"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}))?;
     }
+
     for name in ["kitten", "nautilus"] {
         let page = store.layer(|tree| tree.file("/data.json", &json!({"image": format!("{name}.jpg")}).to_string()))?;
         let config = json!({"Entrypoint": ["/agnhost"], "Cmd": ["test-webserver"]});

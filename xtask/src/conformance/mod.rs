@@ -70,6 +70,7 @@ pub fn run(flags: &Flags) -> Result<()> {
         return IsolatedCluster::new(build::xebec(Profile::Release)?).down();
     }
     IsolatedCluster::check_no_other()?;
+
     let dir = std::path::absolute(build::cache_dir().join("conformance"))?;
     let kubectl = flags.kubectl.as_ref().map_or_else(programs::kubectl, |path| Ok(std::path::absolute(path)?))?;
     programs::ensure_suite(&dir)?;
@@ -82,6 +83,7 @@ pub fn run(flags: &Flags) -> Result<()> {
         let _registries = cluster.start_registries(&images, &out)?;
         run_specs(flags, &dir, &kubectl, &out)
     });
+
     if flags.keep {
         eprintln!("the cluster is still running; `cargo xtask conformance --down` removes it");
         return result;
@@ -91,16 +93,22 @@ pub fn run(flags: &Flags) -> Result<()> {
 }
 
 fn run_specs(flags: &Flags, dir: &Path, kubectl: &Path, out: &Path) -> Result<()> {
-    let (registries, report, log_path) = (out.join("registries.yaml"), out.join(REPORT), out.join("suite.log"));
+    let registries = out.join("registries.yaml");
+    let report = out.join(REPORT);
+    let log_path = out.join("suite.log");
+
     let mut list: String =
         REGISTRIES.iter().map(|name| format!("{name}Registry: localhost:{}\n", registry::PORT)).collect();
     // A spec expects pulls from this one to fail; nothing listens on the port.
     list += &format!("invalidRegistry: localhost:{}/invalid\n", registry::PORT + 1);
     fs::write(&registries, list)?;
+
+    // An earlier run's report must not pass for this one's.
     if report.exists() {
         fs::remove_file(&report)?;
     }
     let log = File::create(&log_path).with_context(|| format!("failed to write {}", log_path.display()))?;
+
     let mut ginkgo = IsolatedCluster::command(&dir.join("ginkgo"));
     ginkgo.current_dir(out).env("KUBE_TEST_REPO_LIST", &registries).stdout(log.try_clone()?).stderr(log);
     ginkgo.args(["--no-color", "--procs", &flags.procs.to_string(), "--timeout", &flags.timeout]);
@@ -109,8 +117,10 @@ fn run_specs(flags: &Flags, dir: &Path, kubectl: &Path, out: &Path) -> Result<()
     ginkgo.args(flags.skip.iter().map(|regex| format!("--skip={regex}")));
     ginkgo.args(&flags.ginkgo).arg(dir.join("suite.test"));
     ginkgo.args(["--", "--kubeconfig", KUBECONFIG, "--provider", "skeleton", "--kubectl-path"]).arg(kubectl);
+
     eprintln!("running the specs; their output goes to {}", log_path.display());
     let status = ginkgo.status().context("failed to run ginkgo")?;
+
     let text = fs::read(&report).with_context(|| format!("ginkgo wrote no report; see {}", log_path.display()))?;
     let tally = Tally::of(&serde_json::from_slice(&text).context("failed to parse ginkgo's report")?);
     print!("{tally}");

@@ -38,12 +38,16 @@ impl Store {
 
     /// Packs the tree that `fill` creates.
     pub fn layer(&self, fill: impl FnOnce(&Tree) -> Result<()>) -> Result<Layer> {
-        let (tree, archive) = (Tree(self.0.join("tree")), self.0.join("layer.tar"));
+        let tree = Tree(self.0.join("tree"));
+        let archive = self.0.join("layer.tar");
         tree.directory("", 0o755)?;
         fill(&tree)?;
-        let (root, tar) = (tree.0.to_string_lossy(), archive.to_string_lossy());
+
+        let root = tree.0.to_string_lossy();
+        let tar = archive.to_string_lossy();
         shell::run("tar", &["-C", &root, "--owner=0", "--group=0", "-cf", &tar, "."])?;
         fs::remove_dir_all(&tree.0)?;
+
         let diff_id = digest(&archive)?;
         shell::run("gzip", &["-1", "--no-name", &tar])?;
         Ok(Layer { diff_id, descriptor: self.adopt(&self.0.join("layer.tar.gz"), LAYER_TYPE)? })
@@ -54,12 +58,14 @@ impl Store {
         config["Env"] = json!([PATH]);
         // Gives each tag its own image ID: specs that change a container's image wait for the ID to change.
         config["Labels"] = json!({"name": reference});
+
         let diff_ids: Vec<_> = layers.iter().map(|layer| &layer.diff_id).collect();
         let descriptors: Vec<_> = layers.iter().map(|layer| &layer.descriptor).collect();
         let architecture = if std::env::consts::ARCH == "aarch64" { "arm64" } else { "amd64" };
         let rootfs = json!({"type": "layers", "diff_ids": diff_ids});
         let config = json!({"architecture": architecture, "os": "linux", "config": config, "rootfs": rootfs});
         let config = self.blob(&config, CONFIG_TYPE)?;
+
         let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST_TYPE, "config": config, "layers": descriptors});
         self.blob(&manifest, MANIFEST_TYPE)?;
         Ok(fs::write(self.0.join(reference), manifest.to_string())?)
@@ -73,7 +79,8 @@ impl Store {
 
     /// Renames a file after its digest, and returns its descriptor.
     fn adopt(&self, file: &Path, media_type: &str) -> Result<Value> {
-        let (digest, size) = (digest(file)?, fs::metadata(file)?.len());
+        let digest = digest(file)?;
+        let size = fs::metadata(file)?.len();
         fs::rename(file, self.0.join(&digest))?;
         Ok(json!({"mediaType": media_type, "digest": digest, "size": size}))
     }

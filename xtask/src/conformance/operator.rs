@@ -33,9 +33,11 @@ pub fn run() -> Result<()> {
     ensure!(preflight::is_root(), "the operator runs in a container, which needs root");
     build::install_missing(Need::Cluster)?;
     IsolatedCluster::check_no_other()?;
+
     let dir = std::path::absolute(build::cache_dir().join("operator"))?;
     let images = build_image(&dir)?;
     let trial = Trial { cluster: IsolatedCluster::new(build::xebec(Profile::Release)?), kubectl: programs::kubectl()? };
+
     let result = trial.cluster.up().and_then(|()| {
         let _registries = trial.cluster.start_registries(&images, &dir)?;
         trial.install(&dir)?;
@@ -46,10 +48,12 @@ pub fn run() -> Result<()> {
 }
 
 fn build_image(dir: &Path) -> Result<PathBuf> {
-    let (binary, images) = (dir.join("greeter"), dir.join("images"));
+    let binary = dir.join("greeter");
+    let images = dir.join("images");
     if images.exists() {
         fs::remove_dir_all(&images)?;
     }
+
     let store = Store::create(&images)?;
     programs::go_build(MODULE, &binary)?;
     let layer = store.layer(|tree| tree.program(&binary, "/greeter"))?;
@@ -68,16 +72,21 @@ impl Trial {
     }
 
     fn install(&self, dir: &Path) -> Result<()> {
-        let (key, certificate) = (dir.join("tls.key"), dir.join("tls.crt"));
-        let (key, certificate) = (key.to_string_lossy(), certificate.to_string_lossy());
+        let key = dir.join("tls.key");
+        let certificate = dir.join("tls.crt");
+        let key = key.to_string_lossy();
+        let certificate = certificate.to_string_lossy();
         let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=greeter -addext subjectAltName=DNS:greeter.greeter.svc \
             -addext basicConstraints=critical,CA:TRUE";
         let request: Vec<_> = request.split(' ').chain(["-keyout", &key, "-out", &certificate]).collect();
         shell::run("openssl", &request)?;
-        let (key, certificate) = (shell::run("base64", &["-w0", &key])?, shell::run("base64", &["-w0", &certificate])?);
+
+        let key = shell::run("base64", &["-w0", &key])?;
+        let certificate = shell::run("base64", &["-w0", &certificate])?;
         let manifests = fs::read_to_string(build::root().join(MODULE).join("manifests.yaml"))?;
         let manifests =
             manifests.replace("CA_BUNDLE", &certificate).replace("TLS_CRT", &certificate).replace("TLS_KEY", &key);
+
         self.kubectl(&["apply", "--filename=-"], &manifests)?;
         self.kubectl(&["rollout", "status", "deployment/greeter", "--namespace=greeter", "--timeout=3m"], "")?;
         self.wait_until_working("installed").map(drop)
@@ -86,6 +95,7 @@ impl Trial {
     /// Kills the leader of the store, then each other master, so that every connection of the operator is cut once.
     fn kill_masters(&self) -> Result<()> {
         let before = self.kubectl(&REPLICAS, "")?;
+
         let listing = self.cluster.host(&["list"])?;
         let mut masters: Vec<_> = listing.lines().filter(|line| line.starts_with('m')).collect();
         masters.sort_by_key(|line| !line.contains("leads: store"));
@@ -93,12 +103,14 @@ impl Trial {
             masters.first().is_some_and(|line| line.contains("leads: store")),
             "the store has no leader: {listing}"
         );
+
         for name in masters.iter().filter_map(|line| line.split(' ').next()) {
             self.cluster.host(&["kill", name])?;
             let took = self.wait_until_working(&format!("without-{name}"))?;
             println!("{name} killed: defaulted, validated, converted and reconciled after {took:.1?}");
             self.cluster.host(&["start", name])?;
         }
+
         let after = self.kubectl(&REPLICAS, "")?;
         ensure!(before == after, "the operator's leader or restart counts changed from `{before}` to `{after}`");
         println!("the operator kept its leader, and no replica restarted");
@@ -128,11 +140,13 @@ impl Trial {
                 json!({"apiVersion": version, "kind": "Greeting", "metadata": {"name": name}, "spec": {"who": who}});
             self.kubectl(&["apply", "--server-side", "--filename=-"], &greeting.to_string())
         };
+
         match apply(" ") {
             Ok(_) => bail!("a blank recipient was accepted"),
             Err(error) if format!("{error:#}").contains("must not be blank") => {}
             Err(error) => return Err(error),
         }
+
         apply(name)?;
         let text = format!("Hello, {name}!");
         for (kind, template, expected) in [

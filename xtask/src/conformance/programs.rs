@@ -25,12 +25,14 @@ const SERVER_PACKAGE: &str = "kubernetes-server=1.34.3";
 /// Builds `suite.test` and the [`TOOLS`] in `dir`, unless they are there.
 pub fn ensure_suite(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
+
     if !dir.join("suite.test").exists() {
         eprintln!("building the conformance specs; this is done once, and takes long");
         succeed(
             go(MODULE)?.args(["test", "-c", "-vet=off"]).args(STRIPPED).arg("-o").arg(dir.join("suite.test")).arg("."),
         )?;
     }
+
     if !TOOLS.iter().all(|tool| dir.join(tool).exists()) {
         eprintln!("building {}", TOOLS.join(", "));
         // With the trailing slash, `-o` names a directory.

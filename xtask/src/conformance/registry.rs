@@ -41,6 +41,7 @@ pub fn serve(flags: &Flags) -> Result<()> {
     let listener =
         TcpListener::bind((flags.address, PORT)).with_context(|| format!("failed to listen on port {PORT}"))?;
     println!("{READY}");
+
     let work = || {
         for stream in listener.incoming() {
             if let Err(error) = stream.map_err(Into::into).and_then(|stream| respond(&stream, flags)) {
@@ -48,7 +49,12 @@ pub fn serve(flags: &Flags) -> Result<()> {
             }
         }
     };
-    thread::scope(|scope| (0..WORKERS).for_each(|_| drop(scope.spawn(work))));
+
+    thread::scope(|scope| {
+        for _ in 0..WORKERS {
+            scope.spawn(work);
+        }
+    });
     Ok(())
 }
 
@@ -62,25 +68,32 @@ fn respond(mut stream: &TcpStream, Flags { images, auth, .. }: &Flags) -> Result
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.set_write_timeout(Some(IO_TIMEOUT))?;
     let mut reader = BufReader::new(stream.take(REQUEST_HEAD_BYTES_MAX));
+
     // containerd tries HTTPS first. Only an immediate HTTP response makes it fall back without a timeout.
     if !reader.fill_buf()?.first().is_some_and(u8::is_ascii_uppercase) {
         return empty_response(stream, "400 Bad Request");
     }
+
     let head: Vec<String> =
         reader.lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty)).collect::<io::Result<_>>()?;
     let mut words = head.first().map_or("", String::as_str).split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let target = words.next().unwrap_or_default();
+
     if !["GET", "HEAD"].contains(&method) {
         return empty_response(stream, "405 Method Not Allowed");
     }
     if target == "/v2/" {
         return empty_response(stream, "200 OK");
     }
-    if let Some(auth) = auth.as_ref().filter(|_| target.starts_with("/v2/private/"))
+
+    if let Some(auth) = auth
+        && target.starts_with("/v2/private/")
         && !head.contains(&format!("Authorization: Basic {auth}"))
     {
         return empty_response(stream, "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"registry\"");
     }
+
     let Some(name) = file_name(target).filter(|name| images.join(name).is_file()) else {
         eprintln!("not found: {target}");
         return empty_response(stream, "404 Not Found");
@@ -88,6 +101,7 @@ fn respond(mut stream: &TcpStream, Flags { images, auth, .. }: &Flags) -> Result
     let path = images.join(&name);
     let digest = if name.starts_with("sha256:") { name } else { oci::digest(&path)? };
     let media_type = if target.contains("/manifests/") { MANIFEST_TYPE } else { "application/octet-stream" };
+
     let mut file = File::open(path)?;
     let headers = format!("Content-Type: {media_type}\r\nContent-Length: {}\r\n", file.metadata()?.len());
     write!(stream, "HTTP/1.1 200 OK\r\n{headers}Docker-Content-Digest: {digest}\r\nConnection: close\r\n\r\n")?;

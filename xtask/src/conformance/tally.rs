@@ -22,7 +22,9 @@ impl Tally {
         let mut tally = Self::default();
         for suite in items(report) {
             tally.selected += suite["PreRunStats"]["SpecsThatWillRun"].as_u64().unwrap_or(0);
-            items(&suite["SpecReports"]).for_each(|spec| tally.add(spec));
+            for spec in items(&suite["SpecReports"]) {
+                tally.add(spec);
+            }
         }
         tally
     }
@@ -34,23 +36,28 @@ impl Tally {
 
     fn add(&mut self, spec: &Value) {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (state, node_type) = (text(&spec["State"]), text(&spec["LeafNodeType"]));
+        let state = text(&spec["State"]);
+        let node_type = text(&spec["LeafNodeType"]);
         let message = text(&spec["Failure"]["Message"]).split_whitespace().collect::<Vec<_>>().join(" ");
+
         // Specs that the filters left out are reported as skipped too, but without a reason.
         if state == "pending" || (state == "skipped" && message.is_empty()) {
             return;
         }
+
         let mut name = node_type;
         if name == "It" {
             let parts: Vec<_> =
                 items(&spec["ContainerHierarchyTexts"]).chain([&spec["LeafNodeText"]]).map(text).collect();
             name = parts.join(" ");
+
             let group =
                 name.split_once("[sig-").and_then(|(_, rest)| rest.split_once(']')).map_or("other", |(sig, _)| sig);
             let (passed, ran) = self.groups.entry(group.to_owned()).or_default();
             *passed += u64::from(state == "passed");
             *ran += 1;
         }
+
         if state != "passed" {
             self.failures
                 .insert(name, format!("{state}: {}", message.chars().take(MESSAGE_CHARS_MAX).collect::<String>()));
@@ -67,10 +74,13 @@ impl fmt::Display for Tally {
         for (name, reason) in &self.failures {
             writeln!(out, "FAIL {name}\n     {reason}")?;
         }
+
         let groups: Vec<_> =
             self.groups.iter().map(|(group, (passed, ran))| format!("{group} {passed}/{ran}")).collect();
         writeln!(out, "{}", groups.join(", "))?;
-        let (passed, ran) = (self.passed(), self.groups.values().map(|(_, ran)| ran).sum::<u64>());
+
+        let passed = self.passed();
+        let ran = self.groups.values().map(|(_, ran)| ran).sum::<u64>();
         let not_run = self.selected.saturating_sub(ran);
         writeln!(out, "{passed} of {} passed, {} failed, {not_run} not run", self.selected, ran - passed)
     }

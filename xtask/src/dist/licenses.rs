@@ -89,6 +89,7 @@ fn license_files(dir: &Path, depth: usize) -> Result<Vec<PathBuf>> {
             files.push(entry.path());
         }
     }
+
     files.sort();
     Ok(files)
 }

@@ -52,9 +52,11 @@ pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
         fs::remove_dir_all(&root)?;
     }
     stage(binary, &root.join("usr"))?;
+
     let architecture = shell::run("dpkg", &["--print-architecture"])?.trim().to_owned();
     let deb = dir.join(format!("xebec_{VERSION}_{architecture}.deb"));
     let tarball = dir.join(format!("xebec-{VERSION}-linux-{architecture}.tar.gz"));
+
     let usr = root.join("usr");
     shell::run(
         "tar",
@@ -70,6 +72,7 @@ pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
             "share",
         ],
     )?;
+
     fs::create_dir(root.join("DEBIAN"))?;
     fs::write(root.join("DEBIAN/control"), control(&architecture, &Linkage::of(binary)?))?;
     for (name, text) in SCRIPTS {
@@ -81,15 +84,18 @@ pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
         "dpkg-deb",
         &["--root-owner-group", "-Zgzip", "--build", &root.to_string_lossy(), &deb.to_string_lossy()],
     )?;
+
     fs::remove_dir_all(&root)?;
     Ok(Packages { deb, tarball })
 }
 
 fn stage(binary: &Path, prefix: &Path) -> Result<()> {
-    let (target, checkout) = (prefix.to_string_lossy(), build::root());
+    let target = prefix.to_string_lossy();
+    let checkout = build::root();
     shell::run("install", &["-D", "--strip", &binary.to_string_lossy(), &format!("{target}/bin/xebec")])?;
     shell::run(&binary.to_string_lossy(), &["package-files", &target])?;
     shell::run("gzip", &["-9nr", &format!("{target}/share/man")])?;
+
     for (dir, sources) in [
         ("share/doc/xebec", &["README.md", "CHANGELOG.md", "docs"][..]),
         ("share/xebec", &["monitoring", "installer/manifests"]),
@@ -100,6 +106,7 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
         }
     }
     fs::write(prefix.join("share/doc/xebec/copyright"), licenses::notices()?)?;
+
     shell::run("chmod", &["-R", "u=rwX,go=rX", &format!("{target}/..")]).map(drop)
 }
 

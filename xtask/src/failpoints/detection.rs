@@ -65,6 +65,7 @@ impl Detector {
         if folder.exists() {
             fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
         }
+
         // The processes under test inherit the variable from the run.
         let mut command = Command::new(&self.runner);
         command.arg("chaos").arg("--binary").arg(&self.binary).arg("--out").arg(folder).arg("--until-violated");
@@ -73,11 +74,12 @@ impl Detector {
         command.args((run.system == System::Plane).then_some("--hollow"));
         command.envs(bug.map(|bug| (VARIABLE, bug.name())));
         let output = command.output().context("cannot start a chaos run")?;
-        let Some(left) = fs::read_dir(folder).ok().and_then(|mut runs| runs.next()) else {
+
+        let Some(run_dir) = fs::read_dir(folder).ok().and_then(|mut runs| runs.next()) else {
             bail!("the chaos run left nothing: {}", String::from_utf8_lossy(&output.stderr));
         };
-        let left = left?.path();
-        let violated = match violated(&left) {
+        let run_dir = run_dir?.path();
+        let violated = match violated(&run_dir) {
             Ok(violated) => violated,
             Err(error) => bail!("{error:#}: {}", String::from_utf8_lossy(&output.stderr)),
         };
@@ -85,24 +87,29 @@ impl Detector {
             ensure!(output.status.success(), "the chaos run failed: {}", String::from_utf8_lossy(&output.stderr));
             return Ok(None);
         }
-        let lines = read(&left)?;
-        let seconds = if self.is_exact { self.narrow_down(&left, &lines)? } else { end(&lines) };
+
+        let lines = read(&run_dir)?;
+        let seconds = if self.is_exact { self.narrow_down(&run_dir, &lines)? } else { end(&lines) };
         Ok(Some(Found { by: violated.join(", "), seconds }))
     }
 
     /// The length in seconds of the shortest prefix of a failed run's history that still fails.
     fn narrow_down(&self, run: &Path, lines: &[(f64, String)]) -> Result<f64> {
-        let (mut low, mut high) = (0.0, end(lines));
+        let mut low = 0.0;
+        let mut high = end(lines);
         let part = run.join("part");
+
         while high - low > PRECISION_SECONDS {
             let middle = f64::midpoint(low, high);
             fs::create_dir_all(&part)?;
             let kept: Vec<&str> = lines.iter().filter(|(at, _)| *at <= middle).map(|(_, line)| line.as_str()).collect();
             fs::write(part.join("history.jsonl"), kept.join("\n") + "\n")?;
+
             let output = Command::new(&self.runner).args(["chaos", "--check"]).arg(&part).output()?;
-            match output.status.success() || violated(&part)?.is_empty() {
-                true => low = middle,
-                false => high = middle,
+            if output.status.success() || violated(&part)?.is_empty() {
+                low = middle;
+            } else {
+                high = middle;
             }
         }
         Ok(high)
@@ -141,15 +148,18 @@ fn end(lines: &[(f64, String)]) -> f64 {
 pub fn simulate(simulator: &Path, bug: Failpoint) -> Result<String> {
     let (first, count) = SIMULATED_SEEDS;
     let begun = Instant::now();
+
     let mut command = Command::new(simulator);
     command.args(["--seeds", &count.to_string(), "--seed", &first.to_string(), "--steps", SIMULATED_MILLIS]);
     let output = command.args(["--failpoint", bug.name()]).output().context("cannot simulate")?;
+
     let text = String::from_utf8_lossy(&output.stdout);
     let found = text.lines().find(|line| line.starts_with("seed "));
     let promise = text.lines().find_map(|line| line.strip_prefix("violated: ")?.split(':').next());
     match found.and_then(|line| line.split(' ').nth(1)?.parse::<u64>().ok()) {
         Some(seed) => {
-            let (seeds, seconds) = (seed + 1 - first, begun.elapsed().as_secs_f64());
+            let seeds = seed + 1 - first;
+            let seconds = begun.elapsed().as_secs_f64();
             Ok(format!("{seeds}, {seconds:.0}: {}", promise.unwrap_or("a seed ended early")))
         }
         None => bail!("{} is not found in simulations: {text}", bug.name()),

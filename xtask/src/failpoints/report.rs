@@ -27,6 +27,7 @@ pub enum Extent {
 /// A bug is not detected, or a run without a bug fails.
 pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     install_missing(Need::Build)?;
+
     let wanted = |case: &&Case| match only {
         Some(name) => case.bug.name() == name,
         None => extent == Extent::All || case.is_quick,
@@ -35,12 +36,15 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     let names = Failpoint::LIST.iter().map(|failpoint| failpoint.name()).collect::<Vec<_>>().join(", ");
     ensure!(!chosen.is_empty(), "unknown bug; the bugs are {names}");
     let detector = Detector::new(xebec(Profile::Dev)?, build::mutable()?, extent == Extent::All);
+
+    // Control runs: a violation proves a detection only if there is none without a bug.
     if only.is_none() {
         for clean in if extent == Extent::All { &CLEAN[..] } else { &CLEAN_QUICK[..] } {
             let found = timed(&format!("no bug, {}", clean.workloads), || detector.run(None, clean, 1))?;
             ensure!(found.is_none(), "without any bug, {} is violated", found.map_or(String::new(), |found| found.by));
         }
     }
+
     let mut lines = Vec::new();
     let mut missed = Vec::new();
     for case in &chosen {
@@ -50,6 +54,7 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
         }
         lines.push(line(case, found.as_ref()));
     }
+
     if extent == Extent::All {
         let simulator = build::simulator()?;
         for (case, line) in chosen.iter().zip(&mut lines) {
@@ -58,10 +63,14 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
             *line += &format!(" {} |", simulated.transpose()?.unwrap_or_default());
         }
     }
+
     let more = if extent == Extent::All { [" simulator: seeds, seconds |", "---|"] } else { ["", ""] };
     println!("| bug | workloads | faults | violated | seconds until its history shows it |{}", more[0]);
     println!("|---|---|---|---|---|{}", more[1]);
-    lines.iter().for_each(|line| println!("{line}"));
+    for line in &lines {
+        println!("{line}");
+    }
+
     if !missed.is_empty() {
         bail!("not detected: {}", missed.join(", "));
     }

@@ -66,6 +66,7 @@ impl Client {
                 "create secret generic {name} --from-literal=k=plaintext-marker --request-timeout=2s"
             ));
             let polled = Self::get(url);
+
             let mut history = self.history();
             if written.is_ok() {
                 history.acknowledged.insert(name);
@@ -75,6 +76,7 @@ impl Client {
             history.polls += 1;
             history.failed_polls += u32::from(polled.is_err());
             drop(history);
+
             thread::sleep(PAUSE);
         }
     }

@@ -56,12 +56,15 @@ impl Network {
 
     /// Boots a host with an empty disk at the subnet's address `number`.
     pub fn boot(&self, name: &str, number: u8, dir: &Path, install: &str) -> Result<Host> {
-        let (namespace, address, dir) =
-            (format!("{CLIENT_NAMESPACE}-{name}"), format!("{SUBNET}.{number}"), dir.join(name));
+        let namespace = format!("{CLIENT_NAMESPACE}-{name}");
+        let address = format!("{SUBNET}.{number}");
+        let dir = dir.join(name);
         fs::create_dir_all(&dir)?;
+
         shell::run("ip", &["netns", "add", &namespace])?;
         let mut host = Host { name: name.to_owned(), address, dir, namespace, init: None };
         let Host { address, dir, namespace, .. } = &host;
+
         ip(
             CLIENT_NAMESPACE,
             &format!("link add {name} type veth peer name eth0 netns {namespace}\nlink set {name} master br0 up\n"),
@@ -72,6 +75,7 @@ impl Network {
                 "link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {SUBNET}.1\n"
             ),
         )?;
+
         let mut init = Command::new("nsenter");
         init.arg(format!("--net=/run/netns/{namespace}")).args([
             "unshare",
@@ -84,6 +88,7 @@ impl Network {
         host.init = Some(Background(
             init.args(["bash", "-c", INIT, "init", name]).arg(dir).arg(install).stdin(Stdio::null()).spawn()?,
         ));
+
         wait::until(&format!("{name} has booted"), BOOT_MAX, || Ok(fs::metadata(host.dir.join("booted"))?))?;
         Ok(host)
     }
@@ -111,6 +116,7 @@ impl Host {
         nsenter.args(["--target", &unshare.to_string(), "--mount", "--uts", "--net"]);
         let output =
             nsenter.arg(format!("--pid=/proc/{unshare}/ns/pid_for_children")).args(["sh", "-c", command]).output()?;
+
         let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         ensure!(
             output.status.success(),

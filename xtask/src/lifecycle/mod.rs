@@ -43,12 +43,16 @@ struct Run {
 pub fn run() -> Result<()> {
     ensure!(preflight::is_root(), "the hosts are namespaces, which need root");
     build::install_missing(Need::Cluster)?;
-    let (xebec, kubectl) = (build::xebec(Profile::Release)?, programs::kubectl()?);
-    let (network, dir) = (Network::create()?, std::path::absolute(build::cache_dir().join("lifecycle"))?);
+    let xebec = build::xebec(Profile::Release)?;
+    let kubectl = programs::kubectl()?;
+
+    let network = Network::create()?;
+    let dir = std::path::absolute(build::cache_dir().join("lifecycle"))?;
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
     }
     vm::write_images(&dir.join("images"))?;
+
     let client =
         Client { kubectl, kubeconfig: dir.join("kubeconfig"), history: Default::default(), is_done: false.into() };
     let package = dist::package(&xebec, &dir)?.deb;
@@ -66,6 +70,7 @@ impl Run {
         let printed = masters[0].run(&format!("xebec init --tls-san api.example.com --virtual-ip {VIRTUAL_IP}"))?;
         let joins: Vec<_> = printed.lines().filter(|line| line.starts_with("xebec join")).collect();
         ensure!(joins.len() == 3, "init printed {} join commands", joins.len());
+
         masters[1].run(joins[0])?;
         ensure!(
             masters[2].run(joins[0]).is_err_and(|error| error.to_string().contains("used by m2")),
@@ -73,9 +78,11 @@ impl Run {
         );
         masters[2].run(joins[1])?;
         masters[2].run(joins[1]).context("a join cannot be repeated")?;
+
         let nodes = [self.join_node("n1", 21, joins[2])?, self.join_node("n2", 22, joins[2])?];
         self.copy_kubeconfig(&masters[0])?;
         println!("installed:\n{}", masters[0].run("xebec status")?);
+
         let result = self.deploy(&nodes[0].0).and_then(|url| {
             thread::scope(|scope| {
                 scope.spawn(|| self.client.work(&url));
@@ -84,6 +91,7 @@ impl Run {
                 result
             })
         });
+
         // Also after a failure: the pods' cgroups outlive the hosts' namespaces.
         let reset = nodes.iter().map(|(node, _)| node).chain(&masters).map(reset).collect::<Vec<_>>();
         result?;
@@ -99,11 +107,13 @@ impl Run {
             node.run(join).is_err_and(|error| error.to_string().contains("start containerd")),
             "a node joined without a runtime"
         );
+
         // The hosts share one cgroup tree.
         node.run(&format!(
             "mkdir -p /etc/xebec /etc/containerd; echo 'args: {{node: [cgroup-root=/xebec-lifecycle-{name}, eviction-hard=nodefs.available<1Gi]}}' >/etc/xebec/config.yaml
              echo '{CONTAINERD}' >/etc/containerd/config.toml; setsid containerd >/var/log/containerd.log 2>&1 &"
         ))?;
+
         wait::until("containerd responds", STEP_MAX, || node.run("ctr version"))?;
         node.run(join)?;
         Ok((node, registry))
@@ -146,6 +156,7 @@ impl Run {
             masters[1].run(&format!("tar -xzOf {archive} snapshot.db | grep -a -c plaintext-marker || true"))?;
         ensure!(leaked == "0", "Secrets are not encrypted at rest");
         let archive = masters[1].dir.join(archive.replace("/var/", ""));
+
         masters.clear();
         masters.push(self.boot("m5", 15)?);
         masters[0].run(&format!("xebec restore {}", archive.display()))?;
@@ -162,12 +173,14 @@ impl Run {
         let lost: Vec<_> =
             acknowledged.iter().filter(|name| !secrets.lines().any(|line| line == format!("secret/{name}"))).collect();
         ensure!(!acknowledged.is_empty() && lost.is_empty(), "acknowledged writes were lost: {lost:?}");
+
         wait::until("a kubelet accepts the restored master", STEP_MAX, || {
             self.client.kubectl("exec deployment/web -- true")
         })?;
         ensure!(self.client.kubectl(CONTAINERS)? == containers, "containers were restarted");
         self.client.kubectl("scale deployment/web --replicas=4")?;
         self.client.kubectl("rollout status deployment/web --timeout=2m")?;
+
         let history = self.client.history();
         ensure!(history.failed_polls == 0, "{} of {} polls of the Service failed", history.failed_polls, history.polls);
         println!(
@@ -187,6 +200,7 @@ impl Run {
     fn rotate(&self, master: &Host) -> Result<()> {
         let old = self.dir.join("kubeconfig.old");
         fs::copy(&self.client.kubeconfig, &old)?;
+
         thread::scope(|scope| {
             let rotation = scope.spawn(|| master.run("xebec certs rotate --ca --service-account-key --encryption-key"));
             while !rotation.is_finished() {
@@ -196,6 +210,7 @@ impl Run {
             rotation.join().ok().context("the rotation's thread panicked")?
         })?;
         self.copy_kubeconfig(master)?;
+
         wait::until("the old CA's certificate is rejected", STEP_MAX, || {
             let result = self.client.kubectl(&format!("get nodes --kubeconfig={}", old.display()));
             ensure!(

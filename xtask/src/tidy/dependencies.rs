@@ -50,18 +50,21 @@ pub fn check() -> Result<Vec<String>> {
 fn violation(package: &str, dependency: &str) -> Option<String> {
     let ours = dependency.starts_with("xebec-") && !BASIC_LIBRARIES.contains(&dependency);
     let pure = is_pure(package);
+
     if pure && EFFECTS.contains(&dependency) {
         return Some(format!("{package} is pure and must not depend on {dependency}"));
     }
     if pure && ours && !is_pure(dependency) {
         return Some(format!("{package} is pure and must not depend on the shell crate {dependency}"));
     }
+
     if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints", "xebec-metrics"].contains(&package) && ours {
         return Some(format!("{package} is a leaf crate and must not depend on {dependency}"));
     }
     if package == "xebec-installer" && (dependency.starts_with("xebec-chaos") || dependency == "xebec-cluster") {
         return Some(format!("{package} serves real machines and must not depend on the test rig {dependency}"));
     }
+
     let client = ["xebec-client", "xebec-scheduler", "xebec-controllers", "xebec-node", "xebec-dashboard"]
         .iter()
         .any(|prefix| package.starts_with(prefix));

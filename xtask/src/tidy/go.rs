@@ -17,12 +17,14 @@ pub fn check() -> Result<Vec<String>> {
         eprintln!("tidy: skipped the Go sources: gofmt is not installed");
         return Ok(Vec::new());
     }
+
     let mut violations = Vec::new();
     for path in files_with_extension(&build::root(), "go")? {
         if !shell::run("gofmt", &["-e", "-s", "-l", &path.to_string_lossy()])?.is_empty() {
             violations.push(format!("{0} is not formatted: gofmt -s -w {0}", path.display()));
         }
     }
+
     // Not the conformance suite: its one file only imports Kubernetes' specs, which take a quarter of an hour to compile.
     for module in [operator::MODULE, clients::GO_MODULE] {
         violations.extend(programs::go_vet(module).err().map(|error| format!("{error:#}")));

@@ -31,12 +31,14 @@ pub fn check() -> Result<Vec<String>> {
 fn violations_in(path: &str, text: &str) -> Vec<String> {
     let pure = path.contains("/core/src/") || ["api/src/", "cel/src/"].iter().any(|dir| path.starts_with(dir));
     let test_file = path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("_tests.rs");
+
     let mut violations = Vec::new();
     let mut in_tests = test_file;
     for (number, line) in text.lines().enumerate() {
         in_tests |= line.trim() == "#[cfg(test)]";
         let code = line.split("//").next().unwrap_or_default();
         let at = format!("{path}:{}", number + 1);
+
         if in_tests && (sleeps(code) || code.trim_start().starts_with("#[ignore")) {
             violations.push(format!("{at}: a test must wait for a condition, not sleep, and is never ignored"));
         }
@@ -57,7 +59,8 @@ pub fn files_with_extension(dir: &Path, wanted: &str) -> Result<Vec<std::path::P
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         if entry.file_type()?.is_dir() {
             if !["target", ".git", "node_modules"].contains(&name.to_string_lossy().as_ref()) {
                 found.extend(files_with_extension(&path, wanted)?);
@@ -66,6 +69,7 @@ pub fn files_with_extension(dir: &Path, wanted: &str) -> Result<Vec<std::path::P
             found.push(path);
         }
     }
+
     found.sort();
     Ok(found)
 }

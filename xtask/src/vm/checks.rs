@@ -62,6 +62,7 @@ impl Checks<'_> {
              --server=https://masters.example.test:6443 --ca-cert-hash={hash}"
         ))?;
         self.wait_ready("node/vm")?;
+
         let cgroups = self.guest.run("stat -fc %T /sys/fs/cgroup")?;
         ensure!(cgroups == "cgroup2fs", "the machine has {cgroups}, not cgroup v2");
         let runtime = self.field("node/vm", ".status.nodeInfo.containerRuntimeVersion")?;
@@ -91,6 +92,7 @@ impl Checks<'_> {
             Ok(())
         })?;
         self.kubectl(&["delete", "pod/anonymous", "--wait=false"])?;
+
         let config =
             format!("--from-literal=.dockerconfigjson={}", json!({"auths": {REGISTRY: {"auth": REGISTRY_AUTH}}}));
         self.kubectl(&["create", "secret", "generic", "registry", "--type=kubernetes.io/dockerconfigjson", &config])?;
@@ -105,6 +107,7 @@ impl Checks<'_> {
             "grep -l -a 86400 /proc/[0-9]*/cmdline 2>/dev/null | head -1 | sed s/cmdline/cgroup/ | xargs cut -d: -f3",
         )?;
         ensure!(container.contains(".slice/") && container.ends_with(".scope"), "{container} is not a systemd scope");
+
         for (_, _, file, expected) in LIMITS {
             for (owner, dir) in [("container", "."), ("pod", "..")] {
                 let found = self.guest.run(&format!("cat /sys/fs/cgroup{container}/{dir}/{file}"))?;
@@ -112,6 +115,7 @@ impl Checks<'_> {
             }
         }
         println!("the limits are in {container} and in the pod's slice");
+
         let log = self.guest.run("cat /var/log/containers/limited_default_main-*.log")?;
         ensure!(log.ends_with("started"), "the container's log has `{log}`");
         println!("the log is in /var/log/containers");
@@ -121,6 +125,7 @@ impl Checks<'_> {
     fn resolves_names(&self) -> Result<()> {
         let resolver = self.guest.run("grep ^nameserver /etc/resolv.conf")?;
         ensure!(resolver == "nameserver 127.0.0.53", "the machine does not use systemd-resolved: {resolver}");
+
         for (name, address) in
             [("www.example.test", HOST_ADDRESS), ("kubernetes.default.svc.cluster.local", "10.96.0.1")]
         {
@@ -138,11 +143,13 @@ impl Checks<'_> {
         let container =
             || self.field("pod/limited", ".status.containerStatuses[0]['containerID','restartCount','ready']");
         let before = container()?;
+
         self.guest.run("systemctl restart xebec")?;
         // A new pod proves that the restarted agent has synchronized with the runtime.
         self.create_pod("later", &["registry"])?;
         self.wait_ready("pod/later")?;
         self.kubectl(&["exec", "limited", "--", "true"])?;
+
         let after = container()?;
         ensure!(before == after, "the container changed from `{before}` to `{after}`");
         println!("the container outlived a restart of the agent");

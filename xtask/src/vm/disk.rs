@@ -17,7 +17,8 @@ const DISK_SIZE: &str = "6G";
 
 /// Returns the root file system of `suite`, which is installed once.
 pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
-    let (root, staged) = (dir.join("root"), dir.join("root.new"));
+    let root = dir.join("root");
+    let staged = dir.join("root.new");
     if root.exists() {
         return Ok(root);
     }
@@ -25,6 +26,7 @@ pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
         fs::remove_dir_all(&staged)?;
     }
     fs::create_dir_all(dir)?;
+
     eprintln!("installing Debian {suite}; this is done once, and takes some minutes");
     let log = dir.join("debootstrap.log");
     // In a mount namespace, so that an interruption leaves no /proc mounted. Every Debian release uses sid's script, and an older
@@ -33,6 +35,7 @@ pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
     debootstrap.args(["--mount", "debootstrap", "--variant=minbase", &format!("--include={PACKAGES}"), suite]);
     debootstrap.arg(&staged).args(["", "sid"]).stdout(fs::File::create(&log)?);
     ensure!(debootstrap.status()?.success(), "debootstrap failed; see {}", log.display());
+
     fs::rename(&staged, &root)?;
     Ok(root)
 }
@@ -59,7 +62,9 @@ pub fn write_image(dir: &Path, root: &Path, runtime: Containerd) -> Result<PathB
         fs::create_dir_all(path.parent().context("a file has no directory")?)?;
         fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))?;
     }
-    let (root, image) = (root.to_string_lossy(), dir.join("disk.img"));
+
+    let root = root.to_string_lossy();
+    let image = dir.join("disk.img");
     shell::run("ln", &["-sf", "/run/systemd/resolve/stub-resolv.conf", &format!("{root}/etc/resolv.conf")])?;
     shell::run("chroot", &[&root, "systemctl", "enable", "systemd-networkd", "systemd-resolved", "shell.socket"])?;
     shell::run("mke2fs", &["-q", "-F", "-t", "ext4", "-d", &root, &image.to_string_lossy(), DISK_SIZE])?;

@@ -37,6 +37,7 @@ impl Guest {
             let links = format!("tuntap add {TAP} mode tap\nlink set {TAP} master xebec-br0 up\n");
             IsolatedCluster::output(Path::new("ip"), &["-batch", "-"], &links)?;
         }
+
         let mut dns = IsolatedCluster::command(Path::new("dnsmasq"));
         dns.args(["--no-daemon", "--no-resolv", "--no-hosts", "--conf-file=/dev/null", "--bind-interfaces"]);
         dns.args([format!("--listen-address={HOST_ADDRESS}"), format!("--address=/example.test/{HOST_ADDRESS}")]);
@@ -54,6 +55,7 @@ impl Guest {
         qemu.args(["-nic", &format!("tap,ifname={TAP},script=no,downscript=no,model=virtio-net-pci")]);
         qemu.args(["-serial", &format!("file:{}", console.display())]);
         let guest = Self { _processes: [Background(qemu.spawn().context("failed to start QEMU")?), dns] };
+
         let booted = format!("the machine has booted (see {})", console.display());
         wait::until(&booted, BOOT_MAX, || {
             guest.run("systemctl is-active containerd; systemctl is-active systemd-resolved")

@@ -51,12 +51,14 @@ fn renews_certificates(guest: &Guest) -> Result<()> {
     let files = "/etc/xebec/pki/apiserver.crt /etc/xebec/pki/etcd/peer.crt /var/lib/xebec/node/pki/kubelet-*.crt";
     let digests = || guest.run(&format!("md5sum {files}"));
     let before = digests()?;
+
     guest.run(&format!("date --set='{CLOCK_STEP}'"))?;
     wait::until("all certificates are renewed", STEP_MAX, || {
         let unchanged: Vec<_> = digests()?.lines().filter(|line| before.contains(line)).map(str::to_owned).collect();
         ensure!(unchanged.is_empty(), "{unchanged:?}");
         Ok(())
     })?;
+
     runs_a_pod(guest, "third")?;
     println!("the certificates were renewed when the clock moved {CLOCK_STEP}:\n{}", guest.run("xebec certs check")?);
     Ok(())

@@ -77,13 +77,15 @@ pub fn run(flags: &Flags) -> Result<()> {
     build::install_missing(Need::Cluster)?;
     let missing = PROGRAMS.iter().filter(|(program, _)| shell::find_program(program).is_none());
     build::install(&missing.map(|(_, package)| *package).collect::<Vec<_>>())?;
+
     let dir = std::path::absolute(build::cache_dir().join("vm").join(&flags.suite))?;
     let root = disk::ensure_root(&dir, &flags.suite)?;
     if flags.prepare {
         return Ok(());
     }
 
-    let (xebec, kubectl) = (build::xebec(Profile::Release)?, programs::kubectl()?);
+    let xebec = build::xebec(Profile::Release)?;
+    let kubectl = programs::kubectl()?;
     disk::install(&root, &dist::package(&xebec, &dir)?.deb, &kubectl)?;
     let images = dir.join("images");
     write_images(&images)?;
