@@ -123,6 +123,7 @@ impl ApiClient {
         let bytes = body.map(serde_json::to_vec).transpose()?.unwrap_or_default();
         let patches = method == Method::PATCH;
         let content = if patches { "application/merge-patch+json" } else { "application/json" };
+
         let mut request = Request::builder()
             .method(method)
             .uri(path)
@@ -134,6 +135,7 @@ impl ApiClient {
         if let Some(fence) = fence {
             request = request.header(FENCE_HEADER, fence);
         }
+
         let response = self.client.send(request.body(Body::from(bytes))?).await.context("no connection")?;
         let code = response.status().as_u16();
         let bytes = response.into_body().collect().await.context("answer cut off")?.to_bytes();

@@ -69,7 +69,8 @@ impl Delay {
     pub(crate) fn start(namespace: &str, from: Vec<Ipv4Addr>, mean: Duration) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let (ready, started) = mpsc::channel();
-        let (path, stopped) = (format!("/run/netns/{namespace}"), Arc::clone(&stop));
+        let path = format!("/run/netns/{namespace}");
+        let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || match open(&path) {
             Ok(socket) => {
                 // The receiver may have given up.
@@ -78,6 +79,7 @@ impl Delay {
             }
             Err(error) => drop(ready.send(Err(error))),
         });
+
         started.recv().context("the queue's thread ended")?.context("cannot open a packet queue")?;
         let delay = Self { namespace: namespace.to_owned(), from, stop, thread: Some(thread) };
         delay.rules("-A")?;
@@ -86,7 +88,8 @@ impl Delay {
 
     fn rules(&self, action: &str) -> Result<()> {
         for address in &self.from {
-            let (address, queue) = (address.to_string(), QUEUE.to_string());
+            let address = address.to_string();
+            let queue = QUEUE.to_string();
             let rule = ["-s", &address, "-j", "NFQUEUE", "--queue-num", &queue, "--queue-bypass"];
             run("ip", &[&["netns", "exec", &self.namespace, "iptables", "-w", action, "INPUT"], &rule[..]].concat())?;
         }
@@ -110,8 +113,10 @@ impl Drop for Delay {
 fn open(namespace: &str) -> Result<OwnedFd> {
     let file = File::open(namespace).with_context(|| format!("cannot open {namespace}"))?;
     setns(file, CloneFlags::CLONE_NEWNET).context("cannot enter the namespace")?;
+
     let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkNetFilter)?;
     bind(socket.as_raw_fd(), &NetlinkAddr::new(0, 0))?;
+
     // NFQA_CFG_CMD: NFQNL_CFG_CMD_BIND, for no particular family.
     configure(&socket, 1, &[1, 0, 0, 0])?;
     // NFQA_CFG_PARAMS: NFQNL_COPY_META, nothing of the content.
@@ -159,10 +164,12 @@ fn packets(mut bytes: &[u8]) -> Vec<u32> {
     let number = |bytes: &[u8], at: usize| bytes.get(at..at + 4).map(|four| four.try_into().expect("four"));
     let short =
         |bytes: &[u8], at: usize| bytes.get(at..at + 2).map(|two| u16::from_ne_bytes(two.try_into().expect("two")));
+
     let mut ids = Vec::new();
     while let (Some(length), Some(kind)) = (number(bytes, 0).map(u32::from_ne_bytes), short(bytes, 4)) {
         let length = length as usize;
         let Some(whole) = bytes.get(..length).filter(|whole| whole.len() >= 20) else { break };
+
         let mut attributes = &whole[20..];
         while let (PACKET, Some(long), Some(attribute)) = (kind, short(attributes, 0), short(attributes, 2)) {
             // NFQA_PACKET_HDR begins with the packet's id.
@@ -175,6 +182,7 @@ fn packets(mut bytes: &[u8]) -> Vec<u32> {
             let Some(rest) = attributes.get(usize::from(long.max(4)).next_multiple_of(4)..) else { break };
             attributes = rest;
         }
+
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     ids
@@ -195,13 +203,19 @@ impl Queue {
             while self.waiting.front().is_some_and(|(due, _)| *due <= now) {
                 self.let_go();
             }
+
             let pause = self.waiting.front().map_or(POLL_INTERVAL, |(due, _)| POLL_INTERVAL.min(*due - now));
             let micros = i64::try_from(pause.as_micros()).unwrap_or(0).max(1);
             if setsockopt(&self.socket, ReceiveTimeout, &TimeVal::new(0, micros)).is_err() {
                 break;
             }
+
             match recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
-                Ok(length) => packets(&buffer[..length]).into_iter().for_each(|id| self.keep(id)),
+                Ok(length) => {
+                    for id in packets(&buffer[..length]) {
+                        self.keep(id);
+                    }
+                }
                 // Messages were lost, and their packets with them: a network that is slow may lose some.
                 Err(Errno::EAGAIN | Errno::EINTR | Errno::ENOBUFS) => {}
                 Err(error) => {
@@ -210,6 +224,7 @@ impl Queue {
                 }
             }
         }
+
         while !self.waiting.is_empty() {
             self.let_go();
         }

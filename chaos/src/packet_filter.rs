@@ -12,7 +12,8 @@ const TABLE: &str = "xebec_chaos";
 pub(crate) fn cut_off(host: &Host, others: &[Host]) -> Result<()> {
     let addresses: Vec<_> = others.iter().map(|other| other.address.to_string()).collect();
     let addresses = addresses.join(", ");
-    let (from, to) = (format!("ip saddr {{ {addresses} }}"), format!("ip daddr {{ {addresses} }}"));
+    let from = format!("ip saddr {{ {addresses} }}");
+    let to = format!("ip daddr {{ {addresses} }}");
     drop_packets(host, &[("prerouting", &from), ("postrouting", &to)])
 }
 

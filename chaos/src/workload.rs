@@ -52,11 +52,15 @@ impl Writers {
     /// Starts the writers in a namespace that exists.
     pub fn start(client: &ApiClient, namespace: &str) -> Self {
         let collection = format!("/api/v1/namespaces/{namespace}/configmaps");
-        let (record, stop) = (Arc::new(Mutex::new(Record::default())), CancellationToken::new());
+        let record = Arc::new(Mutex::new(Record::default()));
+        let stop = CancellationToken::new();
+
         let mut tasks = tokio::task::JoinSet::new();
         for writer in 0..WRITERS {
-            let (client, collection) = (client.clone(), collection.clone());
-            let (record, stop) = (Arc::clone(&record), stop.clone());
+            let client = client.clone();
+            let collection = collection.clone();
+            let record = Arc::clone(&record);
+            let stop = stop.clone();
             tasks.spawn(async move {
                 for number in 0_u64.. {
                     if stop.is_cancelled() {
@@ -66,6 +70,7 @@ impl Writers {
                 }
             });
         }
+
         Self { client: client.clone(), collection, record, stop, tasks }
     }
 
@@ -84,6 +89,7 @@ impl Writers {
             task?;
         }
         let record = self.record.lock().expect("no writer panics while it holds the record").clone();
+
         let listed = match self.client.get(&self.collection).await {
             Outcome::Done(list) => list,
             other => bail!("cannot read the writes back: {other:?}"),
@@ -91,6 +97,7 @@ impl Writers {
         let names = listed["items"].as_array().into_iter().flatten();
         let found: BTreeSet<String> =
             names.filter_map(|item| item["metadata"]["name"].as_str()).map(str::to_owned).collect();
+
         compare(&record, &found)?;
         Ok(record)
     }
@@ -100,6 +107,7 @@ async fn write_one(client: &ApiClient, collection: &str, name: String, record: &
     let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"by": name}});
     let outcome = client.create(collection, &object).await;
     let answered = matches!(outcome, Outcome::Done(_));
+
     {
         let mut record = record.lock().expect("no writer panics while it holds the record");
         match outcome {
@@ -115,6 +123,7 @@ async fn write_one(client: &ApiClient, collection: &str, name: String, record: &
             }
         }
     }
+
     if !answered {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -125,6 +134,7 @@ fn compare(record: &Record, found: &BTreeSet<String>) -> Result<()> {
     if !lost.is_empty() {
         bail!("{} acknowledged writes are lost, the first of them {:?}", lost.len(), &lost[..lost.len().min(5)]);
     }
+
     let strange: Vec<_> = found
         .iter()
         .filter(|name| name.starts_with('w') && !record.acknowledged.contains(*name) && !record.unknown.contains(*name))
@@ -132,6 +142,7 @@ fn compare(record: &Record, found: &BTreeSet<String>) -> Result<()> {
     if !strange.is_empty() {
         bail!("{} objects exist that no client wrote: {:?}", strange.len(), &strange[..strange.len().min(5)]);
     }
+
     if !record.refused.is_empty() {
         bail!("{} writes were refused, the first: {}", record.refused.len(), record.refused[0]);
     }

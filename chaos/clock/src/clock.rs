@@ -156,7 +156,8 @@ mod tests {
         clock.set(Time { ahead_seconds: -90, drift_ppm: 0 }).unwrap();
         assert_eq!(shown(&clock, 100_000_000_000), 10_000_000_000);
         clock.set(Time { ahead_seconds: 0, drift_ppm: 200_000 }).unwrap();
-        let (early, late) = (shown(&clock, 0), shown(&clock, 10_000_000_000));
+        let early = shown(&clock, 0);
+        let late = shown(&clock, 10_000_000_000);
         assert_eq!(late - early, 12_000_000_000);
         clock.set(Time::default()).unwrap();
         assert_eq!(shown(&clock, 7), 7);

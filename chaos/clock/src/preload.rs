@@ -114,6 +114,7 @@ extern "C" fn begin() {
     if path.is_null() {
         return;
     }
+
     // SAFETY: `path` is a string of the environment.
     match unsafe { map(path) } {
         Some(face) => {
@@ -262,6 +263,7 @@ pub unsafe extern "C" fn clock_nanosleep(
     if !is_wall(clock) || flags & TIMER_ABSTIME == 0 {
         return sleep(clock, flags, request, remaining);
     }
+
     // SAFETY: the caller's promise.
     let until = unsafe { *request }.nanos();
     loop {
@@ -269,6 +271,7 @@ pub unsafe extern "C" fn clock_nanosleep(
         if left <= 0 {
             return 0;
         }
+
         let part = Timespec::new(left.min(LOOK));
         let ended = sleep(CLOCK_MONOTONIC, 0, &raw const part, ptr::null_mut());
         if ended != 0 {
@@ -292,6 +295,7 @@ pub unsafe extern "C" fn pthread_cond_timedwait(
             // The condition variable was made for the monotonic clock (`pthread_condattr_setclock`).
             return pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, until);
         }
+
         let left = moment.saturating_sub(wall()).clamp(0, LOOK);
         let part = Timespec::new(monotonic() + left);
         match pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, &raw const part) {

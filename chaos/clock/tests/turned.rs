@@ -60,7 +60,8 @@ fn assert_near(ahead: [f64; 3], wanted: i64) {
 #[test]
 fn a_process_sees_its_clock_jump_while_it_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let (clock, library) = (Clock::at(dir.path().join("clock")), dir.path().join("clock.so"));
+    let clock = Clock::at(dir.path().join("clock"));
+    let library = dir.path().join("clock.so");
     install(&library).unwrap();
     clock.make().unwrap();
     assert!(!clock.was_followed().unwrap());
@@ -78,7 +79,8 @@ fn a_process_sees_its_clock_jump_while_it_runs() {
 #[test]
 fn a_process_without_its_clock_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
-    let (clock, library) = (Clock::at(dir.path().join("clock")), dir.path().join("clock.so"));
+    let clock = Clock::at(dir.path().join("clock"));
+    let library = dir.path().join("clock.so");
     install(&library).unwrap();
     let output = Command::new("date").envs(clock.environment(&library)).output().unwrap();
     assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
@@ -86,8 +88,10 @@ fn a_process_without_its_clock_does_not_start() {
 
 /// Waits for a moment an hour away by the process's own clock, as RocksDB does.
 fn wait_an_hour() {
-    let (mutex, condition) = (Box::new(libc::PTHREAD_MUTEX_INITIALIZER), Box::new(libc::PTHREAD_COND_INITIALIZER));
-    let (mutex, condition) = (Box::into_raw(mutex), Box::into_raw(condition));
+    let mutex = Box::new(libc::PTHREAD_MUTEX_INITIALIZER);
+    let condition = Box::new(libc::PTHREAD_COND_INITIALIZER);
+    let mutex = Box::into_raw(mutex);
+    let condition = Box::into_raw(condition);
     let mut until = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: all of it is valid, and stays so.
     unsafe {
@@ -103,7 +107,8 @@ fn wait_an_hour() {
         );
     }
     // What waits by the monotonic clock is not touched: the standard library's own.
-    let (begun, lock) = (Instant::now(), Mutex::new(()));
+    let begun = Instant::now();
+    let lock = Mutex::new(());
     let waited = Condvar::new().wait_timeout(lock.lock().unwrap(), Duration::from_millis(20)).unwrap();
     assert!(waited.1.timed_out() && begun.elapsed() >= Duration::from_millis(20));
 }
@@ -114,7 +119,8 @@ fn who_waits_for_a_moment_is_woken_when_the_clock_is_set_beyond_it() {
         return wait_an_hour();
     }
     let dir = tempfile::tempdir().unwrap();
-    let (clock, library) = (Clock::at(dir.path().join("clock")), dir.path().join("clock.so"));
+    let clock = Clock::at(dir.path().join("clock"));
+    let library = dir.path().join("clock.so");
     install(&library).unwrap();
     clock.make().unwrap();
     let name = "who_waits_for_a_moment_is_woken_when_the_clock_is_set_beyond_it";

@@ -40,6 +40,7 @@ impl Live {
             Event::Watch(message) => self.watched(message),
             _ => None,
         };
+
         self.found += u64::from(wrong.is_some());
         wrong
     }
@@ -63,6 +64,7 @@ impl Live {
                 let before = tokens.range(..revision).next_back().map(|(_, token)| *token);
                 let after = tokens.range(revision + 1..).next().map(|(_, token)| *token);
                 tokens.insert(revision, *token);
+
                 let wrong = before.is_some_and(|before| before > *token) || after.is_some_and(|after| after < *token);
                 wrong.then(|| format!("two holders of {name}: a write under token {token} landed at {revision}"))
             }
@@ -83,6 +85,7 @@ impl Live {
         self.looked_at += 1;
         let name = &message.watcher;
         let told = self.told.get(name).copied().unwrap_or(0);
+
         match &message.step {
             WatchStep::Events { events, .. } => {
                 let first = events.first()?.mod_revision;
@@ -125,8 +128,8 @@ impl Live {
         if facts.node.is_empty() {
             return None;
         }
-        let (uid, now) = (facts.uid, (facts.node, event.mod_revision));
-        let before = self.nodes.insert(uid, now.clone())?;
+        let now = (facts.node, event.mod_revision);
+        let before = self.nodes.insert(facts.uid, now.clone())?;
         (before.0 != now.0).then(|| format!("pod {pod} was on {} and is on {}", before.0, now.0))
     }
 }
@@ -159,7 +162,8 @@ mod tests {
                 r#"{{"type":"invoke","time":1,"process":{process},"op":{{"f":"proclaim","election":"e","token":{token},"value":1}}}}"#
             )
         };
-        let (first, second) = (proclaim(0, 7), proclaim(1, 3));
+        let first = proclaim(0, 7);
+        let second = proclaim(1, 3);
         let lines = [
             first.as_str(),
             &second,
@@ -179,7 +183,9 @@ mod tests {
             )
         };
         let there = r#""value":"{\"uid\":\"u\"}""#;
-        let (gone, early, back) = (told("a", 7, r#""uid":"u""#), told("b", 5, there), told("b", 9, there));
+        let gone = told("a", 7, r#""uid":"u""#);
+        let early = told("b", 5, there);
+        let back = told("b", 9, there);
         assert_eq!(run(&[&gone, &early]), Vec::<String>::new());
         assert_eq!(run(&[&gone, &early, &back]).len(), 1);
         assert_eq!(run(&[&early, &back, &gone]).len(), 1);

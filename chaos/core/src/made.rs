@@ -69,9 +69,11 @@ pub(crate) fn play<S>(
         drawn.push((point, begin, end, client, act(dice, number)));
     }
     drawn.sort_by_key(|(point, ..)| *point);
+
     let mut operations = Vec::with_capacity(count);
     for (_, begin, end, client, action) in drawn {
-        let (begin, end) = (begin * 1_000 + u64::from(client), end * 1_000 + u64::from(client));
+        let begin = begin * 1_000 + u64::from(client);
+        let end = end * 1_000 + u64::from(client);
         if dice.chance(unknown_percent) {
             if dice.chance(50) {
                 effect(state, &action);
@@ -82,6 +84,7 @@ pub(crate) fn play<S>(
             operations.push(ok(client, begin, end, action, answer));
         }
     }
+
     operations.sort_by_key(|operation| operation.invoked);
     operations
 }

@@ -29,8 +29,16 @@ pub(crate) struct Content {
 
 impl Content {
     pub(crate) fn new(live: File, synced: File) -> Self {
-        let (pending, failed) = (Vec::new(), Vec::new());
-        Self { live, synced, size: 0, synced_size: 0, allocated: 0, pending, failed, shortest: 0 }
+        Self {
+            live,
+            synced,
+            size: 0,
+            synced_size: 0,
+            allocated: 0,
+            pending: Vec::new(),
+            failed: Vec::new(),
+            shortest: 0,
+        }
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -119,6 +127,7 @@ impl Content {
         if let Some(rng) = torn {
             self.keep_some(rng)?;
         }
+
         let mut differing = std::mem::take(&mut self.pending);
         differing.append(&mut self.failed);
         differing.push(self.shortest.min(self.synced_size)..self.synced_size);
@@ -126,7 +135,10 @@ impl Content {
         for range in merged(differing) {
             copy(&self.synced, &self.live, range.start..range.end.min(self.synced_size))?;
         }
-        (self.size, self.shortest, self.allocated) = (self.synced_size, self.synced_size, 0);
+
+        self.size = self.synced_size;
+        self.shortest = self.synced_size;
+        self.allocated = 0;
         Ok(())
     }
 
@@ -134,10 +146,12 @@ impl Content {
         if self.pending.is_empty() || self.shortest < self.synced_size {
             return Ok(());
         }
+
         let whole = rng.random_range(0..self.pending.len());
         let torn = self.pending[whole].clone();
         let sectors = (torn.end.div_ceil(SECTOR) - torn.start / SECTOR).max(1);
         let end = (torn.start / SECTOR + rng.random_range(0..sectors)) * SECTOR;
+
         let kept = self.pending[..whole].iter().cloned().chain(std::iter::once(torn.start..end.max(torn.start)));
         for range in kept {
             let range = range.start..range.end.min(self.size);

@@ -140,9 +140,11 @@ impl Disk {
 
     fn detach(&self) -> io::Result<()> {
         let deadline = Instant::now() + UNMOUNT_MAX;
-        // Whoever waits for a slow disk would keep it busy.
+
+        // A process that waits for a delayed request would keep the mount busy.
         let conditions = self.state.present.get();
         self.state.present.set(Conditions { sync_delay: Duration::ZERO, write_delay: Duration::ZERO, ..conditions });
+
         let thread = {
             let session = self.session.lock().expect("the lock is not poisoned").take();
             let Some(session) = session else { return Ok(()) };
@@ -151,12 +153,14 @@ impl Disk {
             // has let go.
             session.guard
         };
+
         while !thread.is_finished() {
             if Instant::now() > deadline {
                 return Err(io::Error::other(format!("{} is still in use", self.mountpoint.display())));
             }
             std::thread::sleep(Duration::from_millis(5));
         }
+
         self.state.present.set(conditions);
         thread.join().map_err(|_| io::Error::other("the disk's thread panicked"))?
     }

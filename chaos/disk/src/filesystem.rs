@@ -150,6 +150,7 @@ impl Filesystem for Layer {
                 // A hole takes no space.
                 self.change(ino.0, 0, |content| content.resize(size))?;
             }
+
             let mut tree = self.state.tree();
             let inode = tree.get_mut(ino.0).map_err(code)?;
             inode.mode = mode.map_or(inode.mode, permissions);
@@ -207,6 +208,7 @@ impl Filesystem for Layer {
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {
             return reply.error(Errno::EINVAL);
         }
+
         let replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
         let renamed = self.state.tree().rename((parent.0, name), (newparent.0, newname), replace);
         answer(renamed.map_err(code), reply);
@@ -320,6 +322,7 @@ impl Filesystem for Layer {
                 dots.into_iter().chain(named).collect()
             })
         };
+
         match listing {
             Ok(listing) => {
                 let handle = self.handles.fetch_add(1, Ordering::Relaxed);
@@ -353,12 +356,14 @@ impl Filesystem for Layer {
             if endure_sync(state) {
                 return Err(Errno::EIO);
             }
+
             let mut tree = state.tree();
             if state.power() != power {
                 return Err(Errno::EIO);
             }
             tree.sync_names(ino.0).map_err(code)?;
             drop(tree);
+
             state.journal().map_err(code)
         };
         sync_later(&self.state, work, reply);
@@ -395,12 +400,15 @@ impl Filesystem for Layer {
         reply: ReplyEmpty,
     ) {
         let flags = FallocateFlags::from_bits_truncate(mode);
-        let (end, keep) = (offset + length, flags.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE));
+        let end = offset + length;
+        let keep = flags.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
         let overwrites = flags.intersects(FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE);
         let takes = if flags.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE) { 0 } else { end };
+
         let done = self.change(ino.0, takes, |content| {
             if overwrites {
-                let (at, long) = (offset.cast_signed(), length.cast_signed());
+                let at = offset.cast_signed();
+                let long = length.cast_signed();
                 fallocate(content.live(), flags, at, long)?;
                 content.changed(offset..end.min(content.size()).max(offset));
             }

@@ -66,7 +66,8 @@ pub(crate) struct Tree {
 impl Tree {
     pub(crate) fn new(mode: u16, owner: (u32, u32)) -> Self {
         let mut root = Inode::new(directory(), mode, owner);
-        (root.links, root.synced_links) = (1, 1);
+        root.links = 1;
+        root.synced_links = 1;
         Self { inodes: HashMap::from([(ROOT, root)]), next: ROOT + 1, renames: Vec::new(), unsaved: BTreeSet::new() }
     }
 
@@ -100,6 +101,7 @@ impl Tree {
         if self.names(directory)?.contains_key(name) {
             return Err(Errno::EEXIST);
         }
+
         let number = self.next;
         self.next += 1;
         self.inodes.insert(number, Inode::new(kind, mode, owner));
@@ -140,6 +142,7 @@ impl Tree {
             let is_directory = matches!(self.get(number)?.kind, Kind::Directory { .. });
             self.remove(to.0, to.1, is_directory)?;
         }
+
         self.take(from.0, from.1)?;
         self.put(to.0, to.1, number)?;
         if from.0 != to.0 {
@@ -158,13 +161,15 @@ impl Tree {
         Ok(())
     }
 
-    /// `fsync` of a directory: its names as they are now will be.
+    /// `fsync` of a directory: makes its current entries durable.
     pub(crate) fn sync_names(&mut self, directory: u64) -> Result<(), Errno> {
         let Kind::Directory { live, synced } = &self.get(directory)?.kind else { return Err(Errno::ENOTDIR) };
         let names: HashSet<OsString> = live.keys().chain(synced.keys()).cloned().collect();
         for name in names {
             self.sync_name(directory, &name)?;
         }
+
+        // A rename across directories is atomic, so its other half becomes durable too.
         let renames = std::mem::take(&mut self.renames);
         let (touched, untouched) = renames.into_iter().partition(|(from, to)| from.0 == directory || to.0 == directory);
         self.renames = untouched;
@@ -179,16 +184,19 @@ impl Tree {
         Ok(())
     }
 
-    /// Everything that is not saved is gone, handles too.
+    /// Power loss: drops all unsynced directory entries and all open handles.
     pub(crate) fn lose_names(&mut self) {
         self.renames.clear();
         self.unsaved.clear();
         for inode in self.inodes.values_mut() {
-            (inode.links, inode.open) = (inode.synced_links, 0);
+            inode.links = inode.synced_links;
+            inode.open = 0;
             if let Kind::Directory { live, synced } = &mut inode.kind {
                 live.clone_from(synced);
             }
         }
+
+        // Inodes that are no longer reachable from the root are lost.
         let mut reached = HashSet::from([ROOT]);
         let mut ahead = vec![ROOT];
         while let Some(number) = ahead.pop() {
@@ -222,6 +230,7 @@ impl Tree {
             Some(number) => synced.insert(name.to_owned(), number),
             None => synced.remove(name),
         };
+
         if let Some(inode) = new.and_then(|number| self.inodes.get_mut(&number)) {
             inode.synced_links += 1;
         }
@@ -346,7 +355,8 @@ mod tests {
     #[test]
     fn a_rename_between_directories_is_saved_at_both_ends_or_not_at_all() {
         let mut shelf = Shelf::new();
-        let (left, right) = (shelf.directory(ROOT, "l"), shelf.directory(ROOT, "r"));
+        let left = shelf.directory(ROOT, "l");
+        let right = shelf.directory(ROOT, "r");
         shelf.file(left, "a");
         for directory in [ROOT, left, right] {
             shelf.0.sync_names(directory).unwrap();

@@ -69,7 +69,8 @@ fn what_was_synced_survives_a_power_loss_and_what_was_not_does_not() {
 #[test]
 fn a_replacement_by_rename_is_whole() {
     let Shelf { disk, root, .. } = &shelf();
-    let (path, staged) = (root.join("vote"), root.join("vote.new"));
+    let path = root.join("vote");
+    let staged = root.join("vote.new");
     write(&path, "1", true);
     sync_names(root);
     write(&staged, "2", true);
@@ -174,7 +175,8 @@ fn a_slow_disk_is_slow_for_those_who_sync() {
 #[test]
 fn nothing_is_left_behind() {
     let dir = tempfile::tempdir().unwrap();
-    let (root, folder) = (dir.path().join("data"), dir.path().join("disk"));
+    let root = dir.path().join("data");
+    let folder = dir.path().join("disk");
     let disk = Disk::mount(&root, &folder, Names::Journal).unwrap();
     write(&root.join("a"), "x", true);
     disk.power_loss(Loss::Unsynced).unwrap();

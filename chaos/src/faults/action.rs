@@ -124,7 +124,9 @@ impl FaultAction {
             Self::Cut(links) | Self::Flap(links) | Self::Lose(links, _) => hear(hosts, links.iter()),
             Self::Turn(first, then) => hear(hosts, first.iter().chain(then.iter())),
             Self::Slow(links, _) => {
-                by_receiver(links).into_keys().for_each(|member| hosts.member(member).remove_delay());
+                for member in by_receiver(links).into_keys() {
+                    hosts.member(member).remove_delay();
+                }
                 Ok(())
             }
             Self::PowerLoss(loss) => loss.heal(hosts),

@@ -40,10 +40,12 @@ impl Rotation {
         if self.is_of_authority {
             identities.replace_authority()?;
         }
+
         for member in hosts.members().iter().chain(&hosts.spare) {
             identities.issue_member(&member.host)?;
         }
         identities.renew_client()?;
+
         for member in running(hosts) {
             serves_its_file(member).await?;
         }
@@ -72,6 +74,7 @@ fn running(hosts: &Hosts) -> impl Iterator<Item = &Member> {
 async fn serves_its_file(member: &Member) -> Result<()> {
     let wanted = member_leaf(&member.host)?;
     let config = client_config(&member.tls)?;
+
     for port in &member.host.ports[1..] {
         let address = SocketAddr::from((member.host.address, *port));
         let deadline = Instant::now() + NOTICE_MAX;
@@ -80,6 +83,7 @@ async fn serves_its_file(member: &Member) -> Result<()> {
             if served.as_ref().is_ok_and(|leaf| *leaf == wanted) {
                 break;
             }
+
             if Instant::now() >= deadline {
                 let how =
                     served.map_or_else(|error| format!("does not serve: {error}"), |_| "serves the old one".into());
@@ -100,6 +104,7 @@ async fn refuses(member: &Member, former: &ClientTls) -> Result<()> {
         if stranger.status().await.is_err() {
             return Ok(());
         }
+
         if Instant::now() >= deadline {
             bail!("{} still accepts client certificates of the old CA", member.name());
         }

@@ -58,7 +58,9 @@ pub(super) fn turns(program: &Path) -> bool {
 fn try_out(program: &Path) -> Result<()> {
     let dir = std::env::temp_dir().join(format!("xebec-clock-{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
-    let (clock, library) = (xebec_chaos_clock::Clock::at(dir.join("clock")), dir.join("clock.so"));
+    let clock = xebec_chaos_clock::Clock::at(dir.join("clock"));
+    let library = dir.join("clock.so");
+
     let tried = || {
         install(&library)?;
         clock.make()?;
@@ -70,6 +72,7 @@ fn try_out(program: &Path) -> Result<()> {
         Ok(())
     };
     let tried = tried();
+
     std::fs::remove_dir_all(&dir)?;
     tried
 }

@@ -118,6 +118,7 @@ impl DiskTrouble {
         let failures = disk.take_failures();
         let runs = member.surviving_store().is_some();
         disk.set(Conditions::default());
+
         let what = if self.conditions.sync_fails { "syncs" } else { "requests" };
         if failures > 0 {
             let became = if runs { "went on" } else { "stopped" };
@@ -125,6 +126,7 @@ impl DiskTrouble {
         } else if !runs {
             self.outcome += &format!(", {} stopped", member.name());
         }
+
         if self.conditions.sync_fails {
             // Only a restart from the disk shows what the failed fsyncs lost.
             member.kill()?;
@@ -134,6 +136,7 @@ impl DiskTrouble {
             member.kill()?;
         }
         member.start()?;
+
         if self.conditions.sync_fails && runs && failures > 0 {
             bail!("{} went on after {failures} failed syncs", member.name());
         }

@@ -95,18 +95,21 @@ fn choose(data: &Path, rng: &mut StdRng) -> Result<Place> {
     let mut files = Vec::new();
     collect(data, &mut files)?;
     files.sort();
+
     let below = |path: &Path| format!("/{}", path.strip_prefix(data).unwrap_or(path).display());
-    let kinds: Vec<Vec<&PathBuf>> = KINDS
+    let mut kinds: Vec<Vec<&PathBuf>> = KINDS
         .iter()
         .map(|parts| files.iter().filter(|path| parts.iter().any(|part| below(path).contains(part))).collect())
         .filter(|files: &Vec<_>| !files.is_empty())
         .collect();
-    let mut kinds = kinds;
     if kinds.is_empty() {
         kinds.push(files.iter().collect());
     }
+
+    // The kind is drawn first, so that kinds with few files are hit as often as the others.
     let kind = &kinds[rng.random_range(0..kinds.len())];
     let path = kind.get(rng.random_range(0..kind.len().max(1))).context("there is no data to damage")?;
+
     let bytes = fs::read(path)?;
     let length = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
     let offset = rng.random_range(0..length);
@@ -119,7 +122,8 @@ fn choose(data: &Path, rng: &mut StdRng) -> Result<Place> {
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     for entry in fs::read_dir(directory).with_context(|| format!("cannot read {}", directory.display()))? {
         let entry = entry?;
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         if entry.file_type()?.is_dir() {
             collect(&path, files)?;
         } else if entry.metadata()?.len() > 0 && !name.starts_with("LOG") && !name.starts_with("OPTIONS") {

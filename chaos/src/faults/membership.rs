@@ -134,10 +134,11 @@ async fn id_of(others: &[Etcd], member: &Member) -> Result<u64> {
     found.map(|listed| listed.id).with_context(|| format!("{} is no member", member.name()))
 }
 
-/// A new member on an empty host: it will join when it is started. Its id.
+/// Adds a member on an empty host, which joins when it is started. Returns its member ID.
 async fn join(others: &[Etcd], member: &Member, learner: bool) -> Result<u64> {
     let url = member.peer_url();
     let listed = ask(others, "list the members", |etcd: Etcd| async move { etcd.members().await }).await?;
+
     // An attempt whose answer was lost may have succeeded.
     let mut added = listed.iter().find(|listed| listed.peer_ur_ls.contains(&url)).map(|listed| listed.id);
     if added.is_none() {
@@ -156,6 +157,7 @@ async fn join(others: &[Etcd], member: &Member, learner: bool) -> Result<u64> {
         };
         added = Some(ask(others, "add a member", add).await.with_context(|| member.name().to_owned())?);
     }
+
     let listed = ask(others, "list the members", |etcd: Etcd| async move { etcd.members().await }).await?;
     let cluster = listed.iter().flat_map(|listed| {
         let name = if listed.name.is_empty() { member.name() } else { listed.name.as_str() };
@@ -195,6 +197,7 @@ where
             Ok(Err(Failure::Refused(text) | Failure::Unknown(text))) => last = text,
             Err(_) => "no answer in time".clone_into(&mut last),
         }
+
         if Instant::now() > deadline {
             break;
         }

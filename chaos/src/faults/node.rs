@@ -68,7 +68,9 @@ fn some(state: ClusterState, rng: &mut StdRng, part: Part) -> FaultAction {
 
 impl NodeTrouble {
     pub(super) async fn inject(&self, hosts: &Hosts) -> Result<()> {
-        let (cluster, number, part) = (Cluster::new(hosts.spec.clone()), self.number, self.part);
+        let cluster = Cluster::new(hosts.spec.clone());
+        let number = self.number;
+        let part = self.part;
         let work = move || {
             let host = cluster.spec.worker(number);
             match part {
@@ -79,11 +81,14 @@ impl NodeTrouble {
                 Part::Clock(time) => host.clock().set(time).context("cannot set a node's clock"),
             }
         };
+
         tokio::task::spawn_blocking(work).await.context("injecting a node fault panicked")?
     }
 
     pub(super) async fn heal(&self, hosts: &Hosts) -> Result<()> {
-        let (cluster, number, part) = (Cluster::new(hosts.spec.clone()), self.number, self.part);
+        let cluster = Cluster::new(hosts.spec.clone());
+        let number = self.number;
+        let part = self.part;
         let work = move || {
             let host = cluster.spec.worker(number);
             match part {
@@ -92,6 +97,7 @@ impl NodeTrouble {
                 Part::Clock(_) => host.clock().set(Time::default()).context("cannot set a node's clock right"),
             }
         };
+
         tokio::task::spawn_blocking(work).await.context("healing a node panicked")?
     }
 }

@@ -63,6 +63,7 @@ impl Requirement {
 /// The requirements that are met for a control plane started on this machine.
 pub fn plane_capabilities(spec: &ClusterSpec) -> Vec<Requirement> {
     let mut available = vec![Requirement::Processes, Requirement::ControlPlane];
+
     if spec.has_hosts() {
         available.extend([Requirement::Networks, Requirement::Nodes]);
         if delay::is_possible() {
@@ -84,6 +85,7 @@ pub fn plane_capabilities(spec: &ClusterSpec) -> Vec<Requirement> {
     if spec.has_containers() {
         available.push(Requirement::Containers);
     }
+
     available
 }
 
@@ -91,6 +93,7 @@ pub fn plane_capabilities(spec: &ClusterSpec) -> Vec<Requirement> {
 pub fn store_capabilities(program: &Program, has_upgrade: bool) -> Vec<Requirement> {
     let root = geteuid().is_root();
     let mut available = vec![Requirement::Processes, Requirement::Store];
+
     if root {
         available.push(Requirement::Networks);
     }
@@ -112,6 +115,7 @@ pub fn store_capabilities(program: &Program, has_upgrade: bool) -> Vec<Requireme
     if has_upgrade {
         available.push(Requirement::Builds);
     }
+
     available
 }
 

@@ -53,10 +53,12 @@ impl Restore {
         // The fault before may have killed it a moment ago.
         serving(source).await?;
         let (file, revision, expected) = saved(source).await?;
+
         let restored = restored(hosts)?;
         restored_from(&restored, source, &file).await?;
         restored.start()?;
         serving(&restored).await?;
+
         let found = contents(&restored.client()?, 0).await.map_err(in_words)?;
         if found.revision != revision {
             bail!("a snapshot of revision {revision} was restored to revision {}", found.revision);
@@ -67,7 +69,9 @@ impl Restore {
     pub(super) fn heal(&self, hosts: &Hosts) -> Result<()> {
         let restored = restored(hosts)?;
         restored.kill()?;
-        let (data, file) = (restored.data(), snapshot_of(hosts.member(self.member)));
+
+        let data = restored.data();
+        let file = snapshot_of(hosts.member(self.member));
         if data.exists() {
             fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
         }
@@ -80,12 +84,14 @@ impl Restore {
 
 /// A snapshot, its revision, and what the store holds at that revision.
 async fn saved(source: &Member) -> Result<(PathBuf, u64, Contents)> {
-    let (file, etcd) = (snapshot_of(source), source.client()?);
+    let file = snapshot_of(source);
+    let etcd = source.client()?;
     for _ in 0..SNAPSHOTS_MAX {
         let (_, before) = etcd.get("\0").await.map_err(in_words)?;
         if file.exists() {
             fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))?;
         }
+
         let mut save = vec!["save".to_owned(), file.display().to_string()];
         save.push(format!("--endpoints={}", source.client_url()));
         let tls = &source.tls;
@@ -94,12 +100,15 @@ async fn saved(source: &Member) -> Result<(PathBuf, u64, Contents)> {
         }
         snapshot(source, save).await?;
         let (_, after) = etcd.get("\0").await.map_err(in_words)?;
-        let told =
+
+        let status =
             snapshot(source, vec!["status".to_owned(), file.display().to_string(), "-w=json".to_owned()]).await?;
-        let Described { revision } = serde_json::from_str(&told).with_context(|| format!("not a status: {told}"))?;
+        let Described { revision } =
+            serde_json::from_str(&status).with_context(|| format!("not a status: {status}"))?;
         if !(before..=after).contains(&revision) {
             bail!("a snapshot taken between revisions {before} and {after} is one of revision {revision}");
         }
+
         match contents(&etcd, revision).await {
             Ok(contents) => return Ok((file, revision, contents)),
             Err(Failure::Refused(text)) if text.contains(COMPACTED) => {}
@@ -119,7 +128,8 @@ fn snapshot_of(member: &Member) -> PathBuf {
 }
 
 async fn restored_from(restored: &Member, source: &Member, file: &Path) -> Result<()> {
-    let (name, url) = (restored.name(), restored.peer_url());
+    let name = restored.name();
+    let url = restored.peer_url();
     let command = vec![
         "restore".to_owned(),
         file.display().to_string(),
@@ -151,7 +161,8 @@ struct Contents {
 
 /// All keys, at a revision (0: now).
 async fn contents(etcd: &Etcd, revision: u64) -> Result<Contents, Failure> {
-    let (key, range_end) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
+    let key = Bytes::from_static(b"\0");
+    let range_end = Bytes::from_static(b"\0");
     let range = RangeRequest { key, range_end, revision: signed(revision), ..RangeRequest::default() };
     let answer = etcd.range(range).await?;
     Ok(Contents { revision: answer.header.map_or(0, |header| unsigned(header.revision)), kvs: answer.kvs })
@@ -159,7 +170,9 @@ async fn contents(etcd: &Etcd, revision: u64) -> Result<Contents, Failure> {
 
 fn expect_equal(expected: &[KeyValue], found: &[KeyValue]) -> Result<()> {
     let by_key = |kvs: &[KeyValue]| kvs.iter().map(|kv| (kv.key.clone(), kv.clone())).collect::<BTreeMap<_, _>>();
-    let (expected, found) = (by_key(expected), by_key(found));
+    let expected = by_key(expected);
+    let found = by_key(found);
+
     let differing: Vec<String> = expected
         .keys()
         .chain(found.keys().filter(|key| !expected.contains_key(*key)))
@@ -169,8 +182,9 @@ fn expect_equal(expected: &[KeyValue], found: &[KeyValue]) -> Result<()> {
     if differing.is_empty() {
         return Ok(());
     }
-    let told = differing.iter().take(DIFFERENCES_SHOWN).cloned().collect::<Vec<_>>().join(", ");
-    bail!("{} of {} keys differ, including {told}", differing.len(), expected.len())
+
+    let shown = differing.iter().take(DIFFERENCES_SHOWN).cloned().collect::<Vec<_>>().join(", ");
+    bail!("{} of {} keys differ, including {shown}", differing.len(), expected.len())
 }
 
 fn in_words(failure: Failure) -> anyhow::Error {

@@ -31,6 +31,7 @@ impl Rolling {
         if self.upgrade {
             self.program = Some(hosts.next_program().context("there is nothing to upgrade to")?);
         }
+
         for member in hosts.members() {
             member.stop()?;
             if let Some(program) = &self.program {

@@ -57,6 +57,7 @@ impl Client {
             Request::get(format!("{NAMESPACE}/secrets")).body(Vec::new())?,
             LIST_TIMEOUT,
         )?;
+
         let name = |secret: &Value| {
             let name = secret["metadata"]["name"].as_str().unwrap_or_default();
             ensure!(secret["data"]["key"] == CONTENT, "Secret {name} has other content than was written");

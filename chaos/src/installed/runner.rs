@@ -46,6 +46,7 @@ fn run_in_folder(flags: &Flags, stop: &CancellationToken) -> Result<()> {
         schedule::chosen("--workload", &flags.workload)?,
         schedule::chosen("--faults", &flags.faults)?,
     );
+
     ensure!(preflight::is_root(), "--installed needs root, for network namespaces and simulated disks");
     for binary in flags.binary.iter().chain(&flags.upgrade_to) {
         let is_safe = !Path::new("/run/systemd/system").exists()

@@ -9,6 +9,7 @@ pub(super) fn facts(object: &Value) -> Facts {
     let texts = |path: &str| strings(object.pointer(path));
     let owners = list(object.pointer("/metadata/ownerReferences"));
     let holder = text("/spec/holderIdentity");
+
     Facts {
         uid: text("/metadata/uid"),
         finalizers: texts("/metadata/finalizers"),

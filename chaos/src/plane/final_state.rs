@@ -44,7 +44,7 @@ impl Look {
     }
 }
 
-/// Waits until everything is at rest, or no longer, and records what the store, every server and every informer hold.
+/// Waits a bounded time for the cluster to settle, and records what the store, every server and every informer hold.
 ///
 /// # Errors
 /// The cluster cannot be read any more.
@@ -59,6 +59,7 @@ pub async fn end(target: &Target, world: &InformerCaches, namespace: &str, recor
             Ok(_) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
+
     let time = recorder.now();
     recorder.record(&Event::Final { time, source: "store".to_owned(), objects: look.store, facts: look.facts });
     for (source, objects) in look.others {
@@ -77,6 +78,8 @@ async fn look(target: &Target, world: &InformerCaches, namespace: &str) -> Resul
             look.others.insert(format!("list-{server}@{prefix}"), versions);
             look.facts.extend(content.into_iter().map(|(object, (_, facts))| (object, facts)));
         }
+
+        // Without access to the store, the first API server's list stands in for it.
         if let Some(etcd) = target.stores().first() {
             let stored = kind.stored(namespace);
             let pairs = etcd.list(&stored).await.map_err(|failure| anyhow::anyhow!("{failure:?}"))?;
@@ -88,6 +91,7 @@ async fn look(target: &Target, world: &InformerCaches, namespace: &str) -> Resul
         } else if let Some((server, _)) = target.apis().first() {
             look.store.extend(look.others[&format!("list-{server}@{prefix}")].clone());
         }
+
         for (informer, cache) in world.contents().into_iter().filter(|(name, _)| name.ends_with(&format!("@{prefix}")))
         {
             look.others.insert(informer, cache.into_iter().map(|(object, (version, _))| (object, version)).collect());

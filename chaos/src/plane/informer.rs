@@ -102,6 +102,7 @@ impl Informer {
                     }
                 },
             };
+
             known = self.watch(from).await;
             tokio::time::sleep(RESUME_PAUSE).await;
         }
@@ -116,7 +117,7 @@ impl Informer {
         self.say(WatchStep::Close { reason: reason.to_owned() });
     }
 
-    /// Watches until it ends; from where to resume, or `None` to list again.
+    /// Runs one watch. Returns the resource version to resume from, or `None` to list again.
     async fn watch(&self, from: u64) -> Option<u64> {
         let path = format!(
             "{}?watch=1&allowWatchBookmarks=true&resourceVersion={from}&timeoutSeconds={WATCH_SECONDS}",
@@ -134,6 +135,7 @@ impl Informer {
                 return Some(from);
             }
         };
+
         let mut version = from;
         loop {
             let line = match tokio::time::timeout(SILENCE_MAX, lines.next()).await {
@@ -151,6 +153,7 @@ impl Informer {
                     return Some(version);
                 }
             };
+
             match self.take(&line) {
                 Taken::Version(next) => version = next,
                 Taken::Gone => return None,
@@ -166,14 +169,17 @@ impl Informer {
         // A connection that breaks cuts its last line.
         let Ok(event) = serde_json::from_str::<Value>(line) else { return Taken::Torn };
         let object = &event["object"];
-        let (kind, version) = (event["type"].as_str().unwrap_or_default(), revision(object));
+        let kind = event["type"].as_str().unwrap_or_default();
+        let version = revision(object);
+
         match (kind, version) {
             ("BOOKMARK", Some(revision)) => {
                 self.say(WatchStep::Progress { revision });
                 Taken::Version(revision)
             }
             ("ADDED" | "MODIFIED" | "DELETED", Some(revision)) => {
-                let (key, facts) = (format!("{}{}", self.prefix, name(object)), facts(object));
+                let key = format!("{}{}", self.prefix, name(object));
+                let facts = facts(object);
                 let there = kind != "DELETED";
                 let value = there.then(|| serde_json::to_string(&facts).unwrap_or_default());
                 let told = KeyEvent {
@@ -184,6 +190,7 @@ impl Informer {
                     uid: (!there).then(|| facts.uid.clone()),
                     ..KeyEvent::default()
                 };
+
                 // Recorded before waiters can see it.
                 self.say(WatchStep::Events { revision, events: vec![told] });
                 self.world.apply(&self.name, &key, there.then_some((revision, facts)));

@@ -47,23 +47,31 @@ pub fn observe_loops(
 ) -> Loops {
     let loops = Loops(Arc::new([AtomicUsize::new(UNKNOWN), AtomicUsize::new(UNKNOWN)]));
     for (which, (lease, leads)) in LEASES.into_iter().enumerate() {
-        let (world, names, recorder) = (Arc::clone(world), names.to_vec(), Arc::clone(recorder));
-        let (loops, stop) = (loops.clone(), stop.clone());
+        let world = Arc::clone(world);
+        let names = names.to_vec();
+        let recorder = Arc::clone(recorder);
+        let loops = loops.clone();
+        let stop = stop.clone();
+
         tasks.spawn(async move {
             let object = format!("leases/kube-system/{lease}");
-            let (mut known, mut terms) = (String::new(), 0);
+            let mut known = String::new();
+            let mut terms = 0;
             loop {
                 tokio::select! {
                     fresh = world.other_term(&object, &known) => known = fresh,
                     () = stop.cancelled() => return,
                 }
                 terms += 1;
+
                 // `holderIdentity` is the host's name, with or without a suffix of the process.
                 let holder = known.split(['@', '_']).next().unwrap_or_default();
                 let index = names.iter().position(|name| name == holder);
                 loops.0[which].store(index.unwrap_or(UNKNOWN), Ordering::Relaxed);
+
                 let leader = (!holder.is_empty()).then(|| format!("{holder} ({leads})"));
-                let (time, observer) = (recorder.now(), lease.to_owned());
+                let time = recorder.now();
+                let observer = lease.to_owned();
                 recorder.record(&Event::Leader(Leadership { time, observer, leader, term: terms }));
             }
         });

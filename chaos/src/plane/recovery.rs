@@ -38,7 +38,8 @@ pub fn measure_recovery(
     let highest = Arc::new(AtomicU64::new(0));
     for (etcd, (name, api)) in target.stores().iter().zip(target.apis()) {
         let master = Master { name: name.clone(), etcd: etcd.clone(), api: api.clone(), highest: Arc::clone(&highest) };
-        let (recorder, stop) = (Arc::clone(recorder), stop.clone());
+        let recorder = Arc::clone(recorder);
+        let stop = stop.clone();
         tasks.spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -46,7 +47,10 @@ pub fn measure_recovery(
             }
         });
     }
-    let (world, recorder, stop) = (Arc::clone(world), Arc::clone(recorder), stop.clone());
+
+    let world = Arc::clone(world);
+    let recorder = Arc::clone(recorder);
+    let stop = stop.clone();
     tasks.spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -81,6 +85,7 @@ impl Master {
             if revision.is_none() {
                 taken_by = self.own_fault(recorder).or(taken_by);
             }
+
             if let Some((fault, healed)) = taken_by.and_then(|fault| Some((fault, recorder.healed_at(fault)?))) {
                 taken_by = None;
                 self.catch_up(recorder, fault, healed).await;
@@ -93,6 +98,7 @@ impl Master {
         loop {
             let ready =
                 matches!(tokio::time::timeout(RESPONSE_TIMEOUT, self.api.get("/readyz")).await, Ok(Outcome::Done(_)));
+
             // Only a newer fault on this master restarts the measurement. Dropping it for other faults would hide the
             // slowest recoveries.
             if self.own_fault(recorder).is_some_and(|own| own > fault) {
@@ -134,10 +140,12 @@ async fn follow_nodes(world: &InformerCaches, recorder: &Recorder) {
         let active = recorder.active_faults();
         let Some(fault) = active.iter().find(|fault| fault.name == LOST_NODE && fault.id > seen) else { continue };
         seen = fault.id;
+
         let host = fault.detail.split(' ').next().unwrap_or_default().to_owned();
         if world.owned_pods_on(&host) == 0 {
             continue;
         }
+
         let moved = async {
             while world.owned_pods_on(&host) > 0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -149,6 +157,7 @@ async fn follow_nodes(world: &InformerCaches, recorder: &Recorder) {
                 short.retain(|deployment| now.contains(deployment));
             }
         };
+
         let detail = match tokio::time::timeout(ELSEWHERE_MAX, moved).await {
             Ok(()) => host.clone(),
             Err(_) => format!("{host}, and not even then"),

@@ -58,8 +58,10 @@ impl Choice {
             }
             Self::Reference => None,
         };
+
         let claim = Claim::take(&OF_PLANES)?;
-        let (name, placement) = (claim.name(), claim.placement());
+        let name = claim.name();
+        let placement = claim.placement();
         let (dir, workers) = match placement {
             Placement::Namespaces { .. } => (Path::new(PLACE).join(&name), WORKERS),
             Placement::Loopback { .. } => (folder.join("cluster"), 1),
@@ -102,6 +104,7 @@ impl Target {
             let apis = vec![("api".to_owned(), ApiClient::open(path, None).await?)];
             return Ok(Self { _plan: None, cluster: None, hosts: None, apis, stores: Vec::new(), folder });
         }
+
         let plan = plan.context("whatever is no kubeconfig's is made")?;
         let cluster = Cluster::new(plan.spec.clone());
         let mut target = Self {
@@ -112,6 +115,7 @@ impl Target {
             stores: Vec::new(),
             folder,
         };
+
         let connected = target.bring_up(cluster, options).await;
         match connected {
             Ok(()) => Ok(target),
@@ -173,7 +177,7 @@ impl Target {
         spec.worker(1).network_namespace
     }
 
-    /// Makes the run's namespace, and waits until pods can be made in it; the nodes there are, and an image for them.
+    /// Creates the run's namespace and waits for its default ServiceAccount. Returns the ready nodes and an image for pods.
     ///
     /// # Errors
     /// The API is not usable in time.
@@ -181,6 +185,7 @@ impl Target {
         let (_, api) = self.apis.first().context("there is no API server")?;
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         let account = format!("/api/v1/namespaces/{namespace}/serviceaccounts/default");
+
         let deadline = Instant::now() + USABLE_MAX;
         loop {
             let made = api.create("/api/v1/namespaces", &object).await;
@@ -188,9 +193,10 @@ impl Target {
             let nodes = api.get("/api/v1/nodes").await;
             if let (Outcome::Done(_), Outcome::Done(nodes)) = (&found, &nodes) {
                 let (nodes, image) = nodes_and_image(nodes);
-                // Our own nodes have it before they tell.
+                // Our own nodes have the image before their status lists it.
                 return Ok((nodes, if self.cluster.is_some() { images::BUSYBOX_IMAGE } else { image }));
             }
+
             if Instant::now() > deadline {
                 bail!("the cluster is not usable: namespace {made:?}, account {found:?}, nodes {nodes:?}");
             }
@@ -216,15 +222,17 @@ impl Target {
     pub async fn leave(&self, namespace: &str) -> Result<()> {
         let (None, Some((_, api))) = (&self.cluster, self.apis.first()) else { return Ok(()) };
         let path = format!("/api/v1/namespaces/{namespace}");
+
         let deadline = Instant::now() + GONE_MAX;
         loop {
-            let told = api.delete(&path).await;
-            if let Outcome::Refused(404, _) = told {
+            let outcome = api.delete(&path).await;
+            if let Outcome::Refused(404, _) = outcome {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                bail!("failed to delete the namespace {namespace}: {told:?}");
+                bail!("failed to delete the namespace {namespace}: {outcome:?}");
             }
+
             let_go(api, &format!("{path}/configmaps")).await;
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -309,11 +317,13 @@ fn nodes_and_image(list: &Value) -> (Vec<String>, &'static str) {
         conditions.is_some_and(|all| all.iter().any(|c| c["type"] == "Ready" && c["status"] == "True"))
     };
     let nodes: Vec<&Value> = list["items"].as_array().into_iter().flatten().filter(ready).collect();
+
     let has_ours = |node: &&Value| {
         let images = node["status"]["images"].as_array().into_iter().flatten();
         let mut names = images.flat_map(|image| image["names"].as_array().into_iter().flatten());
         names.any(|name| name == images::BUSYBOX_IMAGE)
     };
+
     let image = if nodes.iter().all(has_ours) { images::BUSYBOX_IMAGE } else { PUBLIC_IMAGE };
     let names = nodes.iter().filter_map(|node| node["metadata"]["name"].as_str()).map(str::to_owned).collect();
     (names, image)

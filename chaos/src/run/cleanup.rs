@@ -17,7 +17,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Time without progress after which cleanup gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Removes every key with a prefix; whoever writes them must have ended.
+/// Deletes every key with a prefix. Their writers must have stopped.
 ///
 /// # Errors
 /// Some of them stay.
@@ -25,11 +25,12 @@ pub(super) async fn remove_keys(members: &[Etcd], prefix: &str) -> Result<()> {
     let mut members = members.iter().cycle();
     let mut etcd = members.next().context("there is no member")?;
     let mut deadline = Instant::now() + SILENCE_MAX;
+
     loop {
         match tokio::time::timeout(RESPONSE_TIMEOUT, remove_some(etcd, prefix)).await {
             Ok(Ok(0)) => return Ok(()),
             Ok(Ok(_)) => deadline = Instant::now() + SILENCE_MAX,
-            told if Instant::now() > deadline => bail!("failed to delete the keys below {prefix}: {told:?}"),
+            result if Instant::now() > deadline => bail!("failed to delete the keys below {prefix}: {result:?}"),
             _ => {
                 etcd = members.next().context("there is no member")?;
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -38,12 +39,14 @@ pub(super) async fn remove_keys(members: &[Etcd], prefix: &str) -> Result<()> {
     }
 }
 
-/// Removes the first of the keys; how many there were.
+/// Deletes one batch of the keys, and returns its size.
 async fn remove_some(etcd: &Etcd, prefix: &str) -> Result<usize, Failure> {
-    let (key, range_end) = (bytes(prefix), prefix_end(prefix));
+    let key = bytes(prefix);
+    let range_end = prefix_end(prefix);
     let first = RangeRequest { key, range_end, limit: KEYS_AT_ONCE, keys_only: true, ..RangeRequest::default() };
     let found = etcd.range(first).await?.kvs;
     let Some(last) = found.last() else { return Ok(0) };
+
     // The end of a range is not in it: the key that follows the last one is.
     let range_end = [&last.key[..], &[0]].concat().into();
     let deletion = DeleteRangeRequest { key: bytes(prefix), range_end, ..DeleteRangeRequest::default() };

@@ -105,6 +105,7 @@ impl Flags {
         if self.faults == ["none"] {
             return Ok(Vec::new());
         }
+
         let mut chosen = Vec::new();
         for name in &self.faults {
             // A family by the beginning of its names: kill, pause.
@@ -118,6 +119,7 @@ impl Flags {
             if !possible(fault) {
                 bail!("{name} {}", fault.needs.sentence());
             }
+
             match faults::find(name) {
                 Some(fault) => chosen.push(fault),
                 None => chosen.extend(named.into_iter().filter(|fault| possible(fault))),
@@ -149,7 +151,9 @@ impl Flags {
     pub(super) fn client_of(&self, endpoint: &str) -> Result<Etcd> {
         match &self.cacert {
             Some(ca) => {
-                let (ca, cert, key) = (ca.clone(), self.cert.clone(), self.key.clone());
+                let ca = ca.clone();
+                let cert = self.cert.clone();
+                let key = self.key.clone();
                 Etcd::with_tls(endpoint, &ClientTls { ca, cert, key, alpn: vec![b"h2".to_vec()] })
             }
             None if endpoint.starts_with("https://") => bail!("{endpoint} needs --cacert (and often --cert and --key)"),
@@ -212,9 +216,11 @@ impl Flags {
         let lines = |rows: Vec<(&str, &str)>| {
             rows.iter().map(|(name, about)| format!("{name:<23}{about}\n")).collect::<String>()
         };
+
         if self.faults == ["list"] {
             return Some(lines(ALL_FAULTS.iter().map(|fault| (fault.name, fault.about)).collect()));
         }
+
         let asked = self.workload == ["list"];
         asked.then(|| {
             let stores = lines(WORKLOADS.iter().map(|workload| (workload.name, workload.about)).collect());
@@ -231,11 +237,13 @@ impl Flags {
                 command += &format!(" {flag} {value}");
             }
         };
+
         add("--faults", self.faults.join(","));
         add("--workload", self.workload.join(","));
         add("--rate", self.rate.map_or_else(String::new, |rate| rate.to_string()));
         add("--upgrade-to", self.upgrade_to.as_ref().map_or_else(String::new, |path| path.display().to_string()));
         add("--disk", if self.disk == DiskNames::Journal { "journal".to_owned() } else { String::new() });
+
         add("--endpoints", self.endpoints.join(","));
         for (flag, file) in [("--cacert", &self.cacert), ("--cert", &self.cert), ("--key", &self.key)] {
             add(flag, file.as_ref().map_or_else(String::new, |path| path.display().to_string()));

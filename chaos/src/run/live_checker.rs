@@ -29,7 +29,8 @@ pub(super) struct LiveChecker {
 impl LiveChecker {
     /// Checks until `stop`; unless `wanted`, it only forwards `stop`.
     pub(super) fn begin(wanted: bool, recorder: &Arc<Recorder>, stop: &CancellationToken) -> Self {
-        let (over, found) = (stop.child_token(), CancellationToken::new());
+        let over = stop.child_token();
+        let found = CancellationToken::new();
         let look = look(Arc::clone(recorder), over.clone(), found.clone());
         let looking = tokio::spawn(async move { if wanted { look.await } else { Ok(()) } });
         Self { over, found, looking }
@@ -53,7 +54,9 @@ async fn look(recorder: Arc<Recorder>, over: CancellationToken, found: Cancellat
             () = over.cancelled() => return Ok(()),
             () = tokio::time::sleep(pause) => {}
         }
-        let (begun, seen) = (Instant::now(), Arc::clone(&recorder));
+
+        let begun = Instant::now();
+        let seen = Arc::clone(&recorder);
         if tokio::task::spawn_blocking(move || is_violated(&seen)).await.context("a checker panicked")?? {
             found.cancel();
             over.cancel();
@@ -81,8 +84,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let recorder = Arc::new(Recorder::create(&dir.path().join("history.jsonl"), &Header::default()).unwrap());
         for node in nodes {
-            let (process, op) =
-                (recorder.new_process(), Action::Bind { pod: "d/p/u".into(), node: (*node).to_owned() });
+            let process = recorder.new_process();
+            let op = Action::Bind { pod: "d/p/u".into(), node: (*node).to_owned() };
             recorder.record(&Event::Invoke { time: recorder.now(), process, op });
             recorder.record(&Event::Ok { time: recorder.now(), process, result: Answer::default() });
         }

@@ -31,17 +31,20 @@ pub(super) async fn inject_faults(
     recorder: &Recorder,
     stop: &CancellationToken,
 ) -> Result<()> {
-    let (start, line) = (Instant::now(), Line::new(time));
+    let start = Instant::now();
+    let line = Line::new(time);
     let mut nemesis = Nemesis { start, end: start + time, recorder, stop, line, broken: Vec::new(), done: 0 };
     let mut outcome = match hosts {
         Some(hosts) => nemesis.run_schedule(turns, hosts, state).await,
         None => Ok(()),
     };
+
     // After a failure, heal what is still active at once.
     while let Some(broken) = nemesis.broken.pop() {
         outcome = outcome.and(nemesis.heal(broken).await);
     }
     outcome?;
+
     nemesis.wait(nemesis.end).await?;
     if !stop.is_cancelled() {
         tokio::time::sleep(RECOVERY).await;
@@ -86,14 +89,17 @@ impl<'run> Nemesis<'run> {
             while self.broken.last().is_some_and(|latest| latest.turn.end() <= turn.begin) {
                 late = self.finish_innermost().await?;
             }
+
             let due = turn.begin;
             let begin = self.start + due + late;
             if begin + turn.hold > self.end || !self.wait(begin).await? {
                 break;
             }
+
             self.begin(turn, hosts, state()).await?;
             late = self.since(due);
         }
+
         while !self.broken.is_empty() {
             self.finish_innermost().await?;
         }
@@ -116,8 +122,10 @@ impl<'run> Nemesis<'run> {
     /// Waits for the innermost fault to end and heals it; returns the delay against the schedule.
     async fn finish_innermost(&mut self) -> Result<Duration> {
         let Some(latest) = self.broken.last() else { return Ok(Duration::ZERO) };
-        let (until, due) = (latest.until, latest.turn.end());
+        let until = latest.until;
+        let due = latest.turn.end();
         self.wait(until).await?;
+
         if let Some(latest) = self.broken.pop() {
             self.heal(latest).await?;
         }
@@ -133,8 +141,10 @@ impl<'run> Nemesis<'run> {
     }
 
     fn mark(&self, broken: &ActiveFault<'_>, phase: FaultPhase) {
-        let (time, id) = (self.recorder.now(), broken.turn.id);
-        let (name, detail) = (broken.turn.name(), broken.action.to_string());
+        let time = self.recorder.now();
+        let id = broken.turn.id;
+        let name = broken.turn.name();
+        let detail = broken.action.to_string();
         self.recorder.record(&Event::Fault(Fault { time, id, name, phase, detail }));
     }
 
@@ -171,7 +181,8 @@ impl ActiveFault<'_> {
         if self.changed.elapsed() < pause {
             return Ok(());
         }
-        (self.changed, self.changes) = (Instant::now(), self.changes + 1);
+        self.changed = Instant::now();
+        self.changes += 1;
         match self.action {
             FaultAction::Flap(_) if self.changes.is_multiple_of(2) => self.action.inject(self.hosts).await,
             FaultAction::Flap(_) => self.action.heal(self.hosts).await,

@@ -33,7 +33,7 @@ impl Leader {
     }
 }
 
-/// Asks every member again and again, records what changes, and remembers the leader of the highest term.
+/// Polls every member's status, records leader changes, and remembers the leader of the highest term.
 pub(super) fn observe(
     members: &Arc<Vec<Etcd>>,
     names: &[String],
@@ -44,9 +44,16 @@ pub(super) fn observe(
     let leader = Leader(Arc::new(AtomicUsize::new(UNKNOWN)));
     let ids: Arc<std::sync::Mutex<HashMap<u64, usize>>> = Arc::default();
     let term: Arc<std::sync::atomic::AtomicU64> = Arc::default();
+
     for (index, observer) in names.iter().cloned().enumerate() {
-        let (members, names, recorder) = (Arc::clone(members), names.to_vec(), Arc::clone(recorder));
-        let (stop, leader, ids, highest) = (stop.clone(), leader.clone(), Arc::clone(&ids), Arc::clone(&term));
+        let members = Arc::clone(members);
+        let names = names.to_vec();
+        let recorder = Arc::clone(recorder);
+        let stop = stop.clone();
+        let leader = leader.clone();
+        let ids = Arc::clone(&ids);
+        let highest = Arc::clone(&term);
+
         tasks.spawn(async move {
             let mut said = None;
             while !stop.is_cancelled() {
@@ -59,14 +66,17 @@ pub(super) fn observe(
                     }
                     _ => (None, 0),
                 };
+
                 if let Some(named) = named
                     && highest.fetch_max(term, Ordering::Relaxed) <= term
                 {
                     leader.0.store(named, Ordering::Relaxed);
                 }
+
                 if said != Some((named, term)) {
                     said = Some((named, term));
-                    let (time, observer) = (recorder.now(), observer.clone());
+                    let time = recorder.now();
+                    let observer = observer.clone();
                     let leader = named.map(|named| names[named].clone());
                     recorder.record(&Event::Leader(Leadership { time, observer, leader, term }));
                 }

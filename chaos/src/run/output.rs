@@ -31,13 +31,17 @@ struct Log {
 /// Records panics in the hosts' logs until it is dropped.
 ///
 /// # Errors
-/// There is no thread to be had.
+/// The thread cannot be spawned.
 pub(super) fn listen(recorder: &Arc<Recorder>, logs: Vec<(String, PathBuf)>) -> io::Result<Ticker> {
     let record = |recorder: &Recorder, host: &str, panic| {
         recorder.record(&Event::Output(Output { time: recorder.now(), host: host.to_owned(), panic }));
     };
+
     let mut logs: Vec<Log> = logs.into_iter().map(|(host, path)| Log { host, path, read: 0 }).collect();
-    logs.iter().for_each(|log| record(recorder, &log.host, None));
+    for log in &logs {
+        record(recorder, &log.host, None);
+    }
+
     let recorder = Arc::clone(recorder);
     Ticker::begin("output", PAUSE, move || {
         for log in &mut logs {
@@ -50,8 +54,11 @@ pub(super) fn listen(recorder: &Arc<Recorder>, logs: Vec<(String, PathBuf)>) -> 
                     continue;
                 }
             };
+
             log.read = read;
-            panics.into_iter().for_each(|panic| record(&recorder, &log.host, Some(panic)));
+            for panic in panics {
+                record(&recorder, &log.host, Some(panic));
+            }
         }
     })
 }
@@ -63,6 +70,7 @@ fn panics_after(path: &Path, read: u64) -> io::Result<(Vec<String>, u64)> {
     file.seek(SeekFrom::Start(read))?;
     let mut new = Vec::new();
     file.read_to_end(&mut new)?;
+
     let text = String::from_utf8_lossy(&new);
     let mut panics = Vec::new();
     let mut taken = 0;

@@ -32,7 +32,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Once nothing is waited for any more, clients end within this time.
 const CLIENTS_END_MAX: Duration = Duration::from_secs(10);
 
-/// Runs it all, up to a history in `folder`.
+/// Runs the workloads and faults against a control plane, and writes the history to `folder`.
 ///
 /// # Errors
 /// The cluster does not come up, or a client or fault fails in a way of its own.
@@ -55,6 +55,7 @@ pub(super) async fn execute(
     let mut target = Target::start(choice, plan, folder, &store_options(flags, &faults)).await?;
     let namespace = format!("chaos-{seed}-{}", jiff::Timestamp::now().as_second());
     let outcome = work(flags, seed, folder, &target, &namespace, (&workloads, &faults), stop).await;
+
     let left = target.leave(&namespace).await;
     let removed = target.remove().await;
     outcome?;
@@ -77,8 +78,11 @@ async fn work(
     eprintln!("seed {seed}, folder {}", folder.display());
 
     let world = Arc::new(InformerCaches::new());
-    let (observing, working) = (CancellationToken::new(), CancellationToken::new());
-    let (mut observers, mut clients) = (JoinSet::new(), JoinSet::new());
+    let observing = CancellationToken::new();
+    let working = CancellationToken::new();
+    let mut observers = JoinSet::new();
+    let mut clients = JoinSet::new();
+
     plane::watch_all(target.apis(), namespace, &world, &recorder, &observing, &mut observers);
     let names: Vec<String> = target.apis().iter().map(|(name, _)| name.clone()).collect();
     let loops = plane::observe_loops(&world, &names, &recorder, &observing, &mut observers);
@@ -89,6 +93,7 @@ async fn work(
 
     let stall_detector = stall_detector::start(&recorder)?;
     let listening = output::listen(&recorder, target.hosts().map(Hosts::logs).unwrap_or_default())?;
+
     let deadline = CancellationToken::new();
     let stage = Arc::new(WorkloadContext {
         namespace: namespace.to_owned(),
@@ -101,6 +106,7 @@ async fn work(
     });
     let pace = flags.pace();
     start_clients(workloads, (seed, pace), &recorder, target.apis(), &stage, &working, &mut clients);
+
     let state = || ClusterState {
         members: names.len(),
         leader: leader.as_ref().and_then(Leader::index),
@@ -111,21 +117,25 @@ async fn work(
     let turns = schedule(faults, flags.time, seed);
     let live_checker = LiveChecker::begin(flags.until_violated, &recorder, stop);
     let broken = inject_faults(flags.time, turns, target.hosts(), state, &recorder, &live_checker.over).await;
+
     // The history so far is checked whatever went wrong.
     working.cancel();
     let mut ended = all_end(&mut clients, SETTLE_MAX).await;
     deadline.cancel();
     ended = ended || all_end(&mut clients, CLIENTS_END_MAX).await;
+
     // After a violation there is no need to wait for the cluster to settle.
     let rested = match live_checker.end().await {
         Ok(true) => Ok(()),
         Ok(false) => plane::end(target, &world, namespace, &recorder).await,
         Err(error) => Err(error),
     };
+
     observing.cancel();
     let silent = all_end(&mut observers, CLIENTS_END_MAX).await;
     drop((stall_detector, listening));
     recorder.finish().context("cannot write the history")?;
+
     broken?;
     rested?;
     if !ended || !silent {
@@ -170,7 +180,7 @@ fn start_clients(
             let rng = StdRng::seed_from_u64(number);
             let client = Client::new(of, rng, Arc::clone(recorder), Arc::clone(&members), "", stop.clone());
             // Latency probes are exempt from the rate limit.
-            let client = client.at_pace(pace.clone().filter(|_| !workload.measures));
+            let client = client.at_pace(if workload.measures { None } else { pace.clone() });
             tasks.spawn((workload.work)(client, Arc::clone(stage)));
         }
     }

@@ -31,10 +31,13 @@ impl Line {
             return;
         }
         self.printed = Some(now);
+
         let counts = &recorder.counts;
         let silent = now.saturating_sub(Duration::from_nanos(counts.last_answer.load(Ordering::Relaxed)));
-        let (ok, failed) = (counts.ok.load(Ordering::Relaxed), counts.failed.load(Ordering::Relaxed));
-        let (checked, found) = (counts.checked.load(Ordering::Relaxed), counts.found.load(Ordering::Relaxed));
+        let ok = counts.ok.load(Ordering::Relaxed);
+        let failed = counts.failed.load(Ordering::Relaxed);
+        let checked = counts.checked.load(Ordering::Relaxed);
+        let found = counts.found.load(Ordering::Relaxed);
         let text = format!(
             "{:>4}/{} s  {ok} ok, {failed} rejected, {} unknown  {checked} checked, {found} violations  {faults_done} faults{}  {fault}",
             now.as_secs(),
@@ -46,6 +49,7 @@ impl Line {
                 String::new()
             },
         );
+
         let mut out = std::io::stderr().lock();
         let written = if self.terminal { write!(out, "\r\x1b[K{text}") } else { writeln!(out, "{text}") };
         // A closed stderr is no reason to stop.

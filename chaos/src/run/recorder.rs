@@ -63,8 +63,8 @@ impl Recorder {
     /// The file cannot be written.
     pub fn create(path: &Path, header: &Header) -> io::Result<Self> {
         let writer = Writer::new(BufWriter::new(File::create(path)?), header)?;
-        let (active, healed) = (Vec::new(), HashMap::new());
-        let sink = Mutex::new(Sink { writer, error: None, live: Live::default(), active, healed });
+        let sink =
+            Mutex::new(Sink { writer, error: None, live: Live::default(), active: Vec::new(), healed: HashMap::new() });
         let path = path.to_owned();
         Ok(Self { start: Instant::now(), path, sink, processes: AtomicU32::new(0), counts: Counts::default() })
     }
@@ -94,6 +94,7 @@ impl Recorder {
             }
             _ => {}
         }
+
         let mut sink = self.sink.lock().expect("no recorder panics while it writes");
         match event {
             Event::Fault(fault) if fault.phase == FaultPhase::Begin => sink.active.push(fault.clone()),
@@ -103,11 +104,13 @@ impl Recorder {
             }
             _ => {}
         }
+
         if let Some(wrong) = sink.live.see(event) {
             eprintln!("\nVIOLATED: {wrong}");
         }
         self.counts.checked.store(sink.live.looked_at(), Ordering::Relaxed);
         self.counts.found.store(sink.live.found(), Ordering::Relaxed);
+
         if let Err(error) = sink.writer.write(event) {
             sink.error.get_or_insert(error);
         }
@@ -158,7 +161,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let recorder = Recorder::create(&dir.path().join("history.jsonl"), &Header::default()).unwrap();
         let mark = |id: u64, phase, time| {
-            let (name, detail) = (format!("f{id}"), String::new());
+            let name = format!("f{id}");
+            let detail = String::new();
             recorder.record(&Event::Fault(Fault { time, id, name, phase, detail }));
             recorder.active_faults().iter().map(|fault| fault.id).collect::<Vec<_>>()
         };

@@ -61,6 +61,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
     if !flags.summary.is_empty() {
         return summarize(&flags.summary);
     }
+
     let seed = flags.seed.unwrap_or_else(|| rand::rng().random_range(1..1_000_000_000));
     let folder = new_folder(&flags.out, seed)?;
     if let Some(choice) = flags.plane() {
@@ -70,16 +71,19 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
         let checked = if recorded { conclude(&folder) } else { Ok(()) };
         return outcome.and(checked);
     }
+
     let program = program(&flags)?;
     let faults = match &program {
         Some(program) => flags.chosen_faults(&store_capabilities(program, flags.upgrade_to.is_some()))?,
         None => Vec::new(),
     };
+
     let start = |program| StoreCluster::start(program, &folder, &store_options(&flags, &faults));
     let mut cluster = program.as_ref().map(start).transpose()?;
     let hosts = cluster.as_ref().map(StoreCluster::hosts);
     let outcome = execute(&flags, seed, &folder, (hosts, &faults), &stop).await;
     let removed = cluster.as_mut().map_or(Ok(()), StoreCluster::remove);
+
     // The history is checked even if the run failed.
     let recorded = folder.join("history.jsonl").exists();
     let checked = if recorded { conclude(&folder) } else { Ok(()) };
@@ -103,6 +107,7 @@ fn conclude(folder: &Path) -> Result<()> {
         println!("the machine stalled for up to {longest:.2?}; the report shows when");
     }
     println!("report: {}", folder.join("report.html").display());
+
     let failed = verdicts.iter().filter(|verdict| !verdict.passes());
     let failed: Vec<_> = failed.map(why).collect();
     if verdicts.is_empty() {
@@ -186,25 +191,30 @@ async fn execute(
         None => flags.endpoints.iter().map(|url| flags.client_of(url)).collect(),
     };
     let members = Arc::new(members?);
+
     wait_until_ready(&members, stop).await?;
     settle_disk(folder).await?;
     let recorder = Recorder::create(&folder.join("history.jsonl"), &header(flags, seed))?;
     let recorder = Arc::new(recorder);
     eprintln!("seed {seed}, folder {}", folder.display());
 
-    let (observing, working) = (CancellationToken::new(), CancellationToken::new());
+    let observing = CancellationToken::new();
+    let working = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let leader = observe(&members, &names, &recorder, &observing, &mut tasks);
     let stall_detector = stall_detector::start(&recorder)?;
     // A stock etcd panics by design, for instance when its disk fails.
-    let logs = hosts.filter(|_| flags.etcd.is_none()).map(Hosts::logs);
+    let logs = if flags.etcd.is_none() { hosts.map(Hosts::logs) } else { None };
     let listening = output::listen(&recorder, logs.unwrap_or_default())?;
+
     let prefix = format!("chaos/{seed}-{}/", jiff::Timestamp::now().as_second());
     start_clients(&workloads, (seed, &prefix, flags.pace()), &recorder, &members, &working, &mut tasks);
+
     let turns = schedule(faults, flags.time, seed);
     let state = || ClusterState::of_store(members.len(), leader.index());
     let live_checker = LiveChecker::begin(flags.until_violated, &recorder, stop);
     let result = inject_faults(flags.time, turns, hosts, state, &recorder, &live_checker.over).await;
+
     // The history so far is checked whatever went wrong.
     working.cancel();
     observing.cancel();
@@ -212,11 +222,13 @@ async fn execute(
     let looked = live_checker.end().await;
     drop((stall_detector, listening));
     let written = recorder.finish().context("cannot write the history");
+
     // A store that the run started goes with all its keys.
     if hosts.is_none() {
         tasks.shutdown().await;
         remove_keys(&members, &prefix).await?;
     }
+
     written?;
     result?;
     looked?;
@@ -278,7 +290,8 @@ fn start_clients(
             number = number.wrapping_add(0x9e37_79b9);
             let rng = StdRng::seed_from_u64(number);
             let of = (index, workload.clients);
-            let (recorder, members) = (Arc::clone(recorder), Arc::clone(members));
+            let recorder = Arc::clone(recorder);
+            let members = Arc::clone(members);
             let client = Client::new(of, rng, recorder, members, prefix, stop.clone());
             tasks.spawn((workload.work)(client.at_pace(pace.clone())));
         }

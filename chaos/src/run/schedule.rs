@@ -52,31 +52,35 @@ impl ScheduledFault {
     }
 }
 
-/// The turns that fit into `time`, by their begins: one after the other, or one within the other. The same seed and
-/// faults give the same turns.
+/// The faults that fit into `time`, ordered by start; they are sequential or nested. The same seed and faults give the
+/// same schedule.
 pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> Vec<ScheduledFault> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut turns = Vec::new();
     let mut begin = LEAD_IN;
     let mut bag: Vec<&'static Fault> = Vec::new();
+
     while !faults.is_empty() {
         if bag.is_empty() {
             // Every fault occurs once before any repeats.
             bag.extend(faults);
         }
         let fault = bag.swap_remove(rng.random_range(0..bag.len()));
+
         let hold = Duration::from_millis(rng.random_range(HOLD_MILLIS));
         let hold = match fault.lasts {
             Lasts::Seconds => hold,
             Lasts::Unmissed => hold.min(UNMISSED_MAX),
             Lasts::UntilMissed => hold + UNTIL_MISSED,
         };
+
         let outer = around(fault, faults, &mut rng);
         let margin = if outer.is_some() { OVERLAP_MARGIN } else { Duration::ZERO };
         let end = begin + margin + hold + margin;
         if end + LEAD_OUT > time {
             break;
         }
+
         let overlaps = outer.is_some();
         let spans = outer.map(|outer| (outer, begin, end - begin)).into_iter().chain([(fault, begin + margin, hold)]);
         for (fault, begin, hold) in spans {
@@ -90,6 +94,7 @@ pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> 
                 rng: StdRng::seed_from_u64(seed.wrapping_add(id)),
             });
         }
+
         begin = end + Duration::from_millis(rng.random_range(QUIET_MILLIS));
     }
     turns

@@ -13,15 +13,18 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Nanoseconds between samples above which the machine counts as stalled.
 const LATE: u64 = 100_000_000;
 
-/// Records standstills until it is dropped.
+/// Records stalls of the whole machine until it is dropped.
 ///
 /// # Errors
-/// There is no thread to be had.
+/// The thread cannot be spawned.
 pub(super) fn start(recorder: &Arc<Recorder>) -> io::Result<Ticker> {
     let recorder = Arc::clone(recorder);
-    let (mut before, mut processors_before) = (recorder.now(), ProcessorTime::now().ok());
+    let mut before = recorder.now();
+    let mut processors_before = ProcessorTime::now().ok();
+
     Ticker::begin("stall-detector", PAUSE, move || {
-        let (time, processors) = (recorder.now(), ProcessorTime::now().ok());
+        let time = recorder.now();
+        let processors = ProcessorTime::now().ok();
         let took = time - before;
         if took > LATE {
             // Zero if the kernel does not report it.
@@ -29,6 +32,8 @@ pub(super) fn start(recorder: &Arc<Recorder>) -> io::Result<Ticker> {
             let stolen = stolen.unwrap_or_default().as_nanos() as u64;
             recorder.record(&Event::Standstill(Standstill { time, took, stolen }));
         }
-        (before, processors_before) = (time, processors);
+
+        before = time;
+        processors_before = processors;
     })
 }

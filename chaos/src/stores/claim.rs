@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn no_two_runs_have_the_same_number() {
-        let (one, other) = (Claim::take(&OF_STORES).unwrap(), Claim::take(&OF_STORES).unwrap());
+        let one = Claim::take(&OF_STORES).unwrap();
+        let other = Claim::take(&OF_STORES).unwrap();
         assert_ne!(one.number, other.number);
         let freed = one.number;
         drop(one);

@@ -62,11 +62,14 @@ impl StoreCluster {
         let claim = Claim::take(&OF_STORES)?;
         let swept = xebec_chaos_disk::sweep().context("cannot look for disks of dead runs")?;
         tracing::debug!(swept, "disks that a killed run left behind");
+
         let binary = PathBuf::new();
-        let (name, placement) = (claim.name(), claim.placement());
+        let name = claim.name();
+        let placement = claim.placement();
         let spec = ClusterSpec { name, dir: dir.to_owned(), binary, placement, workers: 0, hollow: None };
         let mut cluster = Self { hosts: Hosts::new(spec, Vec::new()), _claim: claim, removed: false };
         network::ensure_bridge(&cluster.hosts.spec)?;
+
         let identities = Identities::create(dir.join("certs"))?;
         let hosts = cluster.hosts.spec.masters();
         let peers: Vec<_> = hosts.iter().map(|host| format!("{}={}", host.name, host.store_peer_url())).collect();
@@ -77,6 +80,7 @@ impl StoreCluster {
         let spare = cluster.hosts.spec.spare_master();
         cluster.hosts.spare = Some(cluster.make(program, spare, options, (&identities, ""))?);
         cluster.hosts.identities = Some(identities);
+
         let first = cluster.hosts.members.first().map(Member::program);
         cluster.hosts.programs = first.into_iter().chain(options.upgrade_to.clone()).collect();
         cluster.hosts.members.iter().try_for_each(Member::start)?;
@@ -93,7 +97,9 @@ impl StoreCluster {
         fs::create_dir_all(&host.dir).with_context(|| format!("cannot make {}", host.dir.display()))?;
         network::ensure_host(&self.hosts.spec, &host)?;
         identities.issue_member(&host)?;
-        let (client, peer) = (host.store_client_url(), host.store_peer_url());
+
+        let client = host.store_client_url();
+        let peer = host.store_peer_url();
         let mut argv = program.argv();
         let flags = [
             ("--name", host.name.as_str()),
@@ -107,12 +113,14 @@ impl StoreCluster {
         ];
         argv.extend(flags.iter().map(|(flag, value)| format!("{flag}={value}")));
         argv.extend(identities.flags(&host));
+
         if options.clocks {
             self.hosts.spec.make_clock(&host)?;
         }
         let env = self.hosts.spec.clock_environment(&host);
         let launch = Launch { argv, network_namespace: host.network_namespace.clone(), env };
         let slot = Slot::new(&host.dir, "store");
+
         let disk = options.disks.map(|names| Disk::mount(&host.dir.join("data"), &host.dir.join("disk"), names));
         let disk = disk.transpose().with_context(|| format!("cannot mount a disk for {}", host.name))?;
         let mut member = Member::new(host, slot, launch, identities.client());
@@ -136,6 +144,7 @@ impl StoreCluster {
                 first = result;
             }
         };
+
         let spare = self.hosts.spare.take();
         for member in self.hosts.members.drain(..).chain(spare) {
             member.remove_delay();
@@ -149,12 +158,14 @@ impl StoreCluster {
                 keep(fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display())));
             }
         }
+
         // Private keys must not outlive the run.
         for dir in self.hosts.identities.take().iter().flat_map(|identities| identities.dirs(&self.hosts.spec)) {
             if dir.exists() {
                 keep(fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display())));
             }
         }
+
         let spec = &self.hosts.spec;
         for host in spec.masters().into_iter().chain([spec.spare_master()]) {
             keep(network::remove_host(spec, &host));

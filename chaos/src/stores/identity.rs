@@ -127,6 +127,7 @@ impl Identities {
 
     fn issue(&self, dir: &Path, stem: &str, host: Option<&Host>) -> Result<()> {
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+
         let mut addresses = vec![IpAddr::from([127, 0, 0, 1])];
         addresses.extend(host.map(|host| IpAddr::from(host.address)));
         let request = CertificateRequest {
@@ -138,6 +139,7 @@ impl Identities {
             usages: vec![Usage::Server, Usage::Client],
             validity: VALIDITY,
         };
+
         let issued = self.signing.lock().expect("the lock is not poisoned").authority.issue(&request)?;
         issued.write(dir, stem).context("cannot write a certificate")
     }

@@ -159,11 +159,13 @@ impl Member {
         if !data.exists() {
             return Ok(());
         }
+
         for entry in fs::read_dir(&data)? {
             let path = entry?.path();
             let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             removed.with_context(|| format!("cannot remove {}", path.display()))?;
         }
+
         if let Some(disk) = &self.disk {
             disk.sync().context("cannot save the empty disk")?;
         }

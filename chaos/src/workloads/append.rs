@@ -27,12 +27,16 @@ pub async fn run(mut client: Client) {
         let mut ops = Vec::new();
         for _ in 0..count {
             let key = format!("l{epoch}-{}", client.rng.random_range(0..KEYS));
-            ops.push(match client.rng.random_bool(0.5) {
-                true => MicroOperation::Append { key, value: client.new_value() },
-                false => MicroOperation::Read { key },
-            });
+            if client.rng.random_bool(0.5) {
+                ops.push(MicroOperation::Append { key, value: client.new_value() });
+            } else {
+                ops.push(MicroOperation::Read { key });
+            }
         }
-        let (etcd, prefix, steps) = (client.etcd(), client.prefix.clone(), ops.clone());
+
+        let etcd = client.etcd();
+        let prefix = client.prefix.clone();
+        let steps = ops.clone();
         client.perform(Action::Txn { ops }, async move { transact(&etcd, &prefix, &steps).await }).await;
     }
 }
@@ -55,6 +59,7 @@ async fn transact(etcd: &Etcd, prefix: &str, ops: &[MicroOperation]) -> Result<A
         _ => List::default(),
     });
     let mut lists: BTreeMap<String, List> = names.iter().cloned().zip(read).collect();
+
     let mut reads = Vec::new();
     for op in ops {
         let list = lists.entry(format!("{prefix}{}", op.key())).or_default();
@@ -67,6 +72,7 @@ async fn transact(etcd: &Etcd, prefix: &str, ops: &[MicroOperation]) -> Result<A
             MicroOperation::Read { .. } => Some(list.elements.clone()),
         });
     }
+
     let puts: Vec<Request> =
         lists.iter().filter(|(_, list)| list.appended).map(|(name, list)| put_op(name, text(list))).collect();
     if !puts.is_empty() {

@@ -18,12 +18,15 @@ const BALANCE: i64 = 100;
 pub async fn run(mut client: Client) {
     open(&mut client).await;
     while client.goes_on() {
-        let (etcd, prefix) = (client.etcd(), client.key("bank/"));
+        let etcd = client.etcd();
+        let prefix = client.key("bank/");
         if client.rng.random_bool(0.6) {
             let from = client.rng.random_range(0..ACCOUNTS);
             let to = (from + client.rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
             let amount = client.rng.random_range(1..=30);
-            let (from, to) = (format!("a{from}"), format!("a{to}"));
+
+            let from = format!("a{from}");
+            let to = format!("a{to}");
             let keys = [format!("{prefix}{from}"), format!("{prefix}{to}")];
             let work = async move { transfer(&etcd, &keys, amount).await };
             client.perform(Action::Transfer { from, to, amount }, work).await;
@@ -52,6 +55,7 @@ async fn open(client: &mut Client) {
         if matches!(opening, Ok(Ok(_))) {
             return;
         }
+
         client.move_on();
         client.rest(std::time::Duration::from_millis(100)).await;
     }
@@ -70,12 +74,14 @@ async fn transfer(etcd: &Etcd, keys: &[String; 2], amount: i64) -> Result<Answer
             _ => None,
         })
         .collect();
+
     let [(payer, payer_changed), (payee, payee_changed)] = accounts[..] else {
         return Err(Failure::Refused("an account is missing".to_owned()));
     };
     if payer < amount {
         return Err(Failure::Refused("not enough money".to_owned()));
     }
+
     let unchanged = vec![unchanged_since(&keys[0], payer_changed), unchanged_since(&keys[1], payee_changed)];
     let puts = vec![put_op(&keys[0], (payer - amount).to_string()), put_op(&keys[1], (payee + amount).to_string())];
     let response = etcd.txn(unchanged, puts, Vec::new()).await?;

@@ -116,12 +116,15 @@ impl<M: Clone> Client<M> {
         if let Some(pace) = &self.pace {
             pace.turn(&self.stop).await;
         }
-        let (process, recorder) = (self.process, Arc::clone(&self.recorder));
+
+        let process = self.process;
+        let recorder = Arc::clone(&self.recorder);
         recorder.record(&Event::Invoke { time: recorder.now(), process, op: action });
         let outcome = match tokio::time::timeout(timeout, work).await {
             Ok(outcome) => outcome,
             Err(_) => Err(Failure::Unknown("no answer in time".to_owned())),
         };
+
         let time = recorder.now();
         let (event, answer) = match outcome {
             Ok(result) => (Event::Ok { time, process, result: result.clone() }, Some(result)),
@@ -129,6 +132,7 @@ impl<M: Clone> Client<M> {
             Err(Failure::Unknown(error)) => (Event::Info { time, process, error }, None),
         };
         recorder.record(&event);
+
         if answer.is_none() {
             self.move_on();
             tokio::time::sleep(FAILURE_PAUSE).await;

@@ -21,6 +21,7 @@ pub async fn run(mut client: Client) {
             client.move_on();
             continue;
         };
+
         let revision = current.saturating_sub(KEPT);
         if revision > 1 {
             let work = async move { etcd.compact(revision).await.map(|()| Answer::default()) };

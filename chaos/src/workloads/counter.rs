@@ -13,7 +13,9 @@ const EPOCH: u64 = 30_000_000_000;
 pub async fn run(mut client: Client) {
     while client.goes_on() {
         let counter = format!("c{}", client.recorder.now() / EPOCH);
-        let (etcd, key) = (client.etcd(), client.key(&counter));
+        let etcd = client.etcd();
+        let key = client.key(&counter);
+
         if client.rng.random_bool(0.6) {
             let by = client.rng.random_range(1..=5);
             client.perform(Action::Increment { counter, by }, async move { add(&etcd, &key, by).await }).await;

@@ -60,22 +60,29 @@ async fn hold(mut client: Client, names: &Names) {
         let lease = i64::from(client.rng.random_range(1..u32::MAX)) << 20 | i64::from(client.index);
         let prefix = client.key(names.key);
         let key = format!("{prefix}{lease:x}");
-        let (etcd, stop, own) = (client.etcd(), client.stop.clone(), key.clone());
+        let etcd = client.etcd();
+        let stop = client.stop.clone();
+        let own = key.clone();
         let work = async move { take(&etcd, &prefix, &own, lease, || stop.is_cancelled()).await };
         let taken = client.perform_within(WAIT_MAX, (names.take)(), work).await;
         let Some(token) = taken.and_then(|answer| answer.token) else { continue };
-        // Most give up in time; some stay beyond their lease, and must be refused.
+
+        // Most holders release in time; some outlast their lease, and their writes must be rejected.
         let stay = Duration::from_millis(client.rng.random_range(100..5_000));
         let until = tokio::time::Instant::now() + stay;
         let mut held = true;
         while held && client.goes_on() && tokio::time::Instant::now() < until {
-            let (etcd, own, value) = (client.etcd(), key.clone(), client.new_value());
+            let etcd = client.etcd();
+            let own = key.clone();
+            let value = client.new_value();
             let target = client.key(&format!("{}value", names.key.replace('/', "-")));
             let work = async move { if_held(&etcd, &own, token, put_op(&target, value.to_string())).await };
             held = client.perform((names.write)(token, value), work).await.is_some();
             client.rest(WRITE_PAUSE).await;
         }
-        let (etcd, own) = (client.etcd(), key.clone());
+
+        let etcd = client.etcd();
+        let own = key.clone();
         let deletion = xebec_proto::etcdserverpb::DeleteRangeRequest { key: bytes(&own), ..Default::default() };
         let work = async move { if_held(&etcd, &own, token, Request::RequestDeleteRange(deletion)).await };
         client.perform((names.give)(token), work).await;
@@ -85,6 +92,7 @@ async fn hold(mut client: Client, names: &Names) {
 async fn take(etcd: &Etcd, prefix: &str, key: &str, lease: i64, stopped: impl Fn() -> bool) -> Result<Answer, Failure> {
     etcd.grant(lease, TTL_SECONDS).await?;
     etcd.put(key, lease, lease).await?;
+
     loop {
         let first = RangeRequest {
             key: bytes(prefix),
@@ -99,6 +107,7 @@ async fn take(etcd: &Etcd, prefix: &str, key: &str, lease: i64, stopped: impl Fn
         if first.key == key.as_bytes() {
             return Ok(Answer { token: Some(unsigned(first.create_revision)), ..Answer::default() });
         }
+
         // Another candidate's turn: this one's lease must outlive the wait.
         if stopped() || etcd.keep_alive(lease).await? == 0 {
             return Err(Failure::Refused("the candidacy ended".to_owned()));

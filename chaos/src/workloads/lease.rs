@@ -19,7 +19,8 @@ const LOOKS_MAX: u32 = 80;
 pub async fn run(mut client: Client) {
     while client.goes_on() {
         let lease = i64::from(client.rng.random_range(1..u32::MAX)) << 20 | 0xf_0000 | i64::from(client.index);
-        let (etcd, ttl_ms) = (client.etcd(), unsigned(TTL_SECONDS) * 1_000);
+        let etcd = client.etcd();
+        let ttl_ms = unsigned(TTL_SECONDS) * 1_000;
         let work = async move {
             let granted = etcd.grant(lease, TTL_SECONDS).await?;
             Ok(Answer { ttl_ms: Some(unsigned(granted) * 1_000), ..Answer::default() })
@@ -27,21 +28,27 @@ pub async fn run(mut client: Client) {
         if client.perform(Action::Grant { lease, ttl_ms }, work).await.is_none() {
             continue;
         }
+
         let key = format!("lease/{lease:x}");
-        let (etcd, full) = (client.etcd(), client.key(&key));
+        let etcd = client.etcd();
+        let full = client.key(&key);
         let work =
             async move { Ok(Answer { revision: Some(etcd.put(&full, lease, lease).await?), ..Answer::default() }) };
         client.perform(Action::Attach { key: key.clone(), lease }, work).await;
+
         for _ in 0..client.rng.random_range(0..6) {
             look(&mut client, &key).await;
             renew(&mut client, lease).await;
             client.rest(POLL_INTERVAL * 2).await;
         }
+
         if client.rng.random_bool(0.3) {
             let etcd = client.etcd();
             let work = async move { etcd.revoke(lease).await.map(|()| Answer::default()) };
             client.perform(Action::Revoke { lease }, work).await;
         }
+
+        // Polls until the key is gone, so that the checker sees when the lease ended.
         for _ in 0..LOOKS_MAX {
             if !client.goes_on() || look(&mut client, &key).await == Some(false) {
                 break;
@@ -52,7 +59,8 @@ pub async fn run(mut client: Client) {
 }
 
 async fn look(client: &mut Client, key: &str) -> Option<bool> {
-    let (etcd, full) = (client.etcd(), client.key(key));
+    let etcd = client.etcd();
+    let full = client.key(key);
     let work = async move {
         let (kv, revision) = etcd.get(&full).await?;
         Ok(Answer { present: Some(kv.is_some()), revision: Some(revision), ..Answer::default() })

@@ -22,6 +22,7 @@ pub async fn run(mut client: Client) {
         let key = format!("r{epoch}-{}", client.rng.random_range(0..KEYS));
         let full = client.key(&key);
         let etcd = client.etcd();
+
         match client.rng.random_range(0..100) {
             0..50 => {
                 let work = async move {
@@ -41,7 +42,8 @@ pub async fn run(mut client: Client) {
                 }
             }
             82..98 => {
-                let (from, to) = (seen.get(&key).copied().flatten(), client.new_value());
+                let from = seen.get(&key).copied().flatten();
+                let to = client.new_value();
                 let work = async move {
                     let compare = from.map_or_else(|| created_at(&full, 0), |from| has_value(&full, from));
                     let put = put_op(&full, to.to_string());
@@ -50,6 +52,7 @@ pub async fn run(mut client: Client) {
                     if response.succeeded {
                         return Ok(Answer { swapped: Some(true), revision, ..Answer::default() });
                     }
+
                     let found = response.responses.into_iter().find_map(|response| match response.response? {
                         Response::ResponseRange(range) => Some(range.kvs.first().and_then(number)),
                         _ => None,

@@ -21,9 +21,11 @@ pub async fn run(mut client: Client) {
         let epoch = client.recorder.now() / EPOCH;
         if client.index == 0 {
             reads += 1;
+
             // Every other read is of the set before: nothing may vanish from it later.
             let set = format!("s{}", epoch.saturating_sub(reads % 2));
-            let (etcd, prefix) = (client.etcd(), client.key(&format!("{set}/")));
+            let etcd = client.etcd();
+            let prefix = client.key(&format!("{set}/"));
             let work = async move {
                 let elements = etcd.list(&prefix).await?.iter().filter_map(number).collect();
                 Ok(Answer { elements: Some(elements), ..Answer::default() })
@@ -31,8 +33,10 @@ pub async fn run(mut client: Client) {
             client.perform(Action::ReadSet { set }, work).await;
             client.rest(READ_PAUSE).await;
         } else {
-            let (set, element) = (format!("s{epoch}"), client.new_value());
-            let (etcd, key) = (client.etcd(), client.key(&format!("{set}/{element}")));
+            let set = format!("s{epoch}");
+            let element = client.new_value();
+            let etcd = client.etcd();
+            let key = client.key(&format!("{set}/{element}"));
             let work = async move {
                 let revision = Some(etcd.put(&key, element, 0).await?);
                 Ok(Answer { revision, ..Answer::default() })

@@ -40,7 +40,8 @@ pub async fn run(client: Client) {
 async fn write(mut client: Client) {
     while client.goes_on() {
         let key = format!("{FOLDER}{}-{}", client.recorder.now() / EPOCH, client.rng.random_range(0..KEYS));
-        let (etcd, full) = (client.etcd(), client.key(&key));
+        let etcd = client.etcd();
+        let full = client.key(&key);
         if client.rng.random_range(0..10) == 0 {
             let work = async move { Ok(Answer { revision: Some(etcd.delete(&full).await?), ..Answer::default() }) };
             client.perform(Action::Delete { key }, work).await;
@@ -50,6 +51,7 @@ async fn write(mut client: Client) {
                 async move { Ok(Answer { revision: Some(etcd.put(&full, value, 0).await?), ..Answer::default() }) };
             client.perform(Action::Write { key, value }, work).await;
         }
+
         client.rest(WRITE_PAUSE).await;
     }
 }
@@ -69,22 +71,26 @@ async fn watch(mut client: Client) {
                 }
             },
         };
+
         next = Some(session(&mut client, &name, from).await);
         client.move_on();
         client.rest(WRITE_PAUSE).await;
     }
 }
 
-/// One watch until it ends for whatever reason; where to resume.
+/// Runs one watch until it closes. Returns the revision to resume from.
 async fn session(client: &mut Client, name: &str, from: u64) -> u64 {
     let say = |step: WatchStep| {
         let time = client.recorder.now();
         client.recorder.record(&Event::Watch(WatchMessage { time, watcher: name.to_owned(), step }));
     };
+
     let (requests, receiver) = mpsc::channel(4);
     say(WatchStep::Open { prefix: FOLDER.to_owned(), from, prev_kv: true });
-    let (mut next, mut bookmarks) = (from, 0_u32);
+    let mut next = from;
+    let mut bookmarks = 0_u32;
     let leaves = client.rng.random_range(1..2 * LEAVES_ONE_IN);
+
     let folder = client.key(FOLDER);
     let opening = open(client.etcd(), &folder, from, &requests, receiver);
     let mut stream = match tokio::time::timeout(super::REQUEST_TIMEOUT, opening).await {
@@ -92,6 +98,7 @@ async fn session(client: &mut Client, name: &str, from: u64) -> u64 {
         Ok(Err(status)) => return close(say, next, status.message()),
         Err(_) => return close(say, next, "no answer in time"),
     };
+
     let mut ask = tokio::time::interval(BOOKMARK_PAUSE);
     let mut heard = tokio::time::Instant::now();
     loop {
@@ -107,6 +114,7 @@ async fn session(client: &mut Client, name: &str, from: u64) -> u64 {
             () = client.stop.cancelled() => return close(say, next, "the run ends"),
         };
         heard = tokio::time::Instant::now();
+
         let response = match response {
             Ok(Some(response)) => response,
             Ok(None) => return close(say, next, "the stream ended"),
@@ -121,6 +129,7 @@ async fn session(client: &mut Client, name: &str, from: u64) -> u64 {
             }
             return close(say, next, &response.cancel_reason);
         }
+
         if response.created {
             continue;
         }
@@ -133,6 +142,7 @@ async fn session(client: &mut Client, name: &str, from: u64) -> u64 {
             next = events.iter().map(|event| event.mod_revision + 1).max().unwrap_or(next).max(next);
             say(WatchStep::Events { revision, events });
         }
+
         if bookmarks >= leaves {
             return close(say, next, "it moves to another member");
         }

@@ -8,14 +8,17 @@ use crate::{
 /// Whether every read of all accounts shows the same accounts and total as the first, and no account below zero.
 pub fn check(history: &History) -> Verdict {
     let mut violations = Vec::new();
-    let (mut transfers, mut reads) = (0, 0);
+    let mut transfers = 0;
+    let mut reads = 0;
     let mut first: Option<(&Operation, i64, usize)> = None;
+
     for operation in &history.operations {
         match &operation.action {
             Action::Transfer { .. } => transfers += 1,
             Action::ReadAccounts => {
                 let Some(balances) = operation.answer().and_then(|answer| answer.balances.as_ref()) else { continue };
                 reads += 1;
+
                 let total: i64 = balances.values().sum();
                 let (begin, expected, accounts) = *first.get_or_insert((operation, total, balances.len()));
                 if total != expected || balances.len() != accounts {
@@ -23,6 +26,7 @@ pub fn check(history: &History) -> Verdict {
                         format!("{accounts} accounts held {expected} together, now {} hold {total}", balances.len());
                     violations.push(Violation::of("total-changed", explanation, &[begin, operation]));
                 }
+
                 if let Some((name, balance)) = balances.iter().find(|(_, balance)| **balance < 0) {
                     let explanation = format!("account {name} holds {balance}");
                     violations.push(Violation::of("negative-balance", explanation, &[operation]));
@@ -31,6 +35,7 @@ pub fn check(history: &History) -> Verdict {
             _ => {}
         }
     }
+
     Verdict::new("bank", transfers + reads, format!("{transfers} transfers, {reads} reads"), violations)
 }
 

@@ -31,6 +31,7 @@ pub fn check(history: &History) -> Verdict {
             _ => {}
         }
     }
+
     let violations: Vec<_> = counters.iter().flat_map(|(name, counter)| judge(name, counter)).collect();
     let increments: usize = counters.values().map(|counter| counter.increments.len()).sum();
     let reads: usize = counters.values().map(|counter| counter.reads.len()).sum();
@@ -44,10 +45,10 @@ impl Sums {
     fn new(mut items: Vec<(u64, i64)>) -> Self {
         items.sort_unstable();
         let mut sum = 0;
-        items.iter_mut().for_each(|(_, by)| {
+        for (_, by) in &mut items {
             sum += *by;
             *by = sum;
-        });
+        }
         Self(items)
     }
 
@@ -65,6 +66,7 @@ fn judge(name: &str, counter: &Counter<'_>) -> Vec<Violation> {
     };
     let done = (sums(true, Operation::effective_until), sums(false, Operation::effective_until));
     let begun = (sums(true, |operation| operation.invoked), sums(false, |operation| operation.invoked));
+
     let wrong = counter.reads.iter().filter_map(|(read, value)| {
         let end = read.effective_until().saturating_add(1);
         let low = done.0.before(read.invoked) + begun.1.before(end);
@@ -72,6 +74,7 @@ fn judge(name: &str, counter: &Counter<'_>) -> Vec<Violation> {
         if (low..=high).contains(value) {
             return None;
         }
+
         let anomaly = if *value < low { "lost-increment" } else { "invented-increment" };
         let explanation = format!("{name} read as {value}, but it can only lie between {low} and {high}");
         let before = counter.increments.iter().rev().filter(|(operation, _)| operation.invoked < read.invoked);

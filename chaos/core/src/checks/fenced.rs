@@ -52,6 +52,7 @@ fn judge_all(history: &History, checker: &str, part: impl Fn(&Action) -> Option<
         let Some((name, part)) = part(&operation.action) else { continue };
         let holders = all.entry(name).or_default();
         holders.looked_at += 1;
+
         let Some(answer) = operation.answer() else { continue };
         match part {
             Part::Take => holders.taken.extend(answer.token.map(|token| (operation, token))),
@@ -59,6 +60,7 @@ fn judge_all(history: &History, checker: &str, part: impl Fn(&Action) -> Option<
             Part::Write(token) => holders.writes.extend(answer.revision.map(|at| (operation, token, at))),
         }
     }
+
     let mut violations = Vec::new();
     for (name, holders) in &mut all {
         holders.taken.sort_by_key(|(operation, _)| operation.effective_until());
@@ -67,6 +69,7 @@ fn judge_all(history: &History, checker: &str, part: impl Fn(&Action) -> Option<
         violations.extend(write_order(name, &holders.writes));
         violations.extend(late_writes(name, holders));
     }
+
     let looked_at = all.values().map(|holders| holders.looked_at).sum();
     let taken: usize = all.values().map(|holders| holders.taken.len()).sum();
     let writes: usize = all.values().map(|holders| holders.writes.len()).sum();
@@ -78,6 +81,7 @@ fn token_order(name: &str, taken: &[(&Operation, u64)]) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut tokens: BTreeMap<u64, &Operation> = BTreeMap::new();
     let mut highest: Vec<(u64, &Operation)> = Vec::with_capacity(taken.len());
+
     for (operation, token) in taken {
         if let Some(other) = tokens.insert(*token, operation) {
             found.push(Violation::of(
@@ -86,11 +90,13 @@ fn token_order(name: &str, taken: &[(&Operation, u64)]) -> Vec<Violation> {
                 &[other, operation],
             ));
         }
+
         let before = taken[..highest.len()].partition_point(|(other, _)| other.effective_until() < operation.invoked);
         if let Some((high, other)) = before.checked_sub(1).map(|last| highest[last]).filter(|(high, _)| high > token) {
             let explanation = format!("{name} gave token {token} after it had given {high}");
             found.push(Violation::of("token-falls", explanation, &[other, operation]));
         }
+
         let last = highest.last().copied().unwrap_or((*token, operation));
         highest.push(if last.0 > *token { last } else { (*token, operation) });
     }
@@ -117,6 +123,7 @@ fn write_order(name: &str, writes: &[(&Operation, u64, u64)]) -> Vec<Violation> 
 
 fn late_writes(name: &str, holders: &Holders<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
+
     // Highest token among the acquisitions that had ended, in order of their end.
     let mut highest: Vec<(u64, u64, &Operation)> = Vec::with_capacity(holders.taken.len());
     for (operation, token) in &holders.taken {
@@ -124,6 +131,7 @@ fn late_writes(name: &str, holders: &Holders<'_>) -> Vec<Violation> {
         let (token, by) = if last.0 > *token { last } else { (*token, *operation) };
         highest.push((operation.effective_until(), token, by));
     }
+
     for (write, token, _) in &holders.writes {
         let ended = highest.partition_point(|(end, ..)| *end < write.invoked);
         if let Some((_, newer, by)) = ended.checked_sub(1).map(|last| highest[last]).filter(|(_, high, _)| high > token)
@@ -131,6 +139,7 @@ fn late_writes(name: &str, holders: &Holders<'_>) -> Vec<Violation> {
             let explanation = format!("a write under token {token} of {name} landed though {newer} held it");
             found.push(Violation::of("deposed-writer", explanation, &[by, write]));
         }
+
         let given = holders.given.iter().find(|(given, of)| of == token && given.effective_until() < write.invoked);
         if let Some((given, _)) = given {
             let explanation = format!("a write under token {token} of {name} landed after its release");

@@ -46,6 +46,7 @@ pub fn check(history: &History) -> Verdict {
             _ => {}
         }
     }
+
     let nothing = Lease::default();
     let served = Served::of(history);
     let violations: Vec<_> = looks
@@ -56,6 +57,7 @@ pub fn check(history: &History) -> Verdict {
             if *present { too_late(key, lease, (attach, look), &served) } else { too_early(key, lease, attach, look) }
         })
         .collect();
+
     let summary = format!("{} leases, {} keys, {} looks", leases.len(), attached.len(), looks.len());
     Verdict::new("lease", looks.len(), summary, violations)
 }
@@ -73,12 +75,14 @@ fn too_early(key: &str, lease: &Lease<'_>, attach: &Operation, look: &Operation)
     if !was_there || may_be_revoked {
         return None;
     }
+
     // A renewal that was answered found the lease alive, whenever it was answered.
     let renewal = lease
         .renewals
         .iter()
         .filter(|renewal| matches!(renewal.outcome, Outcome::Ok(_)) && granted(renewal, lease) > 0)
         .find(|renewal| renewal.invoked.saturating_add(granted(renewal, lease)) > looked)?;
+
     let explanation =
         format!("{key} is gone though its lease was renewed for {} ms", granted(renewal, lease) / 1_000_000);
     Some(Violation::of("gone-early", explanation, &[attach, renewal, look]))
@@ -115,6 +119,7 @@ fn too_late(
         let explanation = format!("{key} is there though its lease was revoked");
         return Some(Violation::of("outlived-revocation", explanation, &[attach, revocation, look]));
     }
+
     let begun = lease.renewals.iter().filter(|renewal| renewal.invoked <= look.effective_until());
     let deadline = |renewal: &&&Operation| {
         let until = renewal.completed.unwrap_or(u64::MAX);
@@ -125,6 +130,7 @@ fn too_late(
     if over.saturating_add(LATE_MAX) >= look.invoked || served.between(over, look.invoked) <= LATE_MAX {
         return None;
     }
+
     let explanation = format!("{key} is there {} ms after its lease ended", (look.invoked - over) / 1_000_000);
     Some(Violation::of("outlived-lease", explanation, &[attach, last, look]))
 }

@@ -19,6 +19,7 @@ pub fn check(history: &History) -> Verdict {
     let listened = history.outputs.iter().filter(|output| output.panic.is_none()).count();
     let told = history.outputs.iter().filter_map(|output| Some((output, output.panic.as_ref()?)));
     let unexplained = told.filter(|(output, line)| !is_exit_by_fault(history, output, line));
+
     let violations = unexplained.map(|(output, panic)| {
         let (anomaly, label) = if panic.contains(CHILD_EXITED) { ("exit", "exited") } else { ("panic", "panicked") };
         let bar = Bar {
@@ -31,6 +32,7 @@ pub fn check(history: &History) -> Verdict {
         let explanation = format!("{}: {panic}", output.host);
         Violation { anomaly: anomaly.to_owned(), explanation, timeline: Timeline::new(vec![bar]) }
     });
+
     Verdict::new("panics", listened, format!("the output of {listened} hosts"), violations.collect())
 }
 

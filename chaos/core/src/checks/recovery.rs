@@ -20,6 +20,7 @@ pub fn check(history: &History) -> Verdict {
     let answered = history.operations.iter().filter(|operation| operation.answer().is_some());
     let mut answers: Vec<u64> = answered.filter_map(|operation| operation.completed).collect();
     answers.sort_unstable();
+
     let mut looked_at = 0;
     let mut violations = Vec::new();
     for (index, fault) in history.faults.iter().enumerate().filter(|(_, fault)| fault.phase == FaultPhase::End) {
@@ -28,10 +29,12 @@ pub fn check(history: &History) -> Verdict {
             continue;
         }
         looked_at += 1;
+
         let within = answers.iter().copied().filter(|time| (fault.time..quiet).contains(time));
         let marks: Vec<u64> = [fault.time].into_iter().chain(within).chain([quiet]).collect();
         let silences = marks.windows(2).map(|pair| (pair[0], pair[1])).filter(|(from, to)| to - from >= RECOVERY_MAX);
         let Some(asked) = silences.filter_map(|(from, to)| in_vain(history, from, to)).next() else { continue };
+
         let seconds = |time: u64| time / 1_000_000_000;
         let explanation = format!(
             "{} requests were made in {} s, {} s after {} ({}) was healed, and none was answered",
@@ -43,6 +46,7 @@ pub fn check(history: &History) -> Verdict {
         );
         violations.push(Violation::of("not-recovered", explanation, &asked[..asked.len().min(SHOWN_MAX)]));
     }
+
     Verdict::new("recovery", looked_at, format!("{looked_at} faults with time to recover from"), violations)
 }
 
@@ -52,6 +56,7 @@ fn in_vain(history: &History, from: u64, to: u64) -> Option<Vec<&Operation>> {
     let is_asked = |operation: &&Operation| {
         (from..to).contains(&operation.invoked) && !matches!(operation.action, Action::Await { .. })
     };
+
     let mut asked: Vec<&Operation> = Vec::new();
     let mut until = from;
     for operation in history.operations.iter().filter(is_asked) {
@@ -89,7 +94,8 @@ mod tests {
     fn judged(operations: Vec<Operation>, faults: &[(FaultPhase, u64)]) -> Judgement {
         let mut history = history(operations);
         let fault = |(phase, seconds): &(FaultPhase, u64)| {
-            let (name, detail) = ("power-loss-all".to_owned(), "m1 m2 m3".to_owned());
+            let name = "power-loss-all".to_owned();
+            let detail = "m1 m2 m3".to_owned();
             Fault { time: seconds * SECOND, id: 1, name, phase: *phase, detail }
         };
         history.faults = faults.iter().map(fault).collect();

@@ -15,12 +15,18 @@ pub fn check(history: &History) -> Verdict {
         let Some(answer) = operation.answer() else { continue };
         // An object's own revision, which may be old, for a read or for an update that changed nothing.
         let of_object = matches!(operation.action, Action::Get { .. } | Action::Update { .. } | Action::LetGo { .. });
-        let revision = answer.revision.filter(|_| !of_object && !matches!(operation.action, Action::Txn { .. }));
-        known.extend(revision.map(|revision| (operation, revision, advances(operation))));
+        if let Some(revision) = answer.revision
+            && !of_object
+            && !matches!(operation.action, Action::Txn { .. })
+        {
+            known.push((operation, revision, advances(operation)));
+        }
     }
+
     let mut violations = unique(&known);
     violations.extend(real_time(&known));
     violations.extend(reads_at_revision(&known));
+
     let writes = known.iter().filter(|(_, _, write)| *write).count();
     let summary = format!("{writes} writes and {} reads with revisions", known.len() - writes);
     Verdict::new("revisions", known.len(), summary, violations)
@@ -52,12 +58,15 @@ fn real_time(known: &[(&Operation, u64, bool)]) -> Vec<Violation> {
     let mut ended: Vec<(u64, u64, &Operation)> =
         known.iter().map(|(operation, revision, _)| (operation.effective_until(), *revision, *operation)).collect();
     ended.sort_by_key(|(end, revision, _)| (*end, *revision));
+
     // The highest revision up to each end.
     for index in 1..ended.len() {
         if ended[index - 1].1 > ended[index].1 {
-            (ended[index].1, ended[index].2) = (ended[index - 1].1, ended[index - 1].2);
+            ended[index].1 = ended[index - 1].1;
+            ended[index].2 = ended[index - 1].2;
         }
     }
+
     let wrong = known.iter().filter_map(|(operation, revision, write)| {
         let before = ended.partition_point(|(end, ..)| *end < operation.invoked).checked_sub(1)?;
         let (_, highest, by) = ended[before];
@@ -85,17 +94,20 @@ fn reads_at_revision(known: &[(&Operation, u64, bool)]) -> Vec<Violation> {
             registers.entry(key).or_default().insert(*revision, (value, operation));
         }
     }
+
     let written: HashMap<(&str, i64), u64> = registers
         .iter()
         .flat_map(|(key, changes)| changes.iter().map(move |(at, (value, _))| (*key, *value, *at)))
         .filter_map(|(key, value, at)| Some(((key, value?), at)))
         .collect();
+
     let mut found = Vec::new();
     for (operation, revision, _) in known {
         let Action::Read { key } = &operation.action else { continue };
         let Some(changes) = registers.get(key.as_str()) else { continue };
         let value = operation.answer().and_then(|answer| answer.value);
         let Some((at, (last, by))) = changes.range(..=*revision).next_back() else { continue };
+
         // A value without a known revision is an unknown write's, and may have landed anywhere.
         let origin = value.and_then(|value| written.get(&(key.as_str(), value)));
         let stale = *last != value && origin.is_some_and(|origin| origin < at);

@@ -29,10 +29,12 @@ pub fn check(history: &History) -> Verdict {
             _ => {}
         }
     }
+
     let mut violations = Vec::new();
     for (name, set) in &mut sets {
         violations.extend(judge(name, set));
     }
+
     let added: usize = sets.values().map(|set| set.added.len()).sum();
     let reads: usize = sets.values().map(|set| set.reads.len()).sum();
     Verdict::new("set", added + reads, format!("{added} elements, {reads} reads"), violations)
@@ -43,6 +45,7 @@ fn judge(name: &str, set: &mut Set<'_>) -> Vec<Violation> {
     // The earliest read that showed an element, by when it ended.
     let mut shown: HashMap<i64, &Operation> = HashMap::new();
     set.reads.sort_by_key(|(read, _)| read.effective_until());
+
     for (read, elements) in &set.reads {
         let there: HashSet<i64> = elements.iter().copied().collect();
         let mut lost: Vec<_> = set
@@ -56,6 +59,7 @@ fn judge(name: &str, set: &mut Set<'_>) -> Vec<Violation> {
             let seen = shown.get(*element).copied();
             found.push(violation("lost-element", explanation, [Some(**add), seen, Some(*read)]));
         }
+
         for element in &there {
             let add = set.added.get(element).copied();
             if add.is_none_or(|add| add.failed() || add.invoked > read.effective_until()) {
@@ -64,6 +68,7 @@ fn judge(name: &str, set: &mut Set<'_>) -> Vec<Violation> {
             }
             shown.entry(*element).or_insert(read);
         }
+
         if there.len() < elements.len() {
             let explanation = format!("{name} shows an element twice");
             found.push(violation("duplicate-element", explanation, [None, None, Some(*read)]));

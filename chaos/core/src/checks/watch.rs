@@ -33,11 +33,13 @@ pub fn check(history: &History) -> Verdict {
     let mut violations = Vec::new();
     let sessions = sessions(history, &mut violations);
     let truth = truth(&sessions, &mut violations);
+
     let compacted = history.operations.iter().filter_map(|operation| match operation.action {
         Action::Compact { revision } if !operation.failed() => Some(revision),
         _ => None,
     });
     let compacted = compacted.max().unwrap_or(0);
+
     for session in &sessions {
         missing(session, &truth, &mut violations);
         versions(session, &mut violations);
@@ -46,29 +48,38 @@ pub fn check(history: &History) -> Verdict {
         }
     }
     unseen_writes(history, &sessions, &truth, &mut violations);
+
     let events: usize = sessions.iter().map(|session| session.events.len()).sum();
     let watchers: HashSet<_> = history.watches.iter().map(|message| &message.watcher).collect();
     let summary = format!("{} watchers, {} sessions, {events} events", watchers.len(), sessions.len());
     Verdict::new("watch", sessions.len(), summary, violations)
 }
 
-/// Cuts each watcher's messages into sessions, and judges their order.
+/// Splits each watcher's messages into sessions, and checks their order.
 fn sessions<'history>(history: &'history History, violations: &mut Vec<Violation>) -> Vec<Session<'history>> {
     let mut open: HashMap<&str, Session<'_>> = HashMap::new();
     let mut done = Vec::new();
-    // How far each watcher was told, by which message.
+    // The revision that each watcher has reached, and the message that took it there.
     let mut told: HashMap<&str, (u64, &WatchMessage)> = HashMap::new();
+
     for message in &history.watches {
         let name = message.watcher.as_str();
         if let Some(session) = open.get(name) {
             told.insert(name, (session.complete_to, session.last));
         }
+
         match &message.step {
             WatchStep::Open { prefix, from, prev_kv } => {
                 backwards(name, message, *from, &told, violations);
-                let (events, complete_to) = (Vec::new(), from.saturating_sub(1));
-                let (from, prev_kv) = (*from, *prev_kv);
-                let session = Session { opened: message, prefix, from, prev_kv, events, complete_to, last: message };
+                let session = Session {
+                    opened: message,
+                    prefix,
+                    from: *from,
+                    prev_kv: *prev_kv,
+                    events: Vec::new(),
+                    complete_to: from.saturating_sub(1),
+                    last: message,
+                };
                 done.extend(open.insert(name, session));
             }
             WatchStep::Events { events, .. } => {
@@ -85,6 +96,7 @@ fn sessions<'history>(history: &'history History, violations: &mut Vec<Violation
             WatchStep::Compacted { .. } | WatchStep::Close { .. } => done.extend(open.remove(name)),
         }
     }
+
     done.extend(open.into_values());
     done.sort_by_key(|session| session.opened.time);
     done
@@ -114,6 +126,7 @@ fn receive<'history>(
         let before = session.events.last().map_or(session.opened, |(_, message)| *message);
         let twice = session.events.iter().rev().take_while(|(seen, _)| seen.mod_revision >= event.mod_revision);
         let twice = twice.into_iter().any(|(seen, _)| seen.mod_revision == event.mod_revision && seen.key == event.key);
+
         let flaw = if twice {
             Some(("watch-duplicate", "came twice".to_owned()))
         } else if event.mod_revision < session.from {
@@ -131,11 +144,13 @@ fn receive<'history>(
             let explanation = format!("{} at revision {} {how}", event.key, event.mod_revision);
             violations.push(violation(anomaly, explanation, &[before, message]));
         }
+
         if position > 0 || event.mod_revision > last {
             last = last.max(event.mod_revision);
         }
         session.events.push((event, message));
     }
+
     session.complete_to = last;
     session.last = message;
 }
@@ -156,11 +171,12 @@ fn truth<'history>(sessions: &[Session<'history>], violations: &mut Vec<Violatio
     truth
 }
 
-/// What others saw in a session's reach, and it did not.
+/// Events in a session's key and revision range that only other watchers received.
 fn missing(session: &Session<'_>, truth: &Truth<'_>, violations: &mut Vec<Violation>) {
     if session.complete_to < session.from {
         return;
     }
+
     let got: HashSet<(u64, &str)> = session.events.iter().map(|(event, _)| (event.mod_revision, &*event.key)).collect();
     let due = truth.range((session.from, "")..(session.complete_to + 1, ""));
     for ((revision, key), seen) in due.filter(|((_, key), _)| key.starts_with(session.prefix)) {
@@ -182,10 +198,11 @@ fn versions(session: &Session<'_>, violations: &mut Vec<Violation>) {
         let Some((before, earlier)) = before.filter(|(before, _)| before.mod_revision < event.mod_revision) else {
             continue;
         };
-        // The Kubernetes API tells no versions.
+        // Kubernetes watch events carry no key version.
         if before.version == 0 && event.version == 0 {
             continue;
         }
+
         let fits = match (&before.value, &event.value) {
             (_, None) => before.value.is_some(),
             (None, Some(_)) => event.version == 1 && event.create_revision == event.mod_revision,
@@ -208,6 +225,7 @@ fn previous(session: &Session<'_>, truth: &Truth<'_>, compacted: u64, violations
     for ((revision, key), seen) in truth {
         keys.entry(key).or_default().insert(*revision, seen.event);
     }
+
     for (event, message) in &session.events {
         let before = keys.get(event.key.as_str()).and_then(|key| key.range(..event.mod_revision).next_back());
         let created = event.value.is_some() && event.version == 1;
@@ -225,6 +243,7 @@ fn previous(session: &Session<'_>, truth: &Truth<'_>, compacted: u64, violations
             }
             _ => None,
         };
+
         if let Some(flaw) = flaw {
             let explanation = format!("{} at {} {flaw}", event.key, event.mod_revision);
             violations.push(violation("watch-previous", explanation, &[message]));
@@ -232,7 +251,7 @@ fn previous(session: &Session<'_>, truth: &Truth<'_>, compacted: u64, violations
     }
 }
 
-/// Acknowledged writes in a session's reach that no watcher was told of, or told otherwise.
+/// Acknowledged writes in a session's range that no watcher received, or received with another value.
 fn unseen_writes(history: &History, sessions: &[Session<'_>], truth: &Truth<'_>, violations: &mut Vec<Violation>) {
     for operation in &history.operations {
         let Some(revision) = operation.answer().and_then(|answer| answer.revision) else { continue };
@@ -241,14 +260,17 @@ fn unseen_writes(history: &History, sessions: &[Session<'_>], truth: &Truth<'_>,
             Action::Create { object } | Action::Update { object, .. } => (object, None),
             _ => continue,
         };
+
         let told = truth.get(&(revision, key.as_str()));
         if told.is_some_and(|seen| seen.event.value.is_some() && (value.is_none() || seen.event.value == value)) {
             continue;
         }
+
         let session = sessions.iter().find(|session| {
             key.starts_with(session.prefix) && session.from <= revision && revision <= session.complete_to
         });
         let Some(session) = session else { continue };
+
         let mut bars = vec![operation.bar(false), bar(session.opened, false), bar(session.last, true)];
         bars.extend(told.map(|seen| bar(seen.message, true)));
         let how = if told.is_some() { "otherwise" } else { "not at all" };

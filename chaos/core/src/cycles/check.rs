@@ -27,6 +27,7 @@ pub fn check(history: &History) -> Verdict {
     for (anomaly, cycle) in cycles(&inferred) {
         violations.push(explain(history, &inferred, anomaly, &cycle));
     }
+
     let count = inferred.transactions.len();
     let summary = format!("{count} transactions over {} lists", inferred.keys.len());
     Verdict::new("serializable", count, summary, violations)
@@ -44,14 +45,18 @@ fn cycles(inferred: &Inferred<'_>) -> Vec<(String, Vec<Hop>)> {
                 Kind::ReadWrite => anomaly == "G-single" || anomaly == "G2",
                 Kind::RealTime | Kind::Moment => real_time,
             };
+
             for part in inferred.graph.connected_parts(allowed) {
                 let known = part.iter().any(|node| shown.get(*node).copied().unwrap_or(false));
                 if known || found.len() >= VIOLATIONS_MAX {
                     continue;
                 }
+
                 if let Some(cycle) = shortest_cycle(&inferred.graph, &part, anomaly == "G-single", allowed) {
                     for node in &part {
-                        shown.get_mut(*node).into_iter().for_each(|shown| *shown = true);
+                        if let Some(shown) = shown.get_mut(*node) {
+                            *shown = true;
+                        }
                     }
                     let suffix = if real_time { "-realtime" } else { "" };
                     found.push((format!("{anomaly}{suffix}"), cycle));
@@ -72,11 +77,15 @@ fn shortest_cycle(
     let mut inside = vec![false; part.iter().max().map_or(0, |last| last + 1)];
     let largest = part.iter().flat_map(|node| graph.from(*node)).map(|edge| edge.to + 1).max().unwrap_or(0);
     inside.resize(inside.len().max(largest), false);
-    part.iter().for_each(|node| inside[*node] = true);
+    for node in part {
+        inside[*node] = true;
+    }
+
     let starts = part.iter().flat_map(|node| graph.from(*node).iter().map(|edge| (*node, *edge)));
     let starts = starts
         .filter(|(_, edge)| allowed(edge.kind) && inside[edge.to])
         .filter(|(_, edge)| if single { edge.kind == Kind::ReadWrite } else { edge.kind != Kind::Moment });
+
     let rest = |kind: Kind| allowed(kind) && !(single && kind == Kind::ReadWrite);
     let cycles = starts.take(STARTS_MAX).filter_map(|(node, edge)| {
         let mut cycle = vec![(node, edge)];
@@ -91,6 +100,7 @@ fn explain(history: &History, inferred: &Inferred<'_>, anomaly: String, cycle: &
     // Moments are steps of one rt edge between transactions.
     let start = cycle.iter().position(|(node, _)| is_transaction(*node)).unwrap_or(0);
     let hops = cycle[start..].iter().chain(&cycle[..start]);
+
     let mut involved = Vec::new();
     let mut lines = Vec::new();
     for (node, edge) in hops {
@@ -106,8 +116,10 @@ fn explain(history: &History, inferred: &Inferred<'_>, anomaly: String, cycle: &
             lines.push(format!("T{number} -{}-> next, {reason}", edge.kind.name()));
         }
     }
+
     let count = involved.len();
     let explanation = format!("a cycle of {count} transactions (the last comes before T1): {}", lines.join(" "));
+
     let mut bars = Vec::new();
     for (number, index) in (1..).zip(&involved) {
         let mut bar = history.operations[*index].bar(false);

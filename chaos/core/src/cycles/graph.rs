@@ -71,18 +71,26 @@ impl Graph {
     pub(super) fn connected_parts(&self, allowed: impl Fn(Kind) -> bool) -> Vec<Vec<usize>> {
         const UNSEEN: usize = usize::MAX;
         let count = self.edges.len();
-        let (mut index, mut low, mut on_stack) = (vec![UNSEEN; count], vec![0; count], vec![false; count]);
-        let (mut stack, mut parts, mut next) = (Vec::new(), Vec::new(), 0);
+        let mut index = vec![UNSEEN; count];
+        let mut low = vec![0; count];
+        let mut on_stack = vec![false; count];
+        let mut stack = Vec::new();
+        let mut parts = Vec::new();
+        let mut next = 0;
+
         for root in 0..count {
             let mut work: Vec<(usize, usize)> = if index[root] == UNSEEN { vec![(root, 0)] } else { Vec::new() };
             while let Some((node, edge)) = work.pop() {
                 if edge == 0 {
-                    (index[node], low[node], on_stack[node]) = (next, next, true);
+                    index[node] = next;
+                    low[node] = next;
+                    on_stack[node] = true;
                     stack.push(node);
                     next += 1;
                 } else {
                     low[node] = low[node].min(low[self.edges[node][edge - 1].to]);
                 }
+
                 let mut at = edge;
                 let deeper = loop {
                     let Some(edge) = self.edges[node].get(at) else { break None };
@@ -97,13 +105,16 @@ impl Graph {
                         low[node] = low[node].min(index[edge.to]);
                     }
                 };
+
                 if let Some(child) = deeper {
                     work.push((node, at));
                     work.push((child, 0));
                 } else if low[node] == index[node] {
                     let start = stack.iter().rposition(|other| *other == node).expect("a root is on the stack");
                     let part = stack.split_off(start);
-                    part.iter().for_each(|member| on_stack[*member] = false);
+                    for member in &part {
+                        on_stack[*member] = false;
+                    }
                     if part.len() > 1 {
                         parts.push(part);
                     }
@@ -124,6 +135,7 @@ impl Graph {
         let mut came: Vec<Option<Hop>> = vec![None; self.edges.len()];
         let mut done = vec![false; self.edges.len()];
         let mut queue = VecDeque::from([from]);
+
         while let Some(node) = queue.pop_front() {
             if std::mem::replace(&mut done[node], true) {
                 continue;
@@ -131,6 +143,7 @@ impl Graph {
             if node == to {
                 break;
             }
+
             for edge in self.edges[node].iter().filter(|edge| allowed(edge.kind) && inside[edge.to] && !done[edge.to]) {
                 let free = edge.kind == Kind::Moment;
                 if came[edge.to].is_none() || free {
@@ -139,6 +152,7 @@ impl Graph {
                 if free { queue.push_front(edge.to) } else { queue.push_back(edge.to) }
             }
         }
+
         let mut path = Vec::new();
         let mut node = to;
         while node != from {
@@ -177,7 +191,9 @@ mod tests {
         ]);
         let sorted = |allowed: fn(Kind) -> bool| {
             let mut parts = graph.connected_parts(allowed);
-            parts.iter_mut().for_each(|part| part.sort_unstable());
+            for part in &mut parts {
+                part.sort_unstable();
+            }
             parts.sort();
             parts
         };

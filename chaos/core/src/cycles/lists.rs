@@ -45,11 +45,13 @@ pub(super) fn infer(history: &History) -> Inferred<'_> {
     let mut names: Vec<&str> = Vec::new();
     let mut lists: HashMap<&str, List<'_>> = HashMap::new();
     let mut direct = Vec::new();
+
     for (index, operation) in history.operations.iter().enumerate() {
         let Action::Txn { ops } = &operation.action else { continue };
         let reads = operation.answer().and_then(|answer| answer.reads.as_deref()).unwrap_or_default();
         let mut own: HashMap<&str, Vec<i64>> = HashMap::new();
         let mut seen: HashMap<&str, &[i64]> = HashMap::new();
+
         for (position, step) in ops.iter().enumerate() {
             let list = lists.entry(step.key()).or_insert_with(|| {
                 names.push(step.key());
@@ -67,6 +69,7 @@ pub(super) fn infer(history: &History) -> Inferred<'_> {
                     if before.is_none() || seen.get(key.as_str()).is_some_and(|seen| Some(*seen) != before) {
                         direct.push(internal(key, index));
                     }
+
                     let Some(before) = before else { continue };
                     if seen.insert(key, before).is_none() {
                         list.reads.push(Reads { list: before, by: index });
@@ -75,6 +78,7 @@ pub(super) fn infer(history: &History) -> Inferred<'_> {
             }
         }
     }
+
     build(history, names, &lists, direct)
 }
 
@@ -98,17 +102,20 @@ fn build<'history>(
         let flaws = flaws(history, name, list);
         let consistent = flaws.is_empty();
         direct.extend(flaws);
+
         let order = longest.map_or(&[][..], |read| read.list);
         happened.extend(order.iter().filter_map(|value| list.appended.get(value)));
         if consistent {
             connect(history, number, list, order, &mut edges);
         }
     }
+
     let transactions: Vec<Transaction> = (0..history.operations.len())
         .filter(|index| matches!(history.operations[*index].action, Action::Txn { .. }))
         .filter(|index| history.operations[*index].answer().is_some() || happened.contains(index))
         .collect();
     let nodes: HashMap<_, _> = transactions.iter().enumerate().map(|(node, index)| (*index, node)).collect();
+
     let mut graph = Graph::with_nodes(transactions.len());
     for (from, to, kind, key) in edges {
         if let (Some(from), Some(to)) = (nodes.get(&from), nodes.get(&to)) {
@@ -124,6 +131,7 @@ fn flaws(history: &History, name: &str, list: &List<'_>) -> Vec<Direct> {
     let mut found = Vec::new();
     let mut add = |anomaly, explanation, involved| found.push(Direct { anomaly, explanation, involved });
     let longest = list.reads.iter().max_by_key(|read| read.list.len());
+
     for read in &list.reads {
         let mut once = HashSet::new();
         for value in read.list {
@@ -139,6 +147,7 @@ fn flaws(history: &History, name: &str, list: &List<'_>) -> Vec<Direct> {
                 Some(_) => {}
             }
         }
+
         if let Some(by) = read.list.last().and_then(|value| list.appended.get(value)).filter(|by| **by != read.by) {
             let last = read.list.last().copied();
             if last_append(&history.operations[*by], name) != last {
@@ -146,6 +155,7 @@ fn flaws(history: &History, name: &str, list: &List<'_>) -> Vec<Direct> {
                 add("G1b", explanation, vec![*by, read.by]);
             }
         }
+
         if let Some(longest) = longest.filter(|longest| !longest.list.starts_with(read.list)) {
             let explanation = format!("two reads of {name} diverge: neither is a prefix of the other");
             add("incompatible-order", explanation, vec![read.by, longest.by]);
@@ -169,6 +179,7 @@ fn connect(history: &History, number: u32, list: &List<'_>, order: &[i64], edges
     for pair in order.windows(2) {
         edges.push((by(&pair[0]), by(&pair[1]), Kind::WriteWrite, number));
     }
+
     // Acknowledged appends that no read shows come after every read.
     let in_order: HashSet<_> = order.iter().collect();
     let mut hidden: Vec<Transaction> = list
@@ -178,6 +189,7 @@ fn connect(history: &History, number: u32, list: &List<'_>, order: &[i64], edges
         .map(|(_, by)| *by)
         .collect();
     hidden.sort_unstable();
+
     for read in &list.reads {
         if let Some(last) = read.list.last() {
             edges.push((by(last), read.by, Kind::WriteRead, number));
@@ -187,6 +199,7 @@ fn connect(history: &History, number: u32, list: &List<'_>, order: &[i64], edges
             None => edges.extend(hidden.iter().map(|hidden| (read.by, *hidden, Kind::ReadWrite, number))),
         }
     }
+
     if let Some(last) = order.last() {
         edges.extend(hidden.iter().map(|hidden| (by(last), *hidden, Kind::WriteWrite, number)));
     }
@@ -197,6 +210,7 @@ fn connect_real_time(history: &History, transactions: &[Transaction], graph: &mu
     let until = |node: &usize| history.operations[transactions[*node]].effective_until();
     let mut ended: Vec<usize> = (0..transactions.len()).filter(|node| until(node) != u64::MAX).collect();
     ended.sort_by_key(until);
+
     let mut moments: Vec<(u64, usize)> = Vec::with_capacity(ended.len());
     for node in ended {
         let moment = graph.add_node();
@@ -206,6 +220,7 @@ fn connect_real_time(history: &History, transactions: &[Transaction], graph: &mu
         }
         moments.push((until(&node), moment));
     }
+
     for (node, index) in transactions.iter().enumerate() {
         let before = moments.partition_point(|(time, _)| *time < history.operations[*index].invoked);
         if let Some((_, moment)) = before.checked_sub(1).map(|last| moments[last]) {

@@ -36,6 +36,7 @@ fn describe(action: &Action, answer: &Answer, answered: bool) -> String {
     let show = |value: Option<i64>| value.map_or_else(|| "nothing".to_owned(), |value| value.to_string());
     let told = |value: Option<i64>| if answered { format!(" {}", show(value)) } else { String::new() };
     let number = |value: Option<u64>| value.map_or_else(String::new, |value| format!(" -> {value}"));
+
     match action {
         Action::Read { key } => format!("read {key}{}", told(answer.value)),
         Action::Write { key, value } => format!("write {key} {value}"),

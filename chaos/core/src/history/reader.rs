@@ -53,6 +53,7 @@ pub fn read(source: impl BufRead) -> Result<History, ReadError> {
     if header.xebec_history != FORMAT_VERSION {
         return Err(ReadError::Version { found: header.xebec_history });
     }
+
     let mut building = Building { history: History { header, ..History::default() }, open: HashMap::new() };
     for (index, line) in lines {
         let line = line?;

@@ -28,7 +28,9 @@ impl Default for Limits {
 pub fn check(history: &History, limits: Limits) -> Verdict {
     let keys = partition(history);
     let operations: usize = keys.values().map(Vec::len).sum();
-    let (mut violations, mut undecided) = (Vec::new(), Vec::new());
+
+    let mut violations = Vec::new();
+    let mut undecided = Vec::new();
     for (key, steps) in &keys {
         match search(&tighten(steps), limits.states_max) {
             Found::Order(_) => {}
@@ -36,10 +38,12 @@ pub fn check(history: &History, limits: Limits) -> Verdict {
             Found::GaveUp => undecided.push(*key),
         }
     }
+
     let mut summary = format!("{operations} operations on {} keys", keys.len());
     if !undecided.is_empty() {
         summary += &format!("; gave up on {} after {} states each", undecided.join(", "), limits.states_max);
     }
+
     let mut verdict = Verdict::new("linearizable", operations, summary, violations);
     if verdict.passes() && !undecided.is_empty() {
         verdict.outcome = Judgement::Undecided;
@@ -51,16 +55,20 @@ fn explain(history: &History, key: &str, steps: &[Step], time: u64, limits: Limi
     let (few, stuck) = shrink(steps, time, limits.states_max);
     let operation = |step: &Step| &history.operations[step.source];
     let mut explanation = format!("key {key}: {} of its {} operations already have no order", few.len(), steps.len());
+
     let mut guilty = None;
     if let Some(stuck) = stuck {
         let placed: Vec<_> = stuck.order.iter().map(|index| operation(&few[*index as usize]).describe()).collect();
         let blocked = &few[stuck.step as usize];
         guilty = Some(blocked.source);
-        explanation += &match placed.is_empty() {
-            true => format!("; nothing before it explains \"{}\"", operation(blocked).describe()),
-            false => format!("; after [{}] nothing explains \"{}\"", placed.join(", "), operation(blocked).describe()),
-        };
+        let blocked = operation(blocked).describe();
+        if placed.is_empty() {
+            explanation += &format!("; nothing before it explains \"{blocked}\"");
+        } else {
+            explanation += &format!("; after [{}] nothing explains \"{blocked}\"", placed.join(", "));
+        }
     }
+
     let bars = few.iter().map(|step| operation(step).bar(guilty == Some(step.source)));
     Violation { anomaly: "not-linearizable".to_owned(), explanation, timeline: Timeline::new(bars.collect()) }
 }

@@ -79,6 +79,7 @@ pub(super) fn partition(history: &History) -> BTreeMap<&str, Vec<Step>> {
             let next = u32::try_from(names.len()).expect("fewer than 2^32 operations fit in memory");
             *names.entry(value).or_insert(next)
         };
+
         let steps = keys.entry(key).or_default();
         if let Some(kind) = kind(operation, &mut intern) {
             steps.push(Step { call: operation.invoked, returned: operation.effective_until(), kind, source });
@@ -139,6 +140,7 @@ pub(super) fn tighten(steps: &[Step]) -> Vec<Step> {
             blind_until = blind_until.max(step.returned);
         }
     }
+
     let tightened = steps.iter().filter_map(|step| {
         let mut step = *step;
         if let Some(value) = step.kind.produces() {

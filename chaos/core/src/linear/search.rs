@@ -70,6 +70,7 @@ pub(super) fn search(steps: &[Step], states_max: usize) -> Found {
     let mut seen: HashSet<Place> = HashSet::new();
     let mut stack: Vec<Choice> = Vec::new();
     let mut place = search.start();
+
     loop {
         let Some(blocked) = search.advance(&mut place) else { return Found::Order(search.order) };
         search.remember(&place, blocked);
@@ -81,6 +82,8 @@ pub(super) fn search(steps: &[Step], states_max: usize) -> Found {
             let candidates = search.candidates(&place, blocked);
             stack.push(Choice { place: place.clone(), length: search.order.len(), candidates });
         }
+
+        // Backtracks to the latest choice that has a candidate left.
         loop {
             let Some(choice) = stack.last_mut() else { return search.stuck() };
             search.order.truncate(choice.length);
@@ -103,12 +106,14 @@ impl<'steps> Search<'steps> {
                 timed.push((step.returned, true, index));
             }
         }
+
         // At equal times calls come first: the weaker constraint.
         timed.sort_unstable();
         let moments: Vec<_> = timed
             .iter()
             .map(|(_, is_return, step)| if *is_return { Moment::Return(*step) } else { Moment::Call(*step) })
             .collect();
+
         let mut search = Self {
             steps,
             open: vec![Vec::new(); moments.len()],
@@ -123,8 +128,10 @@ impl<'steps> Search<'steps> {
     }
 
     fn give_slots(&mut self) {
-        let (mut free, mut used) = (Vec::new(), 0);
+        let mut free = Vec::new();
+        let mut used = 0;
         let mut open: Vec<u32> = Vec::new();
+
         for (moment, what) in (0_u32..).zip(&self.moments) {
             match *what {
                 Moment::Call(step) => {
@@ -191,6 +198,7 @@ impl<'steps> Search<'steps> {
             .filter(|step| !self.is_placed(place, *step))
             .filter(|step| !kind(*step).is_pure() && kind(*step).apply(place.value).is_some())
             .collect();
+
         let wanted = kind(blocked).observes();
         candidates.sort_by_key(|step| {
             let helps = *step == blocked || (wanted.is_some() && kind(*step).produces() == wanted);
@@ -205,6 +213,7 @@ impl<'steps> Search<'steps> {
         place.value = kind.apply(place.value).expect("only steps that fit are candidates");
         self.flip(place, step);
         self.order.push(step);
+
         let open = std::mem::take(&mut self.open[place.moment as usize]);
         for &read in &open {
             let kind = self.steps[read as usize].kind;
@@ -223,6 +232,7 @@ impl<'steps> Search<'steps> {
                 place.moment > *moment || (place.moment == *moment && self.order.len() > stuck.order.len())
             }
         };
+
         if farther {
             let time = self.steps[blocked as usize].returned;
             let kept = self.steps.len() <= ORDER_KEPT_STEPS_MAX;

@@ -16,6 +16,7 @@ pub(super) fn shrink(steps: &[Step], time: u64, states_max: usize) -> (Vec<Step>
     let mut kept = cut(steps, time);
     let mut searches = 0;
     let mut chunk = kept.len().div_ceil(2).max(1);
+
     loop {
         let mut removed_any = false;
         let mut at = 0;
@@ -29,6 +30,7 @@ pub(super) fn shrink(steps: &[Step], time: u64, states_max: usize) -> (Vec<Step>
                 at += chunk;
             }
         }
+
         match (chunk, removed_any) {
             (1, false) => break,
             (1, true) => {}
@@ -38,6 +40,7 @@ pub(super) fn shrink(steps: &[Step], time: u64, states_max: usize) -> (Vec<Step>
             break;
         }
     }
+
     // The explanation walks the very steps that are shown, not their tightened form.
     let shown: Vec<Step> = kept.iter().filter(|step| !(step.kind.is_pure() && step.is_unknown())).copied().collect();
     let stuck = match search(&shown, states_max) {
@@ -71,6 +74,8 @@ fn without(steps: &[Step], range: std::ops::Range<usize>) -> Vec<Step> {
             kept.push(*step);
         }
     }
+
+    // Removing a step can orphan others, so this repeats until nothing changes.
     loop {
         let before = gone.len();
         let length = kept.len();

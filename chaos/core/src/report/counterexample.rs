@@ -39,6 +39,7 @@ fn picture(violation: &Violation) -> String {
     let shown = bars.len().min(ROWS_MAX);
     let height = ROW * shown as f64;
     let x = positions(bars);
+
     let mut out = open(height + 20.0, "Minimal counterexample");
     for (row, bar) in bars.iter().take(ROWS_MAX).enumerate() {
         let y = ROW * row as f64;
@@ -53,6 +54,7 @@ fn picture(violation: &Violation) -> String {
             Some(end) => format!("{} · {} · took {}", bar.row, bar.label, length(end - bar.begin)),
             None => format!("{} · {} · outcome unknown", bar.row, bar.label),
         };
+
         write_to(
             &mut out,
             format_args!(
@@ -63,6 +65,7 @@ fn picture(violation: &Violation) -> String {
                 escape(&tip)
             ),
         );
+
         write_to(
             &mut out,
             format_args!(
@@ -72,12 +75,17 @@ fn picture(violation: &Violation) -> String {
                 escape(&bar.row)
             ),
         );
+
+        // The label goes inside the bar if it fits, otherwise on the side that has space.
         let room = bar.label.chars().count() as f64 * LETTER;
-        let (at, anchor) = match () {
-            () if room < end - begin - 8.0 => (begin + 6.0, "start"),
-            () if end + room + 6.0 < WIDTH => (end + 6.0, "start"),
-            () if begin - room - 6.0 > LEFT => (begin - 6.0, "end"),
-            () => (begin + 6.0, "start"),
+        let (at, anchor) = if room < end - begin - 8.0 {
+            (begin + 6.0, "start")
+        } else if end + room + 6.0 < WIDTH {
+            (end + 6.0, "start")
+        } else if begin - room - 6.0 > LEFT {
+            (begin - 6.0, "end")
+        } else {
+            (begin + 6.0, "start")
         };
         write_to(
             &mut out,
@@ -88,6 +96,7 @@ fn picture(violation: &Violation) -> String {
             ),
         );
     }
+
     let (first, last) = violation.timeline.range();
     write_to(
         &mut out,

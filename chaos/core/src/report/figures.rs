@@ -138,9 +138,11 @@ impl Figures {
     pub fn of(history: &History) -> Self {
         let duration = history.end().max(SLICE_MIN);
         let slice = nice_slice(duration);
-        let (reads, writes) = (acknowledgements(history, Class::Read), acknowledgements(history, Class::Write));
+        let reads = acknowledgements(history, Class::Read);
+        let writes = acknowledgements(history, Class::Write);
         let answered = history.operations.iter().filter(|operation| operation.answer().is_some()).count();
         let failed = history.operations.iter().filter(|operation| operation.failed()).count();
+
         Self {
             duration,
             operations: history.operations.len(),
@@ -184,11 +186,12 @@ fn acknowledgements(history: &History, wanted: Class) -> Vec<u64> {
     times
 }
 
-/// The longest silence, from when somebody asked: at the end of a run, clients rest until everything is quiet.
+/// The longest gap between acknowledgements, counted from when a request was pending: clients idle at the end of a run.
 fn longest_wait(history: &History, wanted: Class, acknowledged: &[u64]) -> u64 {
     let asked: Vec<_> = history.operations.iter().filter(|operation| class(&operation.action) == wanted).collect();
     let mut silences: Vec<(u64, u64)> = acknowledged.windows(2).map(|pair| (pair[0], pair[1])).collect();
     silences.sort_unstable_by_key(|(from, to)| std::cmp::Reverse(to - from));
+
     let mut longest = 0;
     for (from, to) in silences {
         if to - from <= longest {
@@ -217,9 +220,12 @@ fn fault_gaps(history: &History, duration: u64, reads: &[u64], writes: &[u64]) -
         let end = end.map_or(duration, |end| end.time);
         let next = begins().map(|other| other.time).find(|time| *time > end).unwrap_or(u64::MAX);
         let until = (end + AFTERMATH).min(next);
-        let (name, detail) = (fault.name.clone(), fault.detail.clone());
+
+        let name = fault.name.clone();
+        let detail = fault.detail.clone();
         let gap = |times: &[u64]| gap_in(times, fault.time, until, next);
-        let (write_gap, read_gap) = (gap(writes), gap(reads));
+        let write_gap = gap(writes);
+        let read_gap = gap(reads);
         let awaited = done.iter().map(|(task, times)| (task.clone(), gap(times))).collect();
         let standstill = longest_standstill(history, fault.time, until);
         FaultGap { name, detail, begin: fault.time, end, write_gap, read_gap, standstill, awaited }
@@ -242,7 +248,10 @@ fn awaited(history: &History) -> BTreeMap<String, Vec<u64>> {
             tasks.entry(task.clone()).or_default().extend(operation.completed);
         }
     }
-    tasks.values_mut().for_each(|times| times.sort_unstable());
+
+    for times in tasks.values_mut() {
+        times.sort_unstable();
+    }
     tasks
 }
 
@@ -265,6 +274,7 @@ fn actions(history: &History) -> BTreeMap<String, Row> {
             Outcome::Unknown(_) => row.2 += 1,
         }
     }
+
     let row = |(answered, failed, unknown)| Row { answered: Distribution::new(answered), failed, unknown };
     latencies.into_iter().map(|(name, figures)| (name, row(figures))).collect()
 }
@@ -278,6 +288,7 @@ fn slices(history: &History, duration: u64, slice: u64) -> Vec<Slice> {
     let mut reads: Vec<Vec<u64>> = vec![Vec::new(); count];
     let mut writes = reads.clone();
     let mut slices = vec![Slice::default(); count];
+
     for operation in &history.operations {
         let at = operation.completed.unwrap_or(operation.invoked) / slice;
         let at = usize::try_from(at).unwrap_or(usize::MAX).min(count - 1);
@@ -289,6 +300,7 @@ fn slices(history: &History, duration: u64, slice: u64) -> Vec<Slice> {
             (Outcome::Unknown(_), _) => slices[at].unknown += 1,
         }
     }
+
     for ((slice, reads), writes) in slices.iter_mut().zip(reads).zip(writes) {
         slice.reads = Distribution::new(reads);
         slice.writes = Distribution::new(writes);

@@ -21,6 +21,7 @@ pub(super) fn strips(figures: &Figures) -> String {
     let right = WIDTH - 40.0;
     let x = |gap: u64| left + (right - left) * gap as f64 / longest as f64;
     let height = STRIP * kinds.len() as f64;
+
     let mut out = open(height + 22.0, "Write gap of every fault");
     for (row, (kind, gaps)) in kinds.iter().enumerate() {
         let y = STRIP * row as f64 + STRIP / 2.0;
@@ -34,6 +35,7 @@ pub(super) fn strips(figures: &Figures) -> String {
                 y + 4.0
             ),
         );
+
         for gap in gaps.values() {
             write_to(
                 &mut out,
@@ -46,10 +48,12 @@ pub(super) fn strips(figures: &Figures) -> String {
             );
         }
     }
+
     write_to(
         &mut out,
         format_args!(r#"<line class="target" x1="{0:.1}" x2="{0:.1}" y1="0" y2="{height:.1}"/>"#, x(TARGET)),
     );
+
     for (value, anchor) in [(0, "middle"), (TARGET, "middle"), (longest, "middle")] {
         let near_target = value == longest && x(longest) - x(TARGET) < 90.0;
         if !near_target {
@@ -79,6 +83,7 @@ pub(super) fn table(figures: &Figures) -> String {
         let cell = |values: &Distribution, percent| {
             format!("<td class=n>{}", values.percentile(percent).map_or_else(|| "–".to_owned(), length))
         };
+
         write_to(&mut out, format_args!("<tr><td>{}<td class=n>{}", escape(kind), writes.count()));
         for percent in [50, 90, 99, 100] {
             out += &cell(&writes, percent);
@@ -95,6 +100,7 @@ pub(super) fn list(figures: &Figures) -> String {
     let mut faults: Vec<_> = figures.faults.iter().collect();
     faults.sort_by_key(|fault| std::cmp::Reverse(fault.write_gap));
     let shown = faults.len().min(LISTED_MAX);
+
     let mut out = format!(
         "<details><summary>The {shown} faults with the longest write gaps</summary><table><thead><tr><th>at<th>fault<th>where\
          <th class=n>lasted<th class=n>write gap<th class=n>read gap<th class=n>machine still</tr></thead><tbody>"

@@ -38,9 +38,11 @@ pub(super) fn faults(faults: &[FaultGap], time: Time) -> String {
     for fault in faults {
         kinds.entry(&fault.name).or_default().push(fault);
     }
+
     let height = LANE * kinds.len() as f64;
     let mut out = open(height + 4.0, "Faults over time");
     out += &time.grid(0.0, height);
+
     for (lane, (name, faults)) in kinds.iter().enumerate() {
         let y = lane as f64 * LANE;
         for fault in faults {
@@ -81,6 +83,7 @@ pub(super) fn standstills(standstills: &[Standstill], time: Time) -> String {
             clock(begin),
             length(still.stolen)
         );
+
         write_to(
             &mut out,
             format_args!(
@@ -90,11 +93,12 @@ pub(super) fn standstills(standstills: &[Standstill], time: Time) -> String {
             ),
         );
     }
+
     label(&mut out, "machine", 0.0);
     out + "</svg>"
 }
 
-/// A lane for each member, filled while somebody said that it led.
+/// A lane for each member, filled while an observer reported it as the leader.
 pub(super) fn leadership(observations: &[Leadership], time: Time) -> String {
     let mut members: BTreeMap<&str, Vec<(u64, u64, u64)>> = BTreeMap::new();
     for (at, observation) in observations.iter().enumerate() {
@@ -107,9 +111,11 @@ pub(super) fn leadership(observations: &[Leadership], time: Time) -> String {
             None => spans.push((observation.time, end, observation.term)),
         }
     }
+
     let height = LANE * members.len() as f64;
     let mut out = open(height + 22.0, "Leadership over time");
     out += &time.grid(0.0, height);
+
     for (lane, (member, spans)) in members.iter().enumerate() {
         let y = lane as f64 * LANE;
         for (begin, end, term) in spans {
@@ -124,6 +130,7 @@ pub(super) fn leadership(observations: &[Leadership], time: Time) -> String {
                     escape(&tip)
                 ),
             );
+
             let text = format!("term {term}");
             if width > text.len() as f64 * LETTER + 8.0 {
                 write_to(
@@ -134,6 +141,7 @@ pub(super) fn leadership(observations: &[Leadership], time: Time) -> String {
         }
         label(&mut out, member, y);
     }
+
     out += &time.labels(height + 16.0);
     out + "</svg>"
 }
@@ -146,7 +154,9 @@ fn label(out: &mut String, text: &str, y: f64) {
     } else {
         text.to_owned()
     };
-    let (x, y) = (LEFT - 6.0, y + 14.0);
+
+    let x = LEFT - 6.0;
+    let y = y + 14.0;
     write_to(
         out,
         format_args!(

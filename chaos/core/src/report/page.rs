@@ -21,6 +21,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
     let time = Time { begin: 0, end: figures.duration };
     let good = verdicts.iter().all(Verdict::passes) && !verdicts.is_empty();
     let title = if good { "Nothing was lost" } else { "Some checks failed" };
+
     let mut out = format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content=\"width=device-width\">\
          <meta name=color-scheme content=\"light dark\"><title>{title}: Xebec chaos, seed {}</title><style>{STYLE}</style><main>",
@@ -28,6 +29,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
     );
     out += &head(history, verdicts, &figures, good);
     out += &verdict_table(verdicts);
+
     let violations =
         || verdicts.iter().flat_map(|verdict| verdict.violations.iter().map(move |found| (verdict, found)));
     if violations().next().is_some() {
@@ -37,6 +39,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
         }
         out += "</section>";
     }
+
     out += &over_time(history, &figures, time);
     if !figures.faults.is_empty() {
         out += "<section><h2>How long nobody could write</h2><p class=hint>For each fault, the longest silence between two \
@@ -46,6 +49,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
         out += &gaps::list(&figures);
         out += "</section>";
     }
+
     let spreads = spread::spreads(history, &figures);
     if !spreads.is_empty() {
         out += "<section><h2>Figures</h2><p class=hint>Of every fault of a kind: the longest time without an acknowledged write, an \
@@ -53,6 +57,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
         out += &spread::table(&spreads);
         out += "</section>";
     }
+
     out += &operations(&figures);
     out += &footer(history);
     out + &format!("</main><div id=tip hidden></div><script>{HOVER}</script></html>\n")
@@ -67,6 +72,7 @@ fn head(history: &History, verdicts: &[Verdict], figures: &Figures, good: bool) 
         (false, true) => ("bad", "Nothing was checked".to_owned()),
         (false, false) => ("bad", format!("Not held: {} of {} checks", verdicts.len() - count, verdicts.len())),
     };
+
     let mut out = format!(
         "<header><p class=brand>Xebec chaos</p><h1 class={class}><span class=mark>{}</span> {sentence}</h1>\
          <p class=lead>{} operations in {} on {}, {} faults.</p>",
@@ -76,6 +82,7 @@ fn head(history: &History, verdicts: &[Verdict], figures: &Figures, good: bool) 
         escape(if header.system.is_empty() { "an unnamed system" } else { &header.system }),
         figures.faults.len(),
     );
+
     out += "<dl class=tiles>";
     let mut tiles = vec![
         ("acknowledged", whole(figures.answered)),
@@ -105,7 +112,9 @@ fn verdict_table(verdicts: &[Verdict]) -> String {
             Judgement::Violated if verdict.violations_total == 1 => ("bad", "✗ 1 violation".to_owned()),
             Judgement::Violated => ("bad", format!("✗ {} violations", verdict.violations_total)),
         };
-        let (name, summary) = (escape(&verdict.checker), escape(&verdict.summary));
+
+        let name = escape(&verdict.checker);
+        let summary = escape(&verdict.summary);
         write_to(
             &mut out,
             format_args!("<tr><td>{name}<td><span class=\"badge {class}\">{text}</span><td>{summary}</tr>"),
@@ -124,6 +133,7 @@ fn over_time(history: &History, figures: &Figures, time: Time) -> String {
              <span class=key><i class=reads></i>reads</span>{band}{note}</span>"
         )
     };
+
     if !figures.faults.is_empty() {
         write_to(&mut out, format_args!("<h3>Faults</h3>{}", lanes::faults(&figures.faults, time)));
     }
@@ -131,12 +141,14 @@ fn over_time(history: &History, figures: &Figures, time: Time) -> String {
         let lane = lanes::standstills(&history.standstills, time);
         write_to(&mut out, format_args!("<h3>Stalls of the machine</h3>{lane}"));
     }
+
     let slice = length(figures.slice);
     write_to(
         &mut out,
         format_args!("<h3>Responses per second {}</h3>{}", legend(false), panels::throughput(figures, time)),
     );
     write_to(&mut out, format_args!("<h3>Latency, by {slice} {}</h3>{}", legend(true), panels::latency(figures, time)));
+
     if history.leaderships.iter().any(|observation| observation.leader.is_some()) {
         write_to(&mut out, format_args!("<h3>Who led</h3>{}", lanes::leadership(&history.leaderships, time)));
     }
@@ -173,6 +185,7 @@ fn footer(history: &History) -> String {
     if !header.command.is_empty() {
         write_to(&mut out, format_args!("<pre>{}</pre>", escape(&header.command)));
     }
+
     out += "<dl class=facts>";
     let facts = [
         ("seed", header.seed.to_string()),

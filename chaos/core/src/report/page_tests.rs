@@ -53,7 +53,8 @@ fn run() -> History {
             history.faults.push(Fault { time, id: death, name, phase, detail: format!("m{}", death % 3 + 1) });
         }
         let leader = Some(format!("m{}", (death + 1) % 3 + 1));
-        let (time, term) = (at + SECOND / 2, death + 2);
+        let time = at + SECOND / 2;
+        let term = death + 2;
         history.leaderships.push(Leadership { time, observer: "any".into(), leader, term });
     }
     history.standstills.push(Standstill { time: 16 * SECOND, took: SECOND / 2, stolen: SECOND / 4 });

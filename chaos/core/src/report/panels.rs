@@ -20,12 +20,14 @@ pub(super) fn throughput(figures: &Figures, time: Time) -> String {
     let highest = figures.slices.iter().flat_map(|slice| [rate(&slice.reads), rate(&slice.writes)]).fold(1.0, f64::max);
     let (top, step) = nice_top(highest);
     let y = |value: f64| TOP + HEIGHT * (1.0 - value / top);
+
     let mut out = panel(figures, time, "Responses per second");
     let mut mark = 0.0;
     while mark <= top {
         rule(&mut out, y(mark), &whole(mark as usize));
         mark += step;
     }
+
     for (class, pick) in [("reads", reads as fn(&Slice) -> &Distribution), ("writes", writes)] {
         let points = figures.slices.iter().map(|slice| Some(y(rate(pick(slice)))));
         line(&mut out, class, "", figures, time, points);
@@ -39,11 +41,13 @@ pub(super) fn latency(figures: &Figures, time: Time) -> String {
     let highest = highest.flatten().max().unwrap_or(0) as f64;
     let decades = (highest / LATENCY_MIN).log10().ceil().max(1.0);
     let y = |value: u64| TOP + HEIGHT * (1.0 - ((value as f64 / LATENCY_MIN).log10() / decades).clamp(0.0, 1.0));
+
     let mut out = panel(figures, time, "Latency");
     for decade in 0..=decades as i32 {
         let value = (LATENCY_MIN * 10_f64.powi(decade)) as u64;
         rule(&mut out, y(value), &length(value));
     }
+
     for (class, pick) in [("reads", reads as fn(&Slice) -> &Distribution), ("writes", writes)] {
         for (percent, dash) in [(50, " dashed"), (99, "")] {
             let points = figures.slices.iter().map(|slice| pick(slice).percentile(percent).map(y));
@@ -77,7 +81,8 @@ fn panel(figures: &Figures, time: Time, title: &str) -> String {
 }
 
 fn rule(out: &mut String, y: f64, label: &str) {
-    let (right, text) = (WIDTH - RIGHT, LEFT - 6.0);
+    let right = WIDTH - RIGHT;
+    let text = LEFT - 6.0;
     write_to(out, format_args!(r#"<line class="grid" x1="{LEFT}" x2="{right}" y1="{y:.1}" y2="{y:.1}"/>"#));
     write_to(
         out,
@@ -94,7 +99,8 @@ fn line(
     time: Time,
     points: impl Iterator<Item = Option<f64>>,
 ) {
-    let (mut path, mut drawing) = (String::new(), false);
+    let mut path = String::new();
+    let mut drawing = false;
     for (index, point) in (0_u64..).zip(points) {
         let x = time.x(index * figures.slice + figures.slice / 2);
         if let Some(y) = point {
@@ -110,7 +116,8 @@ fn hits(figures: &Figures, time: Time) -> String {
     let mut out = String::new();
     for (index, slice) in (0_u64..).zip(&figures.slices) {
         let begin = index * figures.slice;
-        let (x, next) = (time.x(begin), time.x(begin + figures.slice));
+        let x = time.x(begin);
+        let next = time.x(begin + figures.slice);
         let side = |name: &str, values: &Distribution| match (values.percentile(50), values.percentile(99)) {
             (Some(p50), Some(p99)) => {
                 let rate = values.count() as f64 / (figures.slice as f64 / 1e9);
@@ -118,6 +125,7 @@ fn hits(figures: &Figures, time: Time) -> String {
             }
             _ => format!("{name} none"),
         };
+
         let tip = format!(
             "{} · {} · {} · {} failed, {} unknown",
             clock(begin),
@@ -126,6 +134,7 @@ fn hits(figures: &Figures, time: Time) -> String {
             slice.failed,
             slice.unknown
         );
+
         let width = next - x;
         write_to(
             &mut out,

@@ -73,10 +73,13 @@ pub fn summary(runs: &[Results]) -> String {
         sum(|run| run.operations),
         sum(|run| run.violations),
     );
+
     out += "| began | lasted | faults | operations | checks that hold | violations | to repeat it |\n|---|---|---|---|---|---|---|\n";
     for run in runs {
         let Results { run: Header { started, command, .. }, duration, faults, violations, .. } = run;
-        let (operations, held, checks) = (whole(run.operations), run.held(), run.verdicts.len());
+        let operations = whole(run.operations);
+        let held = run.held();
+        let checks = run.verdicts.len();
         write_to(
             &mut out,
             format_args!(
@@ -94,23 +97,29 @@ fn figures_table(runs: &[Results]) -> String {
     for figure in runs.iter().flat_map(|run| &run.figures).filter(|figure| figure.fault != EVERY_FAULT) {
         rows.entry(&figure.fault).or_default().entry(&figure.figure).or_default().extend(&figure.values);
     }
+
     let columns: BTreeSet<&str> = rows.values().flat_map(|row| row.keys().copied()).collect();
     if columns.is_empty() {
         return String::new();
     }
+
     let mut out = "\nSeconds at p50, p90, p99 and maximum; in brackets, the number of faults.\n\n| fault |".to_owned();
-    columns.iter().for_each(|column| write_to(&mut out, format_args!(" {column} |")));
+    for column in &columns {
+        write_to(&mut out, format_args!(" {column} |"));
+    }
     out += "\n|---|";
     out += &"---|".repeat(columns.len());
+
     for (fault, row) in &mut rows {
         write_to(&mut out, format_args!("\n| {fault} |"));
         for column in &columns {
             let values = Distribution::new(row.remove(column).unwrap_or_default());
             let at = |percent| values.percentile(percent).map(|value| format!("{:.2}", value as f64 / SECOND));
-            let told: Vec<_> = [50, 90, 99, 100].into_iter().filter_map(at).collect();
-            match told.is_empty() {
-                true => out += " |",
-                false => write_to(&mut out, format_args!(" {} ({}) |", told.join(" "), values.count())),
+            let percentiles: Vec<_> = [50, 90, 99, 100].into_iter().filter_map(at).collect();
+            if percentiles.is_empty() {
+                out += " |";
+            } else {
+                write_to(&mut out, format_args!(" {} ({}) |", percentiles.join(" "), values.count()));
             }
         }
     }

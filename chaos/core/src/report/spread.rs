@@ -44,6 +44,7 @@ pub fn spreads(history: &History, figures: &Figures) -> Vec<Spread> {
             values.entry((figure.to_owned(), fault.to_owned())).or_default().push(value);
         }
     };
+
     for fault in &figures.faults {
         add("write-gap", &fault.name, fault.write_gap);
         add("read-gap", &fault.name, fault.read_gap);
@@ -55,6 +56,7 @@ pub fn spreads(history: &History, figures: &Figures) -> Vec<Spread> {
         let fault = history.faults.iter().find(|fault| fault.id == measure.fault);
         add(&measure.name, fault.map_or("?", |fault| &fault.name), measure.took);
     }
+
     let spread = |((figure, fault), values): ((String, String), Vec<u64>)| {
         let values = Distribution::new(values);
         let at = |percent| values.percentile(percent).unwrap_or(0);
@@ -84,7 +86,9 @@ pub(super) fn table(spreads: &[Spread]) -> String {
             .to_owned();
     for spread in spreads {
         let [p50, p90, p99, longest] = [spread.p50, spread.p90, spread.p99, spread.longest].map(length);
-        let (figure, fault, count) = (escape(&spread.figure), escape(&spread.fault), spread.count);
+        let figure = escape(&spread.figure);
+        let fault = escape(&spread.fault);
+        let count = spread.count;
         write_to(
             &mut out,
             format_args!(
@@ -114,7 +118,8 @@ mod tests {
         let mut history = history([1, 2, 5, 6].map(awaited).to_vec());
         let fault = |time, phase| Fault { time, id: 1, name: "kill-leader".into(), phase, detail: "m1".into() };
         history.faults = vec![fault(3 * SECOND, FaultPhase::Begin), fault(4 * SECOND, FaultPhase::End)];
-        let (name, detail) = ("catch-up".to_owned(), String::new());
+        let name = "catch-up".to_owned();
+        let detail = String::new();
         history.measures = vec![Measure { time: 6 * SECOND, name, fault: 1, took: 7, detail }];
         let spreads = spreads(&history, &Figures::of(&history));
         let find =

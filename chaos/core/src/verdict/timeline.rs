@@ -51,24 +51,29 @@ impl fmt::Display for Timeline {
         if self.bars.is_empty() {
             return Ok(());
         }
+
         let (first, last) = self.range();
         let scale = |time: u64| {
             let share = (time - first) as u128 * (WIDTH as u128 - 1) / u128::from(last - first);
             usize::try_from(share).unwrap_or(WIDTH - 1).min(WIDTH - 1)
         };
         let names = self.bars.iter().map(|bar| bar.row.chars().count()).max().unwrap_or(0);
+
         writeln!(out, "  from {} to {}", milliseconds(first), milliseconds(last))?;
         for bar in self.bars.iter().take(ROWS_MAX) {
             let mark = if bar.guilty { '>' } else { ' ' };
-            let (begin, end) = (scale(bar.begin), bar.end.map_or(WIDTH - 1, scale));
+            let begin = scale(bar.begin);
+            let end = bar.end.map_or(WIDTH - 1, scale);
             let mut line = vec![' '; WIDTH];
             line[begin..=end].fill('-');
             line[begin] = '|';
             line[end] = if bar.end.is_some() { '|' } else { '>' };
+
             let drawing: String = line.into_iter().collect();
             let end = bar.end.map_or_else(|| "?".to_owned(), milliseconds);
             writeln!(out, "{mark} {:<names$} {drawing} {} [{}, {end}]", bar.row, bar.label, milliseconds(bar.begin))?;
         }
+
         let hidden = self.bars.len().saturating_sub(ROWS_MAX);
         if hidden > 0 { writeln!(out, "  ... and {hidden} more") } else { Ok(()) }
     }
@@ -86,7 +91,8 @@ mod tests {
     #[test]
     fn bars_lie_where_their_times_are() {
         let bar = |row: &str, begin, end, label: &str, guilty| {
-            let (row, label) = (row.to_owned(), label.to_owned());
+            let row = row.to_owned();
+            let label = label.to_owned();
             Bar { row, begin, end, label, guilty }
         };
         let timeline = Timeline::new(vec![

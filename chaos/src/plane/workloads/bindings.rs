@@ -40,11 +40,13 @@ pub(super) fn pod(name: &str, image: &str, scheduler: Option<&str>) -> Value {
 }
 
 async fn race(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
-    let (api, collection) = (client.at(), stage.collection("pods"));
+    let api = client.at();
+    let collection = stage.collection("pods");
     let pod = pod(name, &stage.image, Some(SCHEDULER));
     let action = Action::Create { object: stage.object("pods", name) };
     let work = async move { Ok(told(api.create(&collection, &pod).await)?.0) };
     let Some(uid) = client.perform(action, work).await.and_then(|answer| answer.uid) else { return };
+
     let mut nodes = stage.nodes.clone();
     nodes.shuffle(&mut client.rng);
     let mut rivals = tokio::task::JoinSet::new();
@@ -58,9 +60,11 @@ async fn race(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &st
         rivals.spawn(async move { post(&recorder, &api, action, &path, &binding).await });
     }
     while rivals.join_next().await.is_some() {}
-    // Some stay, to be restarted by nobody.
+
+    // Some pods stay, so that the checker can see that they never restart.
     if client.rng.random_range(0..4) > 0 {
-        let (api, path) = (client.at(), stage.path("pods", name));
+        let api = client.at();
+        let path = stage.path("pods", name);
         let work = async move { told(api.delete(&path).await).map(|_| Answer::default()) };
         client.perform(Action::Remove { object: stage.object("pods", name) }, work).await;
     }

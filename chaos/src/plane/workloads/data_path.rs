@@ -34,15 +34,18 @@ const SERVE: &str = "mkdir -p /tmp/www && echo here > /tmp/www/index.html && exe
 /// What a backend says.
 const SAID: &str = "here";
 
-/// Asks a Service of containers again and again, from where its kube-proxy is. Without containers there is no data path.
+/// Probes a Service from a node's network namespace. Does nothing on a cluster without containers.
 pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let Some(network) = stage.node_network.clone() else { return };
     let Some(address) = prepare(&mut client, &stage).await else { return };
     let service = format!("{}/{NAME}", stage.namespace);
+
+    // Failures are recorded only after the Service has had time to come up.
     let up_by = Instant::now() + UP_MAX;
     while client.goes_on() && Instant::now() < up_by && ask(&network, address).await.is_err() {
         client.rest(PAUSE).await;
     }
+
     while client.goes_on() {
         let action = Action::Probe { service: service.clone() };
         client.perform_within(RESPONSE_TIMEOUT, action, ask(&network, address)).await;
@@ -50,15 +53,17 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     }
 }
 
-/// Makes Deployment and Service, and waits for the backends; the Service's address.
+/// Creates the Deployment and the Service, and waits for the backends. Returns the Service's address.
 async fn prepare(client: &mut Client<ApiClient>, stage: &WorkloadContext) -> Option<SocketAddr> {
     let mut backends = deployment(NAME, &stage.image, REPLICAS);
     backends["spec"]["template"]["spec"]["containers"][0]["command"] = json!(["sh", "-c", SERVE]);
     let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},
         "spec": {"selector": {"app": NAME}, "ports": [{"port": 80, "targetPort": 8080}]}});
+
     establish(client, &stage.collection("deployments"), &backends, |_| true).await?;
     let service = establish(client, &stage.collection("services"), &service, |_| true).await?;
     let address: Ipv4Addr = service.pointer("/spec/clusterIP")?.as_str()?.parse().ok()?;
+
     let object = stage.object("deployments", NAME);
     tokio::select! {
         () = stage.world.until(&object, |facts| facts.converged() && facts.generations.is_some_and(|(_, seen)| seen > 0)) => {}
@@ -68,13 +73,15 @@ async fn prepare(client: &mut Client<ApiClient>, stage: &WorkloadContext) -> Opt
 }
 
 async fn ask(network: &str, address: SocketAddr) -> Result<Answer, Failure> {
-    let (path, (told, answer)) = (format!("/run/netns/{network}"), tokio::sync::oneshot::channel());
+    let path = format!("/run/netns/{network}");
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     // A thread of its own: it stays in the namespace that it enters.
     std::thread::spawn(move || {
-        // Whoever waits for the answer may have given up.
-        drop(told.send(exchange(&path, address)));
+        // The caller may have timed out.
+        drop(sender.send(exchange(&path, address)));
     });
-    match answer.await {
+
+    match receiver.await {
         Ok(Ok(())) => Ok(Answer::default()),
         Ok(Err(error)) => Err(Failure::Refused(format!("{error:#}"))),
         Err(_) => Err(Failure::Refused("the client's thread ended".to_owned())),
@@ -85,9 +92,11 @@ async fn ask(network: &str, address: SocketAddr) -> Result<Answer, Failure> {
 fn exchange(namespace: &str, address: SocketAddr) -> Result<()> {
     let file = File::open(namespace).with_context(|| format!("cannot open {namespace}"))?;
     setns(file, CloneFlags::CLONE_NEWNET).context("cannot enter the namespace")?;
+
     let mut stream = TcpStream::connect_timeout(&address, STEP_MAX).context("no connection")?;
     stream.set_read_timeout(Some(STEP_MAX))?;
     stream.set_write_timeout(Some(STEP_MAX))?;
+
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").context("no request")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).context("no answer")?;

@@ -22,6 +22,7 @@ const TOLERATION_SECONDS: u32 = 2;
 pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let mut round = 0_u64;
     let mut there = vec![None; KEPT as usize];
+
     while client.goes_on() {
         round += 1;
         let slot = client.rng.random_range(0..KEPT) as usize;
@@ -33,7 +34,8 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
                 }
             }
             Some(name) if client.rng.random_range(0..6) == 0 => {
-                let (api, path) = (client.at(), stage.path("deployments", &name));
+                let api = client.at();
+                let path = stage.path("deployments", &name);
                 let work = async move { told(api.delete(&path).await).map(|_| Answer::default()) };
                 if client.perform(Action::Remove { object: stage.object("deployments", &name) }, work).await.is_some() {
                     there[slot] = None;
@@ -45,12 +47,15 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
                 if client.rng.random_range(0..4) == 0 {
                     change["spec"]["template"] = json!({"metadata": {"annotations": {"round": round.to_string()}}});
                 }
-                let (api, path) = (client.at(), stage.path("deployments", &name));
+
+                let api = client.at();
+                let path = stage.path("deployments", &name);
                 let work = async move { Ok(told(api.patch(&path, &change).await)?.0) };
                 let action = Action::Update { object: stage.object("deployments", &name), based_on: None };
                 client.perform(action, work).await;
             }
         }
+
         client.rest(PAUSE * stage.pace).await;
     }
 }
@@ -75,7 +80,8 @@ pub(super) fn deployment(name: &str, image: &str, replicas: u32) -> Value {
 
 async fn create(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) -> bool {
     let replicas = client.rng.random_range(1..=REPLICAS_MAX);
-    let (api, collection) = (client.at(), stage.collection("deployments"));
+    let api = client.at();
+    let collection = stage.collection("deployments");
     let object = deployment(name, &stage.image, replicas);
     let work = async move { Ok(told(api.create(&collection, &object).await)?.0) };
     client.perform(Action::Create { object: stage.object("deployments", name) }, work).await.is_some()

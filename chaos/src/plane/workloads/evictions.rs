@@ -31,9 +31,11 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     {
         return;
     }
+
     let prefix = stage.object("pods", &format!("{NAME}-"));
     let limit = Action::Limit { objects: prefix.clone(), most: None, least: Some(LEAST) };
     client.perform(limit, async { Ok(Answer::default()) }).await;
+
     while client.goes_on() {
         client.rest(PAUSE * stage.pace).await;
         let ready = stage.world.ready_pods(&prefix);
@@ -43,9 +45,11 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
             let name = object.rsplit('/').next().unwrap_or_default();
             let path = format!("{}/eviction", stage.path("pods", name));
             let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
-            let (recorder, action) = (Arc::clone(&client.recorder), Action::Remove { object: object.clone() });
+            let recorder = Arc::clone(&client.recorder);
+            let action = Action::Remove { object: object.clone() };
             rivals.spawn(async move { post(&recorder, &api, action, &path, &eviction).await });
         }
+
         while rivals.join_next().await.is_some() {}
         client.move_on();
     }

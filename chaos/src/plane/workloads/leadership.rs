@@ -29,10 +29,13 @@ const WRITE_PAUSE: Duration = Duration::from_millis(40);
 pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let identity = format!("chaos-{}", client.index);
     prepare(&client, &stage).await;
+
     while client.goes_on() {
-        let (api, name) = (client.at(), identity.clone());
+        let api = client.at();
+        let name = identity.clone();
         let won: Arc<std::sync::Mutex<Option<(Lines, String)>>> = Arc::default();
-        let (place, stop) = (Arc::clone(&won), client.stop.clone());
+        let place = Arc::clone(&won);
+        let stop = client.stop.clone();
         let work = async move {
             let (lines, fence) = tokio::select! {
                 elected = campaign(&api, &name) => elected?,
@@ -42,11 +45,13 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
             *place.lock().expect("the lock is not poisoned") = Some((lines, fence));
             Ok(Answer { token, ..Answer::default() })
         };
+
         let elected = client.perform_within(WAIT_MAX, Action::Campaign { election: ELECTION.into() }, work).await;
         let Some(token) = elected.and_then(|answer| answer.token) else {
             client.rest(WRITE_PAUSE).await;
             continue;
         };
+
         let taken = won.lock().expect("the lock is not poisoned").take();
         if let Some((lines, fence)) = taken {
             lead(&mut client, &stage, lines, &fence, token).await;
@@ -65,11 +70,11 @@ async fn prepare(client: &Client<ApiClient>, stage: &WorkloadContext) {
     }
 }
 
-/// Stands until it is elected; the stream that keeps the leadership, and its fence.
+/// Campaigns until elected. Returns the stream that holds the leadership, and its fencing token.
 async fn campaign(api: &ApiClient, identity: &str) -> Result<(Lines, String), Failure> {
     let refused = |error: String| Failure::Refused(error);
     let path = format!("/xebec.io/v1/leaderships/{ELECTION}?identity={identity}");
-    // A candidate that is never told of its election leads nothing: no campaign without an answer counts.
+    // A candidate that never learns of its election never writes, so a lost response counts as a rejection.
     let mut lines = api.stream(Method::POST, &path).await.map_err(|error| refused(error.to_string()))?;
     loop {
         let line = next(&mut lines).await.map_err(refused)?;
@@ -97,19 +102,24 @@ async fn lead(client: &mut Client<ApiClient>, stage: &WorkloadContext, lines: Li
     let mut lines = Some(lines);
     let walks_away = client.rng.random_range(0..3) == 0;
     let stays = Instant::now() + Duration::from_millis(client.rng.random_range(300..4_000));
-    // One that walks away, or was cut off, goes on for a while: somebody else leads by then.
+    // A deposed leader keeps writing for a while, so that its writes overlap the next leader's term.
     let until = stays + Duration::from_millis(client.rng.random_range(0..3_000));
+
     while client.goes_on() && Instant::now() < until {
         if Instant::now() >= stays && walks_away {
             lines = None;
         }
+
         let value = client.new_value();
-        let (api, path, fence) = (client.at(), stage.path("configmaps", ELECTION), fence.to_owned());
+        let api = client.at();
+        let path = stage.path("configmaps", ELECTION);
+        let fence = fence.to_owned();
         let change = json!({"data": {"value": value.to_string()}});
         let work = async move { Ok(told(api.patch_fenced(&path, &change, &fence).await)?.0) };
         client.perform(Action::Proclaim { election: ELECTION.into(), token, value }, work).await;
+
         if let Some(open) = &mut lines {
-            // Keeps the stream flowing; what it says is no reason to stop here.
+            // Drains the stream and ignores a loss of leadership: the server must reject stale writes.
             drop(tokio::time::timeout(WRITE_PAUSE, open.next()).await);
         } else {
             client.rest(WRITE_PAUSE).await;

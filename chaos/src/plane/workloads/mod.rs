@@ -200,7 +200,7 @@ async fn post(recorder: &Recorder, api: &ApiClient, op: Action, path: &str, obje
     });
 }
 
-/// Creates an object, whatever it takes, and waits until it is as wanted; what it is then. `None`: the run ends.
+/// Creates an object with retries, and returns it once `is_wanted` holds. `None` if the run ends first.
 async fn establish(
     client: &mut Client<ApiClient>,
     collection: &str,
@@ -217,6 +217,7 @@ async fn establish(
         {
             return Some(found);
         }
+
         client.move_on();
         client.rest(ESTABLISH_PAUSE).await;
     }

@@ -41,18 +41,20 @@ fn object(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"round": "0"}})
 }
 
-/// Creates an object; what it has become, if that is known.
+/// Creates an object. `None` if the request was rejected or its outcome is unknown.
 async fn create(client: &mut Client<ApiClient>, stage: &WorkloadContext, object: Value) -> Option<Answer> {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let action = Action::Create { object: stage.object("configmaps", name) };
-    let (api, collection) = (client.at(), stage.collection("configmaps"));
+    let api = client.at();
+    let collection = stage.collection("configmaps");
     let work = async move { Ok(told(api.create(&collection, &object).await)?.0) };
     client.perform(action, work).await
 }
 
 /// A consistent read at another server than the one that was just written through.
 async fn look(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
-    let (api, path) = (client.other(), stage.path("configmaps", name));
+    let api = client.other();
+    let path = stage.path("configmaps", name);
     let work = async move {
         match api.get(&path).await {
             Outcome::Refused(404, _) => Ok(Answer::default()),
@@ -70,7 +72,8 @@ async fn change(
     patch: Value,
     action: Action,
 ) -> bool {
-    let (api, path) = (client.at(), stage.path("configmaps", name));
+    let api = client.at();
+    let path = stage.path("configmaps", name);
     let work = async move { Ok(told(api.patch(&path, &patch).await)?.0) };
     client.perform(action, work).await.is_some()
 }
@@ -82,7 +85,8 @@ async fn update(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &
 
 /// Deletes an object; `action` says what that means for it.
 async fn delete(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str, action: Action) -> bool {
-    let (api, path) = (client.at(), stage.path("configmaps", name));
+    let api = client.at();
+    let path = stage.path("configmaps", name);
     let work = async move {
         match api.delete(&path).await {
             Outcome::Refused(404, _) => Ok(Answer::default()),
@@ -102,12 +106,14 @@ async fn plain(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &s
         known &= update(client, stage, name, round).await;
         look(client, stage, name).await;
     }
+
     if client.rng.random_range(0..3) == 0 {
         return;
     }
     let removal = Action::Remove { object: stage.object("configmaps", name) };
     known &= delete(client, stage, name, removal).await;
     look(client, stage, name).await;
+
     if known && client.rng.random_range(0..4) == 0 {
         create(client, stage, object(name)).await;
         look(client, stage, name).await;
@@ -121,19 +127,21 @@ async fn held(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &st
     if create(client, stage, object).await.is_none() {
         return;
     }
+
     // Only marked: it must still be there.
     let marked = Action::Update { object: stage.object("configmaps", name), based_on: None };
     if !delete(client, stage, name, marked).await {
         return;
     }
     look(client, stage, name).await;
+
     if client.rng.random_range(0..3) > 0 {
         let action = Action::LetGo { object: stage.object("configmaps", name) };
         change(client, stage, name, json!({"metadata": {"finalizers": null}}), action).await;
     }
 }
 
-/// An owner and what must die with it.
+/// An owner with dependents, which the garbage collector must delete after it.
 async fn family(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
     let Some(owner) = create(client, stage, object(name)).await else { return };
     let dependents: Vec<_> = (0..DEPENDENTS).map(|number| format!("{name}-d{number}")).collect();
@@ -143,15 +151,18 @@ async fn family(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &
             json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": owner.uid}]);
         create(client, stage, object).await;
     }
+
     if client.rng.random_range(0..3) == 0 {
         return;
     }
     for dependent in &dependents {
         // From here on the garbage collector may remove it at any time.
-        let (time, process) = (client.recorder.now(), client.recorder.new_process());
+        let time = client.recorder.now();
+        let process = client.recorder.new_process();
         let op = Action::Remove { object: stage.object("configmaps", dependent) };
         client.recorder.record(&Event::Invoke { time, process, op });
     }
+
     let removal = Action::Remove { object: stage.object("configmaps", name) };
     delete(client, stage, name, removal).await;
 }

@@ -52,15 +52,19 @@ async fn wait(
     let process = recorder.new_process();
     let op = Action::Await { task: task.to_owned(), object: object.to_owned() };
     recorder.record(&Event::Invoke { time: recorder.now(), process, op });
+
     let done = tokio::select! {
         () = stage.world.until(object, holds) => true,
         () = stage.deadline.cancelled() => false,
     };
+
     let time = recorder.now();
-    recorder.record(&match done {
-        true => Event::Ok { time, process, result: Answer::default() },
-        false => Event::Fail { time, process, error: "not done when the run ended".to_owned() },
-    });
+    let event = if done {
+        Event::Ok { time, process, result: Answer::default() }
+    } else {
+        Event::Fail { time, process, error: "not done when the run ended".to_owned() }
+    };
+    recorder.record(&event);
     done
 }
 
@@ -70,6 +74,7 @@ async fn schedule(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>, po
         Pods::Run => ("p", PERIOD * stage.pace),
         Pods::SuitNoNode => ("n", PERIOD),
     };
+
     for number in 0_u64.. {
         client.rest(period).await;
         while awaited.try_join_next().is_some() {}
@@ -79,18 +84,24 @@ async fn schedule(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>, po
         if awaited.len() >= AWAITED_MAX {
             continue;
         }
+
         let name = format!("{prefix}{number}");
-        let (api, collection) = (client.at(), stage.collection("pods"));
+        let api = client.at();
+        let collection = stage.collection("pods");
         let mut body = pod(&name, &stage.image, None);
         if pods == Pods::SuitNoNode {
             body["spec"]["nodeSelector"] = json!({"chaos": "nowhere"});
         }
+
         let object = stage.object("pods", &name);
         let work = async move { Ok(told(api.create(&collection, &body).await)?.0) };
         if client.perform(Action::Create { object: object.clone() }, work).await.is_none() {
             continue;
         }
-        let (stage, recorder, api) = (Arc::clone(&stage), Arc::clone(&client.recorder), client.at());
+
+        let stage = Arc::clone(&stage);
+        let recorder = Arc::clone(&client.recorder);
+        let api = client.at();
         awaited.spawn(async move {
             let judged = |facts: &Facts| !facts.node.is_empty() || facts.unschedulable;
             let runs = |facts: &Facts| facts.phase == "Running";
@@ -100,24 +111,27 @@ async fn schedule(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>, po
             remove(&recorder, &stage, &api, &name, object).await;
         });
     }
+
     while awaited.join_next().await.is_some() {}
 }
 
-/// Removes a pod in the end, until somebody takes the request.
+/// Deletes a probe's pod, retrying until the outcome is known or the run ends.
 async fn remove(recorder: &Recorder, stage: &WorkloadContext, api: &ApiClient, name: &str, object: String) {
     let process = recorder.new_process();
     recorder.record(&Event::Invoke { time: recorder.now(), process, op: Action::Remove { object } });
+
     let refusal = loop {
         match api.delete(&stage.path("pods", name)).await {
             Outcome::Unknown(_) | Outcome::Refused(0 | 429, _) => tokio::select! {
                 () = tokio::time::sleep(PERIOD) => {}
                 () = stage.deadline.cancelled() => return,
             },
-            // Gone already: an earlier request was heard.
+            // 404: an earlier attempt succeeded.
             Outcome::Done(_) | Outcome::Refused(404, _) => break None,
             Outcome::Refused(code, status) => break Some(format!("{code} {}", message(&status))),
         }
     };
+
     let time = recorder.now();
     recorder.record(&match refusal {
         None => Event::Ok { time, process, result: Answer::default() },
@@ -130,6 +144,7 @@ async fn reconcile(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let object = stage.object("deployments", name);
     let mut created = false;
     let mut awaited = JoinSet::new();
+
     for number in 0_u64.. {
         client.rest(PERIOD).await;
         while awaited.try_join_next().is_some() {}
@@ -139,15 +154,20 @@ async fn reconcile(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
         if awaited.len() >= AWAITED_MAX {
             continue;
         }
-        let (api, collection, path) = (client.at(), stage.collection("deployments"), stage.path("deployments", name));
+
+        let api = client.at();
+        let collection = stage.collection("deployments");
+        let path = stage.path("deployments", name);
         let generation = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let place = Arc::clone(&generation);
-        let (body, change) =
-            (deployment(name, &stage.image, REPLICAS), json!({"spec": {"progressDeadlineSeconds": 600 + number % 2}}));
-        let action = match created {
-            true => Action::Update { object: object.clone(), based_on: None },
-            false => Action::Create { object: object.clone() },
+        let body = deployment(name, &stage.image, REPLICAS);
+        let change = json!({"spec": {"progressDeadlineSeconds": 600 + number % 2}});
+        let action = if created {
+            Action::Update { object: object.clone(), based_on: None }
+        } else {
+            Action::Create { object: object.clone() }
         };
+
         let work = async move {
             let outcome = if created { api.patch(&path, &change).await } else { api.create(&collection, &body).await };
             let (answer, object) = told(outcome)?;
@@ -161,12 +181,16 @@ async fn reconcile(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
             continue;
         }
         created = true;
+
         let wanted = generation.load(std::sync::atomic::Ordering::Relaxed);
-        let (stage, recorder, object) = (Arc::clone(&stage), Arc::clone(&client.recorder), object.clone());
+        let stage = Arc::clone(&stage);
+        let recorder = Arc::clone(&client.recorder);
+        let object = object.clone();
         awaited.spawn(async move {
             let seen = |facts: &Facts| facts.generations.is_some_and(|(_, observed)| observed >= wanted);
             wait(&recorder, &stage, "reconciled", &object, seen).await;
         });
     }
+
     while awaited.join_next().await.is_some() {}
 }

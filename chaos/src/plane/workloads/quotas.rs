@@ -32,6 +32,7 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     if establish(&mut client, &quotas, &quota, is_counted).await.is_none() {
         return;
     }
+
     // Servers charge the quotas that their caches hold.
     let cached = format!("{quotas}/{NAME}?resourceVersion=0");
     for api in client.all() {
@@ -39,13 +40,16 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
             client.rest(POLL_INTERVAL).await;
         }
     }
+
     if client.index == 0 {
         let limit = Action::Limit { objects: stage.object("secrets", ""), most: Some(MOST), least: None };
         client.perform(limit, async { Ok(Answer::default()) }).await;
     }
+
     while client.goes_on() {
         let name = format!("q{}-{}", client.index, client.rng.random_range(0..NAMES));
-        let (api, object) = (client.at(), stage.object("secrets", &name));
+        let api = client.at();
+        let object = stage.object("secrets", &name);
         if client.rng.random_range(0..2) == 0 {
             let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}});
             let secrets = stage.collection("secrets");

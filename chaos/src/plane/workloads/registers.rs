@@ -24,7 +24,9 @@ const EPOCH: u64 = 20_000_000_000;
 pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     while client.goes_on() {
         let key = format!("r{}-{}", client.recorder.now() / EPOCH, client.rng.random_range(0..KEYS));
-        let (api, path) = (client.at(), stage.path("configmaps", &key));
+        let api = client.at();
+        let path = stage.path("configmaps", &key);
+
         match client.rng.random_range(0..10) {
             0..4 => {
                 let work = async move { Ok(Answer { value: read(&api, &path).await?.0, ..Answer::default() }) };
@@ -47,6 +49,7 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
                 client.perform(Action::Delete { key }, work).await;
             }
         }
+
         client.rest(PAUSE).await;
     }
 }

@@ -23,9 +23,11 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
         if !client.goes_on() {
             return;
         }
+
         let name = format!("s{}-{number}", client.index);
         let port = (client.rng.random_range(0..3) == 0).then(|| client.rng.random_range(WANTED));
         kept.extend(create(&mut client, &stage, name, port).await);
+
         if kept.len() > KEPT_MAX || (port.is_some() && !kept.is_empty()) {
             let oldest = kept.remove(0);
             delete(&mut client, &stage, oldest).await;
@@ -55,7 +57,9 @@ async fn create(
     name: String,
     port: Option<u16>,
 ) -> Option<Kept> {
-    let (api, collection, object) = (client.at(), stage.collection("services"), service(&name, port));
+    let api = client.at();
+    let collection = stage.collection("services");
+    let object = service(&name, port);
     let found = Arc::new(std::sync::Mutex::new(Vec::new()));
     let place = Arc::clone(&found);
     let work = async move {
@@ -63,13 +67,15 @@ async fn create(
         *place.lock().expect("the lock is not poisoned") = facts(&object).claims;
         Ok(answer)
     };
+
     let begun = client.recorder.now();
     let uid = client.perform(Action::Create { object: stage.object("services", &name) }, work).await?.uid?;
+
     let claims = std::mem::take(&mut *found.lock().expect("the lock is not poisoned"));
     let owner = format!("{}/{name}/{uid}", stage.namespace);
     let ended = client.recorder.now();
     for resource in &claims {
-        // Known only now, and true since some time in between.
+        // The allocation is known only from the response, so it is recorded with the creation's interval.
         let process = client.recorder.new_process();
         let op = Action::Claim { resource: resource.clone(), owner: owner.clone() };
         client.recorder.record(&Event::Invoke { time: begun, process, op });
@@ -81,11 +87,14 @@ async fn create(
 async fn delete(client: &mut Client<ApiClient>, stage: &WorkloadContext, kept: Kept) {
     for resource in kept.claims {
         // Free at some time from here on.
-        let (time, process) = (client.recorder.now(), client.recorder.new_process());
+        let time = client.recorder.now();
+        let process = client.recorder.new_process();
         let op = Action::Unclaim { resource, owner: kept.owner.clone() };
         client.recorder.record(&Event::Invoke { time, process, op });
     }
-    let (api, path) = (client.at(), stage.path("services", &kept.name));
+
+    let api = client.at();
+    let path = stage.path("services", &kept.name);
     let work = async move { told(api.delete(&path).await).map(|_| Answer::default()) };
     client.perform(Action::Remove { object: stage.object("services", &kept.name) }, work).await;
 }

@@ -58,7 +58,8 @@ fn clean_up(setting: &Setting) -> Result<()> {
 
 pub fn dual_stack_across_a_router(setting: &Setting) -> Result<()> {
     let routed = xebec_cluster::join_routed(&setting.cluster, &xebec_cluster::create_token(&setting.cluster)?)?;
-    let (near, far) = (serve(setting, "near", "n1")?, serve(setting, "far", &routed.name)?);
+    let near = serve(setting, "near", "n1")?;
+    let far = serve(setting, "far", &routed.name)?;
     setting.apply(&service("far", json!({"selector": {"name": "far"}})))?;
     let cluster_ips = addresses(&setting.kubectl.get(&["service", "far"])?["spec"]["clusterIPs"]);
     for (from, to, expected) in [("near", &far, "far"), ("far", &near, "near"), ("near", &cluster_ips, "far")] {

@@ -20,10 +20,12 @@ pub fn claims(history: &History) -> Verdict {
             resources.entry(resource).or_default().push(operation);
         }
     }
+
     let mut violations: Vec<_> =
         resources.iter().flat_map(|(resource, changes)| held_twice(resource, changes)).collect();
     let versions = versions(history, "services/");
     violations.extend(seen_twice(history, &versions));
+
     let summary = format!("{} addresses and ports, {} versions of Services seen", resources.len(), versions.len());
     Verdict::new("claims", resources.len() + versions.len(), summary, violations)
 }
@@ -36,6 +38,7 @@ fn held_twice(resource: &str, changes: &[&Operation]) -> Vec<Violation> {
         if change.answer().is_none() {
             continue;
         }
+
         let given_up = |by: &str| {
             changes.iter().any(|other| {
                 matches!(&other.action, Action::Unclaim { owner, .. } if owner == by)
@@ -56,6 +59,7 @@ fn seen_twice(history: &History, versions: &[Version<'_>]) -> Vec<Violation> {
     let reaches = reaches(history);
     let mut holders: HashMap<&str, &Version<'_>> = HashMap::new();
     let mut found = Vec::new();
+
     for version in versions {
         let claims = version.facts.as_ref().map_or(&[][..], |facts| &facts.claims);
         holders.retain(|claim, holder| holder.object != version.object || claims.iter().any(|held| held == claim));

@@ -20,7 +20,10 @@ const COUNTED_MAX: u64 = 20_000_000_000;
 /// wants; by the order of resourceVersions, in which there is no doubt about what was there when.
 pub fn limits(history: &History) -> Verdict {
     let reaches = reaches(history);
-    let (mut limits, mut done, mut violations) = (0, 0, Vec::new());
+    let mut limits = 0;
+    let mut done = 0;
+    let mut violations = Vec::new();
+
     for operation in history.operations.iter().filter(|operation| operation.answer().is_some()) {
         let Action::Limit { objects, most, least } = &operation.action else { continue };
         let versions = versions(history, objects);
@@ -35,8 +38,9 @@ pub fn limits(history: &History) -> Verdict {
             violations.extend(too_few(&evictions, &reaches, &versions, *least));
         }
     }
+
     let summary = format!("{limits} quotas and budgets, {done} creations and evictions under them");
-    // Limits that let nobody through would not have been tried.
+    // Counts admitted requests: a limit that admitted none was not tested.
     Verdict::new("limits", done, summary, violations)
 }
 
@@ -47,6 +51,7 @@ fn too_many(reaches: &[Reach<'_>], versions: &[Version<'_>], most: usize) -> Opt
             Some(_) => there.insert(version.object, version),
             None => there.remove(version.object),
         };
+
         // Between two lists a deletion may have been missed.
         let is_there = |other: &&&Version<'_>| seen_between(reaches, other.object, other.revision, version.revision);
         if there.len() > most && there.values().filter(is_there).count() > most {
@@ -78,7 +83,9 @@ fn too_few(
 ) -> Option<Violation> {
     let first = versions.first()?.revision;
     let mut ready: BTreeMap<&str, &Version<'_>> = BTreeMap::new();
-    let (mut were_enough, mut other_end) = (false, None);
+    let mut were_enough = false;
+    let mut other_end = None;
+
     for version in versions {
         if version.facts.as_ref().is_some_and(|facts| facts.ready && !facts.deleting) {
             ready.insert(version.object, version);
@@ -88,11 +95,14 @@ fn too_few(
         if ready.remove(version.object).is_none() {
             continue;
         }
+
         let is_leaving = version.facts.as_ref().is_none_or(|facts| facts.deleting);
-        let Some(eviction) = evictions.get(version.object).filter(|_| is_leaving) else {
+        let eviction = if is_leaving { evictions.get(version.object) } else { None };
+        let Some(eviction) = eviction else {
             other_end = Some(version.time());
             continue;
         };
+
         let is_counted = other_end.is_none_or(|end| version.time() > end + COUNTED_MAX);
         let blames = were_enough && is_counted && ready.len() < least;
         if blames && seen_between(reaches, version.object, first, version.revision) {

@@ -51,6 +51,7 @@ pub fn lives(history: &History) -> Verdict {
                 if let Some(before) = before.filter(|before| *before != facts.uid) {
                     lives.entry(before).or_default().died(&version, "has another UID by now");
                 }
+
                 let life = lives.entry(facts.uid.clone()).or_default();
                 life.seen(version.revision, || version.bar(&facts.uid));
                 if version.is_creation() {
@@ -65,21 +66,24 @@ pub fn lives(history: &History) -> Verdict {
             }
         }
     }
+
     for operation in &history.operations {
-        let Some(answer) = operation.answer().filter(|_| matches!(operation.action, Action::Create { .. })) else {
-            continue;
-        };
-        if let (Some(uid), Some(revision)) = (&answer.uid, answer.revision) {
+        if matches!(operation.action, Action::Create { .. })
+            && let Some(answer) = operation.answer()
+            && let (Some(uid), Some(revision)) = (&answer.uid, answer.revision)
+        {
             let life = lives.entry(uid.clone()).or_default();
             life.births.entry(revision).or_insert_with(|| operation.bar(false));
         }
     }
+
     for (object, facts) in &history.facts {
         let revision = history.finals.get(STORE).and_then(|store| store.get(object));
         if let (Some(life), Some(revision)) = (lives.get_mut(&facts.uid), revision) {
             life.seen(*revision, || in_the_end(object, *revision, life_end(history)));
         }
     }
+
     let violations: Vec<_> =
         lives.iter().flat_map(|(uid, life)| [twice(uid, life), back(uid, life)]).flatten().collect();
     Verdict::new("lives", lives.len(), format!("{} uids", lives.len()), violations)
@@ -105,7 +109,8 @@ fn twice(uid: &str, life: &Life) -> Option<Violation> {
 }
 
 fn back(uid: &str, life: &Life) -> Option<Violation> {
-    let ((death, died), (revision, ghost)) = (life.death.as_ref()?, life.ghost.as_ref()?);
+    let (death, died) = life.death.as_ref()?;
+    let (revision, ghost) = life.ghost.as_ref()?;
     let explanation = format!("{uid} was deleted at {death}, and is there as of {revision}");
     Some(violation("uid-resurrected", explanation, &[], vec![died.clone(), ghost.clone()]))
 }
@@ -121,7 +126,8 @@ mod tests {
     const OBJECT: &str = "configmaps/d/a";
 
     fn told(watcher: &str, event: KeyEvent) -> WatchMessage {
-        let (time, revision) = (event.mod_revision, event.mod_revision);
+        let time = event.mod_revision;
+        let revision = event.mod_revision;
         let step = WatchStep::Events { revision, events: vec![KeyEvent { key: OBJECT.into(), ..event }] };
         WatchMessage { time, watcher: watcher.into(), step }
     }

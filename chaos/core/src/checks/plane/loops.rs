@@ -20,6 +20,7 @@ pub fn loops(history: &History) -> Verdict {
         leases.entry(version.object).or_default().push(version);
     }
     let mut violations: Vec<_> = leases.iter().flat_map(|(lease, versions)| interleaved(lease, versions)).collect();
+
     let deployments = history.facts.iter().filter_map(|(object, facts)| Some((object, facts, facts.replicas?)));
     let mut converged = 0;
     for (object, facts, (wanted, ready)) in deployments {
@@ -29,10 +30,13 @@ pub fn loops(history: &History) -> Verdict {
             violations.push(violation("not-converged", explanation, &[], Vec::new()));
         }
     }
+
     let awaited = || history.operations.iter().filter(|operation| matches!(operation.action, Action::Await { .. }));
     violations.extend(awaited().filter(|operation| operation.failed()).map(undone));
+
     let terms: HashSet<&str> = versions.iter().map(term).collect();
-    let (terms, awaited) = (terms.len(), awaited().count());
+    let terms = terms.len();
+    let awaited = awaited().count();
     let summary = format!("{terms} terms, {converged} Deployments converged, {awaited} things awaited");
     Verdict::new("control-loops", terms + converged + awaited, summary, violations)
 }
@@ -50,10 +54,12 @@ fn interleaved(lease: &str, versions: &[&Version<'_>]) -> Vec<Violation> {
     let mut over: HashSet<&str> = HashSet::new();
     let mut found = Vec::new();
     for pair in versions.windows(2) {
-        let (before, now) = (term(pair[0]), term(pair[1]));
+        let before = term(pair[0]);
+        let now = term(pair[1]);
         if before == now {
             continue;
         }
+
         over.insert(before);
         if over.contains(now) && !now.is_empty() {
             let explanation = format!("{now} wrote {lease} after {before} had led in its place");

@@ -51,8 +51,12 @@ fn ready_node() -> Facts {
 pub fn healthy_nodes(history: &History) -> Verdict {
     let outages = history.faults.iter().filter(|fault| fault.name == QUORUM_LOST && fault.phase == FaultPhase::End);
     let ends: Vec<u64> = outages.map(|fault| fault.time).collect();
-    let (nodes, pods) = (versions(history, "nodes/"), versions(history, "pods/"));
-    let (ready, new) = (ready_node(), Facts::default());
+
+    let nodes = versions(history, "nodes/");
+    let pods = versions(history, "pods/");
+    let ready = ready_node();
+    let new = Facts::default();
+
     let of_nodes = changes(&nodes, &ready).filter_map(|(before, now, version)| {
         let node = version.object.trim_start_matches("nodes/");
         let is_evicted = before.tainted.is_none() && now.tainted.is_some();
@@ -62,10 +66,12 @@ pub fn healthy_nodes(history: &History) -> Verdict {
     let of_pods = changes(&pods, &new).filter_map(|(before, now, version)| {
         (before.ready && !now.ready && !now.deleting).then_some((now.node.as_str(), "marked not ready", version))
     });
+
     let mut violations = Vec::new();
     for (node, harm, version) in of_nodes.chain(of_pods) {
         let time = version.time();
         let Some(end) = ends.iter().find(|end| (**end..**end + AFTERMATH).contains(&time)) else { continue };
+
         // The outage hides a node's recovery from an earlier fault, so faults count from before it began.
         let earlier = history.faults.iter().rfind(|fault| fault.name == QUORUM_LOST && fault.time < *end);
         let from = earlier.map_or(*end, |begin| begin.time).saturating_sub(NODE_RECOVERY_MAX);
@@ -75,17 +81,20 @@ pub fn healthy_nodes(history: &History) -> Verdict {
             violations.push(violation("healthy-node-harmed", explanation, &[], vec![version.bar(harm)]));
         }
     }
+
     Verdict::new("healthy-nodes", ends.len(), format!("{} losses of quorum", ends.len()), violations)
 }
 
 /// Whether nodes got their `NoExecute` taints no faster than the default rate allows in one zone. It applies only to
 /// runs with faults: the rate and the zones of an external cluster are unknown.
 pub fn eviction_rate(history: &History) -> Verdict {
-    let (nodes, ready) = (versions(history, "nodes/"), ready_node());
+    let nodes = versions(history, "nodes/");
+    let ready = ready_node();
     let taints: Vec<(i64, &Version<'_>)> = changes(&nodes, &ready)
         .filter(|(before, ..)| before.tainted.is_none() && !history.faults.is_empty())
         .filter_map(|(_, now, version)| Some((now.tainted?, version)))
         .collect();
+
     let too_close = taints.windows(2).filter_map(|pair| {
         let [(first_added, first), (second_added, second)] = pair else { return None };
         // Each clock alone can be wrong: a master's may have jumped, and a watch may deliver both events late.
@@ -96,6 +105,7 @@ pub fn eviction_rate(history: &History) -> Verdict {
             violation("evicted-too-fast", explanation, &[], vec![first.bar("tainted"), second.bar("tainted")])
         })
     });
+
     Verdict::new(
         "eviction-rate",
         taints.len(),

@@ -32,6 +32,7 @@ pub fn objects(history: &History) -> Verdict {
             _ => {}
         }
     }
+
     let mut violations = Vec::new();
     for (object, story) in &stories {
         violations.extend(story.gets.iter().filter_map(|get| consistent(object, story, get)));
@@ -39,12 +40,14 @@ pub fn objects(history: &History) -> Verdict {
             violations.extend(survives(object, story, store.get(*object).copied()));
         }
     }
+
     if let Some(store) = history.finals.get(STORE) {
         let caches = history.finals.iter().filter(|(source, _)| *source != STORE);
         violations.extend(caches.filter_map(|(cache, content)| equals(cache, content, store)));
     }
     violations.extend(finalized(history, &stories));
     violations.extend(orphans(history));
+
     let gets: usize = stories.values().map(|story| story.gets.len()).sum();
     let caches = history.finals.len().saturating_sub(1);
     let summary = format!("{} objects, {gets} consistent reads, {caches} caches", stories.len());
@@ -114,6 +117,7 @@ fn consistent(object: &str, story: &Story<'_>, get: &Operation) -> Option<Violat
                 let explanation = format!("{object} was read after its deletion had been acknowledged");
                 return Some(Violation::of("read-resurrected", explanation, &[removal, get]));
             }
+
             let (by, newest) = story.newest(get.invoked)?;
             let explanation = format!("{object} was read as of {found} after {newest} had been acknowledged");
             (found < newest).then(|| Violation::of("stale-get", explanation, &[by, get]))
@@ -126,6 +130,7 @@ fn consistent(object: &str, story: &Story<'_>, get: &Operation) -> Option<Violat
             if story.changes.iter().any(|other| removed_meanwhile(other)) {
                 return None;
             }
+
             let explanation = format!("{object} was not found though it had been acknowledged and never deleted");
             Some(Violation::of("get-lost", explanation, &[change, get]))
         }
@@ -135,27 +140,26 @@ fn consistent(object: &str, story: &Story<'_>, get: &Operation) -> Option<Violat
 /// An object's acknowledged changes against the store's final content. Others may change it too, so its version may be
 /// higher than any that was acknowledged.
 fn survives(object: &str, story: &Story<'_>, found: Option<u64>) -> Option<Violation> {
-    let shown = |operation| Some(vec![operation]);
     let (anomaly, explanation, by) = match found {
         None => {
             let change = story.must_be_there(u64::MAX)?;
-            ("object-lost", format!("{object} was acknowledged and is not there in the end"), shown(change)?)
+            ("object-lost", format!("{object} was acknowledged and is not there in the end"), change)
         }
         Some(version) => {
             if let Some(removal) = story.must_be_gone(u64::MAX) {
                 let explanation = format!("the deletion of {object} was acknowledged, and it is there as of {version}");
-                ("object-resurrected", explanation, shown(removal)?)
+                ("object-resurrected", explanation, removal)
             } else {
                 let (by, newest) = story.newest(u64::MAX)?;
                 if version >= newest {
                     return None;
                 }
                 let explanation = format!("{object} was acknowledged at {newest} and is there as of {version}");
-                ("update-lost", explanation, shown(by)?)
+                ("update-lost", explanation, by)
             }
         }
     };
-    Some(Violation::of(anomaly, explanation, &by))
+    Some(Violation::of(anomaly, explanation, &[by]))
 }
 
 /// A cache named `name@prefix` holds the objects with that prefix, any other all of them.
@@ -164,6 +168,7 @@ fn equals(cache: &str, content: &BTreeMap<String, u64>, store: &BTreeMap<String,
     let expected: HashMap<_, _> = store.iter().filter(|(object, _)| object.starts_with(prefix)).collect();
     let stale = content.iter().find(|(object, version)| expected.get(object) != Some(version));
     let absent = expected.keys().filter(|object| !content.contains_key(**object)).min();
+
     let what = match (stale, absent) {
         (Some((object, version)), _) => match expected.get(object) {
             Some(there) => format!("holds {object} as of {version}, the store as of {there}"),
@@ -176,7 +181,7 @@ fn equals(cache: &str, content: &BTreeMap<String, u64>, store: &BTreeMap<String,
     Some(Violation { anomaly: "cache-differs".to_owned(), explanation, timeline: Timeline::default() })
 }
 
-/// What vanished while a finalizer that nobody had taken away held it.
+/// Objects that were deleted while they had a finalizer that no client had removed.
 fn finalized(history: &History, stories: &BTreeMap<&str, Story<'_>>) -> Vec<Violation> {
     let mut held: HashMap<&str, super::observed::Version<'_>> = HashMap::new();
     let mut found = Vec::new();
@@ -191,6 +196,7 @@ fn finalized(history: &History, stories: &BTreeMap<&str, Story<'_>>) -> Vec<Viol
             None => {
                 let Some(last) = held.remove(version.object) else { continue };
                 let Some(story) = stories.get(version.object) else { continue };
+
                 let asked = story
                     .changes
                     .iter()

@@ -41,19 +41,20 @@ impl<'history> Version<'history> {
     }
 }
 
-/// Everything about objects whose names begin so, each version once, by resourceVersion.
+/// The observed versions of objects with this prefix, deduplicated and ordered by resourceVersion.
 pub(super) fn versions<'history>(history: &'history History, prefix: &str) -> Vec<Version<'history>> {
     let mut found: BTreeMap<(u64, &str), (&KeyEvent, &WatchMessage)> = BTreeMap::new();
     for message in &history.watches {
         let WatchStep::Events { events, .. } = &message.step else { continue };
         for event in events.iter().filter(|event| event.key.starts_with(prefix)) {
             let told = found.entry((event.mod_revision, &event.key)).or_insert((event, message));
-            // The earliest to be told is the one who counts.
+            // The earliest delivery counts.
             if message.time < told.1.time {
                 *told = (event, message);
             }
         }
     }
+
     let version = |((revision, object), (event, message)): ((u64, &'history str), (&'history KeyEvent, _))| {
         let facts = match &event.value {
             None => None,
@@ -90,6 +91,7 @@ pub(super) fn reaches(history: &History) -> Vec<Reach<'_>> {
             reach.to = reach.to.max(to);
         }
     }
+
     done.extend(open.into_values());
     done.sort_by_key(|reach| reach.from);
     done

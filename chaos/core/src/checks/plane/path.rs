@@ -15,13 +15,15 @@ const HOSTS_MAX: u8 = 100;
 pub fn path(history: &History) -> Verdict {
     let asked = |operation: &&Operation| matches!(operation.action, Action::Probe { .. });
     let probes: Vec<&Operation> = history.operations.iter().filter(asked).collect();
+
     let excused = |probe: &Operation, end: u64| {
         (1..=HOSTS_MAX)
             .any(|number| lost(history, &format!("n{number}"), probe.invoked.saturating_sub(SETTLE_MAX), end))
     };
-    // What the run's end cut off was not refused.
+    // A probe that was in flight when the run ended did not fail.
     let silent =
         |probe: &&Operation| probe.answer().is_none() && probe.completed.is_some_and(|end| !excused(probe, end));
+
     let explain = || "a Service did not answer, though no host was lost".to_owned();
     let silent = probes.iter().copied().filter(silent);
     let violations = silent.map(|probe| Violation::of("no-answer", explain(), &[probe])).collect();

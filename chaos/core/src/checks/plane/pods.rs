@@ -25,6 +25,7 @@ pub fn pods(history: &History) -> Verdict {
         let explanation = format!("pod {pod} was bound {} times", bindings.len());
         violations.push(Violation::of("bound-twice", explanation, bindings));
     }
+
     let versions = versions(history, "pods/");
     let mut lives: HashMap<(&str, &str), Vec<&Version<'_>>> = HashMap::new();
     for version in &versions {
@@ -32,6 +33,7 @@ pub fn pods(history: &History) -> Verdict {
             lives.entry((version.object, &facts.uid)).or_default().push(version);
         }
     }
+
     for ((object, uid), life) in &lives {
         violations.extend(moved(object, life));
         violations.extend(restarted(history, object, life));
@@ -39,6 +41,7 @@ pub fn pods(history: &History) -> Verdict {
         let bound = bindings.get(name.as_str()).and_then(|bindings| bindings.first());
         violations.extend(bound.and_then(|binding| elsewhere(binding, life)));
     }
+
     let bound = lives.values().filter(|life| life.iter().any(|version| !node(version).is_empty())).count();
     let summary = format!("{} pods seen, {bound} bound, {} bound by clients", lives.len(), bindings.len());
     Verdict::new("pods", lives.len() + bindings.len(), summary, violations)
@@ -66,13 +69,15 @@ fn restarted(history: &History, object: &str, life: &[&Version<'_>]) -> Option<V
     let restarts = |version: &Version<'_>| version.facts.as_ref().map_or(0, |facts| facts.restarts);
     let phase = |version: &Version<'_>| version.facts.as_ref().map(|facts| facts.phase.clone()).unwrap_or_default();
     let leaves = |version: &Version<'_>| version.facts.as_ref().is_some_and(|facts| facts.deleting);
-    // What did not run yet may be tried twice.
+
+    // A container that never ran may be started again.
     let ran = |pair: &&[&Version<'_>]| phase(pair[0]) == "Running" && !leaves(pair[1]);
     let ended = |pair: &[&Version<'_>]| restarts(pair[1]) > restarts(pair[0]) || phase(pair[1]) != "Running";
     let pair = life.windows(2).filter(ran).find(|pair| ended(pair))?;
     if lost(history, node(pair[1]), 0, pair[1].time()) {
         return None;
     }
+
     let explanation = format!("a container of {object} restarted or ended, though its host was not lost");
     let told = |version: &Version<'_>| format!("{}, {} restarts", phase(version), restarts(version));
     let seen = pair.iter().map(|version| version.bar(&told(version))).collect();
@@ -123,7 +128,8 @@ mod tests {
         let mut history = history(operations);
         history.watches = watches;
         let fault = |detail: &&str| {
-            let (name, phase) = ("kill-node".to_owned(), FaultPhase::Begin);
+            let name = "kill-node".to_owned();
+            let phase = FaultPhase::Begin;
             Fault { time: 0, id: 1, name, phase, detail: (*detail).to_owned() }
         };
         history.faults = faults.iter().map(fault).collect();
