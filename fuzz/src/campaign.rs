@@ -58,14 +58,16 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
-/// Fuzzes one target for `time`. What is found is made small and written to `out`.
+/// Fuzzes one target for `time`. Failing inputs are minimised and written to `out`.
 ///
 /// # Errors
 /// If workers cannot be started.
 pub fn fuzz(target: &str, orders: &Orders, out: &Path) -> Result<Report> {
     let begun = Instant::now();
     let mut report = Report::default();
-    let (mut seed, mut repeats) = (orders.seed, 0);
+    let mut seed = orders.seed;
+    let mut repeats = 0;
+
     while report.findings.len() < FINDINGS_MAX {
         let time = orders.time.saturating_sub(begun.elapsed());
         let arguments = [
@@ -76,6 +78,7 @@ pub fn fuzz(target: &str, orders: &Orders, out: &Path) -> Result<Report> {
             format!("--runs={}", orders.runs_max),
         ];
         let corpus = orders.corpus.as_ref().map(|dir| format!("--corpus={}", dir.display()));
+
         match watch(arguments.into_iter().chain(corpus), &orders.state, orders.input_time_max)? {
             Ending::Done(summary) => {
                 report.summary = summary;
@@ -86,6 +89,7 @@ pub fn fuzz(target: &str, orders: &Orders, out: &Path) -> Result<Report> {
                 if is_new {
                     report.findings.push(keep(target, orders, reason, &input, (seed, run), out)?);
                 }
+
                 repeats += usize::from(!is_new);
                 if begun.elapsed() >= orders.time || repeats >= REPEATS_MAX {
                     break;
@@ -121,10 +125,13 @@ fn watch(arguments: impl Iterator<Item = String>, state_path: &Path, time_max: D
     }
     let state = State::at(state_path);
     fs::write(state_path, []).with_context(|| state_path.display().to_string())?;
+
     let mut command = Command::new(env::current_exe().context("this program's path")?);
     command.args(arguments).arg(format!("--state={}", state_path.display()));
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    let (mut run, mut since) = (0, Instant::now());
+
+    let mut run = 0;
+    let mut since = Instant::now();
     let reason = loop {
         if let Some(status) = child.try_wait()? {
             break match (status.code(), status.signal()) {
@@ -135,6 +142,7 @@ fn watch(arguments: impl Iterator<Item = String>, state_path: &Path, time_max: D
                 (code, None) => anyhow::bail!("a worker failed to start: exit status {code:?}"),
             };
         }
+
         if since.elapsed() > time_max {
             let now = state.progress().map_or(0, |progress| progress.run);
             if now == run {
@@ -142,10 +150,12 @@ fn watch(arguments: impl Iterator<Item = String>, state_path: &Path, time_max: D
                 child.wait()?;
                 break format!("hangs: an input takes longer than {} s", time_max.as_secs());
             }
-            (run, since) = (now, Instant::now());
+            run = now;
+            since = Instant::now();
         }
         thread::sleep(LOOK_INTERVAL);
     };
+
     let progress = state.progress().context("a worker died before it began")?;
     Ok(Ending::Broke { reason, input: progress.input, run: progress.run })
 }
@@ -174,18 +184,18 @@ fn keep(
     };
     let is_alone = breaks(input)?;
     let input = if is_alone { minimise(input, &breaks)? } else { input.clone() };
-    let how = match is_alone {
-        true => String::new(),
-        false => format!("\nNot reproducible alone: it was input {run} of seed {seed}."),
-    };
+
+    let how =
+        if is_alone { String::new() } else { format!("\nNot reproducible alone: it was input {run} of seed {seed}.") };
     let path = findings::write(out, &input, &format!("{target}: {reason}{how}"))?;
     Ok(Finding { reason, input, is_alone, path })
 }
 
-/// Takes away what is not needed: parts, then runs of bytes, ever shorter.
+/// Shrinks a failing input: removes whole parts, then ever shorter runs of bytes.
 fn minimise(input: &Input, breaks: &dyn Fn(&Input) -> Result<bool>) -> Result<Input> {
     let begun = Instant::now();
     let mut best = input.clone();
+
     let mut place = 0;
     while place < best.parts.len() && best.parts.len() > 1 && begun.elapsed() < MINIMISE_TIME_MAX {
         let mut smaller = best.clone();
@@ -196,6 +206,7 @@ fn minimise(input: &Input, breaks: &dyn Fn(&Input) -> Result<bool>) -> Result<In
             place += 1;
         }
     }
+
     for part in 0..best.parts.len() {
         let mut length = best.parts[part].bytes.len().div_ceil(2);
         while length > 0 {
@@ -204,6 +215,7 @@ fn minimise(input: &Input, breaks: &dyn Fn(&Input) -> Result<bool>) -> Result<In
                 if begun.elapsed() >= MINIMISE_TIME_MAX {
                     return Ok(best);
                 }
+
                 let mut smaller = best.clone();
                 let end = (at + length).min(smaller.parts[part].bytes.len());
                 smaller.parts[part].bytes.drain(at..end);

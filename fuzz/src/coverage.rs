@@ -69,20 +69,22 @@ pub fn counters() -> usize {
     regions().map(|region| region.len()).sum()
 }
 
-/// Forgets what was counted.
+/// Zeroes the edge counters.
 pub fn reset() {
-    regions().for_each(|region| region.fill(0));
+    for region in regions() {
+        region.fill(0);
+    }
 }
 
 impl Coverage {
-    /// Takes in what was counted since [`reset`]: true if something was reached for the first time, or in another class of
-    /// frequency.
+    /// Merges the counters since [`reset`]. True if an edge was reached for the first time, or in a new hit-count bucket.
     pub fn absorb(&mut self) -> bool {
         let mut is_news = false;
         for (place, region) in regions().enumerate() {
             if self.seen.len() <= place {
                 self.seen.push(vec![0; region.len()]);
             }
+
             let seen = &mut self.seen[place];
             for (counts, known) in region.chunks(UNTOUCHED.len()).zip(seen.chunks_mut(UNTOUCHED.len())) {
                 if counts == UNTOUCHED {

@@ -38,6 +38,7 @@ fn unescape(text: &str) -> Option<Vec<u8>> {
             out.push(byte);
             continue;
         }
+
         out.push(match bytes.next()? {
             b'n' => b'\n',
             b'r' => b'\r',

@@ -75,13 +75,14 @@ fn build(descriptor: &MessageDescriptor, rng: &mut SeededRng, depth: usize) -> D
         if field.is_map() {
             continue;
         }
+
         let value = if field.is_list() {
             let count = if depth >= DEPTH_MAX { 0 } else { rng.below(ELEMENTS_MAX) };
             Value::List((0..count).map(|_| single(&field, rng, depth)).collect())
         } else if depth >= DEPTH_MAX && matches!(field.kind(), Kind::Message(_)) {
             continue;
         } else if field.containing_oneof().is_some() && rng.one_in(2) && message.fields().next().is_some() {
-            // The last member of a oneof wins: not always the same one shall.
+            // The last member of a oneof wins, so later ones are sometimes skipped.
             continue;
         } else {
             single(&field, rng, depth)

@@ -129,10 +129,12 @@ fn row(name: &str) -> Result<Row> {
 
 fn run(flags: &RunFlags) -> Result<ExitCode> {
     let scratch = tempfile::tempdir()?;
-    let chosen: Vec<Row> = match flags.target.is_empty() {
-        true => targets().into_iter().filter(|row| row.is_usual).collect(),
-        false => flags.target.iter().map(|name| row(name)).collect::<Result<_>>()?,
+    let chosen: Vec<Row> = if flags.target.is_empty() {
+        targets().into_iter().filter(|row| row.is_usual).collect()
+    } else {
+        flags.target.iter().map(|name| row(name)).collect::<Result<_>>()?
     };
+
     let mut is_clean = true;
     for row in chosen {
         let orders = Orders {
@@ -145,6 +147,7 @@ fn run(flags: &RunFlags) -> Result<ExitCode> {
         };
         let out = flags.out.clone().unwrap_or_else(|| findings::regressions_dir(row.name));
         let report = campaign::fuzz(row.name, &orders, &out)?;
+
         println!("{:12} seed {}: {}", row.name, flags.seed, report.summary);
         for finding in &report.findings {
             is_clean = false;
@@ -166,6 +169,7 @@ fn replay(target: Option<&str>, files: Vec<PathBuf>) -> Result<ExitCode> {
             targets().iter().map(kept).collect::<Result<Vec<_>>>()?.concat()
         }
     };
+
     let scratch = tempfile::tempdir()?;
     let mut broken = 0;
     for (target, path) in &chosen {
@@ -178,6 +182,7 @@ fn replay(target: Option<&str>, files: Vec<PathBuf>) -> Result<ExitCode> {
             }
         }
     }
+
     println!("{} inputs, {broken} break something", chosen.len());
     Ok(if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

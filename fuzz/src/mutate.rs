@@ -83,7 +83,7 @@ fn insert(bytes: &mut Vec<u8>, word: &[u8], rng: &mut SeededRng) {
     bytes.splice(at..at, word.iter().copied());
 }
 
-/// Changes bytes that mean nothing in particular.
+/// Mutates bytes without regard to their format.
 fn change_bytes(bytes: &mut Vec<u8>, rng: &mut SeededRng) {
     let at = rng.below(bytes.len().max(1));
     match rng.below(10) {
@@ -140,6 +140,7 @@ fn change_message(fields: &mut Vec<Field>, rng: &mut SeededRng) {
     {
         return change_message(nested, rng);
     }
+
     match rng.below(8) {
         0 => {
             fields.remove(place);

@@ -113,6 +113,7 @@ fn mutate_tokens(bytes: &mut Vec<u8>, words: &[&[u8]], rng: &mut SeededRng) {
     let first = rng.below(boundaries.len());
     let last = (first + rng.below(4)).min(boundaries.len() - 1);
     let range = boundaries[first]..boundaries[last];
+
     let replacement = match rng.below(6) {
         0 => Vec::new(),
         1 => bytes[range.clone()].repeat(1 + repetitions(range.len(), rng)),

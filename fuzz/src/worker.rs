@@ -135,16 +135,20 @@ impl Worker {
 
     fn run(&mut self, input: &Input) -> Result<Ended> {
         self.runs += 1;
+
+        // Saved before the run, so that the supervisor has the input if this process dies.
         let encoded = input.encode();
         self.buffer.clear();
         self.buffer.extend_from_slice(&self.runs.to_le_bytes());
         self.buffer.extend_from_slice(&(encoded.len() as u64).to_le_bytes());
         self.buffer.extend_from_slice(&encoded);
         self.file.write_all_at(&self.buffer, 0).context("cannot write the state")?;
+
         coverage::reset();
         let target = &mut self.target;
         let (answer, bytes) =
             allocation::peak_of(|| panic::catch_unwind(AssertUnwindSafe(|| target.run(input))).unwrap_or(0));
+
         if let Some(reason) = PANIC.lock().take() {
             return Ok(Ended::Broke(reason));
         }
@@ -183,13 +187,16 @@ pub fn work(row: &Row, orders: &Orders) -> Result<bool> {
 
 fn campaign(worker: &mut Worker, orders: &Orders) -> Result<Option<String>> {
     let begun = Instant::now();
-    let (mut rng, mut seen, mut answers) =
-        (SeededRng::new(orders.seed), Coverage::default(), std::collections::HashSet::new());
+    let mut rng = SeededRng::new(orders.seed);
+    let mut seen = Coverage::default();
+    let mut answers = std::collections::HashSet::new();
     let words = worker.target.words();
+
     let mut corpus = worker.target.seeds()?;
     if let Some(dir) = &orders.corpus {
         corpus.extend(findings::read_all(dir)?.into_iter().map(|(_, input)| input));
     }
+
     for seed in &corpus {
         match worker.run(seed)? {
             Ended::Broke(reason) => return Ok(Some(reason)),
@@ -199,22 +206,26 @@ fn campaign(worker: &mut Worker, orders: &Orders) -> Result<Option<String>> {
             }
         }
     }
+
     let is_blind = coverage::counters() == 0;
     let corpus_max = if is_blind { corpus.len() + BLIND_CORPUS_MAX } else { CORPUS_MAX };
     while worker.runs < orders.runs_max {
         if worker.runs.is_multiple_of(RUNS_PER_LOOK) && begun.elapsed() >= orders.time {
             break;
         }
+
         let mut input = rng.pick(&corpus).clone();
         if worker.target.is_text() && !rng.one_in(BYTE_MUTATION_ONE_IN) {
             mutate_text::mutate(&mut input, &corpus, words, &mut rng);
         } else {
             mutate(&mut input, &corpus, words, &mut rng);
         }
+
         let answer = match worker.run(&input)? {
             Ended::Broke(reason) => return Ok(Some(reason)),
             Ended::Answered(answer) => answer,
         };
+
         let is_new_answer = answers.insert(answer);
         let is_news = if is_blind { is_new_answer } else { seen.absorb() };
         if is_news && corpus.len() < corpus_max {
@@ -224,6 +235,7 @@ fn campaign(worker: &mut Worker, orders: &Orders) -> Result<Option<String>> {
             corpus.push(input);
         }
     }
+
     let summary = format!(
         "{} inputs, {} kept, {} outcomes, {} of {} edges",
         worker.runs,

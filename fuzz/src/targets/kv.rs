@@ -47,7 +47,8 @@ fn apply_to(store: &mut MemoryStore, command: &Command) -> Applied {
 
 impl Target for Kv {
     fn seeds(&self) -> Result<Vec<Input>> {
-        let (pool, mut rng) = (generate::pool(), SeededRng::new(1));
+        let pool = generate::pool();
+        let mut rng = SeededRng::new(1);
         let mut seeds = Vec::new();
         for (kind, name) in KV_MESSAGES.iter().enumerate() {
             let descriptor =
@@ -56,6 +57,7 @@ impl Target for Kv {
                 seeds.push(Input::one(kind as u16, generate::message(&descriptor, &mut rng)));
             }
         }
+
         for _ in 0..SEQUENCES {
             let parts: Vec<Part> = (0..6).map(|_| rng.pick(&seeds).parts[0].clone()).collect();
             seeds.push(Input { parts });
@@ -85,6 +87,7 @@ impl Target for Kv {
             };
             told = join(told, outcome(&format!("{}{text}", KV_MESSAGES[kind])));
         }
+
         assert!(store.compacted_revision() <= store.current_revision().max(Revision(1)));
         told
     }

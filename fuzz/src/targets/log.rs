@@ -38,7 +38,8 @@ struct MemoryFiles(Mutex<BTreeMap<PathBuf, Arc<MemoryFile>>>);
 
 impl File for MemoryFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let (mut contents, offset) = (self.0.lock(), offset as usize);
+        let mut contents = self.0.lock();
+        let offset = offset as usize;
         let end = offset + bytes.len();
         if contents.len() < end {
             contents.resize(end, 0);
@@ -159,7 +160,10 @@ fn append_crc(bytes: &mut Vec<u8>) {
 
 fn files_of(input: &Input) -> MemoryFiles {
     let files = MemoryFiles::default();
-    let (mut index, mut first, mut segment) = (0u64, 0u64, segment_header(0));
+    let mut index = 0u64;
+    let mut first = 0u64;
+    let mut segment = segment_header(0);
+
     for Part { kind, bytes } in &input.parts {
         match kind % KINDS {
             SOUND_RECORD => {
@@ -175,7 +179,8 @@ fn files_of(input: &Input) -> MemoryFiles {
                 if let Some(given) = bytes.first_chunk() {
                     index = u64::from_le_bytes(*given);
                 }
-                (first, segment) = (index, segment_header(index));
+                first = index;
+                segment = segment_header(index);
             }
             SOUND_STATE => {
                 let mut state = b"XEBECVOT".to_vec();
@@ -198,6 +203,7 @@ fn files_of(input: &Input) -> MemoryFiles {
             _ => files.put("committed", bytes.clone()),
         }
     }
+
     files.put(&format!("{first:020}.seg"), segment);
     files
 }
@@ -206,6 +212,7 @@ impl Target for LogFiles {
     fn seeds(&self) -> Result<Vec<Input>> {
         let payloads = log_payloads(&peer::commands()).map_err(|error| anyhow!(error))?;
         let records = || payloads.iter().map(|payload| Part::new(SOUND_RECORD, payload.clone()));
+
         let mut with_segments: Vec<Part> = records().collect();
         with_segments.insert(2, Part::new(NEW_SEGMENT, []));
         with_segments.insert(5, Part::new(NEW_SEGMENT, []));
@@ -214,10 +221,12 @@ impl Target for LogFiles {
         let mut hint = 1u64.to_le_bytes().to_vec();
         hint.extend_from_slice(&[2, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0]);
         with_segments.push(Part::new(SOUND_HINT, hint));
+
         let mut torn: Vec<Part> = records().collect();
         torn.push(Part::new(RAW_BYTES, [0u8; 600]));
         torn.push(Part::new(RAW_STATE, *b"XEBECVOT"));
         torn.push(Part::new(RAW_HINT, [0u8; 16]));
+
         Ok(vec![Input { parts: records().collect() }, Input { parts: with_segments }, Input { parts: torn }])
     }
 

@@ -80,16 +80,19 @@ impl Calls {
         let words =
             ["--heartbeat-interval=10", "--election-timeout=60", "--bcrypt-cost=4", "--max-request-bytes=65536"];
         let flags = read_flags(&words.map(str::to_owned)).map_err(|error| anyhow!(error))?;
+
         let pool = generate::pool();
         let services =
             pool.services().filter(|service| !LEFT_OUT.iter().any(|other| service.full_name().starts_with(other)));
         let methods: Vec<MethodDescriptor> =
             services.flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
+
         let path = |(path, name): (String, String)| {
             let method = methods.iter().find(|method| method.full_name() == name);
             method.map(|method| (path, method.clone())).with_context(|| format!("there is no {name}"))
         };
         let paths = gateway_paths().map(path).collect::<Result<_>>()?;
+
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         Ok(Self { flags, methods, paths, runtime, now: None, calls: 0 })
     }
@@ -104,7 +107,7 @@ impl Calls {
         })
     }
 
-    /// What newcomers ask with the right ids, which no generated message has.
+    /// Handshake requests with the right cluster and member IDs, which no generated message has.
     fn of_newcomers(&self) -> impl Iterator<Item = Input> {
         let member = member_id(&self.flags.initial_advertise_peer_urls, &self.flags.initial_cluster_token);
         let cluster = cluster_id(&[member]);
@@ -118,7 +121,7 @@ impl Calls {
         })
     }
 
-    /// The member that answers, a fresh one if the last has seen enough or has stopped.
+    /// The member's router. The member is replaced when it has stopped or served [`CALLS_PER_MEMBER`] requests.
     fn router(&mut self) -> Router {
         let is_worn = self.now.as_ref().is_some_and(|now| now.member.stopped().is_cancelled());
         if (is_worn || self.calls >= CALLS_PER_MEMBER)
@@ -126,15 +129,17 @@ impl Calls {
         {
             self.runtime.block_on(stop(old.member));
         }
+
         if self.now.is_none() {
             self.calls = 0;
             self.now = Some(self.start().expect("a member starts in an empty directory"));
         }
+
         self.calls += 1;
         self.now.as_ref().map(|now| now.router.clone()).expect("it was just started")
     }
 
-    /// What a part asks for, and whether the answer may take for ever.
+    /// The request that a part describes, and whether its response may block indefinitely.
     fn request(&self, part: &Part, headers: &[(HeaderName, HeaderValue)]) -> (Request<Body>, bool) {
         let number = usize::from(part.kind / KINDS);
         let (request, body, method) = match part.kind % KINDS {
@@ -146,10 +151,12 @@ impl Calls {
                 (Request::post(path).header(header::CONTENT_TYPE, "application/grpc"), body, Some(method))
             }
         };
+
         let mut request = request.header(header::TE, "trailers").header(header::HOST, "localhost");
         for (name, value) in headers {
             request = request.header(name, value);
         }
+
         let waits = method.is_some_and(|method| {
             let name = method.name();
             method.is_server_streaming() || ["Campaign", "Lock", "Observe", "Watch", "LeaseKeepAlive"].contains(&name)
@@ -196,6 +203,7 @@ async fn call(router: Router, request: Request<Body>, patience: Duration) -> u64
             Ok(response) => response,
             Err(never) => match never {},
         };
+
         let mut told = format!("{:?} {:?}", response.status(), response.headers().get("grpc-message"));
         let mut body = response.into_body();
         let mut read = 0;
@@ -240,6 +248,7 @@ impl Target for Calls {
                 seeds.push(Input::one(number + MESSAGE, bytes));
             }
         }
+
         for (number, (_, method)) in (0..).zip(&self.paths) {
             let number: u16 = number * KINDS;
             for _ in 0..4 {
@@ -247,9 +256,11 @@ impl Target for Calls {
                 seeds.push(Input::one(number + HTTP, json(&method.input(), &bytes).context("no message")?));
             }
         }
+
         let behind = self.paths.len() as u16 * KINDS;
         seeds.extend(ENDPOINTS.map(|endpoint| Input::one(behind + HTTP, endpoint)));
         seeds.extend(self.of_newcomers());
+
         for _ in 0..SEQUENCES {
             let mut parts =
                 vec![Part::new(HEADERS, *b"hasleader: true\nauthorization: a.1\ntoken: x\ngrpc-timeout: 5m")];
@@ -267,6 +278,7 @@ impl Target for Calls {
                 headers = headers_of(&part.bytes);
                 continue;
             }
+
             let router = self.router();
             let (request, is_stream) = self.request(part, &headers);
             let patience = if is_stream { STREAM_PATIENCE } else { PATIENCE };
@@ -320,7 +332,8 @@ mod tests {
 
     /// How many calls of a method have begun, as `/metrics` says.
     fn begun(metrics: &str, method: &MethodDescriptor) -> usize {
-        let (service, name) = (method.parent_service().full_name().to_owned(), method.name());
+        let service = method.parent_service().full_name().to_owned();
+        let name = method.name();
         let sample = format!("grpc_server_started_total{{grpc_method=\"{name}\",grpc_service=\"{service}\",");
         let line = metrics.lines().find(|line| line.starts_with(&sample)).unwrap();
         line.rsplit(' ').next().unwrap().parse().unwrap()
@@ -332,7 +345,8 @@ mod tests {
         for number in 0..calls.paths.len() as u16 {
             calls.run(&Input::one(number * KINDS + HTTP, *b"{}"));
         }
-        let (router, part) = (calls.router(), Part::new(calls.paths.len() as u16 * KINDS + HTTP, *b"GET /metrics"));
+        let router = calls.router();
+        let part = Part::new(calls.paths.len() as u16 * KINDS + HTTP, *b"GET /metrics");
         let (request, _) = calls.request(&part, &[]);
         let body = calls.runtime.block_on(async { router.oneshot(request).await.unwrap().into_body().collect().await });
         let metrics = String::from_utf8(body.unwrap().to_bytes().into()).unwrap();

@@ -30,6 +30,7 @@ pub(super) fn commands() -> Vec<Command> {
     };
     let nested = Txn { success: vec![Op::Txn(txn.clone())], ..Txn::default() };
     let caller = Caller { user: "root".to_owned(), auth_revision: 3 };
+
     vec![
         Command::Put(put.clone()),
         Command::DeleteRange(DeleteRange { range, prev_kv: false }),

@@ -25,11 +25,13 @@ impl Target for Restore {
     }
 
     fn run(&mut self, input: &Input) -> u64 {
-        let (path, data_dir) = (self.dir.path().join("snapshot.db"), self.dir.path().join("data"));
+        let path = self.dir.path().join("snapshot.db");
+        let data_dir = self.dir.path().join("data");
         if data_dir.exists() {
             fs::remove_dir_all(&data_dir).expect("the scratch directory is ours");
         }
         fs::write(&path, snapshot::file_of(input)).expect("the scratch directory takes a file");
+
         match xebec_store::fuzzing::restore(&path, data_dir) {
             Ok(()) => 1,
             Err(reason) => outcome(reason.rsplit(": ").next().unwrap_or_default()),

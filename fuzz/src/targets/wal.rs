@@ -60,7 +60,8 @@ fn record(kind: u16, data: &[u8], sum: &mut u32) -> Vec<u8> {
 
 /// The segments that an input describes.
 fn segments(input: &Input) -> Vec<Vec<u8>> {
-    let (mut segments, mut sum) = (vec![Vec::new()], 0);
+    let mut segments = vec![Vec::new()];
+    let mut sum = 0;
     for Part { kind, bytes } in &input.parts {
         let written = match kind % KINDS {
             SOUND_RECORD => record(kind / KINDS % RECORD_KINDS, bytes, &mut sum),

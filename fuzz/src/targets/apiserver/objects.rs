@@ -77,9 +77,11 @@ static SAMPLES: LazyLock<Vec<Sample>> = LazyLock::new(|| {
     let objects: Vec<Value> =
         serde_json::from_str(include_str!("../../../seeds/objects.json")).expect("the seeds are JSON");
     let sample = |object: Value| {
-        let (api_version, kind) = (meta::str_at(&object, &["apiVersion"]), meta::str_at(&object, &["kind"]));
+        let api_version = meta::str_at(&object, &["apiVersion"]);
+        let kind = meta::str_at(&object, &["kind"]);
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        let (gvk, namespaced) = (GroupVersionKind::new(group, version, kind), !meta::namespace(&object).is_empty());
+        let gvk = GroupVersionKind::new(group, version, kind);
+        let namespaced = !meta::namespace(&object).is_empty();
         Sample { descriptor: ResourceDescriptor::new(gvk, "objects", namespaced, StatusRule::Subresource), object }
     };
     objects.into_iter().map(sample).collect()
@@ -106,7 +108,8 @@ fn protobuf_seeds() -> Result<Vec<Input>> {
 }
 
 pub(super) fn context() -> RequestContext {
-    let (uid, field_manager) = ("3f1c0b52-0000-4000-8000-000000000001".to_owned(), "fuzz".to_owned());
+    let uid = "3f1c0b52-0000-4000-8000-000000000001".to_owned();
+    let field_manager = "fuzz".to_owned();
     RequestContext { now: jiff::Timestamp::UNIX_EPOCH, uid, entropy: 1, user: User::new("fuzz", &[]), field_manager }
 }
 

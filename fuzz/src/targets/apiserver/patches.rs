@@ -107,9 +107,11 @@ fn patch(
 ) -> Result<(), Rejection> {
     let Sample { descriptor, object } = sample(input);
     let document = json_part(input, 0)?;
+
     let mut stored = create(descriptor, descriptor.decode(object).map_err(Rejection)?.value)?;
     track_update(descriptor, &mut stored, None, writer("creator"), &context());
     meta::set_resource_version(&mut stored, 7);
+
     let patched = patch(&descriptor.gvk, &stored, &document).map_err(Rejection::of)?;
     let mut new = descriptor.decode(&patched).map_err(Rejection)?.value;
     track_update(descriptor, &mut new, Some(&stored), writer("patcher"), &context());

@@ -59,11 +59,13 @@ fn route(input: &Input) -> Result<(), Rejection> {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
     let query = Query::parse(query);
     let info = RequestInfo::new(method, path, &query);
+
     drop((negotiate_discovery(media), negotiate_input(media)));
     negotiate_output(media, query.get("pretty"), "kubectl", true).map_err(Rejection::of)?;
     if !info.is_resource {
         return Err(Rejection::of("not a resource"));
     }
+
     // The namespace decides which RoleBindings apply. Only a Namespace's own URL has one without being namespaced.
     if info.check_route(false).is_ok() {
         assert!(
@@ -74,6 +76,7 @@ fn route(input: &Input) -> Result<(), Rejection> {
         info.check_route(true)?;
         assert!(!info.namespace.is_empty() || info.verb.is_read_only(), "a write across namespaces: {info:?}");
     }
+
     let options = match info.verb {
         Verb::Get | Verb::List | Verb::Watch => ListOptions::parse(&query, info.verb == Verb::Watch).map(drop),
         Verb::Delete | Verb::DeleteCollection => DeleteOptions::from_query(&query).map(drop),
@@ -93,6 +96,7 @@ fn select(input: &Input) -> Result<(), Rejection> {
         }
         return Ok(());
     }
+
     let selector = LabelSelector::parse(&text).map_err(Rejection::of)?;
     let reparsed = LabelSelector::parse(&selector.to_string()).expect("a printed selector parses");
     for labels in [json!({}), json!({"size": "5"}), json!({"app": "web", "example.com/a": "x", "d": ""})] {
