@@ -21,6 +21,8 @@ const RELOAD_UNITS: &str = "#!/bin/sh\nset -e\nif [ -d /run/systemd/system ]; th
 const STOP_UNITS: &str = "#!/bin/sh\nset -e\nif [ \"$1\" = remove ] && [ -d /run/systemd/system ]; then\n  \
                           systemctl stop xebec-node.service xebec-master.service\nfi\n";
 const SCRIPTS: [(&str, &str); 3] = [("postinst", RELOAD_UNITS), ("prerm", STOP_UNITS), ("postrm", RELOAD_UNITS)];
+/// The contents of `share/doc/xebec`: the manual, and the top-level pages, which link to each other.
+const DOCS: &[&str] = &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs"];
 
 /// The paths of the two files.
 pub struct Packages {
@@ -96,10 +98,7 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     shell::run(&binary.to_string_lossy(), &["package-files", &target])?;
     shell::run("gzip", &["-9nr", &format!("{target}/share/man")])?;
 
-    for (dir, sources) in [
-        ("share/doc/xebec", &["README.md", "CHANGELOG.md", "docs"][..]),
-        ("share/xebec", &["monitoring", "installer/manifests"]),
-    ] {
+    for (dir, sources) in [("share/doc/xebec", DOCS), ("share/xebec", &["monitoring", "installer/manifests"])] {
         fs::create_dir_all(prefix.join(dir))?;
         for source in sources {
             shell::run("cp", &["-r", &checkout.join(source).to_string_lossy(), &format!("{target}/{dir}")])?;
@@ -119,4 +118,21 @@ fn control(architecture: &str, linkage: &Linkage) -> String {
          One binary with the store, API server, scheduler, controllers, kubelet and installer.\n",
         linkage.debian_dependencies()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn top_level_pages_that_packaged_pages_link_to_are_packaged() {
+        for page in DOCS.iter().filter(|name| name.ends_with(".md")) {
+            let text = fs::read_to_string(build::root().join(page)).unwrap();
+            let targets = text.split("](").skip(1).filter_map(|link| link.split([')', '#']).next());
+
+            for target in targets.filter(|target| target.ends_with(".md") && !target.contains('/')) {
+                assert!(DOCS.contains(&target), "{page} links to {target}, which is not packaged");
+            }
+        }
+    }
 }
