@@ -50,8 +50,9 @@ fn parse_within(mut bytes: &[u8], depth: usize) -> Option<Vec<Field>> {
                 let length = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
                 let (body, rest) = bytes.split_at_checked(length)?;
                 bytes = rest;
-                match parse_within(body, depth + 1) {
-                    Some(nested) if depth < DEPTH_MAX && !nested.is_empty() => Value::Message(nested),
+                let nested = if depth < DEPTH_MAX { parse_within(body, depth + 1) } else { None };
+                match nested {
+                    Some(nested) if !nested.is_empty() => Value::Message(nested),
                     _ => Value::Bytes(body.to_vec()),
                 }
             }
@@ -111,5 +112,19 @@ mod tests {
         assert!(matches!(&fields[0].value, Value::Message(_)), "{fields:?}");
         assert_eq!(write(&fields), bytes);
         assert_eq!(parse(&[0xff]), None);
+    }
+
+    #[test]
+    fn deep_nesting_does_not_overflow_the_stack() {
+        // Built backwards, so that each level only appends its header.
+        let mut bytes: Vec<u8> = Vec::new();
+        for _ in 0..100_000 {
+            let mut header = vec![0x0a_u8];
+            encode_varint(bytes.len() as u64, &mut header);
+            bytes.extend(header.into_iter().rev());
+        }
+        bytes.reverse();
+
+        assert_eq!(write(&parse(&bytes).unwrap()), bytes);
     }
 }
