@@ -71,19 +71,20 @@ fn panics_after(path: &Path, read: u64) -> io::Result<(Vec<String>, u64)> {
     let mut new = Vec::new();
     file.read_to_end(&mut new)?;
 
-    let text = String::from_utf8_lossy(&new);
     let mut panics = Vec::new();
     let mut taken = 0;
-    let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n')).peekable();
-    while let Some(line) = lines.next() {
+    // The offset counts raw bytes: lossy decoding changes a line's length.
+    let mut lines = new.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")).peekable();
+    while let Some(bytes) = lines.next() {
+        let line = String::from_utf8_lossy(bytes);
         if line.contains(PANICKED) {
             // The message has not been written yet.
-            let Some(said) = lines.peek() else { break };
-            panics.push(format!("{} {}", line.trim(), said.trim()));
+            let Some(message) = lines.peek() else { break };
+            panics.push(format!("{} {}", line.trim(), String::from_utf8_lossy(message).trim()));
         } else if line.contains(CHILD_EXITED) {
             panics.push(line.trim().to_owned());
         }
-        taken += line.len();
+        taken += bytes.len();
     }
     Ok((panics, read + taken as u64))
 }
@@ -109,5 +110,14 @@ mod tests {
         assert_eq!(after(told), ["thread 'raft' panicked at a.rs:1:2: lost"]);
         assert!(after(&format!("{told} backtrace\n")).is_empty());
         assert_eq!(after("thread 'x' panicked at b:\nanew\n"), ["thread 'x' panicked at b: anew"], "a new log");
+    }
+
+    #[test]
+    fn invalid_utf8_does_not_move_the_offset_past_the_log() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), b"\xff\xff\n").unwrap();
+
+        let (_, offset) = panics_after(file.path(), 0).unwrap();
+        assert_eq!(offset, 3);
     }
 }
