@@ -241,6 +241,7 @@ impl Flags {
         add("--faults", self.faults.join(","));
         add("--workload", self.workload.join(","));
         add("--rate", self.rate.map_or_else(String::new, |rate| rate.to_string()));
+        add("--binary", self.binary.as_ref().map_or_else(String::new, |path| path.display().to_string()));
         add("--upgrade-to", self.upgrade_to.as_ref().map_or_else(String::new, |path| path.display().to_string()));
         add("--disk", if self.disk == DiskNames::Journal { "journal".to_owned() } else { String::new() });
 
@@ -328,5 +329,11 @@ mod tests {
         let command =
             flags(&["--time", "1m", "--faults", "kill", "--workload", "register,append", "--rate", "50"]).command(7);
         assert_eq!(command, "xebec chaos --time 60s --seed 7 --faults kill --workload register,append --rate 50");
+    }
+
+    #[test]
+    fn the_command_names_the_binary_under_test() {
+        let command = flags(&["--time", "1m", "--binary", "old/xebec"]).command(7);
+        assert_eq!(command, "xebec chaos --time 60s --seed 7 --binary old/xebec");
     }
 }
