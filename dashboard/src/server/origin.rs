@@ -12,6 +12,15 @@ pub struct Origins {
     hosts: Vec<String>,
 }
 
+/// Why a request is rejected before it is authenticated.
+#[derive(Debug, thiserror::Error)]
+pub enum OriginError {
+    #[error("the Host header does not name this dashboard; see --allowed-host")]
+    UnknownHost,
+    #[error("requests from another origin are refused")]
+    CrossOrigin,
+}
+
 impl Origins {
     pub fn loopback(address: IpAddr) -> Self {
         let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned(), address.to_string()];
@@ -23,11 +32,11 @@ impl Origins {
     }
 
     /// The reason to refuse a request, if there is one.
-    pub fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), &'static str> {
+    pub fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), OriginError> {
         let value = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let host = value("host").unwrap_or_default();
         if !self.allows(host) {
-            return Err("the Host header does not name this dashboard; see --allowed-host");
+            return Err(OriginError::UnknownHost);
         }
 
         let has_effect = !matches!(*method, Method::GET | Method::HEAD) || headers.contains_key(header::UPGRADE);
@@ -37,7 +46,7 @@ impl Origins {
             (None, _) if has_effect => false,
             (None, site) => matches!(site, None | Some("none" | "same-origin")) || follows_link,
         };
-        if is_own { Ok(()) } else { Err("requests from another origin are refused") }
+        if is_own { Ok(()) } else { Err(OriginError::CrossOrigin) }
     }
 
     fn allows(&self, host: &str) -> bool {

@@ -39,7 +39,7 @@ pub struct Dashboard {
 impl Dashboard {
     pub async fn respond(&self, request: Request<Incoming>, slot: &Slot) -> Response {
         if let Err(reason) = self.origins.check(request.method(), request.headers()) {
-            return response::text(403, reason);
+            return response::text(403, &reason.to_string());
         }
         let is_post = match *request.method() {
             Method::POST => true,

@@ -87,7 +87,7 @@ fn scalar_node(text: &str, style: ScalarStyle, tag: Option<&Tag>, line: usize) -
         None if is_plain => scalar::plain(text),
         None => Ok(text.into()),
     };
-    let value = value.map_err(|message| invalid(line, message))?;
+    let value = value.map_err(|error| invalid(line, error.to_string()))?;
     Ok(Node { value, bytes: VALUE_BYTES + text.len(), depth: 0, line, is_merge_key: is_plain && text == "<<" })
 }
 

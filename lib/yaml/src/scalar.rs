@@ -3,20 +3,31 @@
 use base64::Engine as _;
 use serde_json::{Number, Value};
 
+/// Why a scalar has no value. The builder adds the line.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScalarError {
+    #[error("{0} has no JSON form")]
+    NotFinite(String),
+    #[error("!!binary value contains invalid base64 data")]
+    InvalidBase64,
+    #[error("cannot decode the value as a !!{0}")]
+    TagMismatch(String),
+}
+
 /// The value of an unquoted scalar without a tag.
-pub(crate) fn plain(text: &str) -> Result<Value, String> {
+pub(crate) fn plain(text: &str) -> Result<Value, ScalarError> {
     Ok(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Value::Bool(true),
         "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => Value::Bool(false),
         ".nan" | ".NaN" | ".NAN" | ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" | "-.inf" | "-.Inf"
-        | "-.INF" => return Err(format!("{text} has no JSON form")),
+        | "-.INF" => return Err(ScalarError::NotFinite(text.to_owned())),
         _ => number(text).map_or_else(|| text.into(), Value::Number),
     })
 }
 
 /// The value of a scalar with the tag `!!{tag}`.
-pub(crate) fn tagged(tag: &str, text: &str) -> Result<Value, String> {
+pub(crate) fn tagged(tag: &str, text: &str) -> Result<Value, ScalarError> {
     let fits: fn(&Value) -> bool = match tag {
         "null" => Value::is_null,
         "bool" => Value::is_boolean,
@@ -25,12 +36,14 @@ pub(crate) fn tagged(tag: &str, text: &str) -> Result<Value, String> {
         "binary" => {
             let packed: String = text.split_whitespace().collect();
             let bytes = base64::engine::general_purpose::STANDARD.decode(packed);
-            let bytes = bytes.map_err(|_| "!!binary value contains invalid base64 data".to_owned())?;
+            let bytes = bytes.map_err(|_| ScalarError::InvalidBase64)?;
             return Ok(String::from_utf8_lossy(&bytes).into());
         }
         _ => return Ok(text.into()),
     };
-    Some(plain(text)?).filter(fits).ok_or_else(|| format!("cannot decode the value as a !!{tag}"))
+
+    let value = plain(text)?;
+    if fits(&value) { Ok(value) } else { Err(ScalarError::TagMismatch(tag.to_owned())) }
 }
 
 fn number(text: &str) -> Option<Number> {
