@@ -1,7 +1,7 @@
 //! Which pods a drain evicts, by the filters of `kubectl drain --ignore-daemonsets`.
 
 use serde_json::Value;
-use xebec_api::meta;
+use xebec_api::{meta, typed::enums::PodPhase};
 
 /// What the user has agreed to lose.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,7 +26,7 @@ pub fn decide(pod: &Value, consent: Consent) -> Decision {
     let has_empty_dir = meta::list_at(pod, &["spec", "volumes"]).iter().any(|volume| volume["emptyDir"].is_object());
     if meta::deletion_timestamp(pod).is_some() || meta::annotation(pod, "kubernetes.io/config.mirror").is_some() {
         Decision::Skip
-    } else if matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed") {
+    } else if PodPhase::parse(meta::str_at(pod, &["status", "phase"])).is_some_and(PodPhase::is_terminal) {
         Decision::Evict
     } else if controller.is_some_and(|owner| owner.kind == "DaemonSet") {
         Decision::Skip

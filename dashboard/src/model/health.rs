@@ -1,7 +1,7 @@
 //! How well something is, and what is wrong.
 
 use serde_json::Value;
-use xebec_api::meta;
+use xebec_api::{meta, typed::enums::ConditionStatus};
 
 /// Ordered from the most urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,9 +51,9 @@ impl Health {
         let kind = meta::str_at(condition, &["type"]);
         let is_adverse =
             ["Pressure", "Unavailable", "Fail", "Degraded", "Stalled"].iter().any(|part| kind.contains(part));
-        match (meta::str_at(condition, &["status"]), is_adverse) {
-            ("True", false) | ("False", true) => Self::Healthy,
-            ("True", true) => Self::Failed,
+        match (status_of(condition), is_adverse) {
+            (Some(ConditionStatus::True), false) | (Some(ConditionStatus::False), true) => Self::Healthy,
+            (Some(ConditionStatus::True), true) => Self::Failed,
             _ if condition["reason"] == "PodCompleted" => Self::Neutral,
             _ => Self::Warning,
         }
@@ -82,4 +82,13 @@ impl State {
 pub fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
     let conditions = meta::list_at(object, &["status", "conditions"]);
     conditions.iter().find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
+}
+
+/// `None` for a condition that is absent, or whose status is not one of the API's three.
+pub fn status_of(condition: &Value) -> Option<ConditionStatus> {
+    ConditionStatus::parse(meta::str_at(condition, &["status"]))
+}
+
+pub fn is_true(condition: &Value) -> bool {
+    status_of(condition) == Some(ConditionStatus::True)
 }

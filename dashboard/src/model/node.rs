@@ -3,19 +3,19 @@
 use std::collections::HashMap;
 
 use serde_json::Value;
-use xebec_api::meta;
+use xebec_api::{meta, typed::enums::NodeConditionType};
 
 use super::{
-    health::{Health, State, condition},
+    health::{Health, State, condition, is_true},
     pod::PodSummary,
     text::plain,
     usage::Amounts,
 };
 
 pub fn state(node: &Value) -> State {
-    let ready = condition(node, "Ready");
+    let ready = condition(node, NodeConditionType::Ready.as_str());
     let conditions = meta::list_at(node, &["status", "conditions"]);
-    if ready["status"] != "True" {
+    if !is_true(ready) {
         State::new(Health::Failed, "NotReady").because(plain(&ready["message"]))
     } else if let Some(adverse) = conditions.iter().find(|condition| Health::of_condition(condition) == Health::Failed)
     {

@@ -2,10 +2,13 @@
 
 use jiff::Timestamp;
 use serde_json::Value;
-use xebec_api::{meta, pod_resources};
+use xebec_api::{
+    meta, pod_resources,
+    typed::enums::{ConditionStatus, PodConditionType, PodPhase, RestartPolicy},
+};
 
 use super::{
-    health::{Health, State, condition},
+    health::{Health, State, condition, is_true, status_of},
     text::{plain, timestamp},
     usage::Amounts,
 };
@@ -51,7 +54,7 @@ impl PodSummary {
             owner: meta::controller_of(pod).map(|owner| owner.uid.to_owned()).unwrap_or_default(),
             node: meta::str_at(pod, &["spec", "nodeName"]).to_owned(),
             created: timestamp(&pod["metadata"]["creationTimestamp"]),
-            is_finished: matches!(phase, "Succeeded" | "Failed"),
+            is_finished: PodPhase::parse(phase).is_some_and(PodPhase::is_terminal),
             requests: Amounts::of(&pod_resources::of_pod(pod, "requests")),
             state: state(pod, phase, &containers),
             containers,
@@ -101,7 +104,11 @@ pub fn containers(pod: &Value) -> impl Iterator<Item = Container<'_>> {
     lists.into_iter().flat_map(move |(specs, statuses, role)| {
         meta::list_at(pod, &["spec", specs]).iter().map(move |spec| {
             let status = meta::list_at(pod, &["status", statuses]).iter().find(|status| status["name"] == spec["name"]);
-            let role = if role == "init" && spec["restartPolicy"] == "Always" { "sidecar" } else { role };
+            let role = if role == "init" && spec["restartPolicy"] == RestartPolicy::Always.as_str() {
+                "sidecar"
+            } else {
+                role
+            };
             Container { spec, status: status.unwrap_or(&Value::Null), role }
         })
     })
@@ -155,22 +162,22 @@ pub fn termination(terminated: &Value) -> State {
 }
 
 fn state(pod: &Value, phase: &str, containers: &[ContainerSummary]) -> State {
-    let scheduled = condition(pod, "PodScheduled");
+    let scheduled = condition(pod, PodConditionType::PodScheduled.as_str());
+    let ready = condition(pod, PodConditionType::Ready.as_str());
     let worst = containers.iter().map(|container| &container.state).min_by_key(|state| state.health);
-    match (phase, pod["status"]["reason"].as_str(), worst) {
+
+    match (PodPhase::parse(phase), pod["status"]["reason"].as_str(), worst) {
         _ if meta::deletion_timestamp(pod).is_some() => State::new(Health::Progressing, "Terminating"),
-        ("Succeeded", ..) => State::new(Health::Neutral, "Completed"),
+        (Some(PodPhase::Succeeded), ..) => State::new(Health::Neutral, "Completed"),
         (_, Some(reason), _) => State::new(Health::Failed, reason).because(plain(&pod["status"]["message"])),
-        _ if scheduled["status"] == "False" => {
+        _ if status_of(scheduled) == Some(ConditionStatus::False) => {
             let reason = scheduled["reason"].as_str().unwrap_or("Pending");
             State::new(Health::of_word(reason).min(Health::Progressing), reason).because(plain(&scheduled["message"]))
         }
         (_, _, Some(worst)) if worst.health == Health::Failed => worst.clone(),
-        ("Failed", ..) => State::new(Health::Failed, "Failed"),
-        ("Running", ..) if condition(pod, "Ready")["status"] == "True" => State::new(Health::Healthy, "Running"),
-        ("Running", ..) => {
-            State::new(Health::Progressing, "Not ready").because(plain(&condition(pod, "Ready")["message"]))
-        }
+        (Some(PodPhase::Failed), ..) => State::new(Health::Failed, "Failed"),
+        (Some(PodPhase::Running), ..) if is_true(ready) => State::new(Health::Healthy, "Running"),
+        (Some(PodPhase::Running), ..) => State::new(Health::Progressing, "Not ready").because(plain(&ready["message"])),
         (_, _, Some(worst)) if worst.health == Health::Progressing && worst.word != "Waiting" => worst.clone(),
         _ => State::new(Health::Progressing, if phase.is_empty() { "Pending" } else { phase }),
     }

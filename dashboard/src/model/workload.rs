@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use xebec_api::meta;
 
 use super::{
-    health::{Health, State, condition},
+    health::{Health, State, condition, is_true},
     text::plain,
 };
 
@@ -89,7 +89,7 @@ pub fn state(kind: Kind, object: &Value) -> State {
     let is_observed = object["status"]["observedGeneration"].as_i64().unwrap_or(0) >= meta::generation(object);
     let readiness = format!("{ready} of {desired} pods are ready");
 
-    if failure["status"] == "True" {
+    if is_true(failure) {
         State::new(Health::Failed, plain(&failure["reason"])).because(plain(&failure["message"]))
     } else if progressing["reason"] == "ProgressDeadlineExceeded" {
         State::new(Health::Failed, "Rollout stalled").because(plain(&progressing["message"]))
@@ -112,9 +112,9 @@ pub fn state(kind: Kind, object: &Value) -> State {
 
 fn batch_state(kind: Kind, object: &Value) -> State {
     let failed = condition(object, "Failed");
-    if failed["status"] == "True" {
+    if is_true(failed) {
         State::new(Health::Failed, "Failed").because(plain(&failed["message"]))
-    } else if condition(object, "Complete")["status"] == "True" {
+    } else if is_true(condition(object, "Complete")) {
         State::new(Health::Neutral, "Complete")
     } else if object["spec"]["suspend"] == true {
         State::new(Health::Neutral, "Suspended")

@@ -3,12 +3,13 @@
 use std::{net::IpAddr, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use k8s_openapi::api::core::v1::{ConfigMap, Node, NodeCondition};
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::{
     Api, Client,
     api::{Patch, PatchParams},
 };
 use serde_json::json;
+use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::{
     args::{self, OTHER_NETWORK},
@@ -105,13 +106,9 @@ pub async fn find_node(client: Client, name: &str) -> kube::Result<Option<Existi
     let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     Ok(Some(ExistingNode {
         name: name.to_owned(),
-        is_ready: ready_condition(&node).is_some_and(|ready| ready.status == "True"),
+        is_ready: NodeConditionType::Ready.holds(&node),
         addresses: addresses.filter_map(|address| address.address.parse().ok()).collect(),
     }))
-}
-
-fn ready_condition(node: &Node) -> Option<&NodeCondition> {
-    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == "Ready")
 }
 
 fn pki_dir(machine: &Machine) -> PathBuf {
@@ -183,8 +180,8 @@ async fn start(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<IpAd
 
     install::start(machine, Role::Worker, async || {
         let node = own_node(machine, servers.clone()).await?.context("the Node is not registered")?;
-        let ready = ready_condition(&node).context("the Node has no status")?;
-        ensure!(ready.status == "True", "{}", ready.message.as_deref().unwrap_or_default());
+        let ready = NodeConditionType::Ready.find(&node).context("the Node has no status")?;
+        ensure!(ConditionStatus::True.is(&ready.status), "{}", ready.message.as_deref().unwrap_or_default());
         Ok(())
     })
     .await

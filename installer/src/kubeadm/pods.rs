@@ -7,6 +7,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::{Endpoints, PersistentVolume, Pod};
 use kube::ResourceExt as _;
+use xebec_api::typed::enums::PodPhase;
 use xebec_node_core::{pod, unsupported};
 
 use super::{InputError, snapshot::Snapshot};
@@ -20,8 +21,7 @@ pub fn unsupported(snapshot: &Snapshot) -> Result<Vec<[String; 3]>, InputError> 
     let mut rows = Vec::new();
     for found in snapshot.list::<Pod>("pods/") {
         let found = found?;
-        let has_finished =
-            matches!(found.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"));
+        let has_finished = PodPhase::of(&found).is_some_and(PodPhase::is_terminal);
         if !has_finished && let Some(reason) = reason(&found, &claims) {
             let name = format!("{}/{}", found.namespace().unwrap_or_default(), found.name_any());
             rows.push([name, pod::spec(&found).node_name.clone().unwrap_or_else(|| "-".into()), reason]);
