@@ -225,10 +225,8 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
     }
 
     let cgroup_root = config.node_arg("cgroup-root").map_or_else(|| format!("/xebec/{name}"), str::to_owned);
-    if cgroup_root != "/" {
-        for cgroup in cgroups::find(&cgroup_root) {
-            cgroups::remove(&cgroup);
-        }
+    for cgroup in cgroups::find(&cgroup_root) {
+        cgroups::remove(&cgroup);
     }
 
     remove_file(&Path::new(config.node_arg("cni-conf-dir").unwrap_or("/etc/cni/net.d")).join("10-xebec.conflist"))

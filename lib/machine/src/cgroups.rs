@@ -5,10 +5,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The cgroup of a host's pods in every hierarchy (version 1, 2 or hybrid).
+/// The cgroup of a host's pods in every hierarchy (version 1, 2 or hybrid). The root cgroup is never
+/// found: it holds the whole machine's processes, which callers must not end or remove.
 pub fn find(cgroup_root: &str) -> Vec<PathBuf> {
     let hierarchies = Path::new("/sys/fs/cgroup");
     let relative = cgroup_root.trim_start_matches('/');
+    if relative.is_empty() {
+        return Vec::new();
+    }
+
     let mut candidates = vec![hierarchies.join(relative)];
     if let Ok(entries) = fs::read_dir(hierarchies) {
         candidates.extend(entries.flatten().map(|entry| entry.path().join(relative)));
@@ -44,4 +49,16 @@ pub fn remove_empty(cgroup: &Path) {
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_root_cgroup_is_never_found() {
+        for root in ["", "/", "//"] {
+            assert!(find(root).is_empty(), "{root:?}");
+        }
+    }
 }
