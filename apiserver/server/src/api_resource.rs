@@ -1,11 +1,11 @@
-//! A resource as discovery lists it, be it built in or defined.
+//! A built-in or custom resource, as discovery lists it.
 
 use xebec_api::resource::{self, Resource, Verb};
 use xebec_apiserver_core::custom::Kind;
 
-/// What can be done with defined resources, in upstream's order.
+/// The verbs of custom resources, in upstream's order.
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
-/// What can be done with a part of them.
+/// The verbs of their `status` and `scale` subresources.
 const SUBRESOURCE_VERBS: [&str; 3] = ["get", "patch", "update"];
 
 /// One resource in one version.
@@ -26,9 +26,9 @@ pub struct ApiResource {
     pub categories: Vec<String>,
     /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// What can be done.
+    /// The supported verbs; any other gets 405.
     pub verbs: Vec<&'static str>,
-    /// Whether its CRD is being deleted: then nothing is to be written any more.
+    /// Whether its CRD is being deleted. Discovery then omits `create`, `patch` and `update`.
     pub is_terminating: bool,
     /// Parts of its objects with URLs of their own.
     pub subresources: Vec<Subresource>,
@@ -40,7 +40,7 @@ pub struct Subresource {
     pub name: String,
     /// Group, version and kind of what is exchanged.
     pub kind: (String, String, String),
-    /// What can be done.
+    /// The supported verbs; any other gets 405.
     pub verbs: Vec<&'static str>,
 }
 
@@ -58,7 +58,7 @@ impl ApiResource {
         self.subresources.iter().find(|subresource| subresource.name == name)
     }
 
-    /// What discovery promises.
+    /// The verbs that discovery lists.
     pub fn promised(&self) -> Vec<&'static str> {
         let writes = |verb: &&&str| matches!(**verb, "create" | "patch" | "update");
         self.verbs.iter().filter(|verb| !(self.is_terminating && writes(verb))).copied().collect()
@@ -95,6 +95,7 @@ impl From<&Kind> for ApiResource {
             kind: (group.to_owned(), version.to_owned(), of.to_owned()),
             verbs: SUBRESOURCE_VERBS.to_vec(),
         };
+
         let gvk = &kind.gvk;
         let status = kind.has_status.then(|| subresource("status", &gvk.group, &gvk.version, &gvk.kind));
         let scale = kind.scale.is_some().then(|| subresource("scale", "autoscaling", "v1", "Scale"));

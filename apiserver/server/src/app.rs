@@ -1,4 +1,4 @@
-//! What every request needs, in one place.
+//! The state that all requests share.
 
 use crate::admission::{Policies, WebhookConfigurations};
 use crate::aggregation::Aggregator;
@@ -24,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 /// Locks that namespaces share for writes that are charged to a quota.
 const QUOTA_LOCKS: usize = 64;
 
-/// Settings that handlers look at.
+/// The configuration that handlers read.
 pub struct Settings {
     /// Address under which members of the cluster reach this API server.
     pub advertise_address: IpAddr,
-    /// Port under which they do.
+    /// Port of the advertised address.
     pub port: u16,
     /// The PodSecurity admission plugin with its defaults and exemptions.
     pub pod_security: xebec_apiserver_core::admission::PodSecurity,
@@ -56,9 +56,9 @@ pub struct Settings {
 pub struct App {
     /// Objects in store and cache.
     pub objects: Arc<Objects>,
-    /// Authentication.
+    /// Determines a request's user.
     pub authenticator: Authenticator,
-    /// Authorization.
+    /// The chain of authorizers.
     pub authorizer: Arc<Authorizer>,
     /// Auditing, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
@@ -66,7 +66,7 @@ pub struct App {
     pub signing_key: SigningKey,
     /// Opens outgoing connections.
     pub egress: Egress,
-    /// Settings.
+    /// Derived from the flags at start.
     pub settings: Settings,
     /// Memory for large requests.
     pub bodies: BodyBudget,
@@ -107,6 +107,7 @@ impl App {
         } = parts;
         let converter = Arc::new(Converter::new(egress.clone()));
         objects.set_converter(&converter);
+
         Self {
             objects,
             authenticator,
@@ -152,14 +153,14 @@ impl App {
         *self.bootstrapped.borrow()
     }
 
-    /// Waits until they are; `false` after `limit`.
+    /// Waits until the server is bootstrapped; `false` after `limit`.
     pub async fn until_bootstrapped(&self, limit: Duration) -> bool {
         let mut changes = self.bootstrapped.subscribe();
         let is_done = tokio::time::timeout(limit, changes.wait_for(|is_done| *is_done)).await;
         matches!(is_done, Ok(Ok(_)))
     }
 
-    /// Marks that they are.
+    /// Marks the server as bootstrapped, and wakes the requests that wait for that.
     pub fn set_bootstrapped(&self) {
         self.bootstrapped.send_replace(true);
     }
@@ -169,9 +170,9 @@ impl App {
 pub struct AppParts {
     /// Objects in store and cache.
     pub objects: Arc<Objects>,
-    /// Authentication.
+    /// Determines a request's user.
     pub authenticator: Authenticator,
-    /// Authorization.
+    /// The chain of authorizers.
     pub authorizer: Arc<Authorizer>,
     /// Auditing, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
@@ -179,7 +180,7 @@ pub struct AppParts {
     pub signing_key: SigningKey,
     /// Opens outgoing connections.
     pub egress: Egress,
-    /// Settings.
+    /// Derived from the flags at start.
     pub settings: Settings,
     /// Priority and fairness.
     pub fairness: Fairness,

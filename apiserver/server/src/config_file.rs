@@ -32,7 +32,8 @@ impl ConfigFile {
     where
         F: Future<Output = Result<(), String>>,
     {
-        let (mut previous, mut last_error) = (None, None::<String>);
+        let mut previous = None;
+        let mut last_error = None::<String>;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let result = match tokio::fs::read(&self.path).await {
@@ -48,6 +49,7 @@ impl ConfigFile {
                 }),
                 Err(error) => Err(error.to_string()),
             };
+
             let error = result.err();
             if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error)) {
                 tracing::error!(file = %self.path.display(), error, "failed to reload configuration; keeping the previous one");

@@ -37,6 +37,7 @@ impl Converter {
         if let Some((_, client)) = clients.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(webhook)) {
             return Ok(client.clone());
         }
+
         let client = WebhookClient::from_client_config(&self.egress, webhook.client_config())?;
         clients.push((Arc::downgrade(webhook), client.clone()));
         Ok(client)
@@ -55,6 +56,7 @@ impl Converter {
         if meta::api_version(&object) == desired.api_version() {
             return Ok(object);
         }
+
         let converted = self.review(webhook, vec![object], desired).await?;
         Ok(converted.into_iter().next().expect("a response has as many objects as the request"))
     }
@@ -69,18 +71,23 @@ impl Converter {
         entries: &mut [Arc<Entry>],
     ) -> Result<(), Status> {
         let desired = served.descriptor.gvk.api_version();
-        let (mut waiting, mut claimed) = (Vec::new(), Vec::new());
+        let mut waiting = Vec::new();
+        let mut claimed = Vec::new();
         for entry in
             entries.iter_mut().filter(|entry| entry.api_version.as_deref().is_some_and(|stored| stored != desired))
         {
             let (pending, sender) = entry.conversions.claim(served.number());
-            claimed.extend(sender.map(|sender| (Arc::clone(entry), sender)));
+            if let Some(sender) = sender {
+                claimed.push((Arc::clone(entry), sender));
+            }
             waiting.push((entry, pending));
         }
+
         if !claimed.is_empty() {
             // A task of its own: other readers must not depend on this one's client staying, or reading.
             tokio::spawn(self.complete(Arc::clone(served), claimed));
         }
+
         for (entry, pending) in waiting {
             *entry = pending.await.map_err(|_| Status::internal_error("the conversion was aborted"))??;
         }
@@ -91,7 +98,9 @@ impl Converter {
         let Some(webhook) = served.conversion_webhook() else { return };
         let mut claimed = claimed.into_iter();
         while claimed.len() > 0 {
-            let (mut objects, mut senders, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut objects = Vec::new();
+            let mut senders = Vec::new();
+            let mut bytes = 0;
             while bytes < REVIEW_BYTES_MAX
                 && let Some((entry, sender)) = claimed.next()
             {
@@ -103,6 +112,7 @@ impl Converter {
                 objects.push(object);
                 senders.push((entry.revision, sender));
             }
+
             // A send fails only if no reader is left.
             match self.review(webhook, objects, &served.descriptor.gvk).await {
                 Ok(converted) => {
@@ -112,7 +122,10 @@ impl Converter {
                 }
                 Err(status) => {
                     let all = senders.into_iter().map(|(_, sender)| sender).chain(claimed.map(|(_, sender)| sender));
-                    return all.for_each(|sender| drop(sender.send(Err(status.clone()))));
+                    for sender in all {
+                        drop(sender.send(Err(status.clone())));
+                    }
+                    return;
                 }
             }
         }
@@ -131,6 +144,7 @@ impl Converter {
             let response = client.post(&request, TIMEOUT).await;
             review.converted(response.map_err(|error| review.failed(&error.to_string()))?)
         };
+
         converted.await.map_err(|message| {
             tracing::warn!(
                 group = desired.group,

@@ -12,10 +12,10 @@ use xebec_apiserver_core::custom::{Definition, Kind, is_true};
 
 /// One parsed CRD.
 #[derive(Clone)]
-struct Known {
+struct ParsedCrd {
     /// Revision of its last change.
     revision: i64,
-    /// The fields that affect serving.
+    /// Hash of the fields that affect serving.
     content: u64,
     versions: Vec<Arc<ServedResource>>,
     stored: Option<Arc<ServedResource>>,
@@ -24,7 +24,7 @@ struct Known {
     _watches: Arc<DropGuard>,
 }
 
-impl Known {
+impl ParsedCrd {
     fn read(definition: &Value, revision: i64, content: u64) -> Self {
         let read = Definition::parse(definition);
         let watches = CancellationToken::new();
@@ -39,7 +39,7 @@ impl Known {
     }
 }
 
-/// Changes with everything that says how objects are served; most changes of a CRD's status do not.
+/// Hashes the fields that affect serving. Most changes of a CRD's status leave the hash as it is.
 fn content(definition: &Value) -> u64 {
     let mut hasher = DefaultHasher::new();
     definition["spec"].to_string().hash(&mut hasher);
@@ -51,33 +51,35 @@ fn content(definition: &Value) -> u64 {
 /// All CRDs at one time.
 #[derive(Default)]
 pub struct CrdRegistry {
-    /// The state of the cache that it is made of.
+    /// The change number of the cache snapshot that it was built from.
     number: Option<u64>,
-    definitions: BTreeMap<Arc<str>, Known>,
+    definitions: BTreeMap<Arc<str>, ParsedCrd>,
     by_url: HashMap<String, Arc<ServedResource>>,
 }
 
 impl CrdRegistry {
-    /// Which state of the cache it is made of; `None`: of none yet.
+    /// The change number of the cache snapshot that it was built from; `None` before the first.
     pub fn number(&self) -> Option<u64> {
         self.number
     }
 
-    /// The catalog of another state; CRDs that are the same are not read again.
+    /// The registry for a newer snapshot. Unchanged CRDs are not parsed again.
     pub fn next(&self, snapshot: &Snapshot, number: u64) -> Self {
         let mut next = Self { number: Some(number), ..Self::default() };
         for (name, entry) in snapshot {
             let known = match self.definitions.get(name) {
                 Some(known) if known.revision == entry.revision => known.clone(),
                 known => {
-                    let (definition, revision) = (entry.value(), entry.revision);
+                    let definition = entry.value();
+                    let revision = entry.revision;
                     let content = content(&definition);
                     match known.filter(|known| known.content == content) {
-                        Some(known) => Known { revision, ..known.clone() },
-                        None => Known::read(&definition, revision, content),
+                        Some(known) => ParsedCrd { revision, ..known.clone() },
+                        None => ParsedCrd::read(&definition, revision, content),
                     }
                 }
             };
+
             for served in &known.versions {
                 let api = &served.api;
                 next.by_url.insert(url(&api.group, &api.version, &api.plural), Arc::clone(served));

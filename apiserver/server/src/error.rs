@@ -5,7 +5,7 @@ use std::path::PathBuf;
 /// Failure of [`crate::run`]; none of them is worth a retry without a change by the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A flag's value makes no sense.
+    /// A flag's value is invalid.
     #[error("--{flag}: {reason}")]
     Flag {
         /// Name of the flag.
@@ -16,7 +16,7 @@ pub enum Error {
     /// A file named by a flag cannot be used.
     #[error("{}: {reason}", path.display())]
     File {
-        /// The file.
+        /// The path as the flag gave it.
         path: PathBuf,
         /// What is wrong with it.
         reason: String,

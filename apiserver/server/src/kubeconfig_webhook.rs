@@ -86,10 +86,12 @@ impl KubeconfigWebhook {
         let directory = path.parent().unwrap_or(Path::new(""));
         let invalid = |reason: String| file_error(path, reason);
         let tls = tls_config(directory, &cluster, &user).map_err(invalid)?;
+
         let token_file = (!user.token_file.is_empty()).then(|| directory.join(&user.token_file));
         if let Some(file) = &token_file {
             std::fs::read(file).map_err(|error| file_error(file, error.to_string()))?;
         }
+
         Ok(Self {
             url: cluster.server.parse().map_err(|error| invalid(format!("server: {error}")))?,
             client: WebhookClient::new(egress, cluster.server, None, Arc::new(tls)),
@@ -111,8 +113,10 @@ impl KubeconfigWebhook {
             if !failure.is_transient() || attempt == ATTEMPTS_MAX {
                 return Err(failure);
             }
+
             tokio::time::sleep(backoff).await;
-            (attempt, backoff) = (attempt + 1, backoff.saturating_mul(2));
+            attempt += 1;
+            backoff = backoff.saturating_mul(2);
         }
     }
 
@@ -121,6 +125,7 @@ impl KubeconfigWebhook {
             Some(file) => tokio::fs::read_to_string(file).await.map_err(WebhookError::TokenFile)?,
             None => self.token.clone(),
         };
+
         let mut request =
             Request::post(&self.url).header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
         if !token.is_empty() {
@@ -139,8 +144,10 @@ fn tls_config(directory: &Path, cluster: &Cluster, user: &Credentials) -> Result
         (file, "") => std::fs::read(directory.join(file)).map_err(|error| format!("{field}: {file}: {error}")),
         _ => Err(format!("{field} and {field}-data are mutually exclusive")),
     };
+
     let ca = pem("certificate-authority", &cluster.certificate_authority, &cluster.certificate_authority_data)?;
     let mut config = egress::tls::verifying(&ca).map_err(|error| error.to_string())?;
+
     let certificate = pem("client-certificate", &user.client_certificate, &user.client_certificate_data)?;
     let key = pem("client-key", &user.client_key, &user.client_key_data)?;
     if !certificate.is_empty() || !key.is_empty() {
@@ -194,14 +201,17 @@ impl ReviewWebhook {
         if let Some(cached) = self.cache.get(&key).filter(|cached| cached.stored.elapsed() < cached.ttl) {
             return serde_json::from_str(&cached.json).map_err(|_| WebhookError::Malformed);
         }
+
         let request = async {
             let _permit = self.in_flight.acquire().await;
             self.webhook.post(body, self.timeout, REVIEW_BACKOFF).await
         };
         let timed_out = |_| WebhookError::Timeout(self.timeout);
         let response = tokio::time::timeout(self.timeout, request).await.map_err(timed_out)??;
+
         let response = serde_json::from_slice::<Value>(&response).ok().filter(Value::is_object);
         let status = response.ok_or(WebhookError::Malformed)?["status"].take();
+
         let ttl = ttl(&status);
         if !ttl.is_zero() {
             self.cache.insert(key, CachedStatus { json: status.to_string().into(), stored: Instant::now(), ttl });

@@ -19,7 +19,7 @@ use xebec_api::{GroupVersionKind, Status, codec, meta};
 /// Time a reader of cached objects waits for a cache that has just been started.
 const FILL_WAIT: Duration = Duration::from_secs(2);
 
-/// Time a request for a resource that was only just defined waits until this server knows it, too.
+/// Time a request for a custom resource waits for its new CRD to reach this server's cache.
 const DEFINITION_WAIT: Duration = Duration::from_secs(3);
 const DEFINITIONS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefinitions");
 
@@ -43,11 +43,11 @@ pub struct Stored {
 
 /// Access to all objects.
 pub struct Objects {
-    /// The store.
+    /// The client of the store.
     pub store: Arc<Store>,
-    /// The caches.
+    /// The watch caches, each started when it is first used.
     pub caches: Caches,
-    /// What is built in.
+    /// The built-in resources.
     pub registry: Registry,
     crd_registry: ArcSwap<CrdRegistry>,
     crd_registry_lock: Mutex<()>,
@@ -66,14 +66,13 @@ impl Objects {
     /// Objects under `prefix` (`/registry`).
     pub fn new(store: Arc<Store>, caches: Caches, registry: Registry, prefix: &str) -> Self {
         let prefix = format!("/{}", prefix.trim_matches('/'));
-        let (crd_registry, crd_registry_lock) = (ArcSwap::default(), Mutex::default());
         Self {
             admission_reads: BatchedReads::new(Arc::clone(&store)),
             store,
             caches,
             registry,
-            crd_registry,
-            crd_registry_lock,
+            crd_registry: ArcSwap::default(),
+            crd_registry_lock: Mutex::default(),
             prefix,
             converter: OnceLock::new(),
             own_writes: OwnWrites::default(),
@@ -133,11 +132,13 @@ impl Objects {
         let mut object = codec::decode_any(&kv.value)
             .map_err(|error| Status::internal_error(&format!("the stored object cannot be read: {error}")))?;
         meta::set_resource_version(&mut object, kv.mod_revision.unsigned_abs());
+
         let needs_migration =
             served.descriptor.custom.is_some() && meta::api_version(&object) != served.storage.api_version();
         if let Some(webhook) = served.conversion_webhook() {
             webhook.default_stored(&mut object);
         }
+
         let object = served.typed(self.convert(served, object, &served.descriptor.gvk).await?);
         Ok(Stored {
             key,
@@ -153,18 +154,20 @@ impl Objects {
         self.registry.preferred(DEFINITIONS.0, DEFINITIONS.1).expect("definitions are in the resource table")
     }
 
-    /// The defined resources, as this server's cache has them now.
+    /// The custom resources, as this server's cache of CRDs has them now.
     pub fn crd_registry(&self) -> Arc<CrdRegistry> {
         let known = self.crd_registry.load_full();
         let Some((snapshot, number)) = self.cache(self.definitions()).changed_since(known.number()) else {
             return known;
         };
+
         // One at a time, so that each CRD is parsed once and retired once.
         let _turn = self.crd_registry_lock.lock();
         let known = self.crd_registry.load_full();
         if known.number() >= Some(number) {
             return known;
         }
+
         let next = Arc::new(known.next(&snapshot, number));
         self.crd_registry.store(Arc::clone(&next));
         next
@@ -194,21 +197,23 @@ impl Objects {
         if let Some(served) = self.crd_registry().find(group, version, plural) {
             return Ok(Arc::clone(served));
         }
-        // Groups that can be defined have a dot.
+
+        // A CRD's group always has a dot.
         if group.contains('.') {
-            self.learn(&format!("{plural}.{group}")).await?;
+            self.wait_for_crd(&format!("{plural}.{group}")).await?;
         }
         self.crd_registry().find(group, version, plural).cloned().ok_or_else(Status::path_not_found)
     }
 
     /// Waits until the cache has a CRD as the store has it.
-    async fn learn(&self, name: &str) -> Result<(), Status> {
+    async fn wait_for_crd(&self, name: &str) -> Result<(), Status> {
         let definitions = self.definitions();
         let (found, _) = self.store.get(&self.key(definitions, "", name)).await?;
         let Some(kv) = found else { return Ok(()) };
         if self.cache(definitions).wait(kv.mod_revision, DEFINITION_WAIT).await {
             return Ok(());
         }
+
         let why = format!("the definition of {name} is not known to this server yet");
         Err(Status::service_unavailable(why).with_retry_after_seconds(1))
     }
@@ -250,10 +255,15 @@ impl Objects {
 
     /// An object as it probably is in the store: from a running watch cache, unless this server has written it since.
     pub async fn guess(&self, served: &ServedResource, namespace: &str, name: &str) -> Option<Stored> {
-        let (key, cache) = (self.key(served, namespace, name), self.caches.running(&self.prefix_of(served))?);
-        let is_current = cache.has_reached(self.own_writes.last(&key));
-        let entry = cache.get(&served.local_key(namespace, name)).filter(|_| is_current)?;
-        let value = entry.known_protobuf().filter(|_| served.has_protobuf)?.clone();
+        let key = self.key(served, namespace, name);
+        let cache = self.caches.running(&self.prefix_of(served))?;
+        if !served.has_protobuf || !cache.has_reached(self.own_writes.last(&key)) {
+            return None;
+        }
+
+        let entry = cache.get(&served.local_key(namespace, name))?;
+        let value = entry.known_protobuf()?.clone();
+
         let kv = Kv { key: Bytes::new(), value, mod_revision: entry.revision, create_revision: 0, is_stale: false };
         self.decode(served, key, &kv).await.ok()
     }
@@ -266,7 +276,8 @@ impl Objects {
         name: &str,
     ) -> Result<Option<Arc<Entry>>, Status> {
         let (found, _) = self.store.get(&self.key(served, namespace, name)).await?;
-        let (local, cache) = (served.local_key(namespace, name), self.caches.running(&self.prefix_of(served)));
+        let local = served.local_key(namespace, name);
+        let cache = self.caches.running(&self.prefix_of(served));
         found.map(|kv| Self::entry(served, cache.as_deref(), &local, &kv)).transpose()
     }
 
@@ -326,6 +337,7 @@ impl Objects {
         if !cache.wait(1, FILL_WAIT).await {
             return Err(Status::service_unavailable("the cache is not filled yet").with_retry_after_seconds(1));
         }
+
         let prefix = served.local_prefix(namespace);
         let (snapshot, _) = cache.snapshot();
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
@@ -340,16 +352,20 @@ impl Objects {
     /// All objects of a resource as the store knows them, at one revision.
     pub async fn all_of(&self, served: &ServedResource) -> Result<Vec<Value>, Status> {
         let prefix = self.prefix_of(served);
-        let (mut start, end) = (prefix.clone().into_bytes(), prefix_end(prefix.as_bytes()));
-        let (mut objects, mut revision) = (Vec::new(), 0);
+        let mut start = prefix.clone().into_bytes();
+        let end = prefix_end(prefix.as_bytes());
+        let mut objects = Vec::new();
+        let mut revision = 0;
+
         loop {
             let page = self.store.list(&start, &end, PAGE_OBJECTS, revision).await?;
             revision = page.revision.max(revision);
             for kv in &page.kvs {
                 objects.push(self.decode(served, String::new(), kv).await?.object);
             }
+
             match page.kvs.last() {
-                // The first key behind it.
+                // The last key's successor.
                 Some(last) if page.more => start = [&last.key[..], &[0]].concat(),
                 _ => return Ok(objects),
             }
@@ -368,6 +384,7 @@ fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Resul
     if let Some(entry) = protobuf.as_ref().and_then(|protobuf| served.transcoded_entry(protobuf, revision)) {
         return Ok(entry.read_from(stored, protobuf));
     }
+
     let mut object = codec::decode_any(stored).map_err(|error| error.to_string())?;
     meta::set_resource_version(&mut object, revision.unsigned_abs());
     let api_version = served.descriptor.custom.as_ref().map(|_| meta::api_version(&object).into());

@@ -1,4 +1,4 @@
-//! What is served: the rows of the resource table, bound to their rules, and defined resources, which are rows like these.
+//! The served resources: built-in ones from the resource table, and custom ones, each with its rules and storage form.
 
 use crate::api_resource::ApiResource;
 use crate::cache::Entry;
@@ -49,6 +49,7 @@ impl ServedResource {
             Storage::Stored { prefix } => prefix.trim_start_matches(REGISTRY).trim_matches('/').to_owned(),
             Storage::Virtual => String::new(),
         };
+
         Self {
             descriptor: ResourceDescriptor::new(gvk.clone(), resource.plural, resource.namespaced, status),
             storage: resource.storage_gvk(),
@@ -91,6 +92,7 @@ impl ServedResource {
         self.type_claim_templates(&mut object);
         let labels = meta::labels(&object).cloned().unwrap_or_default();
         let fields = self.fields(&object);
+
         if let Some(map) = object.as_object_mut() {
             map.remove("apiVersion");
             map.remove("kind");
@@ -103,6 +105,7 @@ impl ServedResource {
         if !self.is_transcodable() {
             return None;
         }
+
         let json = codec::protobuf_to_json(protobuf)?.into_boxed_slice();
         let mut outline = codec::decode_outline(protobuf, &["labels", "podIPs"]).ok()?;
         let fields = self.fields(&outline);
@@ -150,11 +153,13 @@ impl ServedResource {
     pub fn encode(&self, object: &Value) -> Result<Bytes, Status> {
         let failed =
             |error: &dyn std::fmt::Display| Status::internal_error(&format!("cannot encode the object: {error}"));
+
         // Patching the bytes spares most objects a copy.
         let is_plain = self.has_protobuf && !self.converts() && object["metadata"].get("selfLink").is_none();
         if is_plain && let Ok(encoded) = codec::encode_envelope(&self.storage, object) {
             return codec::set_resource_version(&encoded, 0).map(Bytes::from).map_err(|error| failed(&error));
         }
+
         let is_as_stored = self.descriptor.custom.is_some()
             && self.descriptor.gvk == self.storage
             && meta::gvk(object).is_ok_and(|gvk| gvk == self.storage)
@@ -162,25 +167,28 @@ impl ServedResource {
         if is_as_stored {
             return Ok(to_json(object).into());
         }
+
         let mut stored = self.in_storage_version(object.clone());
         let metadata = meta::metadata_mut(&mut stored);
         metadata.remove("resourceVersion");
         metadata.remove("selfLink");
-        let encoded = match self.has_protobuf {
-            true => codec::encode_envelope(&self.storage, &stored).map_err(|error| match error {
+
+        let encoded = if self.has_protobuf {
+            codec::encode_envelope(&self.storage, &stored).map_err(|error| match error {
                 codec::Error::TooDeep => Status::bad_request(format!(
                     "the object exceeds the nesting depth limit of {} protobuf messages",
                     codec::DEPTH_MAX
                 )),
                 error => failed(&error),
-            })?,
-            false => serde_json::to_vec(&stored).map_err(|error| failed(&error))?,
+            })?
+        } else {
+            serde_json::to_vec(&stored).map_err(|error| failed(&error))?
         };
         Ok(Bytes::from(encoded))
     }
 
-    /// Whether the served form may differ from the stored one in more than its `apiVersion`. That of a defined resource
-    /// depends on its schema of today.
+    /// Whether the served form may differ from the stored one in more than its `apiVersion`. A custom resource's
+    /// depends on its CRD's current schema.
     pub fn converts(&self) -> bool {
         self.descriptor.custom.is_some() || self.conversion() != Conversion::Same
     }
@@ -190,6 +198,7 @@ impl ServedResource {
         if !self.converts() {
             return entry.json.clone();
         }
+
         entry.form(self.number, |entry| {
             let mut object = self.typed(entry.value());
             if let Some(map) = object.as_object_mut() {
@@ -201,7 +210,8 @@ impl ServedResource {
     }
 
     fn conversion(&self) -> Conversion {
-        let (served, stored) = (&self.descriptor.gvk, &self.storage);
+        let served = &self.descriptor.gvk;
+        let stored = &self.storage;
         Conversion::of((&served.group, &served.version, &served.kind), (&stored.group, &stored.version))
     }
 
@@ -239,12 +249,14 @@ pub struct Registry {
 impl Registry {
     /// The built-in resources.
     pub fn built_in() -> Self {
-        let (mut all, mut by_name) = (Vec::new(), HashMap::new());
+        let mut all = Vec::new();
+        let mut by_name = HashMap::new();
         let mut preferred: HashMap<String, Arc<ServedResource>> = HashMap::new();
         for resource in resources() {
             let served = Arc::new(ServedResource::of(resource));
             all.push(Arc::clone(&served));
             by_name.insert(format!("{}/{}/{}", resource.group, resource.version, resource.plural), Arc::clone(&served));
+
             // Caches decode what is stored, so that the storage version is the one to read in.
             let is_storage = resource.storage_gvk() == resource.gvk();
             let slot = preferred

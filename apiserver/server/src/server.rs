@@ -84,12 +84,14 @@ async fn serve_on(line: CommandLine, listener: TcpListener, signal: Cancellation
     let local = listener
         .local_addr()
         .map_err(|source| Error::Listen { address: SocketAddr::new(flags.bind_address, 0), source })?;
+
     // Watches end at once; requests in flight get the grace period.
     let stop = CancellationToken::new();
     let _stop_on_drop = stop.clone().drop_guard();
     let background = CancellationToken::new();
     let app = Arc::new(build(&line, local.port(), &stop, &background)?);
     let tls = line.serving.tls(flags, &app.authenticator)?;
+
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(drain(Arc::clone(&app), signal, line.shutdown_delay_duration));
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
@@ -103,8 +105,9 @@ async fn serve_on(line: CommandLine, listener: TcpListener, signal: Cancellation
     tasks.spawn(post_start::run_service_cidrs(Arc::clone(&app)));
     tasks.spawn(follow_api_services(Arc::clone(&app)));
     tasks.spawn(post_start::run_policy_status_controller(Arc::clone(&app)));
-    let present = tokio::spawn(post_start::present(Arc::clone(&app)));
+    let endpoint_reconciler = tokio::spawn(post_start::run_endpoint_reconciler(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
+
     let reloaded = Arc::clone(&app);
     tasks.spawn(async move {
         tokio::join!(reloaded.authenticator.reload(), reloaded.authorizer.reload(&reloaded.egress));
@@ -114,10 +117,12 @@ async fn serve_on(line: CommandLine, listener: TcpListener, signal: Cancellation
         let store = &monitored.objects.store;
         monitored.store_health.follow(|| async move { store.current_revision().await.is_ok() }).await;
     });
+
     let handled = Arc::clone(&app);
     let handle = move |peer, request| router::handle(Arc::clone(&handled), peer, request);
     serve(listener, tls, handle, &app.store_health, stop, Duration::from_secs(flags.shutdown_grace_seconds)).await;
-    if tokio::time::timeout(BACKGROUND_GRACE, present).await.is_err() {
+
+    if tokio::time::timeout(BACKGROUND_GRACE, endpoint_reconciler).await.is_err() {
         tracing::debug!("the master's lease was not revoked in time");
     }
     if let Some(auditor) = &app.auditor {
@@ -145,15 +150,18 @@ fn build(
         key: flags.etcd_keyfile.clone(),
     })
     .map_err(|error| Error::Flag { flag: "etcd-servers", reason: error.to_string() })?;
+
     let registry = Registry::built_in().without(&crate::runtime_config::disabled(&line.runtime_config));
     let store = store.with_encryption(Encryption::new(&flags.encryption, &flags.etcd_prefix, &registry)?);
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
     let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
+
     let signing_key = SigningKey::read(&flags.service_account_signing_key_file)?;
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(line)?, &flags.kubelet_preferred_address_types);
     let address = SocketAddr::new(advertise_address, port);
     let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;
+
     let pod_security =
         flags.admission_control_config_file.as_deref().map(crate::admission::read_pod_security).transpose();
     let pod_security = pod_security.map_err(|reason| Error::Flag { flag: "admission-control-config-file", reason })?;
@@ -175,6 +183,7 @@ fn build(
             ..flags.clone()
         }),
     };
+
     Ok(App::new(AppParts {
         objects,
         authenticator,
@@ -209,15 +218,13 @@ fn kubelet_tls(line: &CommandLine) -> Result<Arc<rustls::ClientConfig>, Error> {
 
 fn service_ranges(text: &str) -> Result<Vec<ipnet::IpNet>, String> {
     let ranges = text.split(',').map(|range| range.trim().parse().map_err(|error| format!("{range:?}: {error}")));
-    match ranges.collect::<Result<Vec<ipnet::IpNet>, _>>()? {
-        ranges
-            if ranges.len() > 2
-                || ranges.get(1).is_some_and(|second| second.addr().is_ipv4() == ranges[0].addr().is_ipv4()) =>
-        {
-            Err("at most one range of each IP family is allowed".to_owned())
-        }
-        ranges => Ok(ranges),
+    let ranges = ranges.collect::<Result<Vec<ipnet::IpNet>, _>>()?;
+
+    let repeats_family = ranges.get(1).is_some_and(|second| second.addr().is_ipv4() == ranges[0].addr().is_ipv4());
+    if ranges.len() > 2 || repeats_family {
+        return Err("at most one range of each IP family is allowed".to_owned());
     }
+    Ok(ranges)
 }
 
 fn port_range(text: &str) -> Result<RangeInclusive<u16>, Error> {
@@ -235,6 +242,7 @@ fn default_address(bind: IpAddr) -> IpAddr {
     if !bind.is_unspecified() {
         return bind;
     }
+
     let probe = || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
         socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;

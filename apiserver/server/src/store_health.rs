@@ -43,23 +43,24 @@ impl StoreHealth {
     }
 
     /// Probes the store for ever, with a request that succeeds only if it has a leader and a quorum.
-    pub async fn follow<Answer: Future<Output = bool>>(&self, answers: impl Fn() -> Answer) {
-        let mut looks = tokio::time::interval(PROBE_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut heard = Instant::now();
+    pub async fn follow<Probe: Future<Output = bool>>(&self, probe: impl Fn() -> Probe) {
+        let mut ticks = tokio::time::interval(PROBE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+        let mut last_success = Instant::now();
         loop {
-            looks.tick().await;
-            let asked = Instant::now();
-            if timeout(PROBE_TIMEOUT, answers()).await == Ok(true) {
-                heard = asked;
-                self.regain();
-            } else if heard.elapsed() >= UNREACHABLE_AFTER {
-                self.lose();
+            ticks.tick().await;
+            let sent = Instant::now();
+            if timeout(PROBE_TIMEOUT, probe()).await == Ok(true) {
+                last_success = sent;
+                self.mark_reachable();
+            } else if last_success.elapsed() >= UNREACHABLE_AFTER {
+                self.mark_unreachable();
             }
         }
     }
 
-    fn regain(&self) {
+    fn mark_reachable(&self) {
         let mut watches = self.watches.lock();
         if watches.is_cancelled() && !self.stop.is_cancelled() {
             tracing::info!("store is reachable again");
@@ -67,7 +68,7 @@ impl StoreHealth {
         }
     }
 
-    fn lose(&self) {
+    fn mark_unreachable(&self) {
         let watches = self.watches.lock();
         if !watches.is_cancelled() {
             tracing::warn!("store is unreachable; ending watches and sending GOAWAY to clients");

@@ -1,4 +1,4 @@
-//! Answers the `authorizer` checks of CEL expressions.
+//! Evaluates the `authorizer` checks of CEL expressions.
 
 use crate::handlers::ResourceRequest;
 use xebec_apiserver_core::User;
@@ -32,6 +32,7 @@ pub async fn decide(request: &ResourceRequest, check: &AccessCheck) -> AccessDec
         User::new(&format!("system:serviceaccount:{namespace}:{name}"), &groups)
     });
     let user = account.as_ref().unwrap_or(&request.ctx.user);
+
     let asked = Attributes {
         resource_request: check.path.is_empty(),
         path: &check.path,
@@ -39,6 +40,7 @@ pub async fn decide(request: &ResourceRequest, check: &AccessCheck) -> AccessDec
         ..Attributes::of_resource(user, &check.verb, &check.group, &check.resource, &check.namespace, &check.name)
     };
     let asked = AccessRequest::from(asked).with_selectors(&check.field_selector, &check.label_selector);
+
     let verdict = request.app.authorizer.authorize(&asked).await;
     AccessDecision { allowed: verdict.is_allowed(), reason: verdict.reason, error: verdict.error }
 }

@@ -32,7 +32,9 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
         request.app.settings.plugins.validate(snapshot, admitted, object)?;
         Ok::<_, Status>(admission::unlisted_token_audience(snapshot, admitted, object))
     });
-    let (user, authorizer) = (&request.ctx.user, &request.app.authorizer);
+
+    let user = &request.ctx.user;
+    let authorizer = &request.app.authorizer;
     let forbidden = |why: &str| Status::forbidden(admitted.resource, admitted.name, why);
     if let Some(audience) = audience.await?? {
         let verb = "request-serviceaccounts-token-audience";
@@ -44,9 +46,11 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
             )));
         }
     }
+
     if !matches!(admitted.operation, Operation::Create | Operation::Update) {
         return Ok(());
     }
+
     for needed in required_permissions(admitted, object) {
         let mut is_held = false;
         for name in &needed.names {
@@ -57,6 +61,7 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
             return Err(forbidden(&needed.refusal));
         }
     }
+
     if admitted.resource.group == "rbac.authorization.k8s.io" {
         authorizer.escalation(user, object, admitted.old).await.map_err(|why| forbidden(&why))?;
     }

@@ -30,6 +30,7 @@ impl MatchConditions {
         if self.0.is_empty() {
             return Ok(true);
         }
+
         let admission_request = attributes.to_value(seen_as);
         let inputs =
             Inputs { object, old_object, request: &admission_request, namespace: &Value::Null, params: &Value::Null };

@@ -16,6 +16,7 @@ pub fn read_pod_security(path: &Path) -> Result<PodSecurity, String> {
         return Err("expected an AdmissionConfiguration of apiserver.config.k8s.io/v1".into());
     }
     known_fields(&file, &["apiVersion", "kind", "plugins"])?;
+
     let plugin = match meta::list_at(&file, &["plugins"]) {
         [] if !file["plugins"].is_object() => return Ok(PodSecurity::default()),
         [plugin] if plugin["name"] == "PodSecurity" => plugin,
@@ -26,6 +27,7 @@ pub fn read_pod_security(path: &Path) -> Result<PodSecurity, String> {
         }
     };
     known_fields(plugin, &["name", "path", "configuration"])?;
+
     let configuration = match (meta::get(plugin, &["configuration"]), plugin["path"].as_str()) {
         (Some(inline), _) => inline.clone(),
         (None, Some(relative)) => read_yaml(&path.with_file_name("").join(relative))?,
@@ -42,7 +44,10 @@ fn read_yaml(path: &Path) -> Result<Value, String> {
 
 fn known_fields(value: &Value, known: &[&str]) -> Result<(), String> {
     let unknown = value.as_object().into_iter().flat_map(|map| map.keys()).find(|key| !known.contains(&key.as_str()));
-    unknown.map_or(Ok(()), |key| Err(format!("unknown field {key:?}")))
+    match unknown {
+        Some(key) => Err(format!("unknown field {key:?}")),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -14,15 +14,15 @@ use xebec_apiserver_core::admission::webhook::Webhook;
 pub struct PreparedWebhook {
     /// Name of its configuration.
     pub configuration: Arc<str>,
-    /// Its settings.
+    /// Name, failure policy, timeout and review versions.
     pub webhook: Webhook,
-    /// Its rules.
+    /// The operations and resources that it intercepts.
     pub rules: Vec<Value>,
     /// `Exact` or `Equivalent`.
     pub match_policy: String,
     /// Its selectors, or what is wrong with them.
     pub selectors: Result<Selectors, String>,
-    /// Its match conditions.
+    /// The compiled `matchConditions`.
     pub conditions: MatchConditions,
     /// Its connection pool, or what is wrong with its `clientConfig`.
     pub client: Result<WebhookClient, ClientConfigError>,
@@ -49,13 +49,15 @@ pub struct WebhookConfigurations {
 impl WebhookConfigurations {
     /// The webhooks of one phase that were configured before the request began.
     pub async fn current(&self, request: &ResourceRequest, is_mutating: bool) -> Result<Webhooks, Status> {
-        let (resource, prepared) = match is_mutating {
-            true => ("mutatingwebhookconfigurations", &self.mutating),
-            false => ("validatingwebhookconfigurations", &self.validating),
+        let (resource, prepared) = if is_mutating {
+            ("mutatingwebhookconfigurations", &self.mutating)
+        } else {
+            ("validatingwebhookconfigurations", &self.validating)
         };
         let objects = &request.app.objects;
         let served = objects.registry.preferred("admissionregistration.k8s.io", resource);
         let cache = request.freshness.cache(objects, served.expect("webhook configurations are built in")).await?;
+
         let mut prepared = prepared.lock();
         if let Some((snapshot, number)) = cache.changed_since(prepared.number) {
             let mut webhooks = Vec::new();

@@ -28,9 +28,11 @@ pub struct Equivalents<'a> {
 }
 
 impl<'a> Equivalents<'a> {
-    /// Those of a request.
+    /// Finds the equivalents of a request's resource.
     pub fn of(request: &'a ResourceRequest) -> Self {
-        let (objects, own, subresource) = (&request.app.objects, &request.served, request.info.subresource.as_str());
+        let objects = &request.app.objects;
+        let own = &request.served;
+        let subresource = request.info.subresource.as_str();
         let crds = objects.crd_registry();
         let is_equivalent = |other: &&Arc<ServedResource>| {
             own.is_stored()
@@ -38,6 +40,7 @@ impl<'a> Equivalents<'a> {
                 && other.descriptor.gvk != own.descriptor.gvk
                 && (subresource.is_empty() || other.api.subresource(subresource).is_some())
         };
+
         let served: Vec<_> = objects.registry.all().chain(crds.all()).filter(is_equivalent).cloned().collect();
         let targets = served.iter().map(|other| target_of(other, subresource)).collect();
         Self { request, served, targets }
@@ -54,13 +57,16 @@ impl<'a> Equivalents<'a> {
     /// 500 if it is no object of its kind, which is the mutator's fault.
     pub async fn convert_back(&self, target: &Target, mutated: &Value) -> Result<Value, Status> {
         limits::check_object(mutated, None)?;
+
         let served = self.resource(target);
         let is_own_kind = target.kind == served.descriptor.gvk;
-        let decoded = match is_own_kind {
-            true => served.descriptor.decode(mutated),
-            false => codec::decode_value(&target.kind, mutated).map_err(|error| error.to_string()),
+        let decoded = if is_own_kind {
+            served.descriptor.decode(mutated)
+        } else {
+            codec::decode_value(&target.kind, mutated).map_err(|error| error.to_string())
         };
         let mut object = decoded.map_err(|why| Status::internal_error(&why))?.value;
+
         meta::set_gvk(&mut object, &target.kind);
         if is_own_kind {
             served.descriptor.default(&mut object);
@@ -82,10 +88,12 @@ async fn convert(
     to: &ServedResource,
     object: Value,
 ) -> Result<Value, Status> {
-    let (source, destination) = (&from.descriptor.gvk, &to.descriptor.gvk);
+    let source = &from.descriptor.gvk;
+    let destination = &to.descriptor.gvk;
     if source == destination || meta::gvk(&object).ok().as_ref() != Some(source) {
         return Ok(object);
     }
+
     if from.conversion_webhook().is_some() {
         return Ok(to.typed(objects.convert(from, object, destination).await?));
     }

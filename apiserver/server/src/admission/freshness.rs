@@ -60,6 +60,7 @@ impl Freshness {
         if cache.wait(revision.unwrap_or(1), CACHE_WAIT).await {
             return Ok(cache);
         }
+
         let why = format!("the watch cache of {} is not ready for admission", served.descriptor.resource);
         Err(Status::service_unavailable(why).with_retry_after_seconds(1))
     }

@@ -42,6 +42,7 @@ pub async fn with_snapshot<T>(
     let objects = &*request.app.objects;
     let announced = request.freshness.revision(objects).await?;
     let mut lookups = Lookups { objects, announced, fetched: HashMap::new(), misses: Mutex::default() };
+
     for _ in 0..ROUNDS_MAX {
         let misses = {
             let result = decide(&lookups);
@@ -50,6 +51,7 @@ pub async fn with_snapshot<T>(
                 misses => misses,
             }
         };
+
         for miss in misses {
             match miss {
                 Miss::Cache(served) => drop(request.freshness.cache(objects, &served).await?),
@@ -72,6 +74,7 @@ impl Snapshot for Lookups<'_> {
         {
             return found.clone();
         }
+
         let cache = self.objects.cache(served);
         let guaranteed = guaranteed_revision(served, &cache, self.announced);
         if cache.has_reached(guaranteed.unwrap_or(1))
@@ -79,6 +82,7 @@ impl Snapshot for Lookups<'_> {
         {
             return Some(self.objects.admission_objects.get(served, &entry));
         }
+
         // Even if the cache is fresh: a stock API server on the same store announces nothing.
         self.misses.lock().push(Miss::Object(Arc::clone(served), namespace.to_owned(), name.to_owned()));
         None
@@ -91,7 +95,9 @@ impl Snapshot for Lookups<'_> {
             self.misses.lock().push(Miss::Cache(Arc::clone(served)));
             return Vec::new();
         }
-        let (prefix, (snapshot, _)) = (served.local_prefix(namespace), cache.snapshot());
+
+        let prefix = served.local_prefix(namespace);
+        let (snapshot, _) = cache.snapshot();
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
         range.map(|(_, entry)| self.objects.admission_objects.get(served, entry)).collect()
     }

@@ -77,6 +77,7 @@ impl<'a> Admission<'a> {
         if self.request.admission == Scope::Admitted {
             return Ok(());
         }
+
         let mut reinvocation = Reinvocation::default();
         loop {
             let name = self.name(object).to_owned();
@@ -85,6 +86,7 @@ impl<'a> Admission<'a> {
             if self.request.admission != Scope::Full {
                 return Ok(());
             }
+
             policy::mutate(self.request, &attributes, object, &mut reinvocation).await?;
             if !is_exempt(&attributes) {
                 webhooks::mutate(self.request, &attributes, object, &mut reinvocation).await?;
@@ -100,11 +102,13 @@ impl<'a> Admission<'a> {
         if self.request.admission == Scope::Admitted {
             return Ok(());
         }
+
         let attributes = self.attributes(self.name(object));
         built_in::validate(self.request, &attributes, object).await?;
         if self.request.admission != Scope::Full {
             return Ok(());
         }
+
         if attributes.request.resource.group == "admissionregistration.k8s.io" {
             policy::authorize_params(self.request, &attributes, object).boxed().await?;
         }

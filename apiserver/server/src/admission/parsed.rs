@@ -26,6 +26,7 @@ impl ParsedObjects {
         if let Some((_, object)) = self.0.get(&address) {
             return object;
         }
+
         let object = Arc::new(served.typed(entry.value()));
         if entry.json.len() <= OBJECT_BYTES_MAX {
             self.0.insert(address, (Arc::clone(entry), Arc::clone(&object)));

@@ -47,12 +47,16 @@ impl Reinvocation {
             self.is_needed = true;
             self.object_changed();
         }
-        self.invoked.extend(is_reinvocable.then_some(mutator));
+        if is_reinvocable {
+            self.invoked.push(mutator);
+        }
     }
 
     /// Begins the second round, if there is to be one.
     pub fn next_round(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_second_round, true) && self.is_needed
+        let was_first_round = !self.is_second_round;
+        self.is_second_round = true;
+        was_first_round && self.is_needed
     }
 }
 
@@ -74,16 +78,20 @@ pub async fn mutate(
     if webhooks.is_empty() {
         return Ok(());
     }
+
     let equivalents = Equivalents::of(request);
     for (index, prepared) in webhooks.iter().enumerate() {
-        let (configuration, name) = (&*prepared.configuration, &prepared.webhook.name);
+        let configuration = &*prepared.configuration;
+        let name = &prepared.webhook.name;
         let identity = format!("webhook/{configuration}/{name}");
         if !reinvocation.is_due(&identity) {
             continue;
         }
+
         // Boxed, to keep its state out of the future of every request.
         let invoked = Box::pin(invoke(request, attributes, &equivalents, prepared, object));
         let Some(invocation) = waiting(attributes.recorder, invoked).await? else { continue };
+
         let mut is_changed = false;
         if let Some(patch) = &invocation.patch {
             let failed = |why: &str| Status::internal_error(&format!("admission webhook {name:?} {why}"));
@@ -96,10 +104,12 @@ pub async fn mutate(
             is_changed = mutated != *object;
             *object = mutated;
         }
+
         let round = u8::from(reinvocation.is_second_round);
         let annotation = json!({"configuration": configuration, "webhook": name, "mutated": is_changed});
         let key = format!("mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
         attributes.recorder.annotate(key, annotation.to_string());
+
         reinvocation.invoked(identity, prepared.webhook.is_reinvocable, is_changed);
     }
     Ok(())
@@ -111,12 +121,13 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
     if webhooks.is_empty() {
         return Ok(());
     }
+
     let equivalents = Equivalents::of(request);
     let calls: Vec<_> = webhooks.iter().map(|one| invoke(request, attributes, &equivalents, one, object)).collect();
-    waiting(attributes.recorder, futures::future::join_all(calls))
-        .await
-        .into_iter()
-        .try_for_each(|result| result.map(drop))
+    for result in waiting(attributes.recorder, futures::future::join_all(calls)).await {
+        result?;
+    }
+    Ok(())
 }
 
 /// Calls a webhook if it matches; `None` if it does not.
@@ -133,11 +144,13 @@ async fn invoke<'a>(
     let Some(seen_as) = match_rules(&prepared.rules, &prepared.match_policy, attributes, &equivalents.targets) else {
         return Ok(None);
     };
+
     let webhook = &prepared.webhook;
     let selectors = prepared.selectors.as_ref().map_err(|why| webhook.failure(why))?;
     if !with_snapshot(request, |snapshot| selectors.matches(snapshot, attributes, object)).await?? {
         return Ok(None);
     }
+
     let object = equivalents.convert_to(seen_as, object).await?;
     let old = equivalents.convert_to(seen_as, attributes.request.old.unwrap_or(&Value::Null)).await?;
     match prepared.conditions.hold(request, attributes, seen_as, (&object, &old)).await {
@@ -147,6 +160,7 @@ async fn invoke<'a>(
         }
         Ok(false) | Err(_) => return Ok(None),
     }
+
     webhook.check_dry_run(attributes)?;
     let patch = match call(attributes, prepared, seen_as, (&object, &old)).await {
         Ok(Verdict::Allowed(patch)) => patch,
@@ -161,10 +175,10 @@ async fn invoke<'a>(
             if !webhook.fails_open {
                 return Err(webhook.failure(&error));
             }
+
             let phase = if webhook.is_mutating { "mutation" } else { "validating" };
-            attributes
-                .recorder
-                .annotate(format!("failed-open.{phase}.webhook.admission.k8s.io/{}", webhook.name), &*webhook.name);
+            let key = format!("failed-open.{phase}.webhook.admission.k8s.io/{}", webhook.name);
+            attributes.recorder.annotate(key, &*webhook.name);
             None
         }
     };
@@ -177,7 +191,8 @@ async fn call(
     seen_as: &Target,
     objects: (&Value, &Value),
 ) -> Result<Verdict, String> {
-    let (webhook, uid) = (&prepared.webhook, uuid::Uuid::new_v4().to_string());
+    let webhook = &prepared.webhook;
+    let uid = uuid::Uuid::new_v4().to_string();
     let client = prepared.client.as_ref().map_err(|why| format!("could not get REST client: {why}"))?;
     let review = webhook.review(attributes, seen_as, &uid, objects)?;
     let response = client.post(&review, Duration::from_secs(webhook.timeout_seconds)).await;

@@ -82,16 +82,19 @@ pub async fn follow_api_services(app: Arc<App>) {
     let Some(served) = app.objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
     let cache = app.objects.cache(served);
     while !cache.wait(1, FILL_WAIT).await {}
+
     let mut monitored: HashMap<String, (Arc<Backend>, AbortOnDropHandle<()>)> = HashMap::new();
     loop {
         let (snapshot, _, mut cursor) = cache.snapshot_and_cursor();
         let mut previous = std::mem::take(&mut monitored);
         for api_service in snapshot.values().map(|entry| entry.value()) {
             let spec = &api_service["spec"];
-            let (group, version) = (meta::str_at(spec, &["group"]), meta::str_at(spec, &["version"]));
+            let group = meta::str_at(spec, &["group"]);
+            let version = meta::str_at(spec, &["version"]);
             if !spec["service"].is_object() || !may_be_remote(group) {
                 continue;
             }
+
             let key = format!("{group}/{version}");
             let kept = previous.remove(&key).filter(|(backend, _)| backend.update(&api_service));
             let running = kept.unwrap_or_else(|| {
@@ -101,7 +104,10 @@ pub async fn follow_api_services(app: Arc<App>) {
             });
             monitored.insert(key, running);
         }
-        drop((previous, snapshot));
+        // Stops the monitors of the APIServices that are gone.
+        drop(previous);
+        drop(snapshot);
+
         let backends = monitored.iter().map(|(key, (backend, _))| (key.clone(), Arc::clone(backend)));
         app.aggregator.backends.send_replace(Some(Arc::new(backends.collect())));
         cursor.changed().await;

@@ -74,6 +74,7 @@ impl Backend {
         if meta::uid(&old) != meta::uid(new) || !["service", "caBundle", "insecureSkipTLSVerify"].iter().all(is_same) {
             return false;
         }
+
         // Another master has reached it. A failure triggers no check, or two masters that disagree would never stop writing.
         if availability::is_available(new) && !availability::is_available(&old) && !self.observed.lock().is_available {
             self.recheck.notify_one();
@@ -105,19 +106,24 @@ impl Backend {
         if exchange.info.path.split('/').any(|segment| matches!(segment, "." | "..")) {
             return Err(Status::bad_request("the path of a request to an aggregated API may not contain '.' or '..'"));
         }
+
         let is_available = self.observed.lock().is_available;
         if !is_available && !availability::is_available(&self.api_service.lock()) {
             return Err(Status::service_unavailable("service unavailable"));
         }
         let busy = |_| Status::too_many_requests(format!("too many requests are waiting for {}", self.served), 1);
         let _in_flight = self.in_flight.try_acquire().map_err(busy)?;
+
         let mut headers = identity(user).map_err(Status::bad_request)?;
-        headers
-            .extend(HeaderValue::from_str(&exchange.audit_id).ok().map(|id| (HeaderName::from_static("audit-id"), id)));
+        if let Ok(audit_id) = HeaderValue::from_str(&exchange.audit_id) {
+            headers.insert(HeaderName::from_static("audit-id"), audit_id);
+        }
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str()).to_owned();
+
         let connection = self.connect(&exchange.app.egress).await?;
         let reply =
             forward(request, Target { connection, authority: self.authority(), path, headers, permit: None }).await?;
+
         // The client would follow it with its own credentials (CVE-2022-3172).
         if reply.status().is_redirection() && reply.headers().contains_key(LOCATION) {
             return Err(Status::failure(
@@ -151,6 +157,7 @@ fn tls_of(spec: &Value, proxy_client: &Arc<ClientConfig>) -> Result<Arc<ClientCo
     if meta::bool_at(spec, &["insecureSkipTLSVerify"]) {
         return Ok(Arc::clone(proxy_client));
     }
+
     let bundle = STANDARD.decode(meta::str_at(spec, &["caBundle"])).map_err(|error| format!("caBundle: {error}"))?;
     let mut config = tls::verifying(&bundle).map_err(|error| error.to_string())?;
     config.client_auth_cert_resolver = Arc::clone(&proxy_client.client_auth_cert_resolver);

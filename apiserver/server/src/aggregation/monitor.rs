@@ -80,6 +80,7 @@ impl Monitor {
                     false
                 }
             };
+
             let pause = if passed { CHECK_INTERVAL } else { retry_pause };
             retry_pause = if passed { RETRY_PAUSE_MIN } else { (retry_pause * 2).min(CHECK_INTERVAL) };
             tokio::time::sleep(RETRY_PAUSE_MIN).await;
@@ -96,8 +97,10 @@ impl Monitor {
         let objects = &self.app.objects;
         let cursor =
             |group, resource| Some(objects.cache(objects.registry.preferred(group, resource)?).snapshot_and_cursor().2);
-        let (services, slices) = (cursor("", "services"), cursor("discovery.k8s.io", "endpointslices"));
+        let services = cursor("", "services");
+        let slices = cursor("discovery.k8s.io", "endpointslices");
         let service = self.backend.service.clone();
+
         async move {
             let name_of =
                 |event: &Event| event.key.strip_prefix(&service.namespace)?.strip_prefix('/').map(str::to_owned);
@@ -109,6 +112,7 @@ impl Monitor {
                         slice.labels.get("kubernetes.io/service-name").is_some_and(|name| *name == *service.name)
                     })
             };
+
             tokio::select! {
                 () = first_event(services, is_service) => {}
                 () = first_event(slices, is_slice) => {}
@@ -118,7 +122,8 @@ impl Monitor {
 
     /// Checks the Service and requests the discovery document.
     async fn check(&self) -> Result<Availability, Status> {
-        let (objects, backend) = (&self.app.objects, &self.backend);
+        let objects = &self.app.objects;
+        let backend = &self.backend;
         let service = objects.cached("", "services", &backend.service.namespace, &backend.service.name).await?;
         let slices = objects.all_cached("discovery.k8s.io", "endpointslices", &backend.service.namespace).await?;
         let checked = check_service(&backend.api_service.lock()["spec"]["service"], service.as_ref(), &slices);
@@ -127,11 +132,13 @@ impl Monitor {
             Err(unavailable) => Err(unavailable),
         };
         let resources = document.as_ref().ok().map(|body| discovery::resources(&backend.served, body));
+
         let mut observed = backend.observed.lock();
         if document.is_ok() && !observed.is_available {
             self.became_available.notify_one();
         }
-        (observed.is_available, observed.is_current) = (document.is_ok(), matches!(resources, Some(Ok(_))));
+        observed.is_available = document.is_ok();
+        observed.is_current = matches!(resources, Some(Ok(_)));
         match resources {
             Some(Ok(resources)) => observed.resources = Arc::new(resources),
             Some(Err(error)) => {
@@ -162,15 +169,19 @@ impl Monitor {
         if availability.is_recorded(&known) {
             return true;
         }
+
         if !availability.is_available {
             OUTAGES.inc(&[("name", meta::name(&known)), ("reason", availability.reason)]);
         }
+
         let with_condition = |stored: &Value| {
             let mut new = (stored["spec"] == known["spec"]).then(|| stored.clone())?;
             availability.record(&mut new, &time::format_time(jiff::Timestamp::now()));
             Some(new)
         };
-        let (name, Availability { is_available, reason, message }) = (meta::name(&known), availability);
+
+        let name = meta::name(&known);
+        let Availability { is_available, reason, message } = availability;
         let written = update_status(&self.app, API_SERVICES.0, API_SERVICES.1, &known, with_condition).await;
         match &written {
             Ok(()) => tracing::info!(name, is_available, reason, detail = message, "APIService availability changed"),
@@ -189,6 +200,7 @@ impl Monitor {
             if !self.backend.observed().is_available {
                 continue;
             }
+
             for error in [self.fetch_v3_index().await.err(), self.fetch_v2(&mut etag).await.err()].into_iter().flatten()
             {
                 tracing::warn!(api = %self.backend.served, error, "failed to fetch an aggregated server's OpenAPI");
@@ -208,21 +220,25 @@ impl Monitor {
         if response.status() == StatusCode::NOT_MODIFIED {
             return Ok(());
         }
-        let (served, new_etag) = (self.backend.served.clone(), response.headers().get(ETAG).cloned());
+
+        let served = self.backend.served.clone();
+        let new_etag = response.headers().get(ETAG).cloned();
         let share = move || parse(&response)?.map(|document| openapi::v2_share(&served, &document)).transpose();
         let share = tokio::task::spawn_blocking(share).await.map_err(|error| error.to_string())??;
+
         self.backend.observed.lock().openapi_v2 = share.map(|share| Bytes::from(share.to_string()));
         *etag = new_etag;
         Ok(())
     }
 
-    /// A GET under upstream's identity for it.
+    /// A GET as `system:kube-aggregator`, upstream's identity for these requests.
     async fn get(&self, path: &str, etag: Option<HeaderValue>, bytes_max: usize) -> Result<Response<Bytes>, String> {
         let request =
             Request::get(format!("https://{}{path}", self.backend.authority())).header(ACCEPT, "application/json");
         let mut request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
         request.headers_mut().extend(identity(&User::new("system:kube-aggregator", &[SYSTEM_MASTERS]))?);
         request.headers_mut().extend(etag.map(|etag| (IF_NONE_MATCH, etag)));
+
         let client = self.client.as_ref().map_err(String::clone)?;
         client.send(request, TIMEOUT, bytes_max).await.map_err(|error| error.to_string())
     }

@@ -65,11 +65,13 @@ impl Backend {
             self.try_emit(event);
             return true;
         }
+
         let (written, result) = oneshot::channel();
         let enqueue = async {
             let permit = Arc::clone(&self.queue_bytes).acquire_many_owned(weight(event)).await.ok()?;
             self.queue.send(Queued { event: Some((Arc::clone(event), permit)), written: Some(written) }).await.ok()
         };
+
         let deadline = Instant::now() + BLOCKING_TIMEOUT;
         if !matches!(tokio::time::timeout_at(deadline, enqueue).await, Ok(Some(()))) {
             self.count_dropped();
@@ -115,6 +117,7 @@ async fn write_batches(name: &'static str, mut queue: mpsc::Receiver<Queued>, si
         if let Err(error) = &result {
             tracing::error!(backend = name, events = events.len(), %error, "failed to write audit events");
         }
+
         for waiter in batch.into_iter().filter_map(|queued| queued.written) {
             if waiter.send(result.is_ok()).is_err() {
                 tracing::trace!(backend = name, "a request ended before its audit event was written");
@@ -124,14 +127,19 @@ async fn write_batches(name: &'static str, mut queue: mpsc::Receiver<Queued>, si
 }
 
 async fn fill_batch(first: Queued, queue: &mut mpsc::Receiver<Queued>, batching: Batching) -> Vec<Queued> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    let (mut next, started, mut wait) = (Some(first), Instant::now(), batching.wait_max);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut next = Some(first);
+    let started = Instant::now();
+    let mut wait = batching.wait_max;
+
     while let Some(queued) = next.take() {
         bytes += queued.event.as_ref().map_or(0, |(event, _)| event.len());
         if queued.written.is_some() {
             wait = Duration::ZERO;
         }
         batch.push(queued);
+
         if batch.len() < batching.batch_events_max && bytes < BATCH_BYTES_MAX {
             next = match wait.saturating_sub(started.elapsed()) {
                 Duration::ZERO => queue.try_recv().ok(),
@@ -160,15 +168,13 @@ impl Sink {
                 let list = format!(
                     r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{{}},"items":[{items}]}}"#
                 );
-                return webhook
-                    .post(list.into(), WEBHOOK_TIMEOUT, *backoff)
-                    .await
-                    .map(drop)
-                    .map_err(SinkError::Webhook);
+                webhook.post(list.into(), WEBHOOK_TIMEOUT, *backoff).await.map_err(SinkError::Webhook)?;
+                return Ok(());
             }
             Self::File(file) => Some(Arc::clone(file)),
             Self::Stdout => None,
         };
+
         let lines = events.join("\n") + "\n";
         let write = tokio::task::spawn_blocking(move || match file {
             Some(file) => file.lock().append(lines.as_bytes(), jiff::Timestamp::now()),

@@ -67,7 +67,8 @@ pub(super) struct BodyCopy {
 impl BodyCopy {
     pub(super) fn new(headers: &HeaderMap) -> Self {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let (is_yaml, is_gzip) = (header(CONTENT_TYPE).contains("yaml"), header(CONTENT_ENCODING) == "gzip");
+        let is_yaml = header(CONTENT_TYPE).contains("yaml");
+        let is_gzip = header(CONTENT_ENCODING) == "gzip";
         Self { is_yaml, is_gzip, bytes: Some(Vec::new()) }
     }
 
@@ -90,6 +91,7 @@ impl BodyCopy {
             flate2::read::GzDecoder::new(&bytes[..]).take(RECORDED_BYTES_MAX as u64).read_to_end(&mut plain).ok()?;
             bytes = plain;
         }
+
         if self.is_yaml {
             xebec_yaml::read(&bytes).ok().map(|document| document.value)
         } else {

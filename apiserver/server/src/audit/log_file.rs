@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// What becomes of rotated files. A limit of 0 is none.
+/// How long rotated files are kept. A limit of 0 means unlimited.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Retention {
     pub(super) backups_max: usize,
@@ -41,8 +41,10 @@ impl LogFile {
         let mut length = file.metadata()?.len();
         if length > 0 && length + lines.len() as u64 > self.bytes_max {
             self.rotate(now)?;
-            (file, length) = (open_private(&self.path)?, 0);
+            file = open_private(&self.path)?;
+            length = 0;
         }
+
         if let Err(error) = file.write_all(lines) {
             // Half a line, left on a full disk, would also spoil the next event.
             return file.set_len(length).and(Err(error));
@@ -53,12 +55,15 @@ impl LogFile {
 
     fn rotate(&mut self, now: Timestamp) -> io::Result<()> {
         self.finish_cleanup();
+
         let (prefix, suffix) = name_parts(&self.path);
         // Two rotations in one millisecond must not overwrite each other.
         let newest = backups(&self.path)?.first().map(|(at, _)| *at + SignedDuration::from_millis(1));
         let at = newest.map_or(now, |newest| newest.max(now));
         fs::rename(&self.path, self.path.with_file_name(format!("{prefix}{}{suffix}", at.strftime(TIME_FORMAT))))?;
-        let (path, retention) = (self.path.clone(), self.retention);
+
+        let path = self.path.clone();
+        let retention = self.retention;
         self.cleanup = Some(std::thread::Builder::new().name("audit-cleanup".into()).spawn(move || {
             if let Err(error) = clean_up(&path, retention, now) {
                 tracing::warn!(%error, "failed to delete or compress rotated audit logs");
@@ -92,10 +97,13 @@ fn backups(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
         let time = name.strip_suffix(".gz").unwrap_or(name).strip_prefix(&prefix)?.strip_suffix(&suffix)?;
         TimeZone::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, time).ok()?).ok()
     };
+
     let mut found = Vec::new();
     for entry in fs::read_dir(path.parent().unwrap_or(path))? {
         let entry = entry?;
-        found.extend(entry.file_name().to_str().and_then(time_of).map(|at| (at, entry.path())));
+        if let Some(rotated_at) = entry.file_name().to_str().and_then(time_of) {
+            found.push((rotated_at, entry.path()));
+        }
     }
     found.sort_by(|one, other| other.cmp(one));
     Ok(found)

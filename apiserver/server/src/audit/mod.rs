@@ -40,6 +40,7 @@ impl Auditor {
     pub fn new(flags: &AuditFlags, egress: &Egress) -> Result<Option<Arc<Self>>, Error> {
         let Some(path) = &flags.audit_policy_file else { return Ok(None) };
         let policy = ConfigFile::read(path)?.parse(Policy::parse)?;
+
         let mut backends = Vec::new();
         if let Some(path) = &flags.audit_log_path {
             backends.push(Backend::start("log", flags.audit_log_mode, log_sink(path, flags)?, LOG_BATCHING));
@@ -54,6 +55,7 @@ impl Auditor {
             };
             backends.push(Backend::start("webhook", flags.audit_webhook_mode, sink, batching));
         }
+
         if backends.is_empty() {
             let reason = "requires --audit-log-path or --audit-webhook-config-file".into();
             return Err(Error::Flag { flag: "audit-policy-file", reason });
@@ -81,6 +83,7 @@ fn log_sink(path: &Path, flags: &AuditFlags) -> Result<Sink, Error> {
     if path == Path::new("-") {
         return Ok(Sink::Stdout);
     }
+
     let retention = Retention {
         backups_max: flags.audit_log_maxbackup,
         age_days_max: flags.audit_log_maxage,

@@ -53,6 +53,7 @@ impl RequestAudit {
         let unknown = User::default();
         let attributes = Attributes::of_request(user.unwrap_or(&unknown), &exchange.info);
         let Some(policy) = auditor.policy.evaluate(&attributes) else { return Ok(()) };
+
         let event = Event::new(policy, &exchange.info, attributes.user, received, request_fields(exchange, request));
         let audited = self.0.insert(Box::new(Audited {
             auditor: Arc::clone(auditor),
@@ -64,6 +65,7 @@ impl RequestAudit {
             is_complete: false,
         }));
         request.extensions_mut().insert(audited.request_body.clone());
+
         if let Err(status) = user {
             // As upstream: a failed authentication has a single event, of this stage.
             audited.event.set_failure(status, false);
@@ -95,6 +97,7 @@ impl RequestAudit {
         if is_long_running {
             auditor.emit(audited.encode(Stage::ResponseStarted)).await;
         }
+
         let (head, body) = match result {
             Ok(reply) => reply.into_parts(),
             Err(status) => {
@@ -105,6 +108,7 @@ impl RequestAudit {
         if !is_long_running && audited.event.wants_response_object() {
             audited.response_copy = Some(BodyCopy::new(&head.headers));
         }
+
         if is_long_running || body.size_hint().exact().is_none() {
             let copied = body.map_frame(move |frame| {
                 audited.copy(frame.data_ref().map_or(&[], |data| data));
@@ -112,6 +116,7 @@ impl RequestAudit {
             });
             return Ok(Reply::from_parts(head, copied.boxed_unsync()));
         }
+
         let body = if audited.response_copy.is_some() {
             let bytes = body.collect().await.map_err(|error| Status::internal_error(&error.to_string()))?.to_bytes();
             audited.copy(&bytes);
@@ -150,6 +155,7 @@ impl Audited {
                 None => self.recorder.annotate(TRUNCATED_ANNOTATION, "true"),
             }
         }
+
         self.encode(stage)
     }
 }
@@ -159,14 +165,18 @@ impl Drop for Audited {
         if self.is_complete {
             return;
         }
+
         let is_panic = std::thread::panicking();
         if is_panic {
             self.event.set_failure(&Status::internal_error("the handler panicked"), false);
         } else if !self.has_response {
             self.event.set_failure(&Status::timeout("the client closed the connection before the response", 0), false);
         }
+
         if let Some(event) = self.complete(if is_panic { Stage::Panic } else { Stage::ResponseComplete }) {
-            self.auditor.backends.iter().for_each(|backend| backend.try_emit(&event));
+            for backend in &self.auditor.backends {
+                backend.try_emit(&event);
+            }
         }
     }
 }
@@ -190,8 +200,13 @@ fn source_addresses(headers: &HeaderMap, peer: IpAddr) -> Vec<IpAddr> {
         let text = headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         text.split(',').filter_map(|address| address.trim().parse().ok()).take(FORWARDED_ADDRESSES_MAX).collect()
     };
+
     let mut addresses = claimed("x-forwarded-for");
-    addresses.extend(claimed("x-real-ip").into_iter().next().filter(|address| !addresses.contains(address)));
+    if let Some(&real_ip) = claimed("x-real-ip").first()
+        && !addresses.contains(&real_ip)
+    {
+        addresses.push(real_ip);
+    }
     if addresses.last() != Some(&peer) {
         addresses.push(peer);
     }

@@ -27,6 +27,7 @@ pub(super) async fn live_user(objects: &Objects, claims: &Claims, now: i64) -> R
     if !exists(objects, "serviceaccounts", namespace, account, now).await? {
         return Ok(None);
     }
+
     for (resource, namespace, object) in
         [("pods", namespace, &bound.pod), ("secrets", namespace, &bound.secret), ("nodes", "", &bound.node)]
     {
@@ -40,6 +41,7 @@ pub(super) async fn live_user(objects: &Objects, claims: &Claims, now: i64) -> R
             return Ok(None);
         }
     }
+
     let mut user = user(namespace, &account.name, &account.uid);
     let mut extra = |key: &str, value: &str| {
         if !value.is_empty() {

@@ -31,6 +31,7 @@ fn take_protocol_token(headers: &mut HeaderMap) -> Option<String> {
     let (tokens, others): (Vec<&str>, Vec<&str>) =
         values.flat_map(|value| value.split(',')).map(str::trim).partition(|one| one.starts_with(PROTOCOL_PREFIX));
     let token = tokens.first()?[PROTOCOL_PREFIX.len()..].to_owned();
+
     match HeaderValue::try_from(others.join(", ")).ok().filter(|others| !others.is_empty()) {
         Some(others) => headers.insert(SEC_WEBSOCKET_PROTOCOL, others),
         None => headers.remove(SEC_WEBSOCKET_PROTOCOL),

@@ -28,6 +28,7 @@ fn user_of(found: &Value, id: &str, secret: &str, now: i64) -> Option<User> {
         let encoded = meta::str_at(found, &["data", key]);
         STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default()
     };
+
     let same = super::constant_time_eq(field("token-secret").as_bytes(), secret.as_bytes());
     let usable = meta::str_at(found, &["type"]) == SECRET_TYPE
         && meta::deletion_timestamp(found).is_none()
@@ -37,10 +38,12 @@ fn user_of(found: &Value, id: &str, secret: &str, now: i64) -> Option<User> {
     if !usable {
         return None;
     }
+
     let expiration = field("expiration");
     if !expiration.is_empty() && expiration.parse::<jiff::Timestamp>().map_or(true, |end| end.as_second() <= now) {
         return None;
     }
+
     let mut user = User::new(&format!("system:bootstrap:{id}"), &[GROUP]);
     let extra = field("auth-extra-groups");
     user.groups

@@ -57,6 +57,7 @@ impl ClientCas {
                 return Err(Error::Flag { flag: "requestheader-client-ca-file", reason });
             }
         }
+
         Ok(Self {
             client_file: client_file.to_owned(),
             client: ClientCa::load(client_file).map_err(tls)?,

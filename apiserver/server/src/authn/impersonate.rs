@@ -27,6 +27,7 @@ pub async fn impersonate(
     if target.name.is_empty() {
         return Err(Status::bad_request("requested impersonation details without impersonating a user"));
     }
+
     let on = |group, resource, namespace, name| {
         Attributes::of_resource(user, "impersonate", group, resource, namespace, name)
     };
@@ -39,11 +40,17 @@ pub async fn impersonate(
         let extra = values.iter().map(|value| on(AUTHENTICATION, "userextras", "", value));
         needed.extend(extra.map(|attributes| Attributes { subresource: key, ..attributes }));
     }
-    needed.extend((!target.uid.is_empty()).then(|| on(AUTHENTICATION, "uids", "", &target.uid)));
+    if !target.uid.is_empty() {
+        needed.push(on(AUTHENTICATION, "uids", "", &target.uid));
+    }
+
     for attributes in &needed {
         authorizer.check_attributes(attributes).await?;
     }
-    if let Some((namespace, name)) = target.service_account().filter(|_| target.groups.is_empty()) {
+
+    if target.groups.is_empty()
+        && let Some((namespace, name)) = target.service_account()
+    {
         target.groups = account::user(namespace, name, "").groups;
     }
     let implied = if target.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
@@ -61,6 +68,7 @@ fn take_target(headers: &mut HeaderMap) -> Result<User, Status> {
         let values = headers.get_all(&name).iter().map(|value| String::from_utf8(value.as_bytes().to_vec()));
         let values: Result<Vec<String>, _> = values.collect();
         let values = values.map_err(|_| Status::bad_request(format!("the header {name} is not valid UTF-8")))?;
+
         match &name.as_str()[PREFIX.len()..] {
             "user" => target.name = values.into_iter().next().unwrap_or_default(),
             "uid" => target.uid = values.into_iter().next().unwrap_or_default(),

@@ -37,6 +37,7 @@ impl IssuerDiscovery {
             tracing::warn!(issuer, "issuer discovery is disabled: the ServiceAccount issuer is not an https URL");
             return Ok(None);
         }
+
         let algorithms: BTreeSet<&str> = keys.iter().map(|public| public.key.algorithm()).collect();
         let configuration = json!({
             "issuer": issuer,
@@ -45,6 +46,7 @@ impl IssuerDiscovery {
             "subject_types_supported": ["public"],
             "id_token_signing_alg_values_supported": algorithms,
         });
+
         let by_id: BTreeMap<&str, Value> = keys.iter().filter_map(|key| Some((key.id.as_str(), key.jwk()?))).collect();
         let jwks = json!({"keys": by_id.into_values().collect::<Vec<_>>()});
         Ok(Some(Self { configuration: configuration.to_string().into(), jwks: jwks.to_string().into() }))

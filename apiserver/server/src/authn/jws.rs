@@ -26,6 +26,7 @@ impl<'a> Jws<'a> {
             let decoded = codec::decode_untyped_within(part, &Budget::new(PART_LIMIT)).ok()?;
             Some(decoded.value).filter(Value::is_object)
         };
+
         Some(Self {
             header: object(&header).filter(|header| header.get("crit").is_none())?,
             claims: object(&claims)?,

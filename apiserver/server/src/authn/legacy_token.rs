@@ -27,17 +27,21 @@ pub(super) async fn user(
     jws: &Jws<'_>,
 ) -> Result<Option<User>, Status> {
     let claim = |name: &str| jws.claim(&format!("kubernetes.io/serviceaccount/{name}"));
-    let (namespace, secret) = (claim("namespace"), claim("secret.name"));
-    let (name, uid) = (claim("service-account.name"), claim("service-account.uid"));
+    let namespace = claim("namespace");
+    let secret = claim("secret.name");
+    let name = claim("service-account.name");
+    let uid = claim("service-account.uid");
     let is_complete = [namespace, secret, name, uid].iter().all(|claim| !claim.is_empty());
     if !is_complete || !jws.is_signed_by(keys) {
         return Ok(None);
     }
+
     let user = account::user(namespace, name, uid);
     let secrets = objects.registry.preferred("", "secrets").ok_or_else(Status::path_not_found)?;
     let Some(found) = objects.get(secrets, namespace, secret).await? else { return Ok(None) };
     let secret = &found.object;
     let Some((account, _)) = objects.live("", "serviceaccounts", namespace, name).await? else { return Ok(None) };
+
     let stored = STANDARD.decode(meta::str_at(secret, &["data", "token"])).unwrap_or_default();
     let is_valid = jws.claim("sub") == user.name
         && constant_time_eq(&stored, token.as_bytes())
@@ -45,6 +49,7 @@ pub(super) async fn user(
         && meta::label(secret, INVALID_SINCE_LABEL).is_none_or(str::is_empty)
         && meta::deletion_timestamp(&account).is_none()
         && meta::uid(&account) == uid;
+
     if is_valid && let Err(status) = record_use(objects, secrets, found).await {
         tracing::warn!(namespace, name, message = status.message, "failed to label a legacy token as used");
     }
@@ -53,7 +58,8 @@ pub(super) async fn user(
 
 /// Labels the Secret with today's date. If another writer comes first, the token's next use does it.
 async fn record_use(objects: &Objects, secrets: &ServedResource, secret: Stored) -> Result<(), Status> {
-    let (Stored { key, mut object, revision, .. }, today) = (secret, jiff::Timestamp::now().strftime("%F").to_string());
+    let Stored { key, mut object, revision, .. } = secret;
+    let today = jiff::Timestamp::now().strftime("%F").to_string();
     if meta::label(&object, LAST_USED_LABEL) != Some(&today) {
         meta::set(&mut object, &["metadata", "labels", LAST_USED_LABEL], today.into());
         let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision: revision }];

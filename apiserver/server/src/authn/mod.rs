@@ -103,6 +103,7 @@ impl Authenticator {
         for path in &flags.service_account_key_file {
             keys.extend(read_verifying_keys(path)?);
         }
+
         let issuers = flags.service_account_issuer.clone();
         let issuer = issuers.first().cloned().unwrap_or_default();
         let request_header = own.request_header.validated()?;
@@ -138,9 +139,11 @@ impl Authenticator {
         for name in identity_headers {
             headers.remove(name);
         }
+
         if let Some(user) = from_certificate.transpose()?.flatten() {
             return Ok(with_authenticated_group(user));
         }
+
         let Some(token) = token? else {
             let anonymous = self.settings.allows_anonymous(path).then(|| User::new(ANONYMOUS, &[UNAUTHENTICATED]));
             return anonymous.ok_or_else(unauthorized);
@@ -158,6 +161,7 @@ impl Authenticator {
         if seconds_left < 0 {
             return Err(unauthorized());
         }
+
         match self.client_cas.issuer(certificate) {
             Issuer::ClientCa if identity.common_name.is_empty() => Ok(None),
             Issuer::ClientCa => Ok(Some(User {
@@ -187,7 +191,7 @@ impl Authenticator {
                 self.bound_token_user(jws, audiences, now).await?
             }
             _ => {
-                // Other local authenticators know no audiences, and vouch for the API server's own only.
+                // The other local authenticators have no audiences: their tokens are valid for the API server's only.
                 let own = intersection(audiences, &self.audiences);
                 let user = if own.is_empty() { None } else { self.api_token_user(token, jws.as_ref(), now).await? };
                 // ServiceAccount tokens are never sent to a webhook.
@@ -212,6 +216,7 @@ impl Authenticator {
         let Ok(claims) = claims.inspect_err(|error| tracing::debug!(error, "ServiceAccount token rejected")) else {
             return Ok(None);
         };
+
         let audiences = intersection(&claims.aud.0, audiences);
         if audiences.is_empty() {
             tracing::debug!(subject = claims.sub, "ServiceAccount token is for other audiences");

@@ -95,6 +95,7 @@ impl KeySet {
             }
             return true;
         }
+
         // The issuer may have rotated its keys. The second lock waits for the fetch that the first one started.
         self.refresh_in_background(Arc::clone(&self.fetched).lock_owned().await, FETCH_INTERVAL_MIN);
         drop(self.fetched.lock().await);
@@ -111,6 +112,7 @@ impl KeySet {
         if fetched.is_some_and(|at| at.elapsed() < age) {
             return;
         }
+
         let this = Arc::clone(self);
         tokio::spawn(async move {
             match this.fetch().await {
@@ -128,8 +130,13 @@ impl KeySet {
         if discovery["issuer"] != self.issuer.url.as_str() {
             return Err(FetchError::OtherIssuer(discovery["issuer"].clone()));
         }
-        let url = Some(meta::str_at(&discovery, &["jwks_uri"])).filter(|url| url.starts_with("https://"));
-        let key_set = self.get(url.ok_or(FetchError::KeysUrl)?).await?;
+
+        let url = meta::str_at(&discovery, &["jwks_uri"]);
+        if !url.starts_with("https://") {
+            return Err(FetchError::KeysUrl);
+        }
+
+        let key_set = self.get(url).await?;
         let keys = key_set["keys"].as_array().filter(|keys| keys.len() <= KEYS_MAX);
         let keys = keys.ok_or(FetchError::KeySet)?;
         Ok(keys.iter().filter_map(Jwk::parse).collect())
@@ -141,6 +148,7 @@ impl KeySet {
         let request = request.map_err(|error| failed(&error))?;
         let response = self.client.send_redirected(request, FETCH_TIMEOUT, DOCUMENT_BYTES_MAX).await;
         let response = response.map_err(|error| failed(&error))?;
+
         if !response.status().is_success() {
             return Err(failed(&response.status()));
         }

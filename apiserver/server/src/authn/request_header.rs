@@ -44,16 +44,20 @@ impl RequestHeaderFlags {
     pub(super) fn validated(&self) -> Result<Self, Error> {
         let mut flags = self.clone();
         flags.requestheader_allowed_names.retain(|name| !name.is_empty());
+
         let invalid = |flag, reason: String| Err(Error::Flag { flag, reason });
         for (flag, values) in flags.lists() {
             if flags.requestheader_client_ca_file.is_none() && !values.is_empty() {
                 return invalid(flag, "requires --requestheader-client-ca-file".into());
             }
             let malformed = values.iter().find(|name| HeaderName::try_from(name.as_str()).is_err());
-            if let Some(name) = malformed.filter(|_| flag != "requestheader-allowed-names") {
+            if flag != "requestheader-allowed-names"
+                && let Some(name) = malformed
+            {
                 return invalid(flag, format!("{name:?} is not a valid header name"));
             }
         }
+
         if flags.requestheader_client_ca_file.is_some() && flags.requestheader_username_headers.is_empty() {
             return invalid("requestheader-client-ca-file", "requires --requestheader-username-headers".into());
         }
@@ -80,6 +84,7 @@ impl RequestHeaderFlags {
             groups: all(&self.requestheader_group_headers),
             ..User::default()
         };
+
         for name in headers.keys() {
             if let Some(key) = self.extra_key(name) {
                 user.extra.entry(super::unescape_extra_key(key)).or_default().extend(values(headers, name.as_str()));

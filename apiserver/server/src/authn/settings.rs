@@ -57,6 +57,7 @@ impl OidcFlags {
     fn document(&self) -> Result<Value, Error> {
         let mut document = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration"});
         let Some(url) = &self.oidc_issuer_url else { return Ok(document) };
+
         let read = |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| file_error(path, error.to_string()));
         let ca = self.oidc_ca_file.as_ref().map(read).transpose()?;
         let prefix = match self.oidc_username_prefix.as_deref().unwrap_or_default() {
@@ -69,6 +70,7 @@ impl OidcFlags {
             Some((claim, value)) => Ok(json!({"claim": claim.trim(), "requiredValue": value.trim()})),
             None => Err(Error::Flag { flag: "oidc-required-claim", reason: format!("{pair:?} is not name=value") }),
         });
+
         document["jwt"] = json!([{
             "issuer": {"url": url, "audiences": [self.oidc_client_id.as_deref().unwrap_or_default()], "certificateAuthority": ca},
             "claimValidationRules": required.collect::<Result<Vec<_>, _>>()?,
@@ -114,6 +116,7 @@ impl Settings {
             service_account_issuers: flags.service_account_issuer.clone(),
             egress: egress.clone(),
         };
+
         match &file {
             Some(file) => file.parse(|document| settings.apply(document))?,
             None => {
@@ -136,6 +139,7 @@ impl Settings {
         if config.anonymous.is_some() && !self.anonymous_flag {
             return Err("anonymous cannot be combined with --anonymous-auth=false".into());
         }
+
         let previous = self.current.load();
         let issuers = config.jwt.into_iter().map(|rules| Oidc::new(rules, &previous.issuers, &self.egress));
         let anonymous = config.anonymous.unwrap_or(Anonymous::everywhere(self.anonymous_flag));

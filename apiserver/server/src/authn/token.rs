@@ -11,7 +11,7 @@ const SKEW_SECONDS: i64 = 10;
 /// Claims of a bound token (kubernetes `pkg/serviceaccount/claims.go`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claims {
-    /// Audiences.
+    /// The recipients that may accept the token.
     #[serde(default)]
     pub aud: Audiences,
     /// Expiry, in Unix seconds.
@@ -20,10 +20,10 @@ pub struct Claims {
     /// Time of issue, in Unix seconds.
     #[serde(default)]
     pub iat: i64,
-    /// Issuer.
+    /// One of `--service-account-issuer`.
     #[serde(default)]
     pub iss: String,
-    /// Token id.
+    /// Unique ID, which audit events show as the credential ID.
     #[serde(default)]
     pub jti: String,
     /// What the token is bound to.
@@ -45,25 +45,25 @@ pub struct Binding {
     /// Node of the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<ObjectName>,
-    /// Pod.
+    /// The pod whose deletion invalidates the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<ObjectName>,
-    /// Secret.
+    /// The Secret whose deletion invalidates the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<ObjectName>,
-    /// ServiceAccount.
+    /// The ServiceAccount that the token authenticates as.
     pub serviceaccount: ObjectName,
     /// When an extended token should have been replaced, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warnafter: Option<i64>,
 }
 
-/// Name and uid.
+/// A reference to a bound object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectName {
-    /// Name.
+    /// Its `metadata.name`.
     pub name: String,
-    /// Uid.
+    /// Tells the object from a later one of the same name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uid: String,
 }
@@ -100,6 +100,7 @@ pub(super) fn verify(jws: &Jws<'_>, keys: &[VerifyingKey], now: i64) -> Result<C
     if !jws.is_signed_by(keys) {
         return Err("invalid signature");
     }
+
     let claims = Claims::deserialize(&jws.claims).map_err(|_| "malformed claims")?;
     if claims.exp != 0 && now >= claims.exp {
         return Err("service account token has expired");
@@ -107,6 +108,7 @@ pub(super) fn verify(jws: &Jws<'_>, keys: &[VerifyingKey], now: i64) -> Result<C
     if claims.nbf != 0 && now + SKEW_SECONDS < claims.nbf {
         return Err("service account token is not valid yet");
     }
+
     let subject =
         format!("system:serviceaccount:{}:{}", claims.kubernetes.namespace, claims.kubernetes.serviceaccount.name);
     if claims.sub != subject {

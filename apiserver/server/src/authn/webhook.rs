@@ -44,7 +44,7 @@ impl TokenWebhook {
         }))
     }
 
-    /// The user, and those of `audiences` that the token is valid for. A webhook that reports no audiences vouches for
+    /// The user, and those of `audiences` that the token is valid for. If the webhook reports none, the token is valid for
     /// `api_audiences` only.
     pub(super) async fn user(
         &self,
@@ -56,6 +56,7 @@ impl TokenWebhook {
         let review = json!({"apiVersion": self.api_version, "kind": "TokenReview", "metadata": {}, "spec": spec});
         let status = self.webhook.status(&review, |_| self.ttl).await;
         let status = status.inspect_err(|error| tracing::warn!(%error, "failed to call the token webhook")).ok()?;
+
         let reported = meta::list_at(&status, &["audiences"]).iter().filter_map(Value::as_str);
         let reported: Vec<String> = reported.map(str::to_owned).collect();
         let valid_for = intersection(audiences, if reported.is_empty() { api_audiences } else { &reported });

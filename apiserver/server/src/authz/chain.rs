@@ -40,8 +40,9 @@ impl AuthorizationFlags {
             let reason = "the mode Webhook and --authorization-webhook-config-file require each other".into();
             return Err(Error::Flag { flag: "authorization-mode", reason });
         }
-        let (allowed, other) =
-            (self.authorization_webhook_cache_authorized_ttl, self.authorization_webhook_cache_unauthorized_ttl);
+
+        let allowed = self.authorization_webhook_cache_authorized_ttl;
+        let other = self.authorization_webhook_cache_unauthorized_ttl;
         let file = self.authorization_webhook_config_file.as_deref().map(Path::to_string_lossy);
         let webhook = json!({
             "authorizedTTL": format!("{}ns", allowed.as_nanos()), "cacheAuthorizedRequests": !allowed.is_zero(),
@@ -49,6 +50,7 @@ impl AuthorizationFlags {
             "timeout": "30s", "failurePolicy": "NoOpinion", "subjectAccessReviewVersion": self.authorization_webhook_version,
             "connectionInfo": {"type": "KubeConfigFile", "kubeConfigFile": file},
         });
+
         let entry =
             |mode: &String| json!({"type": mode, "name": mode, "webhook": (mode == "Webhook").then_some(&webhook)});
         let authorizers: Vec<Value> = self.authorization_mode.iter().map(entry).collect();
@@ -111,12 +113,14 @@ impl Webhook {
         if !config.matches(&spec).map_err(ReviewError::MatchCondition)? {
             return Ok(Verdict::default());
         }
+
         // v1beta1 differs from v1 in the name of this one field.
         if config.version == "v1beta1"
             && let Some(groups) = spec.as_object_mut().and_then(|spec| spec.remove("groups"))
         {
             spec["group"] = groups;
         }
+
         let api_version = format!("authorization.k8s.io/{}", config.version);
         let review = json!({"apiVersion": api_version, "kind": "SubjectAccessReview", "metadata": {}, "spec": spec});
         let ttl =

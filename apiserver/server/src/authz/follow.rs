@@ -68,9 +68,11 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, ca
     let resource = served.api.plural.as_str();
     let mut known = Snapshot::default();
     let mut is_unread = true;
+
     loop {
         while !cache.wait(1, FILL_WAIT).await {}
         let (snapshot, _, cursor) = cache.snapshot_and_cursor();
+
         for key in known.keys().filter(|key| !snapshot.contains_key(*key)) {
             let (namespace, name) = split(key);
             authorizer.remove(resource, namespace, name);
@@ -78,6 +80,7 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, ca
         for entry in snapshot.values() {
             authorizer.apply(resource, &read(&served, entry));
         }
+
         if std::mem::take(&mut is_unread) {
             authorizer.unread.fetch_sub(1, Ordering::AcqRel);
         }
@@ -86,16 +89,17 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, ca
     }
 }
 
+/// Applies events until the cursor has missed some; the caller then starts again from a snapshot.
 async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cursor, known: &mut Snapshot) {
     while let Ok(batch) = cursor.next().await {
         for event in batch.events {
-            change(authorizer, served, &event, known);
+            apply_event(authorizer, served, &event, known);
             tokio::task::coop::consume_budget().await;
         }
     }
 }
 
-fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known: &mut Snapshot) {
+fn apply_event(authorizer: &Authorizer, served: &ServedResource, event: &Event, known: &mut Snapshot) {
     match &event.current {
         Some(entry) => {
             let applied = known.insert(Arc::clone(&event.key), Arc::clone(entry));

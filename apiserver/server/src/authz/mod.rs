@@ -48,6 +48,7 @@ impl Authorizer {
             None => chain::build(flags.document()?, egress)
                 .map_err(|reason| Error::Flag { flag: "authorization-mode", reason })?,
         };
+
         Ok(Self {
             chain: ArcSwap::from_pointee(chain),
             file: Mutex::new(file),
@@ -67,7 +68,7 @@ impl Authorizer {
         }
     }
 
-    /// Keeps it current, for ever.
+    /// Keeps the RBAC index and the node graph current from the watch caches. Never returns.
     pub async fn follow(self: Arc<Self>, objects: Arc<Objects>) {
         follow::follow(self, objects).await;
     }
@@ -84,7 +85,9 @@ impl Authorizer {
         if attributes.user.in_group(SYSTEM_MASTERS) {
             return Verdict { effect: Effect::Allow, ..Verdict::default() };
         }
-        let (chain, mut verdict) = (self.chain.load_full(), Verdict::default());
+
+        let chain = self.chain.load_full();
+        let mut verdict = Verdict::default();
         for link in chain.iter() {
             let next = match link {
                 Link::Node => {
@@ -122,6 +125,7 @@ impl Authorizer {
     ) -> Result<(), Status> {
         let request = AccessRequest::of_request(user, info, query);
         let verdict = self.authorize(&request).await;
+
         if verdict.is_allowed() || verdict.error.is_empty() {
             recorder.annotate(DECISION_ANNOTATION, if verdict.is_allowed() { "allow" } else { "forbid" });
             recorder.annotate(REASON_ANNOTATION, &verdict.reason);
@@ -196,6 +200,7 @@ fn enforce(attributes: &Attributes<'_>, verdict: &Verdict) -> Result<(), Status>
     if !verdict.error.is_empty() {
         return Err(Status::internal_error(&verdict.error));
     }
+
     let resource = if attributes.resource_request {
         GroupResource::new(attributes.api_group, attributes.resource)
     } else {

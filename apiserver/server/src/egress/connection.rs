@@ -111,6 +111,7 @@ impl Connection {
         let name = ServerName::try_from(tls.server_name.clone()).map_err(|error| failed(&error))?;
         let handshake = tokio_rustls::TlsConnector::from(tls.config.clone()).connect(name, self.stream);
         let stream = within(HANDSHAKE_TIMEOUT, handshake).await.map_err(|error| failed(&error))?;
+
         let peer_certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
         Ok(Self { stream: Box::new(stream), peer_certificate })
     }
@@ -129,6 +130,7 @@ impl Connection {
                 tracing::debug!(%error, "outgoing connection failed");
             }
         });
+
         sender.send_request(request).await.map_err(|error| EgressError::of(&error))
     }
 

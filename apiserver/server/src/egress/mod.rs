@@ -81,7 +81,8 @@ impl Egress {
         let endpoint = kubelet_endpoint(&found, &self.kubelet_address_types)?;
         let tls = Tls::new(Arc::clone(&self.kubelet_tls), &endpoint.host);
         let connection = dial(&endpoint).await?.secure(&tls).await?;
-        // A node writes its own addresses. It must not turn the client's rights on it into rights on another server.
+
+        // A node writes its own addresses. It must not turn the client's permissions on it into access to another server.
         let subject = connection.peer_certificate().and_then(|der| Identity::from_der(der).ok());
         let subject = subject.map(|identity| identity.common_name).unwrap_or_default();
         if subject == "kube-apiserver" || subject.strip_prefix("system:node:").is_some_and(|name| name != node) {
@@ -112,6 +113,7 @@ impl Egress {
             let endpoint = Endpoint::direct(meta::str_at(&found, &["spec", "externalName"]), service.port);
             return self.connect(&endpoint, Some(tls)).await;
         }
+
         let mut failure = EgressError::Failed("no endpoint was tried".into());
         for candidate in self.endpoints(&found, &service.port.to_string()).await?.iter().take(ENDPOINT_ATTEMPTS_MAX) {
             match self.connect(&candidate.endpoint, Some(tls)).await {

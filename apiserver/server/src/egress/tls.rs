@@ -51,6 +51,7 @@ pub fn verifying(bundle: &[u8]) -> Result<ClientConfig, TrustError> {
         let config = xebec_pki::system_client_config(None, &[], &xebec_pki::TlsPolicy::default());
         return Ok(Arc::unwrap_or_clone(config?));
     }
+
     let verifier = BundleVerifier::new(bundle).ok_or(TrustError::Bundle)?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions();
     let builder = builder?.dangerous();

@@ -93,6 +93,7 @@ impl WebhookClient {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
+
         let is_plain_http = url.starts_with("http://");
         Self { client: builder.build(Connector { egress: egress.clone(), service, config, is_plain_http }), url }
     }
@@ -104,12 +105,15 @@ impl WebhookClient {
     pub fn from_client_config(egress: &Egress, client_config: &Value) -> Result<Self, ClientConfigError> {
         let bundle = STANDARD.decode(meta::str_at(client_config, &["caBundle"]));
         let config = Arc::new(tls::verifying(&bundle?)?);
+
         let Some(reference) = client_config.get("service").filter(|service| service.is_object()) else {
             let url = meta::str_at(client_config, &["url"]);
-            let is_https = url.starts_with("https://");
-            let client = is_https.then(|| Self::new(egress, url.to_owned(), None, config));
-            return client.ok_or_else(|| ClientConfigError::NotHttps(url.to_owned()));
+            if !url.starts_with("https://") {
+                return Err(ClientConfigError::NotHttps(url.to_owned()));
+            }
+            return Ok(Self::new(egress, url.to_owned(), None, config));
         };
+
         let service = ServiceReference::from_value(reference);
         let path = meta::str_at(reference, &["path"]).trim_start_matches('/');
         let url = format!("https://{}:{}/{path}", service.server_name(), service.port);
@@ -124,9 +128,11 @@ impl WebhookClient {
             .header(ACCEPT, "application/json, */*")
             .header(USER_AGENT, "kube-apiserver-admission")
             .body(Bytes::from(body.to_string()));
+
         let failed = |why: &dyn std::fmt::Display| EgressError::Failed(format!("Post {url:?}: {why}"));
         let response = self.send(request.map_err(|error| failed(&error))?, timeout, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| failed(&error))?;
+
         // Neither message quotes the body: the author of a configuration must not read what any URL responds.
         if !response.status().is_success() {
             return Err(failed(&format!("the server responded with {}", response.status())));
@@ -175,6 +181,7 @@ impl WebhookClient {
             })?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
+
         // Go's words, which clients match.
         let timed_out = |_| Err(EgressError::Failed("context deadline exceeded".into()));
         tokio::time::timeout(timeout, exchange).await.unwrap_or_else(timed_out)

@@ -72,7 +72,8 @@ fn gcm_key(secret: &[u8]) -> Option<LessSafeKey> {
 
 /// HKDF-Expand only: the seed is uniformly random already.
 fn derived_key(seed: &[u8], info: &[u8]) -> Option<LessSafeKey> {
-    let (key, info) = (Prk::new_less_safe(HKDF_SHA256, seed), [info]);
+    let key = Prk::new_less_safe(HKDF_SHA256, seed);
+    let info = [info];
     Some(LessSafeKey::new(key.expand(&info, &AES_256_GCM).ok()?.into()))
 }
 
@@ -80,7 +81,8 @@ fn derived_key(seed: &[u8], info: &[u8]) -> Option<LessSafeKey> {
 fn gcm_seal(key: &LessSafeKey, authenticated: &[u8], plaintext: &[u8]) -> Option<Vec<u8>> {
     let nonce = random::<NONCE_LEN>()?;
     let mut sealed = [&nonce[..], plaintext].concat();
-    let (nonce, authenticated) = (Nonce::assume_unique_for_key(nonce), Aad::from(authenticated));
+    let nonce = Nonce::assume_unique_for_key(nonce);
+    let authenticated = Aad::from(authenticated);
     let tag = key.seal_in_place_separate_tag(nonce, authenticated, &mut sealed[NONCE_LEN..]).ok()?;
     sealed.extend_from_slice(tag.as_ref());
     Some(sealed)
@@ -101,6 +103,7 @@ fn cbc_encrypt<C: BlockCipherEncrypt + KeyInit>(secret: &[u8], plaintext: &[u8])
     let padding = AES_BLOCK_BYTES - plaintext.len() % AES_BLOCK_BYTES;
     let mut data = [&iv[..], plaintext].concat();
     data.resize(data.len() + padding, padding as u8);
+
     let (blocks, _) = Block::<C>::slice_as_chunks_mut(&mut data[AES_BLOCK_BYTES..]);
     cbc::Encryptor::<C>::new_from_slices(secret, &iv).ok()?.encrypt_blocks(blocks);
     Some(data)
@@ -111,6 +114,7 @@ fn cbc_decrypt<C: BlockCipherDecrypt + KeyInit>(secret: &[u8], stored: &[u8]) ->
     let mut data = ciphertext.to_vec();
     let (blocks, []) = Block::<C>::slice_as_chunks_mut(&mut data) else { return None };
     cbc::Decryptor::<C>::new_from_slices(secret, iv).ok()?.decrypt_blocks(blocks);
+
     let padding = data.last().copied().filter(|padding| (1..=AES_BLOCK_BYTES).contains(&usize::from(*padding)))?;
     let length = data.len() - usize::from(padding);
     // CBC has no tag. Without the check for an envelope or JSON, a wrong key would pass once in 256 times.
@@ -144,6 +148,7 @@ fn secretbox_open(secret: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
     if !crate::authn::constant_time_eq(&mac.compute_unpadded(ciphertext), tag) {
         return None;
     }
+
     let mut data = ciphertext.to_vec();
     stream.apply_keystream(&mut data);
     Some(data)

@@ -28,7 +28,8 @@ impl KeyLayout {
     pub(super) fn resource_of(&self, key: &[u8]) -> Option<GroupResource> {
         let path = std::str::from_utf8(key).ok()?.strip_prefix(&self.prefix)?;
         let mut segments = path.split('/');
-        let (first, second) = (segments.next()?, segments.next()?);
+        let first = segments.next()?;
+        let second = segments.next()?;
         let known = self.built_in.get(&path[..first.len() + 1 + second.len()]).or_else(|| self.built_in.get(first));
         // Custom resources are stored under `<group>/<plural>`, and their groups have a dot.
         known.cloned().or_else(|| first.contains('.').then(|| GroupResource::new(first, second)))

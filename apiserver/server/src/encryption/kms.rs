@@ -60,6 +60,7 @@ impl Kms {
         let socket = socket.strip_prefix("/@").map_or_else(|| socket.to_owned(), |name| format!("\0{name}"));
         let connector = TlsConnector::plaintext().through_socket(Path::new(&socket));
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector);
+
         let now = Instant::now();
         let state =
             State { write_key: None, write_key_expires: now, health: Err(ProviderError::NotProbed), next_probe: now };
@@ -88,17 +89,21 @@ impl Kms {
     /// Asks for the plugin's status, and replaces the seed if its key has changed.
     pub(super) async fn probe(&self) {
         let result = self.current_write_key().await;
-        let (mut state, now) = (self.state.lock(), Instant::now());
+
+        let mut state = self.state.lock();
+        let now = Instant::now();
         match result {
             Ok(key) => {
-                let (write_key_expires, next_probe) = (now + WRITE_KEY_LIFETIME, now + HEALTHY_PROBE_INTERVAL);
+                let write_key_expires = now + WRITE_KEY_LIFETIME;
+                let next_probe = now + HEALTHY_PROBE_INTERVAL;
                 *state = State { write_key: Some(key), write_key_expires, health: Ok(()), next_probe };
             }
             Err(error) => {
                 if state.health.as_ref().err() != Some(&error) {
                     tracing::error!(provider = self.name, %error, "KMS plugin is unhealthy");
                 }
-                (state.health, state.next_probe) = (Err(error), now + FAILED_PROBE_INTERVAL);
+                state.health = Err(error);
+                state.next_probe = now + FAILED_PROBE_INTERVAL;
             }
         }
     }
@@ -108,16 +113,19 @@ impl Kms {
         if status.healthz != "ok" || !matches!(status.version.as_str(), "v2" | "v2beta1") {
             return Err(ProviderError::Status { health: status.healthz, version: status.version });
         }
+
         let known = self.state.lock().write_key.clone();
         if let Some(key) = known.filter(|key| key.envelope.key_id == status.key_id) {
             return Ok(key);
         }
+
         let seed = random::<SEED_BYTES>().ok_or(ProviderError::Cipher)?.to_vec();
         let request = EncryptRequest { plaintext: seed.clone().into(), uid: uuid::Uuid::new_v4().to_string() };
         let wrapped = self.call("Encrypt", self.client.clone().encrypt(request)).await?;
         if wrapped.key_id != status.key_id {
             return Err(ProviderError::KeyChanged);
         }
+
         let envelope = EncryptedObject {
             key_id: wrapped.key_id,
             encrypted_dek_source: wrapped.ciphertext,
@@ -126,6 +134,7 @@ impl Kms {
             ..EncryptedObject::default()
         };
         check_limits(&envelope)?;
+
         let cipher = Arc::new(Cipher::Seed(seed));
         self.seeds.insert(cache_key(&envelope), Arc::clone(&cipher));
         Ok(Arc::new(WriteKey { cipher, envelope }))
@@ -134,10 +143,11 @@ impl Kms {
     pub(super) fn encrypt(&self, key: &[u8], plaintext: &[u8]) -> Result<Vec<u8>, ProviderError> {
         let write_key = {
             let state = self.state.lock();
-            state.write_key.clone().filter(|_| Instant::now() < state.write_key_expires)
+            if Instant::now() < state.write_key_expires { state.write_key.clone() } else { None }
         };
         let unavailable = || self.health().err().unwrap_or(ProviderError::WriteKeyExpired);
         let write_key = write_key.ok_or_else(unavailable)?;
+
         let encrypted_data = write_key.cipher.encrypt(key, plaintext).ok_or(ProviderError::Cipher)?.into();
         Ok(EncryptedObject { encrypted_data, ..write_key.envelope.clone() }.encode_to_vec())
     }
@@ -146,8 +156,10 @@ impl Kms {
     pub(super) async fn decrypt(&self, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), ProviderError> {
         let object = EncryptedObject::decode(stored)?;
         check_limits(&object)?;
+
         let cipher = self.seeds.get_or_insert_async(&cache_key(&object), self.unwrap_seed(&object)).await?;
         let plaintext = cipher.decrypt(key, &object.encrypted_data).ok_or(ProviderError::Corrupt)?;
+
         let is_stale = self.state.lock().write_key.as_ref().is_some_and(|current| {
             current.envelope.key_id != object.key_id
                 || current.envelope.encrypted_dek_source_type != object.encrypted_dek_source_type
@@ -158,6 +170,7 @@ impl Kms {
     async fn unwrap_seed(&self, object: &EncryptedObject) -> Result<Arc<Cipher>, ProviderError> {
         let source_type = DekSourceType::try_from(object.encrypted_dek_source_type);
         let source_type = source_type.map_err(|_| ProviderError::UnknownKeyType)?;
+
         let request = DecryptRequest {
             ciphertext: object.encrypted_dek_source.clone(),
             uid: uuid::Uuid::new_v4().to_string(),

@@ -40,7 +40,7 @@ pub struct EncryptionFlags {
 
 /// A decrypted value.
 pub struct Plaintext {
-    /// The value.
+    /// The object as it was encoded, before encryption.
     pub value: Bytes,
     /// Whether it is stored under another provider or key than the one that writes now.
     pub is_stale: bool,
@@ -108,10 +108,13 @@ impl Encryption {
     pub fn new(flags: &EncryptionFlags, etcd_prefix: &str, registry: &Registry) -> Result<Self, Error> {
         let reloads = flags.encryption_provider_config_automatic_reload;
         let Some(path) = &flags.encryption_provider_config else {
-            let reason = "requires --encryption-provider-config".into();
-            let error = Error::Flag { flag: "encryption-provider-config-automatic-reload", reason };
-            return if reloads { Err(error) } else { Ok(Self::default()) };
+            if reloads {
+                let reason = "requires --encryption-provider-config".into();
+                return Err(Error::Flag { flag: "encryption-provider-config-automatic-reload", reason });
+            }
+            return Ok(Self::default());
         };
+
         let file = ConfigFile::read(path)?;
         Ok(Self {
             layout: KeyLayout::new(etcd_prefix, registry),
@@ -164,6 +167,7 @@ impl Encryption {
         let providers = self.providers.load();
         let Some(first) = self.chain(&providers, key.as_bytes()).first() else { return Ok(value.clone()) };
         let (prefix, transformer) = &providers.transformers[*first];
+
         let encrypted = match transformer {
             Transformer::Identity => return Ok(value.clone()),
             Transformer::Local(cipher) => cipher.encrypt(key.as_bytes(), value).ok_or(ProviderError::Cipher),
@@ -182,6 +186,7 @@ impl Encryption {
         if chain.is_empty() && !is_encrypted {
             return Ok(Plaintext { value: stored.clone(), is_stale: false });
         }
+
         let mut failure = None;
         for (position, index) in chain.iter().enumerate() {
             let (prefix, transformer) = &providers.transformers[*index];

@@ -53,11 +53,13 @@ impl Reservation {
         if bytes <= UNCHARGED_BYTES_MAX || more == 0 {
             return Ok(());
         }
+
         let mut users = self.budget.0.lock();
         let own = users.get(&self.user).copied().unwrap_or(0) + more;
         if own > USER_BUDGET_BYTES || users.values().sum::<usize>() + more > BUDGET_BYTES {
             return Err(Status::too_many_requests("the memory limit for large requests in flight is reached", 1));
         }
+
         users.insert(self.user.clone(), own);
         self.bytes += more;
         Ok(())
@@ -81,8 +83,11 @@ impl Drop for Reservation {
 /// # Errors
 /// 413 if it is too large, 408 if it is too slow, 429 if there is no memory for it, 400 if it breaks off.
 pub async fn read_body(mut body: Incoming, reservation: &mut Reservation) -> Result<Bytes, Status> {
-    let (started, mut seen) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut seen = 0;
+    // After a rejection the rest is still read, and discarded.
     let mut collected = Ok(BytesMut::new());
+
     while seen <= DRAINED_BYTES_MAX {
         let deadline = started + BODY_GRACE + Duration::from_secs(seen as u64 / BODY_BYTES_PER_SECOND_MIN);
         let Ok(frame) = timeout_at(deadline, body.frame()).await else {
@@ -93,6 +98,7 @@ pub async fn read_body(mut body: Incoming, reservation: &mut Reservation) -> Res
         let Some(frame) = frame else { break };
         let frame = frame.map_err(|error| Status::bad_request(format!("the request body cannot be read: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
+
         seen += data.len();
         collected = collected.and_then(|mut bytes| {
             if seen > BODY_BYTES_MAX {

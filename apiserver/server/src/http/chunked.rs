@@ -25,7 +25,8 @@ pub fn coalesce(pieces: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Byt
     let mut pieces = pieces.peekable();
     std::iter::from_fn(move || {
         // Measured first, so that the chunk is allocated once.
-        let (mut small, mut bytes) = (Vec::new(), 0);
+        let mut small = Vec::new();
+        let mut bytes = 0;
         while let Some(piece) = pieces.next_if(|piece| bytes < CHUNK_BYTES && piece.len() < CHUNK_BYTES) {
             bytes += piece.len();
             small.push(piece);
@@ -49,6 +50,7 @@ pub fn paced(mut chunks: impl Iterator<Item = Bytes> + Send + 'static) -> impl S
             }
         }
     });
+
     futures::stream::unfold(Some(receiver), async |receiver: Option<mpsc::Receiver<Option<Bytes>>>| {
         let mut receiver = receiver?;
         match receiver.recv().await {
@@ -70,12 +72,14 @@ pub fn chunked_reply(
     pieces: impl Iterator<Item = Bytes> + Send + 'static,
 ) -> Reply {
     let mut chunks = coalesce(pieces);
-    let (mut first, mut bytes) = (Vec::new(), 0);
+    let mut first = Vec::new();
+    let mut bytes = 0;
     while bytes < GZIP_BYTES_MIN {
         let Some(chunk) = chunks.next() else { return bytes_reply(StatusCode::OK, content_type, first.concat()) };
         bytes += chunk.len();
         first.push(chunk);
     }
+
     let chunks = first.into_iter().chain(chunks);
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
     if accepts_gzip(headers) {
@@ -93,6 +97,7 @@ fn gzip(chunks: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Bytes> {
     let mut slices = chunks.flat_map(|chunk| {
         (0..chunk.len()).step_by(CHUNK_BYTES).map(move |at| chunk.slice(at..chunk.len().min(at + CHUNK_BYTES)))
     });
+
     let mut encoder = Some(GzEncoder::new(Vec::new(), Compression::fast()));
     std::iter::from_fn(move || {
         let active = encoder.as_mut()?;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec};
 use xebec_apiserver_core::request::{MediaType, negotiate_output};
 
-/// Seconds after which a client may try again when the store is away.
+/// `Retry-After` while the store is unavailable, in seconds.
 const STORE_RETRY_SECONDS: u32 = 1;
 const STATUS_FIELDS: &str = "kind apiVersion metadata status message reason details code";
 const DETAILS_FIELDS: &str = "name group kind uid causes retryAfterSeconds";
@@ -33,7 +33,7 @@ impl From<StoreError> for Status {
     }
 }
 
-/// 410 of a revision that is not known any more, in upstream's words.
+/// The 410 for a compacted revision, with upstream's message.
 fn expired() -> Status {
     Status::expired("The resourceVersion for the provided list is too old.")
 }

@@ -29,9 +29,9 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 const HEADERS_MAX: usize = 4096;
 /// Streams of one HTTP/2 connection; client-go multiplexes all its watches over one.
 const STREAMS_MAX: u32 = 1000;
-/// Streams that a client may cancel before they are taken up, at a time, or that may end amiss in a connection's whole life: beyond
-/// that the connection ends, and all watches on it. Go's server counts neither. h2's own bound of 20 is soon reached by a client that
-/// ends its watches while the server is busy; some bound there must be, as each takes memory (CVE-2023-44487, RUSTSEC-2024-0003).
+/// Limit on a connection's streams that are reset before they are accepted, and on those that it ever resets for errors.
+/// Beyond it the connection closes, with all its watches. h2's default of 20 is too low for a client that closes its watches
+/// while the server is busy. Each reset takes memory, so there must be a limit (CVE-2023-44487, RUSTSEC-2024-0003).
 const RESETS_MAX: usize = STREAMS_MAX as usize;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -49,7 +49,7 @@ static HANDSHAKES: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Its address.
+    /// The TCP source address, which a proxy may hide.
     pub address: SocketAddr,
     /// Its verified client certificate.
     pub certificate: Option<ClientCertificate>,
@@ -72,6 +72,7 @@ pub async fn serve<H, F>(
     let mut graceful = GracefulShutdown::new();
     let mut leaving = JoinSet::new();
     let connections = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
+
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -90,16 +91,21 @@ pub async fn serve<H, F>(
                 continue;
             }
         };
+
         let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else {
             tracing::warn!(%address, "listener: too many connections");
             continue;
         };
-        let (acceptor, handle, watcher) = (acceptor.clone(), handle.clone(), graceful.watcher());
+
+        let acceptor = acceptor.clone();
+        let handle = handle.clone();
+        let watcher = graceful.watcher();
         tokio::spawn(async move {
             connection(acceptor, stream, address, handle, watcher).await;
             drop(permit);
         });
     }
+
     drop(listener);
     leaving.spawn(graceful.shutdown());
     if tokio::time::timeout(grace, leaving.join_all()).await.is_err() {
@@ -120,6 +126,7 @@ async fn connection<H, F>(
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "listener: no delay");
     }
+
     let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, HANDSHAKES.run(acceptor.accept(stream))).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
@@ -128,8 +135,10 @@ async fn connection<H, F>(
         }
         Err(_) => return,
     };
+
     let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
     let peer = Arc::new(Peer { address, certificate });
+
     let first_request = CancellationToken::new();
     let has_request = first_request.clone();
     let service = service_fn(move |request| {
@@ -139,6 +148,7 @@ async fn connection<H, F>(
         let reply = handle(Arc::clone(&peer), request);
         async move { Ok::<_, Infallible>(reply.await) }
     });
+
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -155,6 +165,7 @@ async fn connection<H, F>(
         .max_local_error_reset_streams(RESETS_MAX)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+
     // Only HTTP/2 has several responses to send with one system call.
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     let stream = if is_http2 {
@@ -163,6 +174,7 @@ async fn connection<H, F>(
         Either::Right(stream)
     };
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
+
     // hyper times HTTP/1 headers only once it knows the protocol, and HTTP/2 headers never.
     let stays_silent = async {
         if tokio::time::timeout(HEADER_TIMEOUT, first_request.cancelled()).await.is_ok() {

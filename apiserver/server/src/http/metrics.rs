@@ -73,7 +73,7 @@ fn count(number: usize) -> i64 {
 }
 
 impl Metrics {
-    /// All zero.
+    /// Registers all metrics.
     pub fn new() -> Self {
         let mut registry = Registry::default();
         let build =
@@ -81,6 +81,7 @@ impl Metrics {
         let version =
             [("git_version", xebec_api::version::GIT_VERSION), ("major", "1"), ("minor", xebec_api::version::MINOR)];
         build.get_or_create(&version.map(|(name, value)| (name, value.to_owned()))).set(1);
+
         let durations = || Durations::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
         let own = registry.sub_registry_with_prefix("apiserver");
         Self {
@@ -149,6 +150,7 @@ impl Metrics {
             self.durations.get_or_create(&request).observe(duration.as_secs_f64());
             self.sli_durations.get_or_create(&request).observe(duration.saturating_sub(outcome.waited).as_secs_f64());
         }
+
         let labels =
             ResponseLabels { code: outcome.code, dry_run: if outcome.is_dry_run { "All" } else { "" }, request };
         self.requests.get_or_create(&labels).inc();
@@ -164,6 +166,7 @@ impl Metrics {
         for (prefix, resource, size) in caches {
             self.objects.get_or_create(&[("prefix", prefix), ("resource", resource)]).set(count(size));
         }
+
         let mut text = xebec_metrics::encode(&["aggregator_", "apiserver_", "xebec_"]);
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
         Ok(text)

@@ -11,10 +11,10 @@ use std::convert::Infallible;
 
 /// Body of a reply.
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
-/// A reply.
+/// An HTTP response, buffered or streamed.
 pub type Reply = Response<Body>;
 
-/// Bodies from this size on are compressed if the client likes (upstream's bound).
+/// Bodies from this size on are compressed if the client accepts gzip (upstream's threshold).
 pub(super) const GZIP_BYTES_MIN: usize = 128 * 1024;
 
 /// A body of these bytes.

@@ -1,7 +1,7 @@
 //! One candidate's campaign, as long as its connection lasts.
 
 use super::Fence;
-use super::failure_detector::end_with_its_server;
+use super::failure_detector::revoke_when_server_exits;
 use super::fence::Holder;
 use super::renewals::Renewals;
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
@@ -22,9 +22,9 @@ const ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 const RENEW_AFTER: Duration = Duration::from_millis(600);
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 /// Time that a read of the candidates may take.
-const LOOK_TIMEOUT: Duration = Duration::from_millis(700);
+const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
 
@@ -63,6 +63,7 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
     if lines.send(Line::Campaigning).await.is_err() {
         return;
     }
+
     // Counted from before the request, so that the lease never expires in the store earlier than here.
     let asked = Instant::now();
     let lease = tokio::select! {
@@ -77,12 +78,13 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
             return;
         }
     };
+
     let mut candidate = Candidate {
         store: &store,
         candidacy: &candidacy,
         lease,
         renewals: Renewals::since(asked),
-        looked: asked,
+        last_read: asked,
         fence: None,
         failure_detector: None,
     };
@@ -94,6 +96,7 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         Ok(()) => tracing::debug!(election = name, identity, "candidate left the election"),
         Err(error) => tracing::warn!(election = name, identity, %error, "leadership lost"),
     }
+
     // `lost` is sent before the lease is revoked: the client must stop its work before another can be elected.
     finish(&lines);
     if let Err(error) = store.lease_revoke(lease.id).await {
@@ -113,7 +116,7 @@ struct Candidate<'a> {
     candidacy: &'a Candidacy,
     lease: LeaseHold,
     renewals: Renewals,
-    looked: Instant,
+    last_read: Instant,
     fence: Option<Fence>,
     /// The failure detector for the leader's API server, if that is another one.
     failure_detector: Option<(Holder, AbortOnDropHandle<()>)>,
@@ -144,11 +147,13 @@ impl Candidate<'_> {
             Outcome::Committed(revision) => revision,
             Outcome::Failed(_) => return Err(StoreError::Refused("the candidate's key exists".into())),
         };
+
         let fence = Fence { key, create_revision };
         let mut watch = self.store.watch(&Fence::prefix(name), create_revision + 1).await.ok();
-        if !self.look(&fence, lines).await? {
+        if !self.check_leader(&fence, lines).await? {
             return Ok(());
         }
+
         let mut ticks = ticks();
         loop {
             tokio::select! {
@@ -157,12 +162,12 @@ impl Candidate<'_> {
                     if !self.tick(lines)? {
                         return Ok(());
                     }
-                    let was_blind = watch.is_none();
-                    if was_blind {
+                    let had_no_watch = watch.is_none();
+                    if had_no_watch {
                         watch = self.store.watch(&Fence::prefix(name), create_revision + 1).await.ok();
                     }
                     // Leading ends with the key, which the lease guards and the watch reports.
-                    let is_due = was_blind || self.looked.elapsed() >= LOOK_INTERVAL;
+                    let is_due = had_no_watch || self.last_read.elapsed() >= POLL_INTERVAL;
                     if self.fence.is_some() || !is_due {
                         continue;
                     }
@@ -174,7 +179,8 @@ impl Candidate<'_> {
                     }
                 }
             }
-            if !self.look(&fence, lines).await? {
+
+            if !self.check_leader(&fence, lines).await? {
                 return Ok(());
             }
         }
@@ -186,46 +192,53 @@ impl Candidate<'_> {
         if age >= LEASE {
             return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
         }
+
         if self.fence.is_some() || age >= RENEW_AFTER {
-            let (store, id) = (Arc::clone(self.store), self.lease.id);
+            let store = Arc::clone(self.store);
+            let id = self.lease.id;
             self.renewals.start(async move { store.lease_renew(id, LEASE).await });
         }
         Ok(lines.try_send(Line::Alive).is_ok())
     }
 
     /// Reads who leads; `false` if the client has disconnected.
-    async fn look(&mut self, ours: &Fence, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
+    async fn check_leader(&mut self, ours: &Fence, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
         let prefix = Fence::prefix(&self.candidacy.name);
         let end = prefix_end(prefix.as_bytes());
         let listed = self.store.list(prefix.as_bytes(), &end, CANDIDATES_MAX, 0);
-        let Ok(Ok(page)) = tokio::time::timeout(LOOK_TIMEOUT, listed).await else { return Ok(true) };
-        self.looked = Instant::now();
+        let Ok(Ok(page)) = tokio::time::timeout(READ_TIMEOUT, listed).await else { return Ok(true) };
+        self.last_read = Instant::now();
+
         let Some(leader) = page.kvs.iter().min_by_key(|kv| kv.create_revision) else {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
         };
         if !page.kvs.iter().any(|kv| kv.create_revision == ours.create_revision) {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
         }
+
         if leader.create_revision != ours.create_revision {
-            self.watch_over(leader);
+            self.monitor_leader(leader);
             return Ok(true);
         }
+
         self.failure_detector = None;
         if self.fence.is_some() {
             return Ok(true);
         }
+
         self.fence = Some(ours.clone());
         tracing::info!(election = self.candidacy.name, fence = ours.token(), "leader elected");
         Ok(lines.send(Line::Leading { fence: ours.token() }).await.is_ok())
     }
 
     /// Starts a failure detector for the leader's API server, unless one runs or the leader campaigns through this server.
-    fn watch_over(&mut self, leader: &Kv) {
+    fn monitor_leader(&mut self, leader: &Kv) {
         let holder = Holder::of(leader).filter(|holder| holder.server != self.candidacy.server);
         if self.failure_detector.as_ref().map(|(watched, _)| *watched) == holder {
             return;
         }
-        let begin = |holder| tokio::spawn(end_with_its_server(Arc::clone(self.store), holder));
+
+        let begin = |holder| tokio::spawn(revoke_when_server_exits(Arc::clone(self.store), holder));
         self.failure_detector = holder.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
     }
 }

@@ -19,9 +19,10 @@ const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until the API server that holds this lease has exited, then revokes the lease. Lease IDs are not reused, so a false
 /// positive costs that leader its leadership and nothing else.
-pub(super) async fn end_with_its_server(store: Arc<Store>, holder: Holder) {
-    death_of(holder.server).await;
+pub(super) async fn revoke_when_server_exits(store: Arc<Store>, holder: Holder) {
+    wait_for_exit(holder.server).await;
     tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), "the leader's API server has exited; revoking its lease");
+
     // After that the lease has expired anyway.
     let until = Instant::now() + Duration::from_secs(LEASE_SECONDS.unsigned_abs());
     while let Err(error) = store.lease_revoke(holder.lease).await {
@@ -33,25 +34,26 @@ pub(super) async fn end_with_its_server(store: Arc<Store>, holder: Holder) {
     }
 }
 
-async fn death_of(server: SocketAddr) {
+async fn wait_for_exit(server: SocketAddr) {
     let mut failure_detector = FailureDetector::default();
-    while let Step::Connect { after } = failure_detector.step(look(server).await) {
+    while let Step::Connect { after } = failure_detector.step(probe(server).await) {
         tokio::time::sleep(after).await;
     }
 }
 
 /// Holds an idle connection until it closes. A live server closes it after its handshake timeout; the next probe then connects
 /// again.
-async fn look(server: SocketAddr) -> ProbeResult {
+async fn probe(server: SocketAddr) -> ProbeResult {
     let mut stream = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return ProbeResult::Refused,
         Ok(Err(_)) | Err(_) => return ProbeResult::Unreachable,
     };
+
     let accepted = Instant::now();
-    let mut heard = [0; 64];
+    let mut buffer = [0; 64];
     // Any data means that the server is alive; an error counts as a close.
-    while stream.read(&mut heard).await.is_ok_and(|bytes| bytes > 0) {}
+    while stream.read(&mut buffer).await.is_ok_and(|bytes| bytes > 0) {}
     ProbeResult::Ended { after: accepted.elapsed() }
 }
 
@@ -64,7 +66,7 @@ mod tests {
     async fn a_server_is_dead_when_it_hangs_up_and_refuses() {
         let listener = TcpListener::bind(("127.0.0.1", xebec_machine::free_ports(1)[0])).await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let mut death = tokio::spawn(death_of(address));
+        let mut death = tokio::spawn(wait_for_exit(address));
         // A server that closes idle connections is alive.
         for _ in 0..2 {
             drop(listener.accept().await.expect("a connection"));

@@ -49,7 +49,7 @@ impl Fence {
 /// A candidate's lease, and the API server that renews it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The lease.
+    /// The lease's ID in the store.
     pub lease: i64,
     /// The API server's address.
     pub server: SocketAddr,

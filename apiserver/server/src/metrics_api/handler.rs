@@ -56,20 +56,24 @@ pub async fn serve(exchange: &Exchange, headers: &HeaderMap) -> Result<Reply, St
     let found = resources().into_iter().find(|api| api.plural == info.resource && info.subresource.is_empty());
     let api = found.ok_or_else(Status::path_not_found)?;
     info.check_route(api.namespaced)?;
+
     let resource = GroupResource::new(GROUP, &*api.plural);
     if !matches!(info.verb, Verb::Get | Verb::List) {
         return Err(Status::method_not_supported(&resource, info.verb.as_str()));
     }
+
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let wanted = negotiate_output(accept, None, "", true).map_err(negotiation_status)?;
     if wanted.media == MediaType::Protobuf && !accept.contains("application/json") && !accept.contains("*/*") {
         return Err(Status::not_acceptable(&["application/json", "application/yaml"]));
     }
+
     let metrics = measure(app, &select(exchange, &api).await?, api.namespaced).await;
     if info.verb == Verb::Get && metrics.is_empty() {
         let name = if api.namespaced { format!("{}/{}", info.namespace, info.name) } else { info.name.clone() };
         return Err(Status::not_found(&resource, &name));
     }
+
     let body = render(exchange, &api, wanted.transform, metrics);
     let (media, text) = match wanted.media {
         MediaType::Yaml => (
@@ -90,12 +94,15 @@ async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>
     let selector =
         FieldSelector::parse(&options.field_selector).map_err(|error| Status::bad_request(error.to_string()))?;
     fields::check(&selector, GROUP, VERSION, &api.kind, None).map_err(Status::bad_request)?;
+
     let served = app.objects.registry.preferred("", &api.plural).ok_or_else(Status::path_not_found)?;
     let cache = app.objects.cache(served);
     if !cache.wait(1, FILL_WAIT).await {
         return Err(Status::service_unavailable("the cache is not filled yet").with_retry_after_seconds(1));
     }
-    let (prefix, (snapshot, _)) = (served.local_prefix(&info.namespace), cache.snapshot());
+
+    let prefix = served.local_prefix(&info.namespace);
+    let (snapshot, _) = cache.snapshot();
     let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
     let is_selected = |entry: &&Arc<Entry>| {
         let field = |name: &str| entry.fields.get(name).map(String::as_str);
@@ -112,6 +119,7 @@ async fn measure(app: &App, subjects: &[Arc<Entry>], are_pods: bool) -> Vec<Metr
     let node_of = |entry: &Arc<Entry>| entry.fields.get(field).filter(|node| !node.is_empty()).cloned();
     let nodes = subjects.iter().filter_map(node_of).collect();
     let summaries = app.summaries.of(&app.egress, nodes).await;
+
     let one = |entry: &Arc<Entry>| {
         let summary = summaries.get(&node_of(entry)?)?;
         if are_pods { summary.pod(&entry.value()) } else { summary.node(&entry.value()) }
@@ -138,6 +146,7 @@ fn render(exchange: &Exchange, api: &ApiResource, transform: Transform, metrics:
                 "columnDefinitions": column_definitions(), "rows": metrics.into_iter().map(row).collect::<Value>()});
         }
     };
+
     if exchange.info.verb == Verb::Get {
         return items.pop().unwrap_or_default();
     }

@@ -43,12 +43,14 @@ impl Default for Summaries {
 impl Summaries {
     /// The summaries of those of `nodes` whose kubelets respond.
     pub(super) async fn of(&self, egress: &Egress, nodes: BTreeSet<String>) -> HashMap<String, Arc<Summary>> {
-        let (now, deadline) = (Instant::now(), Instant::now() + REQUEST_TIMEOUT);
+        let now = Instant::now();
+        let deadline = now + REQUEST_TIMEOUT;
         let lookups: Vec<_> = {
             let mut slots = self.slots.lock();
             let is_fresh =
                 |slot: &Slot| slot.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(|(expiry, _)| *expiry > now));
             slots.retain(|_, slot| Arc::strong_count(slot) > 1 || is_fresh(slot));
+
             let lookup = |node: String| {
                 let slot = Arc::clone(slots.entry(node.clone()).or_default());
                 timeout_at(deadline, self.one(egress, node, slot))
@@ -80,6 +82,7 @@ async fn fetch(egress: &Egress, node: &str) -> Result<Summary, EgressError> {
     if !response.status().is_success() {
         return Err(EgressError::Failed(format!("the kubelet responded with {}", response.status())));
     }
+
     let body = Limited::new(response.into_body(), SUMMARY_BYTES_MAX).collect().await;
     let body = body.map_err(|error| EgressError::Failed(error.to_string()))?.to_bytes();
     serde_json::from_slice(&body).map_err(|error| EgressError::of(&error))

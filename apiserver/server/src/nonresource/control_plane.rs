@@ -85,8 +85,10 @@ impl ControlPlane {
             keys_below(&channel, CANDIDATES_PREFIX),
             keys_below(&channel, REPORTS_PREFIX),
         )?;
+
         let is_member = |url: &String| list.members.iter().any(|member| member.client_ur_ls.contains(url));
         self.channels.lock().retain(|url, _| is_member(url) || self.store.servers.contains(url));
+
         let members = join_all(list.members.iter().map(|member| self.member(member, &reports))).await;
         Ok(json!({
             "servedBy": id(list.header.map_or(0, |header| header.member_id)),
@@ -99,6 +101,7 @@ impl ControlPlane {
     async fn member(&self, member: &Member, reports: &[KeyValue]) -> Value {
         let url = member.client_ur_ls.first();
         let mut entry = json!({"id": id(member.id), "name": member.name, "url": url, "isLearner": member.is_learner});
+
         let status = async {
             let channel = self.channel(url.ok_or("the member has not started yet")?)?;
             within(STATUS_TIMEOUT, MaintenanceClient::new(channel).status(StatusRequest {})).await
@@ -107,6 +110,7 @@ impl ControlPlane {
             Ok(status) => entry["raft"] = raft(&status),
             Err(error) => entry["error"] = error.into(),
         }
+
         let key = format!("{REPORTS_PREFIX}{}", member.name);
         let report = reports.iter().find(|report| report.key == key.as_bytes());
         if let Some(report) = report.and_then(|report| serde_json::from_slice::<Value>(&report.value).ok()) {
@@ -119,6 +123,7 @@ impl ControlPlane {
         if let Some(channel) = self.channels.lock().get(url) {
             return Ok(channel.clone());
         }
+
         let config = StoreConfig { servers: vec![url.to_owned()], ..self.store.clone() };
         let (_, channel) = Store::new(&config).map_err(|error| error.to_string())?.channel();
         self.channels.lock().insert(url.to_owned(), channel.clone());
@@ -171,7 +176,8 @@ fn leaders(mut candidates: Vec<KeyValue>) -> Map<String, Value> {
     candidates.sort_by_key(|candidate| candidate.create_revision);
     let mut leaders = Map::new();
     for candidate in candidates {
-        let (key, value) = (String::from_utf8_lossy(&candidate.key), String::from_utf8_lossy(&candidate.value));
+        let key = String::from_utf8_lossy(&candidate.key);
+        let value = String::from_utf8_lossy(&candidate.value);
         if let Some((election, _lease)) = key.strip_prefix(CANDIDATES_PREFIX).and_then(|rest| rest.split_once('/')) {
             leaders.entry(election).or_insert_with(|| value.lines().next().into());
         }

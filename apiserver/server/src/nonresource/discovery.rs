@@ -37,12 +37,14 @@ impl Discovery {
     pub async fn now(app: &App) -> Result<Self, Status> {
         let objects = &app.objects;
         let crds = objects.current_crd_registry().await;
+
         // Where both are there, the built-in one is served.
         let own = |served: &&Arc<ServedResource>| {
             let api = &served.api;
             objects.registry.find(&api.group, &api.version, &api.plural).is_none()
         };
         let local = objects.registry.enabled().chain(crds.all().filter(own)).cloned().collect();
+
         let metrics = if metrics_api::is_served(&crds) { metrics_api::resources().into() } else { Vec::new() };
         let address = SocketAddr::new(app.settings.advertise_address, app.settings.port);
         Ok(Self { local, metrics, address, backends: app.aggregator.backends().await? })
@@ -58,6 +60,7 @@ impl Discovery {
             reply.headers_mut().insert(http::header::VARY, http::HeaderValue::from_static("Accept"));
             return Ok(reply);
         }
+
         let list = if path == "/api" {
             json!({"kind": "APIVersions", "apiVersion": "v1", "versions": ["v1"],
                 "serverAddressByClientCIDRs": [{"clientCIDR": "0.0.0.0/0", "serverAddress": self.address}]})
@@ -89,6 +92,7 @@ impl Discovery {
             ["apis", group, version] if !group.is_empty() => self.resource_list(&GroupVersion::new(*group, *version)),
             _ => None,
         };
+
         encoded(
             negotiate(headers).map_or(MediaType::Json, |(media, _)| media),
             value.ok_or_else(Status::path_not_found)?,
@@ -117,8 +121,10 @@ impl Discovery {
         for backend in self.backends.values() {
             groups.entry(&backend.served.group).or_default().insert(&backend.served.version, backend.priority());
         }
+
         let mut groups: Vec<_> = groups.into_iter().collect();
         groups.sort_by_key(|(_, versions)| Reverse(versions.values().map(|priority| priority.group).max()));
+
         let sorted = |versions: BTreeMap<&str, Priority>| {
             let mut versions: Vec<_> = versions.into_iter().collect();
             versions
@@ -149,6 +155,7 @@ impl Discovery {
             list.push(entry);
             list.extend(api.subresources.iter().map(|part| part_entry(api, part)));
         }
+
         if list.is_empty() {
             return None;
         }
@@ -182,17 +189,20 @@ impl Discovery {
             let freshness = if observed.is_current { "Current" } else { "Stale" };
             return json!({"version": version.version, "resources": *observed.resources, "freshness": freshness});
         }
+
         // As upstream, a built-in kind of the version being listed has neither group nor version.
         let is_built_in = self
             .local
             .iter()
             .any(|served| served.descriptor.custom.is_none() && served.descriptor.gvk.group_version() == *version);
-        let kind = |group: &str, of_version: &str, kind: &str| match is_built_in
-            && GroupVersion::new(group, of_version) == *version
-        {
-            true => json!({"group": "", "version": "", "kind": kind}),
-            false => json!({"group": group, "version": of_version, "kind": kind}),
+        let kind = |group: &str, of_version: &str, kind: &str| {
+            if is_built_in && GroupVersion::new(group, of_version) == *version {
+                json!({"group": "", "version": "", "kind": kind})
+            } else {
+                json!({"group": group, "version": of_version, "kind": kind})
+            }
         };
+
         let list: Vec<Value> = self
             .of_version(version)
             .map(|api| {
@@ -226,10 +236,12 @@ fn encoded(media: MediaType, mut value: Value) -> Result<Reply, Status> {
     {
         return Ok(bytes_reply(StatusCode::OK, media.as_str(), bytes));
     }
+
     // Upstream's documents of the core group have no apiVersion.
     if value["kind"] == "APIVersions" || value["groupVersion"] == "v1" {
         meta::remove(&mut value, &["apiVersion"]);
     }
+
     if media == MediaType::Yaml {
         let text = serde_saphyr::to_string(&value).map_err(|error| Status::internal_error(&error.to_string()))?;
         return Ok(bytes_reply(StatusCode::OK, media.as_str(), text));

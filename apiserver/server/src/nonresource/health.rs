@@ -6,7 +6,7 @@ use http::StatusCode;
 use std::time::Duration;
 use xebec_apiserver_core::request::Query;
 
-/// Time the store may take to respond a probe.
+/// Timeout of the store's health check.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name of a check and its result.
@@ -19,7 +19,9 @@ async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
         let answer = tokio::time::timeout(STORE_TIMEOUT, app.objects.store.current_revision()).await;
         checks.push(("etcd", if matches!(answer, Ok(Ok(_))) { Ok(()) } else { Err("the store is unreachable") }));
     }
-    if let Some(is_healthy) = app.objects.store.encryption.kms_health().filter(|_| probe != "livez") {
+    if probe != "livez"
+        && let Some(is_healthy) = app.objects.store.encryption.kms_health()
+    {
         checks.push(("kms-providers", if is_healthy { Ok(()) } else { Err("a KMS plugin is unhealthy") }));
     }
     if probe == "readyz" {
@@ -55,6 +57,7 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
     let path = path.trim_matches('/');
     let (probe, only) = path.split_once('/').map_or((path, None), |(probe, name)| (probe, Some(name)));
     let mut checks = run_checks(app, probe).await;
+
     if let Some(only) = only {
         return match checks.iter().find(|(name, _)| *name == only) {
             Some((_, Ok(()))) => text_reply(StatusCode::OK, "ok"),
@@ -64,6 +67,7 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
             None => text_reply(StatusCode::NOT_FOUND, "404 page not found\n"),
         };
     }
+
     let mut text = String::new();
     for excluded in query.all("exclude") {
         text += &match checks.iter().position(|(name, _)| *name == excluded) {
@@ -71,6 +75,7 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
             None => format!("warn: some health checks cannot be excluded: no matches for {excluded:?}\n"),
         };
     }
+
     let failed = checks.iter().any(|(_, result)| result.is_err());
     for (name, result) in &checks {
         match result {
@@ -78,6 +83,7 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
             Err(why) => text += &format!("[-]{name} failed: {why}\n"),
         }
     }
+
     if failed {
         return text_reply(StatusCode::INTERNAL_SERVER_ERROR, format!("{text}{probe} check failed\n"));
     }

@@ -44,14 +44,18 @@ pub async fn leadership(
     if identity.is_empty() || identity.len() > IDENTITY_BYTES_MAX || identity.chars().any(char::is_control) {
         return Err(Status::bad_request("the parameter identity is missing or not valid"));
     }
+
     let lease = Attributes::of_resource(user, "update", "coordination.k8s.io", "leases", "kube-system", name);
     app.authorizer.check_campaign(&lease).await?;
+
     let (sender, receiver) = mpsc::channel(LINES_QUEUED_MAX);
-    let (store, stop) = (Arc::clone(&app.objects.store), app.stop.clone());
+    let store = Arc::clone(&app.objects.store);
+    let stop = app.stop.clone();
     let server = SocketAddr::new(app.settings.advertise_address, app.settings.port);
     let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server };
     // The campaign notices by itself when the client goes: its receiver is dropped with the body.
     tokio::spawn(campaign(store, candidacy, sender, stop));
+
     let lines = ReceiverStream::new(receiver).map(|line| {
         let mut text = serde_json::to_vec(&line).unwrap_or_default();
         text.push(b'\n');

@@ -53,11 +53,13 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
     if request.method() != Method::GET && request.method() != Method::HEAD {
         return Err(Status::method_not_allowed());
     }
+
     let headers = request.headers();
     let path = info.path.trim_end_matches('/');
     if let Some(reply) = app.authenticator.issuer_discovery.as_ref().and_then(|issuer| issuer.serve(path)) {
         return Ok(reply);
     }
+
     match path {
         "" => Ok(root(&Discovery::now(app).await?)),
         "/version" => Ok(version()),

@@ -34,11 +34,15 @@ pub struct LastDocument(Arc<Mutex<Option<(String, Bytes)>>>);
 pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
     let media = negotiate(headers, &[JSON, PROTOBUF_DEPRECATED, PROTOBUF])?;
     let media = if media == JSON { JSON } else { PROTOBUF };
+
     let crds = Crds::now(app).await;
     let shares: Vec<Bytes> =
         app.aggregator.backends().await?.values().filter_map(|one| one.observed().openapi_v2).collect();
     let mut digest = Sha256::new_with_prefix(crds.hash("v2") + media);
-    shares.iter().for_each(|share| digest.update(share));
+    for share in &shares {
+        digest.update(share);
+    }
+
     let build = move || {
         let mut document = openapi::v2_document(&crds.objects("v2"));
         for share in shares.iter().filter_map(|share| serde_json::from_slice(share).ok()) {
@@ -54,12 +58,14 @@ pub async fn v3_index(app: &App) -> Result<Reply, Status> {
     let crds = Crds::now(app).await;
     let paths = openapi::v3_paths(app.objects.crd_registry().all().map(|served| served.descriptor.gvk.group_version()));
     let mut hashes: BTreeMap<String, String> = paths.into_iter().map(|path| (path.clone(), crds.hash(&path))).collect();
+
     for (served, backend) in app.aggregator.backends().await?.iter() {
         match backend.observed().openapi_v3_hash {
             Some(hash) => hashes.insert(format!("apis/{served}"), hash),
             None => hashes.remove(&format!("apis/{served}")),
         };
     }
+
     let index = openapi::v3_index(hashes.iter().map(|(path, hash)| (path.as_str(), hash.as_str())));
     Ok(json_reply(StatusCode::OK, &index))
 }
@@ -68,9 +74,11 @@ pub async fn v3_index(app: &App) -> Result<Reply, Status> {
 pub async fn v3(app: &App, headers: &HeaderMap, path: &str, query: &str) -> Result<Reply, Status> {
     negotiate(headers, &[JSON])?;
     let crds = Crds::now(app).await;
-    let (wanted, hash) = (path.to_owned(), crds.hash(path));
+    let wanted = path.to_owned();
+    let hash = crds.hash(path);
     let build = move || Some(openapi::v3_document(&wanted, &crds.objects(&wanted))?.to_string().into());
     let mut reply = document(app, headers, JSON, &hash, build).await?;
+
     if query.split('&').any(|pair| pair.strip_prefix("hash=") == Some(&hash)) {
         reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE));
     }
@@ -128,8 +136,11 @@ async fn document(
     } else {
         chunked_reply(headers, media, std::iter::once(app.openapi.get_or_build(&tag, build).await?))
     };
+
     reply.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
-    reply.headers_mut().extend(HeaderValue::from_str(&tag).ok().map(|tag| (ETAG, tag)));
+    if let Ok(etag) = HeaderValue::from_str(&tag) {
+        reply.headers_mut().insert(ETAG, etag);
+    }
     Ok(reply)
 }
 
@@ -143,7 +154,9 @@ impl LastDocument {
         if let Some((_, bytes)) = last.as_ref().filter(|(known, _)| known == tag) {
             return Ok(bytes.clone());
         }
-        let (slot, tag) = (Arc::clone(&self.0), tag.to_owned());
+
+        let slot = Arc::clone(&self.0);
+        let tag = tag.to_owned();
         // The lock moves along, so that it is held even if the client goes away.
         let built = tokio::task::spawn_blocking(move || {
             let bytes = build()?;

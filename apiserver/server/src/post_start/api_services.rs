@@ -24,20 +24,23 @@ const WRITES_MAX: usize = 8;
 /// Follows the CRDs and the APIServices for ever.
 pub async fn register_api_services(app: Arc<App>) {
     let Some(served) = app.objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
-    let (api_services, crds) = (app.objects.cache(served), app.objects.cache(app.objects.definitions()));
+    let api_services = app.objects.cache(served);
+    let crds = app.objects.cache(app.objects.definitions());
     while !(app.until_bootstrapped(RETRY_PAUSE).await
         && api_services.wait(1, RETRY_PAUSE).await
         && crds.wait(1, RETRY_PAUSE).await)
     {}
+
     loop {
-        let ((snapshot, _, mut api_service_events), (_, _, mut crd_events)) =
-            (api_services.snapshot_and_cursor(), crds.snapshot_and_cursor());
+        let (snapshot, _, mut api_service_events) = api_services.snapshot_and_cursor();
+        let (_, _, mut crd_events) = crds.snapshot_and_cursor();
         let existing = snapshot.values().map(|entry| served.typed(entry.value())).collect();
         if let Err(status) = sync(&app, served, existing).await {
             tracing::warn!(code = status.code, error = status.message, "failed to register local APIServices");
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
+
         tokio::select! {
             () = api_service_events.changed() => {}
             () = crd_events.changed() => {}
@@ -51,14 +54,19 @@ async fn sync(app: &Arc<App>, served: &Arc<ServedResource>, existing: Vec<Value>
     if changes(app.objects.crd_registry()).is_empty() {
         return Ok(());
     }
+
     // Another master may have registered a CRD that this one's cache does not have yet.
     let writes: Vec<_> = changes(app.objects.current_crd_registry().await)
         .into_iter()
         .map(|change| apply(app, served, change))
         .collect();
     let results: Vec<_> = stream::iter(writes).buffer_unordered(WRITES_MAX).collect().await;
-    // Somebody else wrote first, which the watch reports.
-    results.into_iter().filter_map(Result::err).find(|status| !matches!(status.code, 404 | 409)).map_or(Ok(()), Err)
+
+    // After a 404 or 409 another client wrote first, and the watch triggers the next sync.
+    match results.into_iter().filter_map(Result::err).find(|status| !matches!(status.code, 404 | 409)) {
+        Some(status) => Err(status),
+        None => Ok(()),
+    }
 }
 
 async fn apply(app: &Arc<App>, served: &Arc<ServedResource>, change: Change) -> Result<(), Status> {

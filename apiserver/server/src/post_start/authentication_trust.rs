@@ -32,6 +32,7 @@ pub(super) async fn publish(app: &Arc<App>) -> Result<(), Status> {
         lists.extend(flags.lists());
         lists.retain(|(key, values)| *key != "requestheader-uid-headers" || !values.is_empty());
     }
+
     let now = jiff::Timestamp::now().as_second();
     let merge = |stored: &Value| {
         let published = |key: &str| meta::str_at(stored, &["data", key]).to_owned();
@@ -44,6 +45,7 @@ pub(super) async fn publish(app: &Arc<App>) -> Result<(), Status> {
         }
         merged
     };
+
     let empty = json!({"metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"}});
     reconcile(app, "", "configmaps", &merge(&empty), |stored| Some(merge(stored))).await
 }

@@ -38,11 +38,13 @@ pub async fn bootstrap(app: Arc<App>) {
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+
     let policy: Vec<Value> = policy::objects();
     let deadline = Instant::now() + READ_MAX;
     while !app.authorizer.has_read(&policy) && Instant::now() < deadline {
         tokio::time::sleep(READ_PAUSE).await;
     }
+
     app.set_bootstrapped();
     tracing::info!("bootstrap objects are in place");
     authentication_trust::resync(&app).await;
@@ -53,12 +55,15 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
         let namespace = json!({"metadata": {"name": name}, "spec": {"finalizers": ["kubernetes"]}});
         ensure(app, "", "namespaces", &namespace).await?;
     }
+
     // Tells the legacy token cleaner since when a token without a last-used label has not been used (KEP-2799).
     let tracking = json!({"metadata": {"name": "kube-apiserver-legacy-service-account-token-tracking", "namespace": "kube-system"},
         "data": {"since": jiff::Timestamp::now().strftime("%F").to_string()}});
     ensure(app, "", "configmaps", &tracking).await?;
+
     let roles = stream::iter(policy::objects()).map(Ok);
     roles.try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), with_controller_user(object))).await?;
+
     for (name, value, description) in [
         (
             "system-node-critical",
@@ -74,10 +79,11 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
         let class = json!({"metadata": {"name": name}, "value": value, "description": description, "globalDefault": false, "preemptionPolicy": "PreemptLowerPriority"});
         ensure(app, "scheduling.k8s.io", "priorityclasses", &class).await?;
     }
+
     authentication_trust::publish(app).await
 }
 
-/// Controllers have one identity here: what upstream gives to each controller's account, it gets too.
+/// Adds the user that all controllers share to a binding that upstream has for one controller's ServiceAccount.
 fn with_controller_user(mut binding: Value) -> Value {
     let of_controller = meta::kind(&binding).ends_with("RoleBinding")
         && (meta::name(&binding).starts_with(CONTROLLER_PREFIX)
@@ -96,11 +102,13 @@ async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
         "Role" => "roles",
         _ => "rolebindings",
     };
+
     let wanted = object.clone();
     reconcile(&app, RBAC, resource, &object, move |stored| {
         if meta::annotation(stored, AUTO_UPDATE) == Some("false") {
             return None;
         }
+
         let mut new = stored.clone();
         if stored.get("roleRef").is_some() {
             let mut subjects = meta::list_at(stored, &["subjects"]).to_vec();
@@ -114,6 +122,7 @@ async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
             new["subjects"] = Value::Array(subjects);
             return Some(new);
         }
+
         let rules =
             |object: &Value| -> Vec<Rule> { meta::list_at(object, &["rules"]).iter().map(Rule::from_value).collect() };
         let mut held = rules(stored);

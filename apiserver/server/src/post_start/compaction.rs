@@ -22,7 +22,8 @@ pub async fn compact(store: Arc<Store>) {
         tokio::time::sleep(INTERVAL).await;
         match step(&store, turn, revisions[0]).await {
             Ok((next_turn, now)) => {
-                (turn, revisions[0]) = (next_turn, now);
+                turn = next_turn;
+                revisions[0] = now;
                 revisions.rotate_left(1);
             }
             Err(error) => tracing::warn!(%error, "failed to compact the store"),

@@ -32,7 +32,9 @@ const RELIST_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn run_crd_controller(app: Arc<App>) {
     let cache = app.objects.cache(app.objects.definitions());
     while !cache.wait(1, FILL_WAIT).await {}
-    let (mut finalizers, mut names) = (Finalizers::default(), CrdNames::default());
+
+    let mut finalizers = Finalizers::default();
+    let mut names = CrdNames::default();
     loop {
         let (snapshot, revision, mut cursor) = cache.snapshot_and_cursor();
         for gone in names.follow(&app, &snapshot) {
@@ -40,9 +42,11 @@ pub async fn run_crd_controller(app: Arc<App>) {
                 app.objects.caches.end(&prefix);
             }
         }
+
         // Rebuilding the registry ends the watches of CRDs that have changed.
         app.objects.crd_registry();
         finalizers.follow(&app, &names);
+
         match settle(&app, &snapshot, &names, revision).await {
             // The next change, perhaps the one just made, says when to look again.
             Ok(()) => {
@@ -76,6 +80,7 @@ impl CrdNames {
     fn follow(&mut self, app: &App, snapshot: &Snapshot) -> Vec<Arc<str>> {
         let gone: Vec<Arc<str>> = self.0.keys().filter(|name| !snapshot.contains_key(*name)).cloned().collect();
         self.0.retain(|name, _| snapshot.contains_key(name));
+
         for (name, entry) in snapshot {
             if self.0.get(name).is_none_or(|(revision, _)| *revision != entry.revision) {
                 let mut definition = app.objects.definitions().typed(entry.value());
@@ -97,6 +102,7 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, names: &CrdNames, revision:
     if changed.is_empty() {
         return Ok(());
     }
+
     let mut txn =
         Txn { checks: vec![Compare::Quiet { prefix: app.objects.prefix_of(definitions), revision }], ..Txn::default() };
     for settled in changed.into_iter().take(SETTLED_MAX) {
@@ -105,13 +111,16 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, names: &CrdNames, revision:
         let old = definitions.typed(entry.value());
         let mut new = old.clone();
         new["status"] = settled["status"].clone();
+
         let writer = Writer { manager: &ctx.field_manager, subresource: "status" };
         track_update(&definitions.descriptor, &mut new, Some(&old), writer, &ctx);
+
         let key = app.objects.key(definitions, "", name);
         txn.checks.push(Compare::Unchanged { key: key.clone(), mod_revision: entry.revision });
         txn.puts.push((key, definitions.encode(&new)?));
         tracing::debug!(name, established = is_true(&new, "Established"), "updating a CRD's status");
     }
+
     // If a compare fails, a CRD has changed, and the watch triggers the next round.
     commit::commit(app, txn, None).await.map(drop)
 }
@@ -131,6 +140,7 @@ impl Finalizers {
     fn follow(&mut self, app: &Arc<App>, names: &CrdNames) {
         while self.tasks.try_join_next().is_some() {}
         self.in_flight.retain(|_, task| !task.is_finished());
+
         for (name, (_, definition)) in &names.0 {
             let waits = meta::finalizers(definition).contains(&CLEANUP);
             let uid = meta::uid(definition).to_owned();
@@ -179,8 +189,11 @@ async fn try_finalize(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Sta
     if meta::uid(&stored.object) != uid || !waits {
         return Ok(true);
     }
+
     let prefix = prefix_of_objects(app, name);
-    if let Some(served) = app.objects.crd_registry().stored(name).filter(|_| prefix.is_some()) {
+    if let Some(served) = app.objects.crd_registry().stored(name)
+        && prefix.is_some()
+    {
         for object in app.objects.all_of(served).await? {
             let request =
                 ResourceRequest::internal(app, served, Verb::Delete, meta::namespace(&object), meta::name(&object));
@@ -192,15 +205,20 @@ async fn try_finalize(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Sta
             }
         }
     }
+
     let mut new = stored.object.clone();
     let mut finalizers: Vec<String> = meta::finalizers(&new).into_iter().map(str::to_owned).collect();
     finalizers.retain(|finalizer| finalizer != CLEANUP);
     meta::set_finalizers(&mut new, &finalizers);
+
     let mut txn = Txn {
         checks: vec![Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision }],
         ..Txn::default()
     };
-    txn.checks.extend(prefix.map(|prefix| Compare::Quiet { prefix, revision: 0 }));
+    // The finalizer is removed only if no object is left.
+    if let Some(prefix) = prefix {
+        txn.checks.push(Compare::Quiet { prefix, revision: 0 });
+    }
     if finalizers.is_empty() {
         txn.deletes.push(stored.key);
     } else {

@@ -28,22 +28,25 @@ const MASTERS_MAX: i64 = 100;
 const LEASES: &str = "masterleases/";
 
 /// Keeps this master among the endpoints until the server stops, and the endpoints in line with the masters.
-pub async fn present(app: Arc<App>) {
+pub async fn run_endpoint_reconciler(app: Arc<App>) {
     let mut lease = None;
     let mut published: Option<BTreeSet<IpAddr>> = None;
     let mut rounds = 0u32;
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             () = app.draining.cancelled() => break,
             _ = ticks.tick() => {}
         }
+
         rounds += 1;
         if rounds.is_multiple_of(REPAIR_ROUNDS) {
             // A client may have deleted or changed them.
             published = None;
         }
+
         match step(&app, &mut lease, published.as_ref()).await {
             Ok(masters) => published = Some(masters),
             Err(status) => {
@@ -56,6 +59,7 @@ pub async fn present(app: Arc<App>) {
             }
         }
     }
+
     if let Some(id) = lease
         && let Err(error) = app.objects.store.lease_revoke(id).await
     {
@@ -75,6 +79,7 @@ async fn step(
     if !renewed {
         *lease = Some(register(app).await?);
     }
+
     let masters = live_masters(app).await?;
     if published != Some(&masters) {
         publish(app, &masters).await?;
@@ -86,11 +91,13 @@ async fn step(
 /// Writes this master's key on a new lease.
 async fn register(app: &App) -> Result<i64, StoreError> {
     let lease = app.objects.store.lease_grant(LEASE_SECONDS).await?;
+
     let address = app.settings.advertise_address.to_string();
     let key = app.objects.path(&format!("{LEASES}{address}"));
     let gvk = GroupVersionKind::new("", "v1", "Endpoints");
     let object = json!({"metadata": {}, "subsets": [{"addresses": [{"ip": address}]}]});
     let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
+
     let (found, _) = app.objects.store.get(&key).await?;
     let txn = Txn {
         checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: found.map_or(0, |kv| kv.mod_revision) }],
@@ -113,26 +120,29 @@ async fn live_masters(app: &App) -> Result<BTreeSet<IpAddr>, StoreError> {
 
 async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
     ensure(app, "", "services", &service(app)?).await?;
+
     // An endpoint cannot be a loopback address, which the masters of a hollow cluster have.
     let masters: Vec<IpAddr> = masters.iter().copied().filter(|ip| !ip.is_loopback()).collect();
     if masters.is_empty() || app.settings.endpoint_reconciler == EndpointReconciler::None {
         return Ok(());
     }
+
     let port = app.settings.port;
     let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
     let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);
     let labels = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
     let mut endpoints =
         json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels}, "subsets": subsets});
-    remember(&mut endpoints, &masters);
+    record_known_masters(&mut endpoints, &masters);
     reconcile(app, "", "endpoints", &endpoints, |stored| {
         let mut new = stored.clone();
         new["subsets"] = subsets.clone();
-        remember(&mut new, &masters);
+        record_known_masters(&mut new, &masters);
         meta::set_label(&mut new, "endpointslice.kubernetes.io/skip-mirror", "true");
         Some(new)
     })
     .await?;
+
     let ready = |ip: &IpAddr| json!({"addresses": [ip.to_string()], "conditions": {"ready": true}});
     let slices: Vec<Value> = masters.iter().map(ready).collect();
     let family = if app.settings.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -149,7 +159,7 @@ async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Statu
     .await
 }
 
-fn remember(endpoints: &mut Value, masters: &[IpAddr]) {
+fn record_known_masters(endpoints: &mut Value, masters: &[IpAddr]) {
     let path = ["metadata", "annotations", known_masters::ANNOTATION];
     let known = known_masters::extended(meta::str_at(endpoints, &path), masters);
     meta::set(endpoints, &path, known.into());

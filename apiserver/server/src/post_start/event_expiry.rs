@@ -23,7 +23,9 @@ pub async fn expire_events(objects: Arc<Objects>, ttl: Duration) {
     let mut revisions = VecDeque::new();
     loop {
         tokio::time::sleep(ttl / ROUNDS).await;
-        revisions.extend(objects.store.current_revision().await.ok());
+        if let Ok(revision) = objects.store.current_revision().await {
+            revisions.push_back(revision);
+        }
 
         if revisions.len() > ROUNDS as usize
             && let Some(revision) = revisions.pop_front()

@@ -34,8 +34,9 @@ pub async fn run_flow_control(app: Arc<App>) {
 
 /// Returns when something has changed.
 async fn sync(app: &Arc<App>) -> Result<(), Status> {
-    let ((levels, mut level_changes), (schemas, mut schema_changes)) =
-        (read(app, LEVELS).await?, read(app, SCHEMAS).await?);
+    let (levels, mut level_changes) = read(app, LEVELS).await?;
+    let (schemas, mut schema_changes) = read(app, SCHEMAS).await?;
+
     let (default_levels, default_schemas) = default_configuration();
     let mut is_complete = true;
     for (resource, stored, defaults) in [(LEVELS, &levels, default_levels), (SCHEMAS, &schemas, default_schemas)] {
@@ -43,6 +44,7 @@ async fn sync(app: &Arc<App>) -> Result<(), Status> {
         let creations: Vec<_> = missing.map(|one| ensure(app, GROUP, resource, one)).collect();
         is_complete &= try_join_all(creations).await?.is_empty();
     }
+
     // Half of the defaults would send nodes and controllers to the smallest level.
     if is_complete {
         app.fairness.configure(Configuration::new(levels.clone(), schemas.clone()));
@@ -50,6 +52,7 @@ async fn sync(app: &Arc<App>) -> Result<(), Status> {
             report_dangling(app, schema, dangling_condition(schema, &levels)).await?;
         }
     }
+
     tokio::select! {
         () = changed(&mut level_changes) => Ok(()),
         () = changed(&mut schema_changes) => Ok(()),
@@ -73,6 +76,7 @@ async fn report_dangling(app: &Arc<App>, schema: &Value, mut condition: Value) -
     if meta::list_at(schema, &["status", "conditions"]).iter().any(is_same) {
         return Ok(());
     }
+
     condition["lastTransitionTime"] = xebec_api::time::format_time(jiff::Timestamp::now()).into();
     let with_condition = |stored: &Value| {
         let mut new = stored.clone();

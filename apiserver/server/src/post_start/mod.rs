@@ -16,7 +16,7 @@ pub use api_services::register_api_services;
 pub use bootstrap::bootstrap;
 pub use compaction::compact;
 pub use crd::run_crd_controller;
-pub use endpoints::present;
+pub use endpoints::run_endpoint_reconciler;
 pub use event_expiry::expire_events;
 pub use flow_control::run_flow_control;
 pub use policy_status::run_policy_status_controller;
@@ -32,10 +32,12 @@ use xebec_apiserver_core::request::{Verb, WriteOptions};
 /// Creates an object, unless it exists.
 async fn ensure(app: &Arc<App>, group: &str, resource: &str, object: &Value) -> Result<(), Status> {
     let served = app.objects.registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
-    let (namespace, name) = (meta::namespace(object), meta::name(object));
+    let namespace = meta::namespace(object);
+    let name = meta::name(object);
     if app.objects.get(served, namespace, name).await?.is_some() {
         return Ok(());
     }
+
     let request = ResourceRequest::internal(app, served, Verb::Create, namespace, "");
     let object = served.typed(object.clone());
     match crate::storage::create_object(&request, object, &WriteOptions::default()).await {
@@ -82,6 +84,7 @@ async fn update(
             Ok((self.0)(stored).unwrap_or_else(|| stored.clone()))
         }
     }
+
     let served = app.objects.registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
     let mut request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(object), meta::name(object));
     request.info.subresource = subresource.to_owned();

@@ -22,6 +22,7 @@ const FILL_WAIT: Duration = Duration::from_secs(5);
 pub async fn run_policy_status_controller(app: Arc<App>) {
     let cache = app.objects.cache(app.objects.registry.preferred(GROUP, RESOURCE).expect("policies are built in"));
     while !cache.wait(1, FILL_WAIT).await {}
+
     let mut synced: HashMap<Arc<str>, i64> = HashMap::new();
     loop {
         let (snapshot, _, mut cursor) = cache.snapshot_and_cursor();
@@ -37,6 +38,7 @@ pub async fn run_policy_status_controller(app: Arc<App>) {
                 _ => drop(synced.insert(Arc::clone(name), entry.revision)),
             }
         }
+
         if synced.len() < snapshot.len() {
             tokio::time::sleep(RETRY_PAUSE).await;
         } else if cursor.next().await.is_err() {
@@ -50,16 +52,21 @@ async fn sync(app: &Arc<App>, policy: &Value) -> Result<(), Status> {
     if meta::i64_at(policy, &["status", "observedGeneration"]) >= Some(generation) {
         return Ok(());
     }
+
     let params = match param_kind(&policy["spec"]) {
         Some(kind) => served_kind(&app.objects, &kind).await,
         None => None,
     };
-    let (built_in, crds) = (&app.objects.registry, app.objects.current_crd_registry().await);
+    let built_in = &app.objects.registry;
+    let crds = app.objects.current_crd_registry().await;
     let kinds = type_checked_resources(policy).into_iter().filter_map(|gvr| {
-        let (group, version, plural) = (&gvr.group, &gvr.version, &gvr.resource);
+        let group = &gvr.group;
+        let version = &gvr.version;
+        let plural = &gvr.resource;
         built_in.find(group, version, plural).or_else(|| crds.find(group, version, plural)).map(kind_schema)
     });
     let checked = type_checking(policy, kinds.collect(), params.as_ref().map(kind_schema));
+
     super::update_status(app, GROUP, RESOURCE, policy, |stored| {
         let mut updated = stored.clone();
         meta::set(&mut updated, &["status", "observedGeneration"], generation.into());

@@ -20,6 +20,7 @@ pub async fn run_service_cidrs(app: Arc<App>) {
     let Some(served) = app.objects.registry.preferred(GROUP, RESOURCE) else { return };
     let cache = app.objects.cache(served);
     while !(app.until_bootstrapped(RETRY_PAUSE).await && cache.wait(1, RETRY_PAUSE).await) {}
+
     loop {
         let (snapshot, _, mut cursor) = cache.snapshot_and_cursor();
         match sync(&app, snapshot.values().map(|entry| entry.value()).collect()).await {

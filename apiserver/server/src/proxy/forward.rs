@@ -52,10 +52,12 @@ pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply
     let (mut head, body) = request.into_parts();
     let upgrade = upgrade_of(&head.headers);
     let client = head.extensions.remove::<hyper::upgrade::OnUpgrade>();
+
     let mut outgoing = Request::new(body);
     *outgoing.method_mut() = head.method;
     *outgoing.uri_mut() = path.parse().map_err(|error| Status::bad_request(format!("{path}: {error}")))?;
     *outgoing.version_mut() = Version::HTTP_11;
+
     copy_headers(&head.headers, outgoing.headers_mut());
     outgoing.headers_mut().extend(headers);
     if let Some(peer) = head.extensions.get::<Arc<Peer>>() {
@@ -66,17 +68,19 @@ pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply
         outgoing.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         outgoing.headers_mut().insert(UPGRADE, protocol.clone());
     }
-    let answer = match tokio::time::timeout(RESPONSE_HEADER_TIMEOUT, connection.send(outgoing)).await {
-        Ok(answer) => answer?,
+
+    let response = match tokio::time::timeout(RESPONSE_HEADER_TIMEOUT, connection.send(outgoing)).await {
+        Ok(response) => response?,
         Err(_) => return Err(Status::timeout("the backend did not respond in time", 0)),
     };
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let Some(client) = client else {
             return Err(Status::bad_request("this connection cannot be upgraded"));
         };
-        return Ok(switch(client, answer, permit));
+        return Ok(switch(client, response, permit));
     }
-    let (head, body) = answer.into_parts();
+
+    let (head, body) = response.into_parts();
     let body = body.map_frame(move |frame| {
         let _held_by_the_body = &permit;
         frame
@@ -88,9 +92,10 @@ pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply
 }
 
 /// Joins the two upgraded connections and tells the client of the switch.
-fn switch(client: hyper::upgrade::OnUpgrade, mut answer: Response<Incoming>, permit: Option<StreamPermit>) -> Reply {
-    let server = hyper::upgrade::on(&mut answer);
-    let (head, _) = answer.into_parts();
+fn switch(client: hyper::upgrade::OnUpgrade, mut response: Response<Incoming>, permit: Option<StreamPermit>) -> Reply {
+    let server = hyper::upgrade::on(&mut response);
+    let (head, _) = response.into_parts();
+
     tokio::spawn(async move {
         let _permit = permit;
         let (client, server) = match tokio::try_join!(client, server) {
@@ -100,11 +105,14 @@ fn switch(client: hyper::upgrade::OnUpgrade, mut answer: Response<Incoming>, per
                 return;
             }
         };
-        let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
+
+        let mut client = TokioIo::new(client);
+        let mut server = TokioIo::new(server);
         if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut server).await {
             tracing::debug!(%error, "proxy: tunnel ended");
         }
     });
+
     let mut reply: Response<Body> = Response::new(crate::http::empty_body());
     *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     copy_headers(&head.headers, reply.headers_mut());

@@ -22,7 +22,8 @@ const LOG_OPTIONS: [&str; 9] = [
 
 /// Path and query at the kubelet for `subresource` (log, exec, attach, portforward) of `pod`.
 pub fn stream_path(pod: &Value, subresource: &str, query: &Query) -> Result<String, Status> {
-    let (namespace, name) = (meta::namespace(pod), meta::name(pod));
+    let namespace = meta::namespace(pod);
+    let name = meta::name(pod);
     let mut pairs: Vec<(&str, &str)> = Vec::new();
     let path = match subresource {
         "portforward" => {
@@ -40,6 +41,7 @@ pub fn stream_path(pod: &Value, subresource: &str, query: &Query) -> Result<Stri
             format!("/{subresource}/{namespace}/{name}/{}", escape(container(pod, query)?))
         }
     };
+
     let query: Vec<String> = pairs.iter().map(|(key, value)| format!("{key}={}", escape(value))).collect();
     Ok(if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) })
 }
@@ -51,6 +53,7 @@ fn container<'a>(pod: &'a Value, query: &'a Query) -> Result<&'a str, Status> {
     };
     let containers = names("containers");
     let others = [names("initContainers"), names("ephemeralContainers")].concat();
+
     match query.get("container").filter(|name| !name.is_empty()) {
         Some(name) if containers.contains(&name) || others.contains(&name) => Ok(name),
         Some(name) => Err(Status::bad_request(format!("container {name} is not valid for pod {}", meta::name(pod)))),

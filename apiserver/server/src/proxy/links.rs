@@ -17,9 +17,11 @@ pub fn rewrite_links(mut reply: Reply, rewriter: LinkRewriter) -> Reply {
     if let Some(location) = location {
         reply.headers_mut().insert(LOCATION, location);
     }
+
     if !is_html || reply.headers().contains_key(CONTENT_ENCODING) {
         return reply;
     }
+
     reply.headers_mut().remove(CONTENT_LENGTH);
     reply.map(|body| {
         let frames =

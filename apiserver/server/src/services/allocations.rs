@@ -1,4 +1,4 @@
-//! The claims of one Service write.
+//! Allocation of a Service's ClusterIPs and node ports, as part of its write.
 
 use super::node_ports::PortMap;
 use crate::handlers::ResourceRequest;
@@ -14,7 +14,7 @@ use xebec_apiserver_core::service::{
     pick, settle_families,
 };
 
-/// An address that the write takes.
+/// A ClusterIP that the write allocates.
 struct Taken {
     ip: IpAddr,
     key: String,
@@ -23,7 +23,7 @@ struct Taken {
     explicit: bool,
 }
 
-/// What a write takes and gives back.
+/// The ClusterIPs and node ports that one Service write allocates and releases.
 #[derive(Default)]
 pub struct Allocations {
     taken: Vec<Taken>,
@@ -32,7 +32,7 @@ pub struct Allocations {
 }
 
 impl Allocations {
-    /// Gives a new Service its numbers.
+    /// Allocates a new Service's ClusterIPs and node ports.
     pub async fn for_create(request: &ResourceRequest, new: &mut Value) -> Result<Self, Status> {
         Self::between(request, new, None).await
     }
@@ -42,7 +42,7 @@ impl Allocations {
         is_service(request)
     }
 
-    /// Keeps the numbers of a Service, takes new ones and gives back what is no longer needed.
+    /// Keeps a Service's ClusterIPs and node ports, allocates new ones and releases those that it no longer needs.
     pub async fn for_update(request: &ResourceRequest, new: &mut Value, old: &Value) -> Result<Self, Status> {
         if is_service(request) && request.info.subresource.is_empty() {
             keep_allocated(new, old);
@@ -51,45 +51,57 @@ impl Allocations {
         Ok(Self::default())
     }
 
-    /// Gives back everything a deleted Service held.
+    /// Releases everything that a deleted Service held.
     pub async fn of_deleted(request: &ResourceRequest, object: &Value) -> Result<Self, Status> {
         if !is_service(request) {
             return Ok(Self::default());
         }
+
         let released = held_addresses(object).into_iter().map(|ip| address_key(request, ip)).collect();
         let ports = match held_ports(object) {
             held if held.is_empty() => None,
             held => {
                 let mut map = PortMap::read(&request.app).await?;
-                held.into_iter().for_each(|number| map.claimed.release(number));
+                for port in held {
+                    map.claimed.release(port);
+                }
                 Some(map)
             }
         };
         Ok(Self { taken: Vec::new(), released, ports })
     }
 
-    /// Adds the claims to the transaction of the Service. The Service's own check has to come first.
+    /// Adds the allocations to the Service's transaction. The Service's own compare must come first.
     pub fn join(&self, txn: &mut Txn) -> Result<(), Status> {
         for taken in &self.taken {
             txn.checks.push(Compare::Unchanged { key: taken.key.clone(), mod_revision: 0 });
             txn.puts.push((taken.key.clone(), taken.value.clone()));
         }
         txn.deletes.extend(self.released.iter().cloned());
-        self.ports.iter().try_for_each(|map| map.join(txn))
+        if let Some(ports) = &self.ports {
+            ports.join(txn)?;
+        }
+        Ok(())
     }
 
     /// The meaning of a failed compare number `index`: an error if the client requested that very address or port, otherwise a
     /// retry.
     pub fn refused(&self, request: &ResourceRequest, name: &str, index: usize) -> Result<(), Status> {
-        let taken = index.checked_sub(1).and_then(|index| self.taken.get(index)).filter(|taken| taken.explicit);
-        taken.map_or(Ok(()), |taken| Err(address_refused(request, name, taken.ip, "provided IP is already allocated")))
+        match index.checked_sub(1).and_then(|index| self.taken.get(index)) {
+            Some(taken) if taken.explicit => {
+                Err(address_refused(request, name, taken.ip, "provided IP is already allocated"))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn between(request: &ResourceRequest, new: &mut Value, old: Option<&Value>) -> Result<Self, Status> {
         if !is_service(request) {
             return Ok(Self::default());
         }
-        let (ranges, explicit) = (&request.app.settings.service_ranges, held_addresses(new));
+
+        let ranges = &request.app.settings.service_ranges;
+        let explicit = held_addresses(new);
         let before: BTreeSet<IpAddr> = old.map(held_addresses).unwrap_or_default().into_iter().collect();
         // A Service keeps an address whose ServiceCIDR is being deleted.
         for ip in explicit.iter().filter(|ip| !before.contains(ip)) {
@@ -115,6 +127,7 @@ impl Allocations {
             });
         }
         allocations.released = before.difference(&after).map(|ip| address_key(request, *ip)).collect();
+
         let ports = old.map(held_ports).unwrap_or_default();
         if !is_settled(new, &ports) {
             let mut map = PortMap::read(&request.app).await?;
@@ -160,7 +173,8 @@ async fn choose_addresses(
         addresses.push(if let Want::Explicit(ip) = want { ip } else { free_ip(request, &range).await? });
     }
     if let Some(first) = addresses.first() {
-        (service["spec"]["clusterIP"], service["spec"]["clusterIPs"]) = (json!(first), json!(addresses));
+        service["spec"]["clusterIP"] = json!(first);
+        service["spec"]["clusterIPs"] = json!(addresses);
     }
     Ok(())
 }

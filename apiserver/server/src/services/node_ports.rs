@@ -19,7 +19,7 @@ pub(super) struct PortMap {
     key: String,
     revision: i64,
     stored: Option<Value>,
-    /// All claims lie under one key: writes of one process take turns, and only other processes can be in the way.
+    /// All node ports share one key. This process's writes are serialized, so only other processes can conflict.
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -27,11 +27,13 @@ impl PortMap {
     /// Reads the allocations; if there are none yet, or they are of another range, they are rebuilt from the Services.
     pub(super) async fn read(app: &App) -> Result<Self, Status> {
         let turn = app.lock_node_ports().await;
-        let (key, range) = (app.objects.path(KEY), &app.settings.node_ports);
+        let key = app.objects.path(KEY);
+        let range = &app.settings.node_ports;
         let (found, _) = app.objects.store.get(&key).await?;
         let revision = found.as_ref().map_or(0, |kv| kv.mod_revision);
         let unreadable = |error: codec::Error| Status::internal_error(&format!("{key}: {error}"));
         let stored = found.map(|kv| codec::decode_any(&kv.value)).transpose().map_err(unreadable)?;
+
         let claimed = match stored.as_ref().and_then(|object| PortBitmap::from_range_allocation(range, object)) {
             Some(claimed) => claimed,
             None => PortBitmap::of_services(range, &app.objects.all_stored("", "services").await?),
@@ -45,6 +47,7 @@ impl PortMap {
         let object = self.claimed.to_range_allocation(self.stored.as_ref());
         let encoded = codec::encode_envelope(&gvk, &object)
             .map_err(|error| Status::internal_error(&format!("{}: {error}", self.key)))?;
+
         txn.checks.push(Compare::Unchanged { key: self.key.clone(), mod_revision: self.revision });
         txn.puts.push((self.key.clone(), encoded.into()));
         Ok(())

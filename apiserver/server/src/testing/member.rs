@@ -33,8 +33,11 @@ impl TestStore {
             format!("--initial-cluster=test=http://{peer}"),
         ];
         let flags = xebec_store::Flags::read(arguments.to_vec(), std::iter::empty()).expect("valid flags");
-        let (paused, stop) = (watch::Sender::new(false), CancellationToken::new());
-        let (is_paused, stopped) = (paused.subscribe(), stop.clone());
+
+        let paused = watch::Sender::new(false);
+        let stop = CancellationToken::new();
+        let is_paused = paused.subscribe();
+        let stopped = stop.clone();
         // A runtime of its own: most tests have one thread, and keep it busy.
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -71,7 +74,8 @@ async fn relay(listener: TcpListener, member: SocketAddr, is_paused: watch::Rece
     while let Some(Ok((client, _))) = stop.run_until_cancelled(listener.accept()).await {
         let Ok(server) = TcpStream::connect(member).await else { continue };
         client.set_nodelay(true).and_then(|()| server.set_nodelay(true)).expect("TCP_NODELAY");
-        let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+        let (from_client, to_client) = client.into_split();
+        let (from_server, to_server) = server.into_split();
         for (from, to) in [(from_client, to_server), (from_server, to_client)] {
             tokio::spawn(stop.clone().run_until_cancelled_owned(copy(from, to, is_paused.clone())));
         }

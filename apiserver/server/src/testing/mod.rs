@@ -72,7 +72,8 @@ impl Held {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
         let keeps_answers = Arc::new(AtomicBool::new(false));
-        let ((go, gone), (answers, answered)) = (oneshot::channel(), oneshot::channel());
+        let (go, gone) = oneshot::channel();
+        let (answers, answered) = oneshot::channel();
         tokio::spawn(hold_up(listener, server.to_owned(), Arc::clone(&keeps_answers), gone, answers));
         (Self { keeps_answers, go: Some(go), answered: Some(answered) }, url)
     }
@@ -113,8 +114,10 @@ async fn hold_up(
     let (mut client, _) = listener.accept().await.expect("a client");
     // No other connection: the client has to turn away.
     drop(listener);
+
     let mut there = tokio::net::TcpStream::connect(&server).await.ok();
-    let (mut sent, mut answered) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
+    let mut sent = vec![0; 64 * 1024];
+    let mut answered = vec![0; 64 * 1024];
     let stuck = loop {
         let Some(server) = there.as_mut() else {
             // Without an upstream, every request is held.
@@ -133,6 +136,7 @@ async fn hold_up(
             }
         }
     };
+
     let mut server = there.expect("connected");
     if keeps_answers.load(Ordering::Acquire) {
         arrive(&mut server, &stuck).await;
@@ -142,6 +146,7 @@ async fn hold_up(
         }
         return;
     }
+
     drop(client);
     if gone.await.is_err() {
         return;
@@ -154,7 +159,8 @@ async fn hold_up(
 async fn arrive(server: &mut tokio::net::TcpStream, stuck: &[u8]) {
     server.write_all(stuck).await.expect("the store reads");
     // Frames come until the response's trailers: END_STREAM on a HEADERS frame (RFC 9113, section 6.2).
-    let (mut frames, mut answered) = (Vec::new(), vec![0; 64 * 1024]);
+    let mut frames = Vec::new();
+    let mut answered = vec![0; 64 * 1024];
     while !ends_a_stream(&frames) {
         let read = server.read(&mut answered).await.expect("the store answers");
         assert!(read > 0, "the store hung up");

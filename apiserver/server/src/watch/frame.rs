@@ -81,10 +81,12 @@ impl FrameEncoder {
         if self.framing == Framing::JsonLines {
             return [["{\"type\":\"", kind, "\",\"object\":"].concat().into(), prefix, body, "}\n".into()];
         }
+
         // WatchEvent { string type = 1; RawExtension object = 2 { bytes raw = 1 } }
         let field_len = |content: u64| 1 + encoded_len_varint(content) as u64 + content;
         let object_len = (prefix.len() + body.len()) as u64;
         let event_len = field_len(kind.len() as u64) + field_len(field_len(object_len));
+
         let mut head = Vec::with_capacity(32);
         head.put_u32(u32::try_from(event_len).unwrap_or(u32::MAX));
         head.put_u8(0x0a);

@@ -64,7 +64,8 @@ struct Watcher {
 
 /// The body of the watch.
 pub fn body(mut plan: WatchPlan) -> Body {
-    let (initial, encoder) = (std::mem::take(&mut plan.initial), plan.encoder.clone());
+    let initial = std::mem::take(&mut plan.initial);
+    let encoder = plan.encoder.clone();
     let initial_end = plan.initial_end;
     let has_initial = !initial.is_empty() || initial_end.is_some();
     let added = initial.into_iter().map({
@@ -76,7 +77,10 @@ pub fn body(mut plan: WatchPlan) -> Body {
 
     let mut bookmarks = tokio::time::interval_at(Instant::now() + BOOKMARK_INTERVAL, BOOKMARK_INTERVAL);
     bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (stop, retired, deadline) = (plan.stop.clone(), plan.served.retired.clone(), Instant::now() + plan.lifetime);
+
+    let stop = plan.stop.clone();
+    let retired = plan.served.retired.clone();
+    let deadline = Instant::now() + plan.lifetime;
     let end = Box::pin(async move {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -84,8 +88,12 @@ pub fn body(mut plan: WatchPlan) -> Body {
             () = tokio::time::sleep_until(deadline) => {}
         }
     });
-    let last_bookmark =
-        plan.lifetime.checked_sub(LAST_BOOKMARK).filter(|_| plan.bookmarks).map(|at| Instant::now() + at);
+
+    let last_bookmark = match plan.lifetime.checked_sub(LAST_BOOKMARK) {
+        Some(delay) if plan.bookmarks => Some(Instant::now() + delay),
+        _ => None,
+    };
+
     let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, ended: false };
     let changes = stream::unfold(Box::new(watcher), |mut watcher| async move {
         let frames = watcher.next_frames().await?;
@@ -114,6 +122,7 @@ impl Watcher {
                     Ok(self.bookmark())
                 }
             };
+
             // An event that cannot be sent ends the watch: none is ever skipped.
             self.ended = frames.is_err();
             let frames = frames.unwrap_or_else(|status| vec![self.plan.encoder.error(&status)]);
@@ -129,6 +138,7 @@ impl Watcher {
         if self.plan.served.conversion_webhook().is_some() {
             events = Box::pin(self.converted(&events)).await?;
         }
+
         let seen = events.iter().filter_map(|event| seen(event, &self.plan.filter));
         Ok(seen.map(|(kind, entry)| self.plan.encoder.event(kind, &entry)).collect())
     }
@@ -140,6 +150,7 @@ impl Watcher {
             entries.extend(event.current.iter().chain(&event.previous).cloned());
         }
         self.plan.objects.convert_entries(&self.plan.served, &mut entries).await?;
+
         let mut entries = entries.into_iter();
         let mut next = |entry: &Option<Arc<Entry>>| entry.as_ref().and_then(|_| entries.next());
         let rebuild = |event: &Arc<Event>| {

@@ -42,6 +42,7 @@ pub async fn matching<'a>(
             }
             Err(error) => Err(error),
         };
+
         if !outcome.as_ref().is_ok_and(|(_, bound)| bound.is_empty()) {
             matched.push(Matched {
                 policy,
@@ -67,6 +68,7 @@ async fn bound<'a>(
             return Ok(Err(format!("failed to find resource referenced by paramKind: '{kind}'")));
         }
     }
+
     let mut bound = Vec::new();
     for binding in bindings {
         let matches =

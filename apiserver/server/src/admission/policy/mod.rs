@@ -45,6 +45,7 @@ impl<'a> Context<'a> {
             let found = found.ok_or_else(|| Status::not_found(&GroupResource::new("", "namespaces"), name))?;
             namespace = Value::clone(&found);
         }
+
         let old_object = equivalents.convert_to(seen_as, attributes.request.old.unwrap_or(&Value::Null)).await?;
         Ok(Self {
             request,
@@ -103,10 +104,12 @@ pub async fn mutate(
     if object.is_null() {
         return Ok(());
     }
+
     let policies = request.app.policies.current(request, attributes, true).await?;
     if policies.is_empty() {
         return Ok(());
     }
+
     // Boxed, to keep its state out of the future of every request.
     run_mutating(request, attributes, &policies, object, reinvocation).boxed().await
 }
@@ -118,7 +121,8 @@ async fn run_mutating(
     object: &mut Value,
     reinvocation: &mut Reinvocation,
 ) -> Result<(), Status> {
-    let (equivalents, mut decisions) = (Equivalents::of(request), AccessDecisions::new());
+    let equivalents = Equivalents::of(request);
+    let mut decisions = AccessDecisions::new();
     for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, policies, object).await? {
         let (seen_as, bindings) = match outcome {
             Ok(matched) => matched,
@@ -127,18 +131,33 @@ async fn run_mutating(
                 continue;
             }
         };
+
         let context = Context::new(request, attributes, &equivalents, seen_as).await?;
         for Bound { binding, params } in bindings {
             let failed = |error: &str| policy.mutation_failed(attributes, Some(binding), error);
-            for params in params.or_else(|error| failed(&error).map(|()| Vec::new()))? {
+            let all_params = match params {
+                Ok(all_params) => all_params,
+                Err(error) => {
+                    failed(&error)?;
+                    continue;
+                }
+            };
+
+            for params in all_params {
                 let identity = format!("policy/{}/{}/{}", binding.name, meta::namespace(&params), meta::name(&params));
                 if !reinvocation.is_due(&identity) {
                     continue;
                 }
-                let holds = context.conditions_hold(policy, (object, &params), &mut decisions).await?;
-                if !holds.or_else(|error| failed(&error).map(|()| false))? {
-                    continue;
+
+                match context.conditions_hold(policy, (object, &params), &mut decisions).await? {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    Err(error) => {
+                        failed(&error)?;
+                        continue;
+                    }
                 }
+
                 let before = object.clone();
                 for mutation in &policy.mutations {
                     match context.mutated((policy, mutation), (object, &params), &mut decisions).await? {
@@ -168,8 +187,9 @@ async fn run_validating(
     policies: &[BoundPolicy],
     object: &Value,
 ) -> Result<(), Status> {
-    let (equivalents, mut decisions, mut report) =
-        (Equivalents::of(request), AccessDecisions::new(), Report::default());
+    let equivalents = Equivalents::of(request);
+    let mut decisions = AccessDecisions::new();
+    let mut report = Report::default();
     for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, policies, object).await? {
         let (seen_as, bindings) = match outcome {
             Ok(matched) => matched,
@@ -178,6 +198,7 @@ async fn run_validating(
                 continue;
             }
         };
+
         let context = Context::new(request, attributes, &equivalents, seen_as).await?;
         let seen = equivalents.convert_to(seen_as, object).await?;
         for Bound { binding, params } in bindings {

@@ -44,8 +44,10 @@ pub(super) async fn collect_params(
         }
         Some(ParamQuery::Selected(namespace, selector)) => select(objects, served, namespace, &selector).await,
     };
+
     let params = found.map_err(|status| status.message)?;
-    binding.check_params_found(params.len()).map(|()| params)
+    binding.check_params_found(params.len())?;
+    Ok(params)
 }
 
 async fn select(
@@ -62,7 +64,9 @@ async fn select(
             "paramKind kind `{kind}` not yet synced to use for admission"
         )));
     }
-    let (prefix, (snapshot, _)) = (served.local_prefix(namespace), cache.snapshot());
+
+    let prefix = served.local_prefix(namespace);
+    let (snapshot, _) = cache.snapshot();
     let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
     let mut selected: Vec<_> =
         range.map(|(_, entry)| entry).filter(|entry| selector.matches(Some(&entry.labels))).cloned().collect();
@@ -71,6 +75,7 @@ async fn select(
             "paramRef selects more than the limit of {SELECTED_PARAMS_MAX} params"
         )));
     }
+
     objects.convert_entries(served, &mut selected).await?;
     Ok(selected.into_iter().map(|entry| served.typed(entry.value())).collect())
 }
@@ -89,11 +94,14 @@ pub async fn authorize_params(
     if !attributes.request.subresource.is_empty() {
         return Ok(());
     }
+
     let spec = &object["spec"];
     let is_changed = |field: &str| attributes.request.old.is_none_or(|old| old["spec"][field] != spec[field]);
-    let (objects, user) = (&request.app.objects, &request.ctx.user.name);
+    let objects = &request.app.objects;
+    let user = &request.ctx.user.name;
     let (field, kind, detail) = if spec["paramKind"].is_object() && is_changed("paramKind") {
-        let (kind, api_version) = (meta::kind(&spec["paramKind"]), meta::api_version(&spec["paramKind"]));
+        let kind = meta::kind(&spec["paramKind"]);
+        let api_version = meta::api_version(&spec["paramKind"]);
         let what = format!("all objects of the referenced paramKind (kind={kind}, apiVersion={api_version})");
         ("spec.paramKind", param_kind(spec), format!("user {user} must have \"get\" permission on {what}"))
     } else if spec["paramRef"].is_object() && (is_changed("paramRef") || is_changed("policyName")) {
@@ -108,16 +116,21 @@ pub async fn authorize_params(
     } else {
         return Ok(());
     };
-    // What cannot be resolved yet may turn out to be anything.
-    let (mut group, mut plural) = ("*".to_owned(), "*".to_owned());
+
+    // A kind that is not served yet may become any resource, so it takes the wildcard permission.
+    let mut group = "*".to_owned();
+    let mut plural = "*".to_owned();
     if let Some(kind) = kind {
         plural = served_kind(objects, &kind).await.map_or(plural, |served| served.api.plural.clone());
         group = kind.group;
     }
+
     let stated = |key: &str| meta::str_at(spec, &["paramRef", key]).to_owned();
     let verb = if spec["paramRef"]["selector"].is_object() { "list" } else { "get" };
-    let (namespace, name) = (stated("namespace"), stated("name"));
+    let namespace = stated("namespace");
+    let name = stated("name");
     let check = AccessCheck { verb: verb.into(), group, resource: plural, namespace, name, ..AccessCheck::default() };
+
     if decide(request, &check).await.allowed {
         return Ok(());
     }

@@ -34,6 +34,7 @@ impl<T> Compiled<T> {
         let objects = &request.app.objects;
         let served = objects.registry.preferred("admissionregistration.k8s.io", resource);
         let cache = request.freshness.cache(objects, served.expect("admission policies are built in")).await?;
+
         let mut known = self.0.lock();
         if let Some((snapshot, number)) = cache.changed_since(known.0) {
             let compiled = snapshot.iter().map(|(name, entry)| {
@@ -64,19 +65,23 @@ impl Policies {
         if is_exempt(attributes) {
             return Ok(Vec::new());
         }
-        let ((policies, bindings), policy_resource, binding_resource) = match is_mutating {
-            true => (&self.mutating, "mutatingadmissionpolicies", "mutatingadmissionpolicybindings"),
-            false => (&self.validating, "validatingadmissionpolicies", "validatingadmissionpolicybindings"),
+
+        let ((policies, bindings), policy_resource, binding_resource) = if is_mutating {
+            (&self.mutating, "mutatingadmissionpolicies", "mutatingadmissionpolicybindings")
+        } else {
+            (&self.validating, "validatingadmissionpolicies", "validatingadmissionpolicybindings")
         };
         let bindings = bindings.current(request, binding_resource, Binding::parse).await?;
         if bindings.is_empty() {
             return Ok(Vec::new());
         }
+
         let policies = policies.current(request, policy_resource, Policy::compile).await?;
         let mut by_policy: BTreeMap<&str, Vec<Arc<Binding>>> = BTreeMap::new();
         for (_, binding) in bindings.values() {
             by_policy.entry(&binding.policy_name).or_default().push(Arc::clone(binding));
         }
+
         // A binding whose policy does not exist has no effect.
         Ok(by_policy
             .into_iter()
