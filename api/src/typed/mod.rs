@@ -4,6 +4,7 @@
 pub mod csi;
 pub mod enums;
 pub mod network_policy;
+pub mod node_network;
 pub mod pod_cidr;
 pub mod selector;
 pub mod taint;

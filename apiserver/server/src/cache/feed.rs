@@ -1,6 +1,6 @@
 //! Filling a cache from the store and following its changes.
 
-use super::{Cache, Event, Snapshot};
+use super::{Cache, Event, Snapshot, projection};
 use crate::store::{Store, StoreError, StoreEvent, StoreWatch, WatchItem, prefix_end};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -197,6 +197,9 @@ async fn apply(cache: &Cache, events: Vec<StoreEvent>) {
     let mut state = cache.state.lock();
     for (revision, key, current) in changes {
         let previous = state.snapshot.get(&key).cloned();
+        if cache.is_projection && projection::is_unchanged(previous.as_deref(), current.as_deref()) {
+            continue;
+        }
         if current.is_some() || previous.is_some() {
             state.push(Event::new(revision, key, current, previous));
         }

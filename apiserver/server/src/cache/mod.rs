@@ -8,6 +8,7 @@ mod cursor;
 mod entry;
 mod feed;
 mod index;
+mod projection;
 mod window;
 
 pub use conversion::ConversionSender;
@@ -55,6 +56,7 @@ pub struct Cache {
     revision: watch::Sender<i64>,
     progress_wanted: Notify,
     exact: AtomicBool,
+    is_projection: bool,
 }
 
 impl Cache {
@@ -67,6 +69,7 @@ impl Cache {
             revision,
             progress_wanted: Notify::new(),
             exact: AtomicBool::new(false),
+            is_projection: false,
         }
     }
 
@@ -187,6 +190,7 @@ pub struct Caches {
     store: Arc<Store>,
     stop: CancellationToken,
     running: Mutex<HashMap<String, Running>>,
+    projections: Mutex<HashMap<&'static str, Arc<Cache>>>,
 }
 
 /// A cache and the token that stops its feed.
@@ -198,7 +202,7 @@ struct Running {
 impl Caches {
     /// No cache runs yet.
     pub fn new(store: Arc<Store>, stop: CancellationToken) -> Self {
-        Self { store, stop, running: Mutex::new(HashMap::new()) }
+        Self { store, stop, running: Mutex::new(HashMap::new()), projections: Mutex::default() }
     }
 
     /// The cache of a prefix, started if need be.

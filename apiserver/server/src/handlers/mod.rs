@@ -10,6 +10,7 @@ mod memory;
 mod patch;
 mod patch_body;
 mod pods;
+mod projection;
 mod read;
 mod respond;
 mod reviews;
@@ -292,6 +293,7 @@ impl ResourceRequest {
 /// Handles a request for a resource.
 pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
     check_verb(&request)?;
+    projection::check(&request)?;
     if request.info.is_connect() || (request.info.api_group.is_empty() && request.info.subresource == "log") {
         return Box::pin(connect::serve(&request, http_request)).await;
     }

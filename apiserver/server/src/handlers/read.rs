@@ -1,7 +1,7 @@
 //! Get and list.
 
 use super::continue_token::ContinueToken;
-use super::{ResourceRequest, list_body, respond};
+use super::{ResourceRequest, list_body, projection, respond};
 use crate::cache::{Cache, Entry, Snapshot};
 use crate::http::Reply;
 use crate::objects::Objects;
@@ -153,7 +153,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
 
         let token = ContinueToken::decode(&options.continue_token)?;
         let page = Page { filter: &filter, limit, start: token.start(), revision: token.revision().max(0) };
-        let cache = request.app.objects.cache(&request.served);
+        let cache = projection::cache_for(request);
         if let Some(snapshot) = cache.snapshot_at(page.revision)
             && !selects_converted(request)
         {
@@ -169,7 +169,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         return from_store(request, Page { filter: &filter, limit, start: "", revision }).await;
     }
 
-    let cache = request.app.objects.cache(&request.served);
+    let cache = projection::cache_for(request);
     let is_cache_fresh = match wanted {
         Some(0) => cache.wait(1, FUTURE_WAIT).await,
         Some(revision) => wait_for_revision(request, revision).await?,
@@ -205,7 +205,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
 /// # Errors
 /// 504: there is no such revision yet (upstream's cacher, `waitUntilFreshAndBlock`).
 async fn wait_for_revision(request: &ResourceRequest, revision: i64) -> Result<bool, Status> {
-    if request.app.objects.cache(&request.served).wait(revision, FUTURE_WAIT).await {
+    if projection::cache_for(request).wait(revision, FUTURE_WAIT).await {
         return Ok(true);
     }
     let now = request.app.objects.store.current_revision().await?;
@@ -316,7 +316,12 @@ fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Statu
     for kv in kvs {
         let key = String::from_utf8_lossy(&kv.key);
         let Some(key) = key.strip_prefix(&prefix) else { continue };
-        entries.push((Arc::from(key), Objects::entry(served, Some(&cache), key, kv)?));
+        let entry = if projection::is_requested(request) {
+            Arc::new(projection::decode(served, &kv.value, kv.mod_revision)?)
+        } else {
+            Objects::entry(served, Some(&cache), key, kv)?
+        };
+        entries.push((Arc::from(key), entry));
     }
     Ok(entries)
 }

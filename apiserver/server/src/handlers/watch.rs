@@ -1,7 +1,7 @@
 //! Watch.
 
 use super::read::{revision_of, scope, selectable, too_large};
-use super::{ResourceRequest, respond};
+use super::{ResourceRequest, projection, respond};
 use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
 use crate::http::{Reply, bytes_reply};
 use crate::watch::{Framing, WatchPlan, body};
@@ -34,7 +34,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
 
     // A server that cannot reach the store has no events to send.
     let stop = request.app.store_health.watches().ok_or_else(unavailable)?;
-    let cache = request.app.objects.cache(&request.served);
+    let cache = projection::cache_for(request);
     let initial_wanted = options.send_initial_events;
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
     wait_for(request, &cache, since, synthetic).await?;
@@ -66,6 +66,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
+        batch_interval: projection::is_requested(request).then_some(projection::BATCH_INTERVAL),
         lifetime: lifetime(request, &options),
         scope: Box::new(scope(request)),
         filter,
@@ -83,6 +84,11 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
 
 /// Restricts the cursor to one index key, so that the watch skips events that it cannot match.
 fn restrict(request: &ResourceRequest, options: &ListOptions, cache: &Cache, cursor: Cursor) -> Cursor {
+    if projection::is_requested(request) {
+        // All Nodes have this key. Without one, the updates that the projection skips would still wake the watch.
+        return cursor.restricted(IndexKey::namespace(""));
+    }
+
     let name = request.info.name.as_str();
     let namespace = request.info.namespace.as_str();
     let by_name = (!name.is_empty()).then(|| IndexKey::name(name));

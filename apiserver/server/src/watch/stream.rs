@@ -33,6 +33,8 @@ pub struct WatchPlan {
     pub initial_end: Option<i64>,
     /// Whether bookmarks are sent.
     pub bookmarks: bool,
+    /// Least time between two batches of events.
+    pub batch_interval: Option<Duration>,
     /// When the server ends the watch.
     pub lifetime: Duration,
     /// The keys that the request's namespace and name select.
@@ -106,6 +108,10 @@ pub fn body(mut plan: WatchPlan) -> Body {
 impl Watcher {
     /// At least one frame; `None` at the end.
     async fn next_frames(&mut self) -> Option<Vec<Frame>> {
+        if let Some(interval) = self.plan.batch_interval {
+            tokio::time::sleep(interval).await;
+        }
+
         while !self.ended {
             let frames = tokio::select! {
                 biased;

@@ -1,5 +1,7 @@
 //! What the watch cache speeds up stays correct: selective reads, pages, and updates that start from its copy.
 
+mod projection;
+
 use crate::world::World;
 use crate::{MAPS, map};
 use futures::StreamExt as _;
