@@ -103,10 +103,9 @@ pub(crate) async fn run(
     let listener = server::listen(&flags).await?;
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
 
-    // Real nodes need routes to all others; a hollow one only its own podCIDR.
     let without_images = |node: &mut Node| node.status.iter_mut().for_each(|status| status.images = None);
     let nodes = Cache::builder(Api::<Node>::all(client.clone())).transform(without_images);
-    let nodes = if hollow { nodes.fields(&format!("metadata.name={name}")) } else { nodes }.start(stop.clone());
+    let nodes = nodes.fields(&format!("metadata.name={name}")).start(stop.clone());
     let pods =
         Cache::builder(Api::<Pod>::all(client.clone())).fields(&format!("spec.nodeName={name}")).start(stop.clone());
     let mut node_volumes = None;
@@ -130,8 +129,11 @@ pub(crate) async fn run(
         node_volumes = Some(volumes.clone());
         (runtime, volumes as Arc<dyn Volumes>, importer)
     };
-    let objects: Arc<dyn ObjectSource> =
-        if hollow { Arc::new(NoObjects) } else { Arc::new(ApiObjects::new(connection.separate().client()?)) };
+    let objects: Arc<dyn ObjectSource> = if hollow && !flags.given.hollow.hollow_watches {
+        Arc::new(NoObjects)
+    } else {
+        Arc::new(ApiObjects::new(connection.separate().client()?))
+    };
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
     let kubelet = Kubelet::with_host(
         Parts {
@@ -201,12 +203,16 @@ pub(crate) async fn run(
         loops.spawn("log rotation", kubelet.clone(), move |kubelet| rotate_logs(kubelet, bytes_max, files_max));
     }
 
+    if flags.given.hollow.hollow_watches {
+        loops.spawn("hollow watches", client.clone(), crate::hollow_watches::run);
+    }
     if let Some(services) = services.clone() {
         let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
         if let Some(masters) = masters {
             masters.follow(&slices);
         }
-        let network = Network::open(flags, name, nodes.clone(), services, slices);
+        let peers = crate::peers::watch(client.clone(), stop.clone());
+        let network = Network::open(flags, name, peers, services, slices);
         if let Some(enforcer) = kubelet.options.network_policy.clone() {
             let runtime = kubelet.parts.runtime.clone();
             let sources = crate::network_policy::Sources { client: client.clone(), pods: pods.clone(), runtime };

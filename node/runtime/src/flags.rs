@@ -8,7 +8,7 @@ use xebec_node_core::{
     eviction::{Policy, Signals, Threshold, Thresholds},
 };
 
-use crate::{Error, ShutdownGrace, resource_flags::ResourceFlags};
+use crate::{Error, ShutdownGrace, hollow_watches::HollowFlags, resource_flags::ResourceFlags};
 
 /// Flags of the node agent.
 #[derive(Debug, Clone, clap::Args)]
@@ -272,6 +272,7 @@ pub struct GivenFlags {
     pub(crate) eviction_hard: Signals<Threshold>,
     /// Flags that [`Flags`], whose fields are all public, cannot gain.
     pub(crate) resources: ResourceFlags,
+    pub(crate) hollow: HollowFlags,
 }
 
 impl clap::FromArgMatches for GivenFlags {
@@ -284,6 +285,7 @@ impl clap::FromArgMatches for GivenFlags {
             ids,
             eviction_hard: text.and_then(|text| text.parse().ok()).unwrap_or_default(),
             resources: ResourceFlags::from_arg_matches(matches)?,
+            hollow: HollowFlags::from_arg_matches(matches)?,
         })
     }
 
@@ -291,17 +293,18 @@ impl clap::FromArgMatches for GivenFlags {
         let given = Self::from_arg_matches(matches)?;
         self.ids.extend(given.ids);
         self.eviction_hard.0.extend(given.eviction_hard.0);
+        self.hollow.hollow_watches |= given.hollow.hollow_watches;
         self.resources.update_from_arg_matches(matches)
     }
 }
 
 impl clap::Args for GivenFlags {
     fn augment_args(command: Command) -> Command {
-        ResourceFlags::augment_args(command)
+        HollowFlags::augment_args(ResourceFlags::augment_args(command))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        ResourceFlags::augment_args_for_update(command)
+        HollowFlags::augment_args_for_update(ResourceFlags::augment_args_for_update(command))
     }
 }
 

@@ -19,6 +19,7 @@ use k8s_openapi::api::{
     discovery::v1::EndpointSlice,
 };
 use tokio_util::sync::CancellationToken;
+use xebec_api::typed::node_network;
 use xebec_client::Cache;
 use xebec_node_core::{
     dns_failover, network_policy,
@@ -50,6 +51,7 @@ const CONNTRACK_ENTRIES_MIN: u64 = 131_072;
 pub(crate) struct Network {
     flags: Arc<Flags>,
     node_name: String,
+    /// Only the fields that [`node_network::project`] keeps.
     nodes: SavedCache<Node>,
     services: SavedCache<Service>,
     slices: SavedCache<EndpointSlice>,
@@ -66,7 +68,7 @@ impl Network {
     ) -> Self {
         let checkpoint = |name| Checkpoint::new(&flags.data_dir, name);
         Self {
-            nodes: SavedCache::open(nodes, checkpoint("nodes"), saved_cache::strip_node),
+            nodes: SavedCache::open(nodes, checkpoint("nodes"), node_network::project),
             services: SavedCache::open(services, checkpoint("services"), saved_cache::strip_service),
             slices: SavedCache::open(slices, checkpoint("endpointslices"), saved_cache::strip_slice),
             flags: Arc::new(flags),

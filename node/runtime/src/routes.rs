@@ -50,7 +50,7 @@ pub(crate) async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, n
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     nodes.on_change(move |change| {
-        // Heartbeats change nodes all the time, but neither their ranges nor their addresses.
+        // An API server without projections also sends the updates that change neither ranges nor addresses.
         if change.old.as_deref().map(Peer::of) != change.new.as_deref().map(Peer::of) {
             wake.notify_one();
         }

@@ -247,9 +247,10 @@ impl Worker {
         }
 
         // Tokens and ConfigMaps stay current for as long as a container runs.
-        if self.kubelet.parts.runtime.is_real() && (step.intent == Intent::Run || step.actual.alive().next().is_some())
-        {
-            if step.intent == Intent::Run {
+        let is_real = self.kubelet.parts.runtime.is_real();
+        let has_volumes = is_real || self.kubelet.parts.objects.reads_api();
+        if has_volumes && (step.intent == Intent::Run || step.actual.alive().next().is_some()) {
+            if is_real && step.intent == Intent::Run {
                 self.kubelet.create_pod_dirs(&self.uid)?;
             }
             self.volumes.sync(&step.pod);

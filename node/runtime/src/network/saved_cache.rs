@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use k8s_openapi::api::{
-    core::v1::{Node, NodeStatus, Service},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::{
@@ -115,11 +112,6 @@ fn stripped<K: Cached>(object: &K, strip: fn(&mut K)) -> K {
     object.meta_mut().owner_references = None;
     strip(&mut object);
     object
-}
-
-pub(super) fn strip_node(node: &mut Node) {
-    node.metadata.annotations = None;
-    node.status = node.status.take().map(|status| NodeStatus { addresses: status.addresses, ..NodeStatus::default() });
 }
 
 pub(super) fn strip_service(service: &mut Service) {

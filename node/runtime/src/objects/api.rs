@@ -217,6 +217,10 @@ impl ObjectSource for ApiObjects {
         self.state(pod_uid).changes.subscribe()
     }
 
+    fn reads_api(&self) -> bool {
+        true
+    }
+
     fn release(&self, pod_uid: &str) {
         self.pods.lock().remove(pod_uid);
         self.config_maps.release(pod_uid);

@@ -83,6 +83,10 @@ pub trait ObjectSource: Send + Sync + 'static {
     fn changes(&self, _pod_uid: &str) -> watch::Receiver<()> {
         watch::channel(()).1
     }
+    /// Whether it reads from an API server. A hollow node sets up its pods' volumes only then.
+    fn reads_api(&self) -> bool {
+        false
+    }
     /// Drops what was kept for a pod that has ended.
     fn release(&self, _pod_uid: &str) {}
     /// The CRI runtime handler of a RuntimeClass.
