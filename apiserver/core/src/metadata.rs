@@ -21,7 +21,9 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
         let path = path.child(field);
         problems.into_iter().map(|problem| Error::invalid(&path, value, problem)).collect::<Vec<_>>()
     };
-    let (name, prefix) = (meta::name(object), meta::generate_name(object));
+
+    let name = meta::name(object);
+    let prefix = meta::generate_name(object);
     if !prefix.is_empty() {
         // A trailing dash or dot is fine: more follows.
         let masked = prefix.strip_suffix(['-', '.']).map_or(prefix.to_owned(), |start| format!("{start}a"));
@@ -32,6 +34,7 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
     } else {
         errors.extend(invalid("name", name, name_rule(name)));
     }
+
     let namespace = meta::namespace(object);
     if namespaced && namespace.is_empty() {
         errors.push(Error::required(&path.child("namespace"), ""));
@@ -40,6 +43,7 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
     } else if !namespace.is_empty() {
         errors.push(Error::forbidden(&path.child("namespace"), "not allowed on this type"));
     }
+
     if let Some(labels) = meta::labels(object) {
         errors.extend(validate_labels(labels, &path.child("labels")));
     }
@@ -47,6 +51,7 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
         errors.extend(validate_annotations(annotations, &path.child("annotations")));
     }
     errors.extend(validate_owners(object, &path.child("ownerReferences")));
+
     for finalizer in meta::finalizers(object) {
         let place = path.child("finalizers");
         errors.extend(name_rules::qualified_name(finalizer).into_iter().map(|p| Error::invalid(&place, finalizer, p)));
@@ -56,6 +61,7 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
         let why = "finalizer orphan and foregroundDeletion cannot be both set";
         errors.push(Error::invalid(&path.child("finalizers"), finalizers, why));
     }
+
     if meta::generation(object) < 0 {
         let why = "must be greater than or equal to 0";
         errors.push(Error::invalid(&path.child("generation"), meta::generation(object), why));
@@ -129,9 +135,11 @@ fn validate_owners(object: &Value, path: &Path) -> Vec<Error> {
                 errors.push(Error::invalid(&path.child(field), value, format!("{name}must not be empty")));
             }
         }
+
         if group.is_empty() && version == "v1" && owner.kind == "Event" {
             errors.push(Error::invalid(path, "/v1, Kind=Event", "/v1, Kind=Event is disallowed from being an owner"));
         }
+
         if owner.controller {
             if let Some(first) = controller {
                 let detail = format!(
@@ -153,11 +161,13 @@ pub fn validate_metadata_update(new: &Value, old: &Value) -> Vec<Error> {
     let mut errors = Vec::new();
     let text = |object: &Value, field: &str| meta::get(object, &["metadata", field]).cloned().unwrap_or(Value::Null);
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
-        let (was, is) = (text(old, field), text(new, field));
+        let was = text(old, field);
+        let is = text(new, field);
         if was != is {
             errors.push(Error::invalid(&path.child(field), is, "field is immutable"));
         }
     }
+
     if meta::deletion_timestamp(old).is_some() {
         let before: std::collections::HashSet<&str> = meta::finalizers(old).into_iter().collect();
         let added: Vec<&str> = meta::finalizers(new).into_iter().filter(|f| !before.contains(f)).collect();

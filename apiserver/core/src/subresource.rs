@@ -28,7 +28,9 @@ pub(crate) fn scale(object: &Value, mut numbers: Value) -> Value {
             metadata[field] = value.clone();
         }
     }
-    let (spec, status) = (numbers["spec"].take(), numbers["status"].take());
+
+    let spec = numbers["spec"].take();
+    let status = numbers["status"].take();
     json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": metadata, "spec": spec, "status": status})
 }
 
@@ -43,16 +45,19 @@ pub fn apply_scale(object: &Value, scale: &Value, resource: &GroupResource, plac
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", meta::uid(object));
         return Err(Status::conflict(resource, name, &why));
     }
+
     let version = meta::resource_version(scale);
     if !version.is_empty() && version != meta::resource_version(object) {
         return Err(Status::modified(resource, name));
     }
+
     let replicas = meta::i64_at(scale, &["spec", "replicas"]).unwrap_or(0);
     if replicas < 0 {
         let path = xebec_api::field::Path::new("spec.replicas");
         let error = xebec_api::field::Error::invalid(&path, replicas, "must be greater than or equal to 0");
         return Err(Status::invalid(&xebec_api::GroupKind::new("autoscaling", "Scale"), name, &[error]));
     }
+
     let mut scaled = object.clone();
     meta::set(&mut scaled, place, replicas.into());
     Ok(scaled)
@@ -77,6 +82,7 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
     let name = meta::name(pod);
     let kind = meta::str_at(binding, &["target", "kind"]);
     let node = meta::str_at(binding, &["target", "name"]);
+
     let invalid = |error| Err(Status::invalid(&xebec_api::GroupKind::new("", "Binding"), name, &[error]));
     let path = xebec_api::field::Path::new("target");
     if !matches!(kind, "" | "Node") {
@@ -85,6 +91,7 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
     if node.is_empty() {
         return invalid(xebec_api::field::Error::required(&path.child("name"), ""));
     }
+
     let conflict = |why: String| Err(Status::conflict(&resource, name, &why));
     let uid = meta::uid(binding);
     if !uid.is_empty() && uid != meta::uid(pod) {
@@ -93,6 +100,7 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
             meta::uid(pod)
         ));
     }
+
     if meta::deletion_timestamp(pod).is_some() {
         return conflict(format!("pod {name} is being deleted, cannot be assigned to a host"));
     }
@@ -103,6 +111,7 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
     if !meta::list_at(pod, &["spec", "schedulingGates"]).is_empty() {
         return conflict(format!("pod {name} has non-empty .spec.schedulingGates"));
     }
+
     let mut updated = pod.clone();
     meta::set(&mut updated, &["spec", "nodeName"], node.into());
     meta::remove(&mut updated, &["status", "nominatedNodeName"]);
@@ -112,6 +121,7 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
     for (key, value) in meta::labels(binding).into_iter().flatten() {
         meta::set_label(&mut updated, key, value.as_str().unwrap_or(""));
     }
+
     set_condition(
         &mut updated,
         json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": ctx.now_text()}),
@@ -134,6 +144,7 @@ pub fn set_condition(object: &mut Value, mut condition: Value) {
         }
         None => conditions.push(condition),
     }
+
     meta::set(object, &["status", "conditions"], conditions.into());
 }
 
@@ -170,8 +181,9 @@ pub fn update_csr_status(old: &Value, sent: &Value, ctx: &RequestContext) -> Res
 fn csr_status(old: &Value, sent: &Value, ctx: &RequestContext, approval: bool) -> Result<Value, Status> {
     use xebec_api::field::{Error, Path};
     let verdict = |condition: &&Value| matches!(meta::str_at(condition, &["type"]), "Approved" | "Denied");
-    let (before, after) =
-        (meta::list_at(old, &["status", "conditions"]), meta::list_at(sent, &["status", "conditions"]));
+    let before = meta::list_at(old, &["status", "conditions"]);
+    let after = meta::list_at(sent, &["status", "conditions"]);
+
     let path = Path::new("status.conditions");
     let mut errors = Vec::new();
     let has = |list: &[Value], kind: &str| list.iter().any(|c| meta::str_at(c, &["type"]) == kind);
@@ -183,17 +195,21 @@ fn csr_status(old: &Value, sent: &Value, ctx: &RequestContext, approval: bool) -
             errors.push(Error::forbidden(&path, format!("updates may not remove a condition of type {kind:?}")));
         }
     }
-    let (certificate, stored) = (&sent["status"]["certificate"], &old["status"]["certificate"]);
+
+    let certificate = &sent["status"]["certificate"];
+    let stored = &old["status"]["certificate"];
     if !approval && !stored.is_null() && stored != certificate {
         errors.push(Error::forbidden(
             &Path::new("status.certificate"),
             "updates may not set, change or remove a certificate that is set",
         ));
     }
+
     if !errors.is_empty() {
         let kind = xebec_api::GroupKind::new("certificates.k8s.io", "CertificateSigningRequest");
         return Err(Status::invalid(&kind, meta::name(old), &errors));
     }
+
     let mut updated = old.clone();
     // Only `approval` gives or changes a verdict. Through `status`, the stored one stays in its place.
     let allowed = after.iter().filter_map(|condition| match approval || !verdict(&condition) {
@@ -205,6 +221,7 @@ fn csr_status(old: &Value, sent: &Value, ctx: &RequestContext, approval: bool) -
         true => drop(meta::remove(&mut updated, &["status", "conditions"])),
         false => meta::set(&mut updated, &["status", "conditions"], conditions.into()),
     }
+
     if !approval && !certificate.is_null() {
         meta::set(&mut updated, &["status", "certificate"], certificate.clone());
     }

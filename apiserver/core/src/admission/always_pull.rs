@@ -45,12 +45,11 @@ fn images(pod: &Value) -> Vec<(String, &str)> {
             images.push((format!("/spec/{list}/{index}/imagePullPolicy"), meta::str_at(container, &["image"])));
         }
     }
+
     for (index, volume) in meta::list_at(pod, &["spec", "volumes"]).iter().enumerate() {
-        images.extend(
-            volume["image"]["reference"]
-                .as_str()
-                .map(|image| (format!("/spec/volumes/{index}/image/pullPolicy"), image)),
-        );
+        if let Some(image) = volume["image"]["reference"].as_str() {
+            images.push((format!("/spec/volumes/{index}/image/pullPolicy"), image));
+        }
     }
     images
 }

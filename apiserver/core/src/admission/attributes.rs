@@ -77,13 +77,16 @@ impl<'a> Attributes<'a> {
         let kind = |gvk: &GroupVersionKind| json!({"group": gvk.group, "version": gvk.version, "kind": gvk.kind});
         let resource =
             |gvr: &GroupVersionResource| json!({"group": gvr.group, "version": gvr.version, "resource": gvr.resource});
-        let (request, user) = (&self.request, &self.request.ctx.user);
+
+        let request = &self.request;
+        let user = &self.request.ctx.user;
         let mut value = json!({
             "kind": kind(&seen_as.kind), "resource": resource(&seen_as.resource),
             "requestKind": kind(&self.target.kind), "requestResource": resource(&self.target.resource),
             "operation": request.operation.as_str(), "dryRun": self.is_dry_run(), "options": self.options_value(),
             "userInfo": without_empty(json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra})),
         });
+
         let subresource = request.subresource;
         for (key, text) in [
             ("subResource", subresource),

@@ -14,12 +14,15 @@ pub fn connect_options(kind: &GroupVersionKind, info: &RequestInfo, query: &Quer
             let ports = query.all("ports").flat_map(|ports| ports.split(',')).filter_map(|port| port.parse().ok());
             json!({"ports": ports.collect::<Vec<u16>>()})
         }
-        name => json!({
-            "stdin": query.flag("stdin"), "stdout": query.flag("stdout"), "stderr": query.flag("stderr"),
-            "tty": query.flag("tty"), "container": query.get("container"),
-            "command": query.all("command").filter(|_| name == "exec").collect::<Vec<_>>(),
-        }),
+        name => {
+            let command: Vec<_> = if name == "exec" { query.all("command").collect() } else { Vec::new() };
+            json!({
+                "stdin": query.flag("stdin"), "stdout": query.flag("stdout"), "stderr": query.flag("stderr"),
+                "tty": query.flag("tty"), "container": query.get("container"), "command": command,
+            })
+        }
     });
+
     meta::set_gvk(&mut options, kind);
     options
 }

@@ -19,6 +19,7 @@ pub(super) fn default_limits(snapshot: &dyn Snapshot, request: &Request<'_>, pod
     if !request.creates("", "pods") {
         return;
     }
+
     let items = items(snapshot, request);
     let mut notes = Vec::new();
     for (list, what) in [("containers", "container"), ("initContainers", "init container")] {
@@ -34,14 +35,17 @@ pub(super) fn default_limits(snapshot: &dyn Snapshot, request: &Request<'_>, pod
                         }
                     }
                 }
+
                 if !set.is_empty() {
                     set.sort();
-                    let (names, container) = (set.join(", "), meta::str_at(container, &["name"]));
+                    let names = set.join(", ");
+                    let container = meta::str_at(container, &["name"]);
                     notes.push(format!("{names} {} for {what} {container}", target.trim_end_matches('s')));
                 }
             }
         }
     }
+
     if !notes.is_empty() {
         meta::set_annotation(pod, ANNOTATION, &format!("LimitRanger plugin set: {}", notes.join("; ")));
     }
@@ -57,6 +61,7 @@ pub(super) fn check_limits(snapshot: &dyn Snapshot, request: &Request<'_>, objec
     } else {
         return Ok(());
     };
+
     match problems.as_slice() {
         [] => Ok(()),
         [one] => Err(request.forbidden(one)),
@@ -109,13 +114,16 @@ impl Bounds<'_> {
         let kind = meta::str_at(self.item, &["type"]);
         amounts(self.item.get(bound)).into_iter().filter_map(move |(name, enforced)| {
             let breaks = |amount: &Quantity| if bound == "min" { *amount < enforced } else { *amount > enforced };
-            let (request, limit) = ((self.requests.get(&name), "request"), (self.limits.get(&name), "limit"));
+            let request = (self.requests.get(&name), "request");
+            let limit = (self.limits.get(&name), "limit");
             let (first, second) = if by_limit { (limit, request) } else { (request, limit) };
+
             let rule = format!("{word} {name} usage per {kind} is {enforced}");
             let Some(amount) = first.0 else {
                 let which = if by_limit { "limit" } else { "request" };
                 return Some(format!("{rule}.  No {which} is specified"));
             };
+
             let broken = [(Some(amount), first.1), second];
             let broken = broken.into_iter().find_map(|(amount, which)| Some((amount.filter(|a| breaks(a))?, which)));
             broken.map(|(amount, which)| format!("{rule}, but {which} is {amount}"))

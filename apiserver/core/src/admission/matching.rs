@@ -21,12 +21,14 @@ pub fn rule_matches(rule: &Value, attributes: &Attributes<'_>, resource: &GroupV
         let (name, subresource) = pattern.split_once('/').unwrap_or((pattern, ""));
         (name == "*" || name == resource.resource) && (subresource == "*" || subresource == request.subresource)
     };
+
     let is_namespaced = !request.namespace.is_empty() && !attributes.is_namespace();
     let in_scope = match meta::str_at(rule, &["scope"]) {
         "Namespaced" => is_namespaced,
         "Cluster" => !is_namespaced,
         _ => true,
     };
+
     in_scope
         && has("operations", request.operation.as_str())
         && has("apiGroups", &resource.group)
@@ -86,13 +88,16 @@ impl Selectors {
         if !(self.object.is_empty() || selected(object) || request.old.is_some_and(selected)) {
             return Ok(false);
         }
+
         if self.namespace.is_empty() {
             return Ok(true);
         }
         if attributes.is_namespace() {
             let is_written = request.subresource.is_empty() && request.operation != Operation::Delete;
-            return Ok(self.namespace.matches_object(request.old.filter(|_| !is_written).unwrap_or(object)));
+            let labelled = if is_written { object } else { request.old.unwrap_or(object) };
+            return Ok(self.namespace.matches_object(labelled));
         }
+
         if request.namespace.is_empty() {
             return Ok(true);
         }

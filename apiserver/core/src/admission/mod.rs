@@ -150,10 +150,12 @@ pub(crate) mod test_world {
             resource: xebec_api::GroupVersionResource::new("", "v1", name),
             kind: xebec_api::GroupVersionKind::new("", "v1", "Kind"),
         };
-        let (resource, ctx) = (GroupResource::new("", name), crate::context::test_context(crate::User::default()));
+        let resource = GroupResource::new("", name);
+        let ctx = crate::context::test_context(crate::User::default());
         let request =
             Request { operation, resource: &resource, subresource, namespace: "ns", name: "p", old: None, ctx: &ctx };
-        let (options, recorder) = (crate::request::WriteOptions::default(), crate::Recorder::default());
+        let options = crate::request::WriteOptions::default();
+        let recorder = crate::Recorder::default();
         check(&Attributes::new(request, &target, Options::Write(&options), &recorder))
     }
 

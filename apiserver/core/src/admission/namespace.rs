@@ -12,11 +12,13 @@ pub(super) fn lifecycle(snapshot: &dyn Snapshot, request: &Request<'_>) -> Resul
     if request.operation == Operation::Delete && request.is("", "namespaces") && IMMORTAL.contains(&request.name) {
         return Err(request.forbidden("this namespace may not be deleted"));
     }
+
     let reviews = request.is("authorization.k8s.io", "localsubjectaccessreviews");
     let inside = !request.namespace.is_empty() && !request.is("", "namespaces");
     if request.operation != Operation::Create || !inside || reviews {
         return Ok(());
     }
+
     let Some(namespace) = snapshot.get("", "namespaces", "", request.namespace) else {
         return Err(Status::not_found(&GroupResource::new("", "namespaces"), request.namespace));
     };
@@ -25,6 +27,7 @@ pub(super) fn lifecycle(snapshot: &dyn Snapshot, request: &Request<'_>) -> Resul
     if !terminating || request.is("events.k8s.io", "events") && request.name.is_empty() {
         return Ok(());
     }
+
     let name = request.namespace;
     let why = format!("unable to create new content in namespace {name} because it is being terminated");
     let cause = Cause {

@@ -42,6 +42,7 @@ pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &
         let is_nameless = user.name == "system:node:" && user.in_group("system:nodes");
         return require(!is_nameless, request, || format!("could not determine node from user {:?}", user.name));
     };
+
     let subject = if request.operation == Operation::Delete { request.old.unwrap_or(object) } else { object };
     match (request.resource.group.as_str(), request.resource.resource.as_str(), request.subresource) {
         ("", "pods", _) => node_pods::restrict(snapshot, request, object, node),
@@ -82,6 +83,7 @@ fn claim_status(request: &Request<'_>, claim: &Value, node: &str) -> Result<(), 
     let (Some(old), "status") = (request.old, request.subresource) else {
         return Err(request.forbidden("may only update PVC status"));
     };
+
     let rest = |claim: &Value| {
         let mut rest = claim.clone();
         for field in ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"] {
@@ -92,6 +94,7 @@ fn claim_status(request: &Request<'_>, claim: &Value, node: &str) -> Result<(), 
         }
         rest
     };
+
     require(rest(claim) == rest(old), request, || {
         format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions")
     })
@@ -125,11 +128,13 @@ fn own_node(request: &Request<'_>, object: &Value, node: &str) -> Result<(), Sta
     if request.operation == Operation::Delete {
         return Ok(());
     }
+
     let old = request.old.unwrap_or(&Value::Null);
     let source = &object["spec"]["configSource"];
     require(source.is_null() || *source == old["spec"]["configSource"], request, || {
         format!("node {node:?} is not allowed to set configSource")
     })?;
+
     if request.operation == Operation::Update {
         if meta::list_at(object, &["spec", "taints"]) != meta::list_at(old, &["spec", "taints"]) {
             return Err(request.forbidden(format!("node {node:?} is not allowed to modify taints")));
@@ -138,11 +143,13 @@ fn own_node(request: &Request<'_>, object: &Value, node: &str) -> Result<(), Sta
             return Err(request.forbidden(format!("node {node:?} is not allowed to modify ownerReferences")));
         }
     }
+
     let mut forbidden: Vec<&str> =
         changed_labels(object, request.old).into_iter().filter(|key| reserved_label(key)).collect();
     if forbidden.is_empty() {
         return Ok(());
     }
+
     forbidden.sort_unstable();
     let verb = if request.operation == Operation::Create { "set" } else { "modify" };
     Err(request.forbidden(format!("is not allowed to {verb} the following labels: {}", forbidden.join(", "))))

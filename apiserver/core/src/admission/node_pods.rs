@@ -53,6 +53,7 @@ fn mirror_pod(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &Value, node:
     require(meta::str_at(pod, &["spec", "nodeName"]) == node, request, || {
         format!("node {node:?} can only create pods with spec.nodeName set to itself")
     })?;
+
     // Any other owner would let the node's pod be counted, or adopted, by a controller.
     let uid = snapshot.get("", "nodes", "", node).map(|found| meta::uid(&found).to_owned());
     let is_node = |owner: &Value| {
@@ -65,6 +66,7 @@ fn mirror_pod(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &Value, node:
     require(matches!(owners, [owner] if is_node(owner)), request, || {
         format!("node {node:?} can only create pods with an owner reference set to itself")
     })?;
+
     match referenced_resource(pod) {
         Some(resource) => {
             Err(request.forbidden(format!("node {node:?} can not create pods that reference {resource}")))
@@ -86,6 +88,7 @@ fn referenced_resource(pod: &Value) -> Option<&'static str> {
         (has_source("glusterfs"), "endpoints"),
         (!meta::list_at(pod, &["spec", "resourceClaims"]).is_empty(), "resourceclaims"),
     ];
+
     let named = pod_references(pod).into_iter().map(|(resource, ..)| resource).min();
     named.or_else(|| others.into_iter().find_map(|(is_referenced, resource)| is_referenced.then_some(resource)))
 }
@@ -117,10 +120,12 @@ pub(super) fn bound_token(
     node: &str,
 ) -> Result<(), Status> {
     let reference = &token["spec"]["boundObjectRef"];
-    let (name, uid) = (meta::str_at(reference, &["name"]), meta::str_at(reference, &["uid"]));
+    let name = meta::str_at(reference, &["name"]);
+    let uid = meta::str_at(reference, &["uid"]);
     let is_pod = (meta::api_version(reference), meta::kind(reference)) == ("v1", "Pod") && !name.is_empty();
     require(is_pod, request, || "node requested token not bound to a pod".into())?;
     require(!uid.is_empty(), request, || "node requested token with a pod binding without a uid".into())?;
+
     let pod = snapshot.get("", "pods", request.namespace, name);
     let pod = pod.ok_or_else(|| Status::not_found(&xebec_api::GroupResource::new("", "pods"), name))?;
     require(meta::uid(&pod) == uid, request, || {
@@ -131,6 +136,7 @@ pub(super) fn bound_token(
     require(meta::str_at(&pod, &["spec", "nodeName"]) == node, request, || {
         "node requested token bound to a pod scheduled on a different node".into()
     })?;
+
     require(meta::list_at(token, &["spec", "audiences"]).len() <= 1, request, || {
         "node may only request 0 or 1 audiences".into()
     })
@@ -142,8 +148,10 @@ pub fn unlisted_token_audience(snapshot: &dyn Snapshot, request: &Request<'_>, t
     if request.ctx.user.node_name().is_none() || !request.is("", "serviceaccounts") || request.subresource != "token" {
         return None;
     }
+
     let audience = meta::list_at(token, &["spec", "audiences"]).first().and_then(Value::as_str).unwrap_or_default();
     let names_it = |source: &Value| source.is_object() && meta::str_at(source, &["audience"]) == audience;
+
     let pod = snapshot.get("", "pods", request.namespace, meta::str_at(token, &["spec", "boundObjectRef", "name"]));
     let is_listed = pod.is_some_and(|pod| {
         let drivers =
@@ -152,6 +160,7 @@ pub fn unlisted_token_audience(snapshot: &dyn Snapshot, request: &Request<'_>, t
         projections(&pod).any(|source| names_it(&source["serviceAccountToken"]))
             || drivers.any(|driver| meta::list_at(&driver, &["spec", "tokenRequests"]).iter().any(names_it))
     });
+
     (!is_listed).then(|| audience.to_owned())
 }
 

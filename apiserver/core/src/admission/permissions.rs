@@ -36,10 +36,12 @@ pub fn required_permissions(request: &Request<'_>, object: &Value) -> Vec<Permis
         }
         _ => return Vec::new(),
     };
+
     let signer = meta::str_at(subject, &["spec", "signerName"]).to_owned();
     if signer.is_empty() && !is_csr {
         return Vec::new();
     }
+
     let domain = signer.split('/').next().unwrap_or("");
     let refusal =
         format!("user not permitted to {verb} {} signerName {signer:?}", if is_csr { "requests with" } else { "for" });
@@ -65,10 +67,12 @@ pub(super) fn restrict_subject(request: &Request<'_>, csr: &Value) -> Result<(),
     if !request.creates("certificates.k8s.io", "certificatesigningrequests") || csr["spec"]["signerName"] != SIGNER {
         return Ok(());
     }
+
     let text = base64::engine::general_purpose::STANDARD.decode(meta::str_at(csr, &["spec", "request"]));
     let blocks = crate::validate::pem_blocks(&text.unwrap_or_default());
     let parsed = blocks.first().and_then(|block| X509CertificationRequest::from_der(&block.contents).ok());
     let (_, parsed) = parsed.ok_or_else(|| request.forbidden("failed to parse CSR"))?;
+
     // A group in an encoding that cannot be read here might be that one.
     let mut groups = parsed.certification_request_info.subject.iter_organization();
     if groups.any(|group| group.as_str().ok().is_none_or(|group| group == crate::SYSTEM_MASTERS)) {

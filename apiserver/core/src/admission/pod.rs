@@ -10,7 +10,10 @@ use crate::validate::SYSTEM_PRIORITIES;
 const TOLERATION_SECONDS: i64 = 300;
 
 pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut Value) -> Result<(), Status> {
-    if let Some(old) = request.old.filter(|_| request.operation == Operation::Update && request.is("", "pods")) {
+    if request.operation == Operation::Update
+        && request.is("", "pods")
+        && let Some(old) = request.old
+    {
         // A client that sends its manifest again does not know what admission added to it.
         for path in [["spec", "priority"], ["spec", "preemptionPolicy"]] {
             if let (None, Some(value)) = (meta::get(pod, &path), meta::get(old, &path)) {
@@ -18,9 +21,11 @@ pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut
             }
         }
     }
+
     if !request.creates("", "pods") {
         return Ok(());
     }
+
     let name = meta::str_at(pod, &["spec", "priorityClassName"]).to_owned();
     let (class_name, value, policy) = if name.is_empty() {
         default_class(snapshot)
@@ -37,10 +42,12 @@ pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut
             (None, None) => return Err(request.forbidden(format!("no PriorityClass with name {name} was found"))),
         }
     };
+
     // The default class, or the stored form of a built-in one, may be among the unanswered lookups.
     if !snapshot.is_complete() {
         return Ok(());
     }
+
     let given = meta::i64_at(pod, &["spec", "priority"]);
     if let Some(given) = given.filter(|given| *given != value) {
         return Err(request.forbidden(format!(
@@ -52,6 +59,7 @@ pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut
         meta::set(pod, &["spec", "priorityClassName"], class_name.into());
     }
     meta::set(pod, &["spec", "priority"], value.into());
+
     let policy = if policy.is_empty() { "PreemptLowerPriority".into() } else { policy };
     if let Some(given) =
         meta::get(pod, &["spec", "preemptionPolicy"]).and_then(Value::as_str).filter(|given| *given != policy)
@@ -83,9 +91,11 @@ pub(super) fn toleration_seconds(request: &Request<'_>, pod: &mut Value) {
     if !writes || !request.is("", "pods") {
         return;
     }
+
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
         let tolerated = meta::list_at(pod, &["spec", "tolerations"]).iter().any(|toleration| {
-            let (own, effect) = (meta::str_at(toleration, &["key"]), meta::str_at(toleration, &["effect"]));
+            let own = meta::str_at(toleration, &["key"]);
+            let effect = meta::str_at(toleration, &["effect"]);
             (own == key || own.is_empty()) && matches!(effect, "NoExecute" | "")
         });
         if !tolerated {
@@ -104,12 +114,15 @@ pub(super) fn topology_labels(snapshot: &dyn Snapshot, request: &Request<'_>, ob
         _ if request.creates("", "pods") => meta::str_at(object, &["spec", "nodeName"]),
         _ => "",
     };
-    let Some(node) = Some(name).filter(|name| !name.is_empty()).and_then(|name| snapshot.get("", "nodes", "", name))
-    else {
+    if name.is_empty() {
         return;
-    };
+    }
+    let Some(node) = snapshot.get("", "nodes", "", name) else { return };
+
     for key in ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"] {
-        meta::label(&node, key).into_iter().for_each(|value| meta::set_label(object, key, value));
+        if let Some(value) = meta::label(&node, key) {
+            meta::set_label(object, key, value);
+        }
     }
 }
 

@@ -54,14 +54,16 @@ pub fn charge(request: &Request<'_>, object: &Value, quotas: &[Value]) -> Result
         .iter()
         .filter(|quota| hard(quota).keys().any(|name| limits(name, resource)) && in_scope(quota, resource, object))
         .collect();
+
     for quota in &matching {
         let refuse = |why: String| Err(request.forbidden(why));
-        let (names, known) = (hard(quota).into_keys().filter(|name| limits(name, resource)), used(quota));
-        let names: Vec<String> = names.collect();
+        let names: Vec<String> = hard(quota).into_keys().filter(|name| limits(name, resource)).collect();
         let missing = unstated(resource, object, &names);
         if !missing.is_empty() {
             return refuse(format!("failed quota: {}: must specify {missing}", meta::name(quota)));
         }
+
+        let known = used(quota);
         if names.iter().any(|name| !known.contains_key(name)) {
             let names = names.join(",");
             return refuse(format!("status unknown for quota: {}, resources: {names}", meta::name(quota)));
@@ -104,12 +106,14 @@ fn increase(request: &Request<'_>, object: &Value, old: Option<&Value>) -> Amoun
 }
 
 fn charge_one(request: &Request<'_>, quota: &Value, more: &Amounts) -> Result<Option<Value>, Status> {
-    let (hard, mut now_used) = (hard(quota), used(quota));
+    let hard = hard(quota);
+    let mut now_used = used(quota);
     let mut more = more.clone();
     more.retain(|name, _| hard.contains_key(name));
     if more.is_empty() {
         return Ok(None);
     }
+
     let before = now_used.clone();
     add(&mut now_used, &more);
     let exceeded: Vec<&String> = more.keys().filter(|name| now_used[*name] > hard[*name]).collect();
@@ -126,6 +130,7 @@ fn charge_one(request: &Request<'_>, quota: &Value, more: &Amounts) -> Result<Op
             show(&hard)
         )));
     }
+
     let mut quota = quota.clone();
     let list = now_used.into_iter().map(|(name, amount)| (name, amount.to_string().into())).collect();
     meta::set(&mut quota, &["status", "used"], Value::Object(list));
@@ -138,6 +143,7 @@ fn unstated(resource: &GroupResource, pod: &Value, names: &[String]) -> String {
     if count_name(resource) != "count/pods" || is_pod_level("requests") || is_pod_level("limits") {
         return String::new();
     }
+
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for name in STATED.into_iter().filter(|stated| names.iter().any(|name| name == stated)) {
         let (list, of) = name.split_once('.').unwrap_or(("requests", name));
@@ -148,6 +154,7 @@ fn unstated(resource: &GroupResource, pod: &Value, names: &[String]) -> String {
             }
         }
     }
+
     let list = missing
         .into_iter()
         .map(|(name, containers)| format!("{name} for: {}", containers.into_iter().collect::<Vec<_>>().join(",")));

@@ -21,21 +21,25 @@ pub(super) fn admit(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut Va
         return Ok(());
     }
     let Some(class) = class_of(snapshot, request, pod)? else { return Ok(()) };
+
     // An overhead of the pod's own stays, for the validating phase to compare.
     if let (Some(overhead), None) =
         (meta::get(&class, &["overhead", "podFixed"]), meta::get(pod, &["spec", "overhead"]))
     {
         meta::set(pod, &["spec", "overhead"], overhead.clone());
     }
+
     for (key, value) in class["scheduling"]["nodeSelector"].as_object().into_iter().flatten() {
         if let Some(own) = meta::get(pod, &["spec", "nodeSelector", key]).filter(|own| *own != value) {
-            let (theirs, own) = (meta::str_at(value, &[]), meta::str_at(own, &[]));
+            let theirs = meta::str_at(value, &[]);
+            let own = meta::str_at(own, &[]);
             return Err(request.forbidden(format!(
                 "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {theirs}; pod.spec.nodeSelector[{key}] = {own}"
             )));
         }
         meta::set(pod, &["spec", "nodeSelector", key], value.clone());
     }
+
     let own = meta::list_at(pod, &["spec", "tolerations"]);
     let known: std::collections::HashSet<&Value> = own.iter().collect();
     let added = meta::list_at(&class, &["scheduling", "tolerations"]).iter().filter(|one| !known.contains(one));

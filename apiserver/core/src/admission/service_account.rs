@@ -16,17 +16,20 @@ pub(super) fn admit(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut Va
     if !request.creates("", "pods") || meta::annotation(pod, "kubernetes.io/config.mirror").is_some() {
         return Ok(());
     }
+
     if meta::str_at(pod, &["spec", "serviceAccountName"]).is_empty() {
         meta::set(pod, &["spec", "serviceAccountName"], "default".into());
     }
     let name = meta::str_at(pod, &["spec", "serviceAccountName"]).to_owned();
     meta::set(pod, &["spec", "serviceAccount"], name.as_str().into());
+
     let account = account(snapshot, request, &name)?;
     let own = meta::get(pod, &["spec", "automountServiceAccountToken"]).and_then(Value::as_bool);
     let of_account = account.get("automountServiceAccountToken").and_then(Value::as_bool);
     if own.or(of_account).unwrap_or(true) {
         mount_token(request, pod);
     }
+
     if meta::list_at(pod, &["spec", "imagePullSecrets"]).is_empty() {
         let secrets = meta::list_at(&account, &["imagePullSecrets"]);
         if !secrets.is_empty() {
@@ -51,9 +54,12 @@ pub(super) fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &Val
     if !(request.creates("", "pods") || (adds_container && request.is("", "pods"))) {
         return Ok(());
     }
-    let (spec, name) = (&pod["spec"], meta::str_at(pod, &["spec", "serviceAccountName"]));
+
+    let spec = &pod["spec"];
+    let name = meta::str_at(pod, &["spec", "serviceAccountName"]);
     let pull_secrets =
         || meta::list_at(spec, &["imagePullSecrets"]).iter().map(|secret| meta::str_at(secret, &["name"]));
+
     if meta::annotation(pod, "kubernetes.io/config.mirror").is_some() {
         let projections =
             meta::list_at(spec, &["volumes"]).iter().flat_map(|one| meta::list_at(one, &["projected", "sources"]));
@@ -66,16 +72,19 @@ pub(super) fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &Val
         };
         return Err(request.forbidden(format!("a mirror pod may not {why}")));
     }
+
     if name.is_empty() {
         return Err(
             request.forbidden(format!("no service account specified for pod {}/{}", request.namespace, request.name))
         );
     }
+
     let account = account(snapshot, request, name)?;
     let enforces = meta::annotation(&account, "kubernetes.io/enforce-mountable-secrets");
     if !matches!(enforces, Some("1" | "t" | "T" | "true" | "TRUE" | "True")) {
         return Ok(());
     }
+
     let mounted = secret_references(spec).into_iter().map(|(place, secret)| (place, secret, "secrets", "secret"));
     let pulled = pull_secrets().enumerate();
     let pulled = pulled.map(|(index, secret)| {
@@ -99,6 +108,7 @@ fn secret_references(spec: &Value) -> Vec<(String, &str)> {
         let sources = meta::list_at(volume, &["projected", "sources"]).iter();
         found.extend(sources.map(|source| ("volume with projected secret.name".to_owned(), &source["secret"]["name"])));
     }
+
     for (list, noun) in [
         ("initContainers", "init container"),
         ("containers", "container"),
@@ -116,6 +126,7 @@ fn secret_references(spec: &Value) -> Vec<(String, &str)> {
             }
         }
     }
+
     found.into_iter().filter_map(|(place, name)| Some((place, name.as_str()?))).collect()
 }
 
@@ -127,6 +138,7 @@ fn mount_token(request: &Request<'_>, pod: &mut Value) {
         .map(str::to_owned);
     // Distinct from the suffix of a generated pod name.
     let volume = existing.clone().unwrap_or_else(|| format!("kube-api-access-{}", request.ctx.suffix(1 << 32)));
+
     let mut mounted = false;
     for list in ["initContainers", "containers"] {
         let containers = meta::get_mut(pod, &["spec", list]).and_then(Value::as_array_mut);
@@ -146,6 +158,7 @@ fn mount_token(request: &Request<'_>, pod: &mut Value) {
     if !mounted || existing.is_some() {
         return;
     }
+
     let volume = json!({"name": volume, "projected": {"defaultMode": 0o644, "sources": [
         {"serviceAccountToken": {"expirationSeconds": TOKEN_SECONDS, "path": "token"}},
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},

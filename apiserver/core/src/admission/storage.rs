@@ -56,9 +56,11 @@ pub(super) fn protect_in_use(request: &Request<'_>, object: &mut Value) {
 /// A claim grows only if it is bound and its class can expand volumes.
 pub(super) fn check_resize(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &Value) -> Result<(), Status> {
     let is_update = request.operation == Operation::Update && request.subresource.is_empty();
-    let Some(old) = request.old.filter(|_| is_update && request.is("", "persistentvolumeclaims")) else {
+    if !is_update || !request.is("", "persistentvolumeclaims") {
         return Ok(());
-    };
+    }
+    let Some(old) = request.old else { return Ok(()) };
+
     let size = |claim: &Value| amounts(meta::get(claim, &["spec", "resources", "requests"])).remove("storage");
     if size(claim) <= size(old) {
         return Ok(());
@@ -66,6 +68,7 @@ pub(super) fn check_resize(snapshot: &dyn Snapshot, request: &Request<'_>, claim
     if old["status"]["phase"] != "Bound" {
         return Err(request.forbidden("Only bound persistent volume claims can be expanded"));
     }
+
     let name = storage_class_of(claim).filter(|name| !name.is_empty() && storage_class_of(old) == Some(*name));
     let class = name.and_then(|name| snapshot.get("storage.k8s.io", "storageclasses", "", name));
     if class.is_some_and(|class| class["allowVolumeExpansion"] == true) {

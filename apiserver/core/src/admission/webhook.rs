@@ -92,8 +92,12 @@ impl Webhook {
     ) -> Result<Value, String> {
         let version =
             self.review_version.ok_or("webhook does not accept known AdmissionReview versions (v1, v1beta1)")?;
+
         let mut request = attributes.to_value(seen_as);
-        (request["uid"], request["object"], request["oldObject"]) = (uid.into(), object.clone(), old.clone());
+        request["uid"] = uid.into();
+        request["object"] = object.clone();
+        request["oldObject"] = old.clone();
+
         let mut review = json!({"apiVersion": format!("admission.k8s.io/{version}"), "kind": "AdmissionReview"});
         review["request"] = request;
         Ok(review)
@@ -110,15 +114,18 @@ impl Webhook {
         if self.review_version == Some("v1") {
             self.check_v1(uid, review, response).map_err(invalid)?;
         }
+
         let patch = match meta::str_at(response, &["patch"]) {
             encoded if encoded.is_empty() || !self.is_mutating => None,
             encoded => decode_patch(encoded).map(Some).map_err(invalid)?,
         };
+
         for (key, value) in response["auditAnnotations"].as_object().into_iter().flatten() {
             attributes.recorder.annotate(format!("{}/{key}", self.name), value.as_str().unwrap_or_default());
         }
         let warnings = meta::list_at(response, &["warnings"]).iter().filter_map(Value::as_str);
         attributes.recorder.warn_all(warnings.map(str::to_owned));
+
         Ok(match meta::bool_at(response, &["allowed"]) {
             true => Verdict::Allowed(patch.filter(|patch| patch.as_array().is_some_and(|all| !all.is_empty()))),
             false => Verdict::Denied(self.denial(&response["status"])),
@@ -135,12 +142,15 @@ impl Webhook {
         if responded != uid {
             return Err(format!("expected response.uid={uid:?}, got {responded:?}"));
         }
-        let (api_version, kind) = (meta::api_version(review), meta::kind(review));
+
+        let api_version = meta::api_version(review);
+        let kind = meta::kind(review);
         if (api_version, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
             return Err(format!(
                 "expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {api_version}, Kind={kind}"
             ));
         }
+
         let why = match (meta::str_at(response, &["patch"]).is_empty(), meta::str_at(response, &["patchType"])) {
             (true, "") => return Ok(()),
             (false, _) if !self.is_mutating => "validating webhook may not return response.patch",
@@ -160,6 +170,7 @@ impl Webhook {
             Some(why) => format!("{denied}: {why}"),
             None => format!("{denied} without explanation"),
         };
+
         let code = meta::i64_at(status, &["code"]).and_then(|code| u16::try_from(code).ok());
         let cause = |cause: &Value| {
             let [reason, message, field] = ["reason", "message", "field"].map(|key| meta::str_at(cause, &[key]).into());
@@ -172,6 +183,7 @@ impl Webhook {
             causes: meta::list_at(status, &["details", "causes"]).iter().map(cause).collect(),
             ..Details::default()
         });
+
         let reason = REASONS.into_iter().find(|known| status["reason"] == *known).unwrap_or_default();
         // A denial is never a success, whatever code it names.
         Status { code: code.filter(|code| (400..600).contains(code)).unwrap_or(400), reason, message, details }

@@ -75,6 +75,7 @@ impl Issuer {
             let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             host.is_some_and(|host| !host.is_empty() && !host.contains('@')) && !url.contains(['?', '#', ' '])
         };
+
         let problem = if !is_plain_https(&self.url) || !is_plain_https(&self.discovery_url()) {
             "url and discoveryURL must be https URLs without user, query or fragment"
         } else if self.discovery_url.trim_end_matches('/') == self.url.trim_end_matches('/') {
@@ -162,6 +163,7 @@ impl AuthenticationConfig {
         if file.anonymous.as_ref().is_some_and(|anonymous| !anonymous.enabled && !anonymous.conditions.is_empty()) {
             return Err("anonymous: conditions require enabled: true".into());
         }
+
         let mut jwt: Vec<JwtRules> = Vec::new();
         for (index, entry) in file.jwt.into_iter().enumerate() {
             let url = &entry.issuer.url;
@@ -177,6 +179,7 @@ impl AuthenticationConfig {
 impl JwtEntry {
     fn compile(self) -> Result<JwtRules, String> {
         self.issuer.validate()?;
+
         let Mappings { username, groups, uid, extra } = self.claim_mappings;
         let username = username.compile("username", true, &[Type::String])?;
         let mut rules = JwtRules {
@@ -192,6 +195,7 @@ impl JwtEntry {
             extra: Vec::new(),
             user_rules: self.user_validation_rules.into_iter().map(UserRuleEntry::compile).collect::<Result<_, _>>()?,
         };
+
         for ExtraEntry { key, value_expression } in extra {
             if !is_extra_key(&key) || rules.extra.iter().any(|(other, _)| *other == key) {
                 return Err(format!(
@@ -201,6 +205,7 @@ impl JwtEntry {
             }
             rules.extra.push((key, over_claims("claimMappings.extra", &value_expression, &[])?));
         }
+
         check_email_verified(&rules)?;
         Ok(rules)
     }

@@ -48,6 +48,7 @@ impl JwtRules {
     /// Why the token is rejected.
     pub fn user(&self, claims: &Value, now: i64) -> Result<User, String> {
         self.validate(claims, now as f64)?;
+
         let mut user = User { name: self.username.string(claims)?, ..User::default() };
         if let Some(groups) = &self.groups {
             user.groups = groups.strings(claims)?;
@@ -55,6 +56,7 @@ impl JwtRules {
         if let Some(uid) = &self.uid {
             user.uid = uid.string(claims)?;
         }
+
         for (key, program) in &self.extra {
             user.extra.insert(key.clone(), strings(&evaluate(program, claims)?)?);
         }
@@ -62,8 +64,11 @@ impl JwtRules {
             user.extra.insert("authentication.kubernetes.io/credential-id".into(), vec![format!("JTI={id}")]);
         }
         user.extra.retain(|_, values| !values.is_empty());
+
         let info = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-        self.user_rules.iter().try_for_each(|rule| rule.check("user", &info))?;
+        for rule in &self.user_rules {
+            rule.check("user", &info)?;
+        }
         Ok(user)
     }
 
@@ -74,16 +79,19 @@ impl JwtRules {
         if !strings(&claims["aud"])?.iter().any(|audience| self.issuer.audiences.contains(audience)) {
             return Err("the token is for another audience".into());
         }
+
         if claims["exp"].as_f64().is_none_or(|expiry| expiry <= now) {
             return Err("the token has expired, or has no expiry".into());
         }
         if claims.get("nbf").is_some_and(|nbf| nbf.as_f64().is_none_or(|nbf| nbf > now + NOT_BEFORE_LEEWAY_SECONDS)) {
             return Err("the token is not valid yet".into());
         }
+
         let is_email = matches!(&self.username, Mapping::Claim { claim, .. } if claim == "email");
         if is_email && claims.get("email_verified").is_some_and(|verified| verified != true) {
             return Err("the email address is not verified".into());
         }
+
         // Ignoring groups that are stored elsewhere could bypass a rule that denies one of them.
         if let Some(Mapping::Claim { claim, .. }) = &self.groups
             && claims.get(claim).is_none()
@@ -91,6 +99,7 @@ impl JwtRules {
         {
             return Err(format!("claim {claim:?} is a distributed claim, which is not supported"));
         }
+
         self.claim_rules.iter().try_for_each(|rule| match rule {
             ClaimRule::Equals { claim, value } if claims[claim] == value.as_str() => Ok(()),
             ClaimRule::Equals { claim, .. } => Err(format!("required claim {claim:?} is missing or has another value")),

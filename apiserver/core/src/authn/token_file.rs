@@ -26,6 +26,7 @@ impl TokenFile {
             if token.is_empty() || name.is_empty() {
                 return Err(invalid("the token and the user name must not be empty"));
             }
+
             let groups = groups.split(',').filter(|group| !group.is_empty()).map(str::to_owned).collect();
             let user = User { name: name.clone(), uid: uid.clone(), groups, ..User::default() };
             if users.insert(Sha256::digest(token).into(), user).is_some() {
@@ -43,8 +44,11 @@ impl TokenFile {
 
 /// The fields of one record (RFC 4180).
 fn split_csv(line: &str) -> Option<Vec<String>> {
-    let (mut fields, mut field) = (Vec::new(), String::new());
-    let (mut characters, mut is_quoted) = (line.chars().peekable(), false);
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut characters = line.chars().peekable();
+    let mut is_quoted = false;
+
     while let Some(character) = characters.next() {
         match (character, is_quoted) {
             ('"', false) if field.is_empty() => is_quoted = true,
@@ -55,6 +59,7 @@ fn split_csv(line: &str) -> Option<Vec<String>> {
             _ => field.push(character),
         }
     }
+
     fields.push(field);
     (!is_quoted).then_some(fields)
 }

@@ -25,6 +25,7 @@ pub fn merge_ca_bundles(published: &str, own: &str, now: i64) -> String {
             certificates.push(block.contents);
         }
     }
+
     let mut bundle = String::new();
     for der in certificates {
         bundle.push_str("-----BEGIN CERTIFICATE-----\n");

@@ -22,7 +22,8 @@ pub struct AccessRequest<'a> {
 
 impl<'a> From<Attributes<'a>> for AccessRequest<'a> {
     fn from(attributes: Attributes<'a>) -> Self {
-        let (field_selector, label_selector) = (FieldSelector::default(), LabelSelector::everything());
+        let field_selector = FieldSelector::default();
+        let label_selector = LabelSelector::everything();
         Self { attributes, api_version: "*", field_selector, label_selector }
     }
 }
@@ -32,7 +33,7 @@ impl<'a> AccessRequest<'a> {
     pub fn of_request(user: &'a User, info: &'a RequestInfo, query: &Query) -> Self {
         let request = Self { api_version: &info.api_version, ..Attributes::of_request(user, info).into() };
         let selects = info.is_resource && matches!(info.verb, Verb::List | Verb::Watch | Verb::DeleteCollection);
-        let selector = |name: &str| query.get(name).filter(|_| selects).unwrap_or_default();
+        let selector = |name: &str| if selects { query.get(name).unwrap_or_default() } else { "" };
         request.with_selectors(selector("fieldSelector"), selector("labelSelector"))
     }
 
@@ -52,6 +53,7 @@ impl<'a> AccessRequest<'a> {
             spec["nonResourceAttributes"] = json!({"path": path, "verb": verb});
             return spec;
         }
+
         let mut attributes = json!({
             "namespace": namespace, "verb": verb, "group": api_group, "version": self.api_version,
             "resource": resource, "subresource": subresource, "name": name,

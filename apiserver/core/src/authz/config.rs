@@ -127,6 +127,7 @@ pub fn parse_config(document: Value) -> Result<Vec<AuthorizerConfig>, String> {
     if file.authorizers.is_empty() {
         return Err("at least one authorizer is required".into());
     }
+
     for (index, entry) in file.authorizers.iter().enumerate() {
         let repeats =
             |other: &Entry| other.name == entry.name || (other.r#type == entry.r#type && other.webhook.is_none());
@@ -137,6 +138,7 @@ pub fn parse_config(document: Value) -> Result<Vec<AuthorizerConfig>, String> {
             ));
         }
     }
+
     let compile = |Entry { r#type, name, webhook }| {
         let authorizer = match (r#type.as_str(), webhook) {
             ("Webhook", Some(webhook)) => WebhookEntry::compile(webhook, &name).map(AuthorizerConfig::Webhook),
@@ -159,6 +161,7 @@ impl WebhookEntry {
         if !matches!(self.subject_access_review_version.as_str(), "v1" | "v1beta1") {
             return Err("subjectAccessReviewVersion must be v1 or v1beta1".into());
         }
+
         let version = self.match_condition_subject_access_review_version;
         if version.map_or(!self.match_conditions.is_empty(), |version| version != "v1") {
             return Err("matchConditionSubjectAccessReviewVersion must be v1".into());
@@ -166,12 +169,14 @@ impl WebhookEntry {
         if self.match_conditions.len() > MATCH_CONDITIONS_MAX {
             return Err(format!("at most {MATCH_CONDITIONS_MAX} matchConditions are allowed"));
         }
+
         let environment = Environment::default().variable("request", review_spec_type());
         let conditions = self.match_conditions.iter().map(|one| environment.compile(&one.expression, &[Type::Bool]));
         let ttl = |is_cached: Option<bool>, ttl: Option<Duration>, default: Duration| match is_cached {
             Some(false) => Duration::ZERO,
             _ => ttl.filter(|ttl| !ttl.is_zero()).unwrap_or(default),
         };
+
         let ConnectionInfo::KubeConfigFile { kube_config_file } = self.connection_info;
         Ok(WebhookConfig {
             name: name.to_owned(),
@@ -197,6 +202,7 @@ fn review_spec_type() -> Type {
     let object = |name: &str, texts: &[&'static str], others: Vec<(&'static str, Type)>| {
         Type::object(&format!("kubernetes.{name}"), texts.iter().map(|field| (*field, Type::String)).chain(others))
     };
+
     let requirement = object("SelectorRequirement", &["key", "operator"], vec![("values", strings())]);
     let selector = object("SelectorAttributes", &["rawSelector"], vec![("requirements", Type::list(requirement))]);
     let resource = object(
@@ -204,6 +210,7 @@ fn review_spec_type() -> Type {
         &["namespace", "verb", "group", "version", "resource", "subresource", "name"],
         vec![("fieldSelector", selector.clone()), ("labelSelector", selector)],
     );
+
     let fields = vec![
         ("groups", strings()),
         ("extra", Type::map(Type::String, strings())),

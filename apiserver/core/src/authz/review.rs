@@ -10,7 +10,8 @@ use xebec_api::selector::{FieldSelector, LabelSelector};
 
 /// Validates a `spec`. `has_subject` is false for a SelfSubjectAccessReview.
 pub fn validate_review(spec: &Value, has_subject: bool) -> Vec<Error> {
-    let (path, mut errors) = (Path::new("spec"), Vec::new());
+    let path = Path::new("spec");
+    let mut errors = Vec::new();
     match (spec["resourceAttributes"].is_object(), spec["nonResourceAttributes"].is_object()) {
         (true, true) => errors.push(Error::invalid(
             &path.child("nonResourceAttributes"),
@@ -24,9 +25,11 @@ pub fn validate_review(spec: &Value, has_subject: bool) -> Vec<Error> {
         )),
         _ => {}
     }
+
     if has_subject && meta::str_at(spec, &["user"]).is_empty() && meta::list_at(spec, &["groups"]).is_empty() {
         errors.push(Error::invalid(&path.child("user"), "", "at least one of user or group must be specified"));
     }
+
     for name in ["fieldSelector", "labelSelector"] {
         let selector = &spec["resourceAttributes"][name];
         if selector.is_object() {
@@ -38,7 +41,8 @@ pub fn validate_review(spec: &Value, has_subject: bool) -> Vec<Error> {
 
 /// Unknown operators pass: a newer client may send them, and they are skipped.
 fn validate_selector(selector: &Value, path: &Path, errors: &mut Vec<Error>) {
-    let (raw, requirements) = (meta::str_at(selector, &["rawSelector"]), meta::list_at(selector, &["requirements"]));
+    let raw = meta::str_at(selector, &["rawSelector"]);
+    let requirements = meta::list_at(selector, &["requirements"]);
     if !raw.is_empty() && !requirements.is_empty() {
         let detail = "may not specified at the same time as requirements";
         errors.push(Error::invalid(&path.child("rawSelector"), raw, detail));
@@ -47,6 +51,7 @@ fn validate_selector(selector: &Value, path: &Path, errors: &mut Vec<Error>) {
         let detail = format!("when {path} is specified, requirements or rawSelector is required");
         errors.push(Error::required(&path.child("requirements"), detail));
     }
+
     for (index, requirement) in requirements.iter().enumerate() {
         let field = |name: &str| path.child("requirements").index(index).child(name);
         if meta::str_at(requirement, &["key"]).is_empty() {
@@ -73,9 +78,11 @@ pub fn read_review<'a>(spec: &'a Value, user: &'a User) -> (AccessRequest<'a>, V
         let attributes = Attributes::of_resource(user, at("verb"), "", "", "", "");
         return (Attributes { resource_request: false, path: at("path"), ..attributes }.into(), Vec::new());
     }
+
     let at = |field: &str| meta::str_at(resource, &[field]);
     let attributes =
         Attributes::of_resource(user, at("verb"), at("group"), at("resource"), at("namespace"), at("name"));
+
     let mut skipped = Vec::new();
     let mut text = |name: &str, convert: fn(&Value) -> Option<String>, is_valid: fn(&str) -> bool| {
         let raw = Some(meta::str_at(resource, &[name, "rawSelector"])).filter(|raw| !raw.is_empty());
@@ -88,8 +95,10 @@ pub fn read_review<'a>(spec: &'a Value, user: &'a User) -> (AccessRequest<'a>, V
         }
         usable.join(",")
     };
+
     let fields = text("fieldSelector", field_requirement, |text| FieldSelector::parse(text).is_ok());
     let labels = text("labelSelector", label_requirement, |text| LabelSelector::parse(text).is_ok());
+
     let request = AccessRequest::from(Attributes { subresource: at("subresource"), ..attributes });
     let api_version = Some(at("version")).filter(|version| !version.is_empty()).unwrap_or("*");
     (AccessRequest { api_version, ..request.with_selectors(&fields, &labels) }, skipped)

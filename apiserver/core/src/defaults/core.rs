@@ -42,7 +42,9 @@ pub fn secret(object: &mut Value) {
 /// Endpoints.
 pub fn endpoints(object: &mut Value) {
     for subset in items(object, "subsets") {
-        items(subset, "ports").for_each(|port| empty(port, "protocol", "TCP"));
+        for port in items(subset, "ports") {
+            empty(port, "protocol", "TCP");
+        }
     }
 }
 
@@ -80,17 +82,23 @@ pub fn limit_range(object: &mut Value) {
         if meta::str_at(item, &["type"]) != "Container" {
             continue;
         }
+
         let max = item.get("max").and_then(Value::as_object).cloned().unwrap_or_default();
         let min = item.get("min").and_then(Value::as_object).cloned().unwrap_or_default();
         let default = item.get("default").and_then(Value::as_object).cloned().unwrap_or_default();
+
         let mut fill = |key: &str, from: Map<String, Value>| {
             if !from.is_empty() {
                 let target = child(item, key);
-                from.into_iter().for_each(|(name, quantity)| absent(target, &name, quantity));
+                for (name, quantity) in from {
+                    absent(target, &name, quantity);
+                }
             }
         };
         fill("default", max.clone());
-        [default, max, min].into_iter().for_each(|amounts| fill("defaultRequest", amounts));
+        for amounts in [default, max, min] {
+            fill("defaultRequest", amounts);
+        }
     }
 }
 

@@ -13,6 +13,7 @@ pub fn custom_resource_definition(definition: &mut Value) {
             meta::set(definition, &["spec", "names", key], name.into());
         }
     }
+
     if definition["spec"].is_object() && definition["spec"].get("conversion").is_none_or(Value::is_null) {
         definition["spec"]["conversion"] = json!({"strategy": "None"});
     }
@@ -20,6 +21,7 @@ pub fn custom_resource_definition(definition: &mut Value) {
     if let Some(service) = service.filter(|service| service.is_object() && service["port"].is_null()) {
         service["port"] = 443.into();
     }
+
     if meta::list_at(definition, &["status", "storedVersions"]).is_empty() {
         remember_storage(definition);
     }

@@ -21,6 +21,7 @@ pub fn service(object: &mut Value) {
         }
         _ => {}
     }
+
     empty(spec, "type", "ClusterIP");
     for port in items(spec, "ports") {
         empty(port, "protocol", "TCP");
@@ -29,6 +30,7 @@ pub fn service(object: &mut Value) {
             port["targetPort"] = number;
         }
     }
+
     let kind = meta::str_at(spec, &["type"]).to_owned();
     let is_external = crate::service::is_externally_accessible(object);
     let spec = child(object, "spec");
@@ -43,6 +45,7 @@ pub fn service(object: &mut Value) {
     if kind == "LoadBalancer" {
         absent(spec, "allocateLoadBalancerNodePorts", true);
     }
+
     for ingress in items(child(child(object, "status"), "loadBalancer"), "ingress") {
         if kind == "LoadBalancer" && !meta::str_at(ingress, &["ip"]).is_empty() {
             absent(ingress, "ipMode", "VIP");
@@ -69,11 +72,14 @@ pub fn ingress_class(object: &mut Value) {
 pub fn network_policy(object: &mut Value) {
     let spec = child(object, "spec");
     absent(spec, "podSelector", json!({}));
-    for (rules, ports) in [("ingress", "ports"), ("egress", "ports")] {
+    for rules in ["ingress", "egress"] {
         for rule in items(spec, rules) {
-            items(rule, ports).for_each(|port| absent(port, "protocol", "TCP"));
+            for port in items(rule, "ports") {
+                absent(port, "protocol", "TCP");
+            }
         }
     }
+
     if meta::list_at(spec, &["policyTypes"]).is_empty() {
         let egress = !meta::list_at(spec, &["egress"]).is_empty();
         spec["policyTypes"] = if egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) };

@@ -18,17 +18,22 @@ pub fn pod(object: &mut Value) {
             requests_from_limits(container);
         }
     }
+
     absent(spec, "enableServiceLinks", true);
     pod_spec(spec);
     pod_level_requests(spec);
     if meta::i64_at(spec, &["terminationGracePeriodSeconds"]).is_some_and(|seconds| seconds < 0) {
         spec["terminationGracePeriodSeconds"] = 1.into();
     }
+
     if meta::bool_at(spec, &["hostNetwork"]) {
         for list in ["initContainers", "containers"] {
-            items(spec, list).flat_map(|container| items(container, "ports")).for_each(host_port);
+            for port in items(spec, list).flat_map(|container| items(container, "ports")) {
+                host_port(port);
+            }
         }
     }
+
     singular_and_plural(child(object, "status"), ["podIP", "podIPs"], |ip| json!({"ip": ip}), |entry| &entry["ip"]);
 }
 
@@ -68,6 +73,7 @@ pub fn pod_spec(spec: &mut Value) {
     empty(spec, "schedulerName", "default-scheduler");
     absent(spec, "securityContext", Map::new());
     absent(spec, "terminationGracePeriodSeconds", 30);
+
     // Two names of one field (conversion.go keeps them equal).
     let account = meta::str_at(spec, &["serviceAccountName"]).to_owned();
     let legacy = meta::str_at(spec, &["serviceAccount"]).to_owned();
@@ -78,9 +84,13 @@ pub fn pod_spec(spec: &mut Value) {
     }
 
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        items(spec, list).for_each(container);
+        for item in items(spec, list) {
+            container(item);
+        }
     }
-    items(spec, "volumes").for_each(volume);
+    for item in items(spec, "volumes") {
+        volume(item);
+    }
 }
 
 fn container(container: &mut Value) {
@@ -89,15 +99,19 @@ fn container(container: &mut Value) {
     empty(container, "terminationMessagePath", "/dev/termination-log");
     empty(container, "terminationMessagePolicy", "File");
     absent(container, "resources", Map::new());
+
     for port in items(container, "ports") {
         empty(port, "protocol", "TCP");
     }
     for env in items(container, "env") {
         if let Some(source) = existing(env, "valueFrom") {
             field_ref(source);
-            existing(source, "fileKeyRef").into_iter().for_each(|reference| absent(reference, "optional", false));
+            if let Some(reference) = existing(source, "fileKeyRef") {
+                absent(reference, "optional", false);
+            }
         }
     }
+
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         if let Some(one) = existing(container, name) {
             probe(one);
@@ -162,6 +176,7 @@ fn volume(volume: &mut Value) {
     if map.iter().all(|(key, value)| key == "name" || value.is_null()) {
         map.insert("emptyDir".into(), json!({}));
     }
+
     for source in ["secret", "configMap", "downwardAPI", "projected"] {
         if let Some(source) = existing(volume, source) {
             absent(source, "defaultMode", VOLUME_FILE_MODE);
@@ -172,13 +187,18 @@ fn volume(volume: &mut Value) {
         let policy = pull_policy(meta::str_at(image, &["reference"]));
         empty(image, "pullPolicy", policy);
     }
+
     if let Some(downward) = existing(volume, "downwardAPI") {
-        items(downward, "items").for_each(field_ref);
+        for item in items(downward, "items") {
+            field_ref(item);
+        }
     }
     if let Some(projected) = existing(volume, "projected") {
         for source in items(projected, "sources") {
             if let Some(downward) = existing(source, "downwardAPI") {
-                items(downward, "items").for_each(field_ref);
+                for item in items(downward, "items") {
+                    field_ref(item);
+                }
             }
             if let Some(token) = existing(source, "serviceAccountToken") {
                 absent(token, "expirationSeconds", 3600);
@@ -201,13 +221,18 @@ pub(super) fn storage_source(volume: &mut Value) {
         ("scaleIO", "storageMode", "ThinProvisioned"),
         ("scaleIO", "fsType", "xfs"),
     ] {
-        existing(volume, source).into_iter().for_each(|source| empty(source, field, value));
+        if let Some(source) = existing(volume, source) {
+            empty(source, field, value);
+        }
     }
-    existing(volume, "hostPath").into_iter().for_each(|path| absent(path, "type", ""));
+
+    if let Some(path) = existing(volume, "hostPath") {
+        absent(path, "type", "");
+    }
     if let Some(disk) = existing(volume, "azureDisk") {
-        [("cachingMode", "ReadWrite"), ("kind", "Shared"), ("fsType", "ext4")]
-            .into_iter()
-            .for_each(|(key, value)| absent(disk, key, value));
+        for (key, value) in [("cachingMode", "ReadWrite"), ("kind", "Shared"), ("fsType", "ext4")] {
+            absent(disk, key, value);
+        }
         absent(disk, "readOnly", false);
     }
 }

@@ -73,7 +73,9 @@ fn match_resources(resources: &mut Value) {
     absent(resources, "namespaceSelector", json!({}));
     absent(resources, "objectSelector", json!({}));
     for rules in ["resourceRules", "excludeResourceRules"] {
-        items(resources, rules).for_each(|rule| absent(rule, "scope", "*"));
+        for rule in items(resources, rules) {
+            absent(rule, "scope", "*");
+        }
     }
 }
 
@@ -90,6 +92,7 @@ pub fn webhooks(object: &mut Value) {
             }
         }
     }
+
     let mutating = meta::kind(object) == "MutatingWebhookConfiguration";
     for hook in items(object, "webhooks") {
         absent(hook, "failurePolicy", "Fail");
@@ -100,10 +103,13 @@ pub fn webhooks(object: &mut Value) {
         if mutating {
             absent(hook, "reinvocationPolicy", "Never");
         }
+
         if let Some(service) = hook.get_mut("clientConfig").and_then(|c| existing(c, "service")) {
             absent(service, "port", 443);
         }
-        items(hook, "rules").for_each(|rule| absent(rule, "scope", "*"));
+        for rule in items(hook, "rules") {
+            absent(rule, "scope", "*");
+        }
     }
 }
 
@@ -116,6 +122,7 @@ pub fn horizontal_pod_autoscaler(object: &mut Value) {
         spec["metrics"] = json!([{"type": "Resource",
             "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 80}}}]);
     }
+
     if let Some(behavior) = existing(spec, "behavior") {
         let doubling = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
         let up = json!([{"type": "Pods", "value": 4, "periodSeconds": 15}, doubling]);
@@ -125,6 +132,7 @@ pub fn horizontal_pod_autoscaler(object: &mut Value) {
             absent(child(behavior, direction), "policies", policies);
         }
     }
+
     if !v2 && meta::annotation(object, "autoscaling.alpha.kubernetes.io/metrics").is_none() {
         absent(child(object, "spec"), "targetCPUUtilizationPercentage", 80);
     }
@@ -136,6 +144,7 @@ pub fn priority_level(object: &mut Value) {
         let Some(settings) = existing(child(object, "spec"), kind) else { continue };
         absent(settings, "nominalConcurrencyShares", shares);
         absent(settings, "lendablePercent", 0);
+
         let Some(queuing) = existing(settings, "limitResponse").and_then(|response| existing(response, "queuing"))
         else {
             continue;
@@ -150,7 +159,9 @@ pub fn priority_level(object: &mut Value) {
 
 /// An APIService.
 pub fn api_service(object: &mut Value) {
-    existing(child(object, "spec"), "service").into_iter().for_each(|service| absent(service, "port", 443));
+    if let Some(service) = existing(child(object, "spec"), "service") {
+        absent(service, "port", 443);
+    }
 }
 
 /// A ResourceClaim, or a template of one: a request is for one device.
@@ -162,15 +173,28 @@ pub fn resource_claim(object: &mut Value) {
         }
         tolerations(request);
     }
+
     fn tolerations(holder: &mut Value) {
-        items(holder, "tolerations").for_each(|toleration| empty(toleration, "operator", "Equal"));
+        for toleration in items(holder, "tolerations") {
+            empty(toleration, "operator", "Equal");
+        }
     }
+
     let allocated = meta::get_mut(object, &["status", "allocation", "devices"]);
-    allocated.into_iter().flat_map(|devices| items(devices, "results")).for_each(tolerations);
+    if let Some(devices) = allocated {
+        for result in items(devices, "results") {
+            tolerations(result);
+        }
+    }
+
     let claim = if meta::kind(object) == "ResourceClaimTemplate" { child(object, "spec") } else { object };
     for request in items(child(child(claim, "spec"), "devices"), "requests") {
-        existing(request, "exactly").into_iter().for_each(one_device);
-        items(request, "firstAvailable").for_each(one_device);
+        if let Some(exact) = existing(request, "exactly") {
+            one_device(exact);
+        }
+        for alternative in items(request, "firstAvailable") {
+            one_device(alternative);
+        }
     }
 }
 

@@ -89,22 +89,26 @@ pub fn track_update<'a>(
     ctx: &RequestContext,
 ) {
     let target = target.into();
-    let sent = Some(&*new).filter(|_| writer.subresource.is_empty()).and_then(managed_fields::sent);
+    let sent = if writer.subresource.is_empty() { managed_fields::sent(new) } else { None };
     let mut entries = sent.unwrap_or_else(|| old.map(managed_fields::read).unwrap_or_default());
     meta::remove(new, &["metadata", "managedFields"]);
     if entries.is_empty() && old.is_some() {
         return;
     }
+
     let (changed, removed) = match old {
         Some(old) => target.changes(new, old),
         None => target.changes(new, &target.zero()),
     };
     let changed = target.writable(changed, writer.subresource);
+
+    // An update never conflicts: it takes the fields that it changes from their owners.
     let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
     for entry in &mut entries {
         entry.fields.subtract(&removed, true);
         entry.fields.subtract(&changed, false);
     }
+
     if !changed.is_empty() {
         own.fields = changed;
         if let Some(index) = entries.iter().position(|entry| entry.is_same_manager(&own)) {
@@ -113,6 +117,7 @@ pub fn track_update<'a>(
         }
         entries.push(own);
     }
+
     managed_fields::write(new, entries);
 }
 
@@ -133,9 +138,12 @@ pub fn apply<'a>(
     if !meta::list_at(config, &["metadata", "managedFields"]).is_empty() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
+
     let target = target.into();
-    let (walk, nothing) = (target.walk(), json!({}));
+    let walk = target.walk();
+    let nothing = json!({});
     schema_errors(target.gvk, config, &key_errors(config, walk))?;
+
     let mut others = live.map(|live| owners(target, live, ctx)).unwrap_or_default();
     let mut own = Entry::new(writer, APPLY, target.gvk, ctx);
     own.fields = target.writable(ownable(FieldSet::of_value(config, walk)), writer.subresource);
@@ -146,9 +154,12 @@ pub fn apply<'a>(
     // An applier that states the same fields again has dropped none.
     if let Some(previous) = previous.as_ref().filter(|previous| previous.fields != own.fields) {
         let mut kept = own.fields.clone();
-        others.iter().for_each(|entry| kept.extend(&entry.fields));
+        for entry in &others {
+            kept.extend(&entry.fields);
+        }
         prune(&mut merged, &previous.fields, &kept, walk);
     }
+
     let (changed, removed) = target.changes(&merged, base);
     if !force {
         let contested = changed.difference(&client_side_applied(target, base, writer));
@@ -158,15 +169,20 @@ pub fn apply<'a>(
             return Err(conflict(&conflicts));
         }
     }
+
     for entry in &mut others {
         entry.fields.subtract(&removed, true);
         entry.fields.subtract(&changed, false);
     }
-    if let Some(previous) = previous.filter(|_| changed.is_empty() && removed.is_empty()) {
+    if changed.is_empty()
+        && removed.is_empty()
+        && let Some(previous) = previous
+    {
         own.time = previous.time;
     }
     others.push(own);
     managed_fields::write(&mut merged, others);
+
     if writer.manager == KUBECTL && meta::annotation(&merged, LAST_APPLIED).is_some_and(|text| !text.is_empty()) {
         set_last_applied(&mut merged, config);
     }
@@ -184,7 +200,9 @@ pub fn schema_errors(gvk: &GroupVersionKind, config: &Value, errors: &[String]) 
         [one] => one.clone(),
         many => format!("errors:\n  {}", many.join("\n  ")),
     };
-    let (namespace, name) = (meta::namespace(config), meta::name(config));
+
+    let namespace = meta::namespace(config);
+    let name = meta::name(config);
     let GroupVersionKind { group, version, kind } = gvk;
     let message =
         format!("failed to create typed patch object ({namespace}/{name}; {group}/{version}, Kind={kind}): {list}");
@@ -203,11 +221,16 @@ fn owners(target: Target<'_>, live: &Value, ctx: &RequestContext) -> Vec<Entry> 
 
 /// The fields that still have the value of the last client-side apply: kubectl takes them over without a conflict.
 fn client_side_applied(target: Target<'_>, live: &Value, writer: Writer<'_>) -> FieldSet {
-    let text = meta::annotation(live, LAST_APPLIED).filter(|_| writer.manager == KUBECTL);
+    if writer.manager != KUBECTL {
+        return FieldSet::default();
+    }
+
+    let text = meta::annotation(live, LAST_APPLIED);
     let last = text.and_then(|text| crate::limits::parse_embedded_json(text).ok());
     let Some(last) = last.filter(|last| meta::api_version(last) == target.gvk.api_version()) else {
         return FieldSet::default();
     };
+
     let (changed, removed) = target.changes(live, &last);
     FieldSet::of_value(&last, target.walk()).difference(&changed).recursive_difference(&removed)
 }
@@ -235,6 +258,7 @@ fn conflict(conflicts: &[(&Entry, FieldSet)]) -> Status {
         if entry.operation == UPDATE {
             who = format!("{who} using {}", entry.api_version);
         }
+
         let paths = fields.paths();
         for path in &paths {
             causes.push(Cause {
@@ -248,6 +272,7 @@ fn conflict(conflicts: &[(&Entry, FieldSet)]) -> Status {
             many => format!("conflicts with {who}:\n- {}", many.join("\n- ")),
         });
     }
+
     let count = causes.len();
     let plural = if count == 1 { "" } else { "s" };
     let message = format!("Apply failed with {count} conflict{plural}: {}", groups.join("\n"));

@@ -62,10 +62,12 @@ pub(super) fn walk_field<'s>(shape: Shape<'s>, name: &str, value: &Value) -> Wal
         }
         _ => return if value.is_object() { Walk::Struct(Shape::Typed(None)) } else { Walk::Leaf },
     };
+
     let Some(field) = schema.field(name) else { return Walk::Leaf };
     if field.atomic || field.map_type == Some("atomic") {
         return Walk::Leaf;
     }
+
     match (field.container, &field.list_type) {
         (Container::List, Some(ListType::Map(keys))) => {
             Walk::Keyed(Keys::Typed(keys), Shape::Typed(field.element_type()))
@@ -120,6 +122,7 @@ pub(super) fn walk_key<'s>(walk: Walk<'s>, key: &str, value: &Value) -> Walk<'s>
 /// The path element of a list's item.
 pub(super) fn item_element(walk: Walk<'_>, item: &Value) -> String {
     let Walk::Keyed(keys, shape) = walk else { return prefixed("v:", item) };
+
     // A key left out has its default: `{containerPort: 80}` and `{containerPort: 80, protocol: TCP}` are one port.
     let default = |key: &str| match shape {
         Shape::Typed(schema) => typed_default(schema?.field(key)?),
@@ -129,6 +132,7 @@ pub(super) fn item_element(walk: Walk<'_>, item: &Value) -> String {
         let value = item.get(key).filter(|value| !value.is_null()).cloned().or_else(|| default(key));
         value.map(|value| (key.to_owned(), value))
     };
+
     let named: Map<String, Value> = match keys {
         Keys::Typed(keys) => keys.iter().filter_map(|key| named(key)).collect(),
         Keys::Custom(keys) => keys.iter().filter_map(|key| named(key)).collect(),
@@ -181,7 +185,9 @@ pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String,
 /// The items of a list by path element. A stored list may have several with one key.
 fn grouped<'v>(list: &'v Value, walk: Walk<'_>) -> BTreeMap<String, Vec<&'v Value>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    children(list, walk).into_iter().for_each(|(element, item, _)| groups.entry(element).or_default().push(item));
+    for (element, item, _) in children(list, walk) {
+        groups.entry(element).or_default().push(item);
+    }
     groups
 }
 
@@ -217,10 +223,15 @@ impl FieldSet {
         if !(new.is_object() || new.is_array() || old.is_object() || old.is_array()) {
             return Default::default();
         }
-        let (mut changed, mut removed) = (Self::default(), Self::default());
+
+        let mut changed = Self::default();
+        let mut removed = Self::default();
         let mut compare = |element: String, new: &[&Value], old: &[&Value], below: Walk<'_>| {
             let node = match (new, old) {
-                ([], _) => return drop(removed.0.insert(element, Node { member: true, below: Self::default() })),
+                ([], _) => {
+                    removed.0.insert(element, Node { member: true, below: Self::default() });
+                    return;
+                }
                 ([new], []) => Node { member: true, below: Self::of_changes(new, &Value::Null, below).0 },
                 ([new], [old]) if !matches!(below, Walk::Leaf) => {
                     let (inner, gone) = Self::of_changes(new, old, below);
@@ -236,6 +247,7 @@ impl FieldSet {
                 changed.0.insert(element, node);
             }
         };
+
         if matches!(walk, Walk::Struct(_) | Walk::FreeMap(_)) {
             for (key, value) in new.as_object().into_iter().flatten() {
                 let before = old.get(key);
@@ -244,7 +256,9 @@ impl FieldSet {
                 }
             }
             let gone = old.as_object().into_iter().flatten().filter(|(key, _)| new.get(key).is_none());
-            gone.for_each(|(key, value)| compare(["f:", key].concat(), &[], &[value], Walk::Leaf));
+            for (key, value) in gone {
+                compare(["f:", key].concat(), &[], &[value], Walk::Leaf);
+            }
         } else {
             let mut before = grouped(old, walk);
             for (element, items) in grouped(new, walk) {
@@ -253,8 +267,11 @@ impl FieldSet {
                     compare(element, &items, &old_items, walk_item(walk));
                 }
             }
-            before.into_iter().for_each(|(element, items)| compare(element, &[], &items, Walk::Leaf));
+            for (element, items) in before {
+                compare(element, &[], &items, Walk::Leaf);
+            }
         }
+
         (changed, removed)
     }
 

@@ -22,12 +22,14 @@ pub fn json_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
     let Some(operations) = patch.as_array().filter(|operations| operations.iter().all(Value::is_object)) else {
         return Err(PatchError::Malformed("error decoding patch: a JSON patch must be a list of operations".into()));
     };
+
     let mut patched = object.clone();
     let mut copied = Extent::default();
     for operation in operations {
         let operation = read_operation(operation, &patched)?;
         // Checked before each operation: one `copy` can double the object, or its depth.
         check_growth(&patched, &operation, &mut copied)?;
+
         let operation = match operation {
             PatchOperation::Replace(replace) if is_missing_key(&patched, replace.path.as_str()) => {
                 PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
@@ -52,8 +54,11 @@ fn read_operation(operation: &Value, object: &Value) -> Result<PatchOperation, P
             let places = object.pointer(list)?.as_array()?.len() + usize::from(inserts && member == "path");
             Some(format!("{list}/{}", places.checked_sub(back.parse().ok()?)?))
         });
-        resolved.into_iter().for_each(|path| operation[member] = path.into());
+        if let Some(path) = resolved {
+            operation[member] = path.into();
+        }
     }
+
     serde_json::from_value(operation).map_err(|error| PatchError::DoesNotApply(error.to_string()))
 }
 
@@ -76,6 +81,7 @@ fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut Extent)
         PatchOperation::Move(moved) => carried(moved.from.as_str()),
         PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(()),
     };
+
     if copied.bytes > COPIED_BYTES_MAX {
         return Err(PatchError::LimitExceeded(format!("{COPIED_BYTES_MAX} copied bytes")));
     }
@@ -113,6 +119,7 @@ fn merge(target: &mut Value, patch: &Value) {
         *target = patch.clone();
         return;
     };
+
     if !target.is_object() {
         *target = Value::Object(Map::new());
     }

@@ -57,8 +57,11 @@ impl Entry {
             ("subresource", &self.subresource),
             ("fieldsType", "FieldsV1"),
         ] {
-            entry.extend((!text.is_empty()).then(|| (key.to_owned(), text.into())));
+            if !text.is_empty() {
+                entry.insert(key.to_owned(), text.into());
+            }
         }
+
         entry.insert("fieldsV1".into(), self.fields.into_value());
         Value::Object(entry)
     }
@@ -73,12 +76,12 @@ pub fn without_managed_fields(object: &Value) -> Value {
 /// comparing is several times cheaper than copying and dropping.
 pub(crate) fn without_managed_fields_reusing(object: &Value, mut similar: Value) -> Value {
     let Some(map) = object.as_object() else { return object.clone() };
-    let copy = |(key, value): (&String, &Value)| match value.as_object().filter(|_| key == PATH[0]) {
-        Some(metadata) => {
+    let copy = |(key, value): (&String, &Value)| match value.as_object() {
+        Some(metadata) if key == PATH[0] => {
             let kept = metadata.iter().filter(|(key, _)| *key != PATH[1]);
             (key.clone(), kept.map(|(key, value)| (key.clone(), value.clone())).collect())
         }
-        None => {
+        _ => {
             let same = similar.get_mut(key).filter(|other| *other == value);
             (key.clone(), same.map_or_else(|| value.clone(), Value::take))
         }
@@ -91,7 +94,9 @@ pub(super) fn ownable(mut fields: FieldSet) -> FieldSet {
     fields.remove(&["apiVersion"], true);
     fields.remove(&["kind"], true);
     fields.remove(&["metadata"], false);
-    UNOWNED_METADATA.into_iter().for_each(|field| fields.remove(&["metadata", field], true));
+    for field in UNOWNED_METADATA {
+        fields.remove(&["metadata", field], true);
+    }
     fields
 }
 
@@ -147,18 +152,22 @@ fn merge_oldest_updates(entries: &mut Vec<Entry>) {
     if excess == 0 {
         return;
     }
+
     let mut oldest_of_version = std::collections::HashMap::new();
     for entry in entries.split_off(first) {
         let oldest = *oldest_of_version.entry(entry.api_version.clone()).or_insert(entries.len());
-        match entries.get_mut(oldest).filter(|_| excess > 0) {
-            Some(bucket) => {
+        match entries.get_mut(oldest) {
+            Some(bucket) if excess > 0 => {
                 bucket.fields.extend(&entry.fields);
-                (bucket.manager, bucket.subresource, bucket.time) = (ANCIENT_CHANGES.into(), String::new(), entry.time);
+                bucket.manager = ANCIENT_CHANGES.into();
+                bucket.subresource = String::new();
+                bucket.time = entry.time;
                 excess -= 1;
             }
-            None => entries.push(entry),
+            _ => entries.push(entry),
         }
     }
+
     sort(entries);
 }
 
@@ -171,17 +180,21 @@ pub(crate) fn keep_times_if_unchanged(new: &mut Value, old: &Value, stored: &Val
         let counts = |(key, _): &(&String, &Value)| !skipped.contains(&key.as_str());
         new.iter().filter(counts).eq(old.iter().filter(counts))
     }
+
     if !same_except(new, old, &["metadata"])
         || !same_except(&new["metadata"], &old["metadata"], &["managedFields", "resourceVersion"])
     {
         return;
     }
+
     let timeless = |object: &Value| {
         let mut entries: Vec<Entry> = read(object).into_iter().map(|e| Entry { time: String::new(), ..e }).collect();
         sort(&mut entries);
         entries
     };
-    if let Some(entries) = meta::get(stored, &PATH).filter(|_| timeless(new) == timeless(stored)) {
+    if let Some(entries) = meta::get(stored, &PATH)
+        && timeless(new) == timeless(stored)
+    {
         meta::set(new, &PATH, entries.clone());
     }
 }

@@ -60,6 +60,7 @@ fn merge_map(mut original: Object, patch: &Object, schema: Schema) -> Result<Obj
         Some("merge") | None => {}
         Some(other) => return malformed(format!("Unknown patch type found: {other}")),
     }
+
     if let Some(retain) = patch.get(RETAIN_KEYS) {
         retain_keys(&mut original, patch, retain)?;
     }
@@ -68,6 +69,7 @@ fn merge_map(mut original: Object, patch: &Object, schema: Schema) -> Result<Obj
             delete_scalars(&mut original, list, value)?;
         }
     }
+
     for (key, value) in patch {
         if key == DIRECTIVE || key == RETAIN_KEYS || key.starts_with(DELETE_PREFIX) || key.starts_with(ORDER_PREFIX) {
             continue;
@@ -75,6 +77,7 @@ fn merge_map(mut original: Object, patch: &Object, schema: Schema) -> Result<Obj
         let order = patch.get(&format!("{ORDER_PREFIX}{key}"));
         merge_field(&mut original, key, value, order, field_of(schema, key))?;
     }
+
     // An order without a list of changes still orders.
     for (key, order) in patch {
         if let Some(list) = key.strip_prefix(ORDER_PREFIX)
@@ -129,6 +132,7 @@ fn merge_field(
         original.remove(key);
         return Ok(());
     }
+
     let merged = match value {
         Value::Object(patch) => {
             let replace = field.is_some_and(|f| f.patch_strategies.contains(&"replace"));
@@ -148,6 +152,7 @@ fn merge_field(
         }
         other => strip(other),
     };
+
     original.insert(key.to_owned(), merged);
     Ok(())
 }
@@ -166,8 +171,8 @@ fn merge_list(
     order: Option<&[Value]>,
     field: Option<&'static Field>,
 ) -> Result<Vec<Value>, PatchError> {
-    let maps = original.iter().chain(patch).chain(order.unwrap_or(&[])).any(Value::is_object);
-    let key = field.and_then(|f| f.merge_key).filter(|_| maps);
+    let has_maps = original.iter().chain(patch).chain(order.unwrap_or(&[])).any(Value::is_object);
+    let key = if has_maps { field.and_then(|field| field.merge_key) } else { None };
     let changes = match key {
         Some(key) => apply_directives(&mut original, patch, key)?,
         None => patch.iter().collect(),
@@ -176,13 +181,16 @@ fn merge_list(
         // As it is, also with a merge key twice: a dual-stack kubelet sends its addresses so.
         return Ok(changes.into_iter().map(strip).collect());
     }
+
     let before = positions(&original, key);
     let wanted = order.map_or_else(|| positions(changes.iter().copied(), key), |order| positions(order, key));
     let places: Vec<_> = changes.iter().filter_map(|item| identity(item, key)).map(|id| wanted.get(id)).collect();
     if order.is_some_and(|order| !order.is_empty()) && (places.contains(&None) || !places.is_sorted()) {
         return malformed("the order in the patch list does not match the setElementOrder list".into());
     }
-    let (mut merged, mut index) = (original, before.clone());
+
+    let mut merged = original;
+    let mut index = before.clone();
     for item in changes {
         let Some(id) = identity(item, key) else {
             return malformed(format!("map: {item} does not contain declared merge key: {}", key.unwrap_or("")));
@@ -191,6 +199,7 @@ fn merge_list(
         if place == merged.len() {
             merged.push(Value::Null);
         }
+
         merged[place] = match (item, merged[place].take()) {
             (Value::Object(patch), existing) if key.is_some() => {
                 let existing = if let Value::Object(map) = existing { map } else { Object::new() };
@@ -199,12 +208,14 @@ fn merge_list(
             _ => item.clone(),
         };
     }
+
     Ok(ordered(merged, &wanted, &before, key))
 }
 
 /// Applies the `$patch` directives among a list's items, and returns the items that are to be merged.
 fn apply_directives<'a>(list: &mut Vec<Value>, patch: &'a [Value], key: &str) -> Result<Vec<&'a Value>, PatchError> {
-    let (mut changes, mut deleted) = (Vec::new(), HashSet::new());
+    let mut changes = Vec::new();
+    let mut deleted = HashSet::new();
     for item in patch {
         let Some(map) = item.as_object() else { return malformed(format!("cannot merge a list of maps with {item}")) };
         match map.get(DIRECTIVE).map(|d| d.as_str().unwrap_or("")) {
@@ -220,6 +231,7 @@ fn apply_directives<'a>(list: &mut Vec<Value>, patch: &'a [Value], key: &str) ->
             Some(other) => return malformed(format!("Unknown patch type found: {other}")),
         }
     }
+
     list.retain(|item| item.get(key).is_none_or(|id| !deleted.contains(id)));
     Ok(changes)
 }
@@ -248,8 +260,10 @@ fn ordered(merged: Vec<Value>, wanted: &Positions, original: &Positions, key: Op
         merged.into_iter().partition(|item| place(wanted, item).is_some());
     named.sort_by_cached_key(|item| place(wanted, item));
     others.sort_by_cached_key(|item| place(original, item).unwrap_or(usize::MAX));
+
     let mut out = Vec::with_capacity(named.len() + others.len());
-    let (mut named, mut others) = (named.into_iter().peekable(), others.into_iter().peekable());
+    let mut named = named.into_iter().peekable();
+    let mut others = others.into_iter().peekable();
     loop {
         let other_first = match (named.peek(), others.peek()) {
             (None, None) => return out,

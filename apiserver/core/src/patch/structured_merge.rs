@@ -24,6 +24,7 @@ fn check_keys(value: &Value, walk: Walk<'_>, above: &mut Vec<String>, errors: &m
         if errors.len() >= KEY_ERRORS_MAX {
             return;
         }
+
         if let (Walk::Keyed(keys, _), "k:{}") = (walk, element.as_str()) {
             let keys = match keys {
                 Keys::Typed(keys) => keys.join("\" \""),
@@ -69,14 +70,17 @@ pub(super) fn merge(live: &Value, config: &Value, walk: Walk<'_>) -> Value {
 /// Stated items follow the configuration's order; the others keep their place among them.
 fn merge_items(live: &[Value], config: &[Value], walk: Walk<'_>) -> Value {
     let elements = |items: &[Value]| items.iter().map(|item| item_element(walk, item)).collect::<Vec<_>>();
-    let (live_elements, config_elements) = (elements(live), elements(config));
+    let live_elements = elements(live);
+    let config_elements = elements(config);
     let stated: HashSet<&String> = config_elements.iter().collect();
     let existing: HashMap<&String, &Value> = live_elements.iter().zip(live).rev().collect();
+
     let mut shared = config_elements.iter().filter(|element| existing.contains_key(element)).peekable();
     let mut pending = config_elements
         .iter()
         .zip(config)
         .map(|(element, item)| (element, merge(existing.get(element).unwrap_or(&&Value::Null), item, walk_item(walk))));
+
     let mut merged = Vec::with_capacity(live.len().max(config.len()));
     for (element, item) in live_elements.iter().zip(live) {
         if !stated.contains(element) {
@@ -90,6 +94,7 @@ fn merge_items(live: &[Value], config: &[Value], walk: Walk<'_>) -> Value {
             }
         }
     }
+
     merged.extend(pending.map(|(_, item)| item));
     Value::Array(merged)
 }
@@ -106,9 +111,11 @@ pub(super) fn prune(value: &mut Value, previous: &FieldSet, kept: &FieldSet, wal
         if (was_member || implicit) && !owner.is_some_and(|(member, _)| member || implicit) {
             return false;
         }
+
         prune(child, previous, owner.map_or(&none, |(_, kept)| kept), below);
         true
     };
+
     match (value, walk) {
         (Value::Object(map), Walk::Struct(_) | Walk::FreeMap(_)) => map.retain(|key, child| {
             let below = walk_key(walk, key, child);

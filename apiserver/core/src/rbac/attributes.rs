@@ -104,6 +104,7 @@ pub fn forbidden_message(attributes: &Attributes<'_>, reason: &str) -> String {
         };
         format!("User {user:?} cannot {verb} resource {resource:?} in API group {group:?} {place}")
     };
+
     if reason.is_empty() { base } else { format!("{base}: {reason}") }
 }
 

@@ -48,9 +48,11 @@ pub fn aggregate(role: &Value, roles: &[Value]) -> Option<Vec<Value>> {
             labels.is_some_and(|l| !l.is_empty() && l.iter().all(|(k, v)| meta::label(other, k) == v.as_str()))
         })
     };
+
     let mut sources: Vec<&Value> =
         roles.iter().filter(|other| meta::name(other) != meta::name(role) && matches(other)).collect();
     sources.sort_by_key(|other| meta::name(other));
+
     let mut rules: Vec<Value> = Vec::new();
     for source in sources {
         // An aggregated source contributes what it collects itself.
@@ -114,7 +116,11 @@ fn parse_rule(line: &str) -> Rule {
         let column = columns.next().unwrap_or("");
         column.split(separator).filter(|word| !word.is_empty()).map(str::to_owned).collect()
     };
-    let (groups, things, verbs, names) = (words(','), words(' '), words(' '), words(' '));
+    let groups = words(',');
+    let things = words(' ');
+    let verbs = words(' ');
+    let names = words(' ');
+
     let mut verbs: Vec<String> = verbs
         .into_iter()
         .flat_map(|verb| match verb.as_str() {
@@ -124,6 +130,7 @@ fn parse_rule(line: &str) -> Rule {
         })
         .collect();
     verbs.sort();
+
     if groups == ["url"] {
         return Rule { verbs, non_resource_urls: things, ..Rule::default() };
     }
@@ -154,6 +161,7 @@ fn cluster_roles() -> Vec<Value> {
         role.name = format!("system:controller:{}", role.name);
         role
     });
+
     let build = |role: RoleText| {
         let mut value = object("ClusterRole", "", &role.name);
         if let Some(to) = role.aggregate_to {
@@ -166,6 +174,7 @@ fn cluster_roles() -> Vec<Value> {
         value["rules"] = rules_value(&role.rules);
         value
     };
+
     parse_roles(CLUSTER_ROLES).into_iter().chain(controllers).map(build).collect()
 }
 

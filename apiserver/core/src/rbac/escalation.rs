@@ -29,6 +29,7 @@ fn break_down(rule: &Rule) -> Vec<Rule> {
         for url in &rule.non_resource_urls {
             out.push(Rule { verbs: vec![verb.clone()], non_resource_urls: vec![url.clone()], ..Rule::default() });
         }
+
         for group in &rule.api_groups {
             for resource in &rule.resources {
                 let one = Rule {
@@ -55,6 +56,7 @@ fn rule_covers(held: &Rule, one: &Rule) -> bool {
     if let [url] = one.non_resource_urls.as_slice() {
         return verb_ok && held.matches_url(url);
     }
+
     let (Some(group), Some(resource)) = (one.api_groups.first(), one.resources.first()) else { return verb_ok };
     let subresource = resource.split_once('/').map_or("", |(_, sub)| sub);
     let names_ok = held.resource_names.is_empty()
@@ -97,6 +99,7 @@ pub fn find_escalation(index: &RbacIndex, user: &User, new: &Value, old: Option<
     if user.in_group(SYSTEM_MASTERS) || old.is_some_and(|old| without_gc_fields(old) == without_gc_fields(new)) {
         return None;
     }
+
     let namespace = meta::namespace(new);
     let resource_of = |kind: &str| if kind == "Role" { "roles" } else { "clusterroles" };
     let held = index.rules_for(user, namespace);
@@ -113,7 +116,8 @@ pub fn find_escalation(index: &RbacIndex, user: &User, new: &Value, old: Option<
             ("escalate", kind, meta::name(new), result)
         }
         "RoleBinding" | "ClusterRoleBinding" => {
-            let (kind, name) = (meta::str_at(new, &["roleRef", "kind"]), meta::str_at(new, &["roleRef", "name"]));
+            let kind = meta::str_at(new, &["roleRef", "kind"]);
+            let name = meta::str_at(new, &["roleRef", "name"]);
             let result = match index.role_rules(kind, namespace, name) {
                 Some(rules) => confirm_held(user, &held, rules),
                 None => Err(format!("{}.{GROUP} {name:?} not found", resource_of(kind))),
@@ -122,7 +126,9 @@ pub fn find_escalation(index: &RbacIndex, user: &User, new: &Value, old: Option<
         }
         _ => return None,
     };
-    let (namespace, name) = (namespace.to_owned(), name.to_owned());
+
+    let namespace = namespace.to_owned();
+    let name = name.to_owned();
     result.err().map(|message| Escalation { message, verb, resource: resource_of(kind), namespace, name })
 }
 
@@ -146,6 +152,7 @@ fn confirm_held(user: &User, held: &[Rule], wanted: &[Rule]) -> Result<(), Strin
     if covers(held, &full_authority()).is_ok() {
         return Ok(());
     }
+
     // The lists of a rule multiply: a small role can stand for billions of single grants.
     let cost = |rule: &Rule| {
         let lists = [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls];
@@ -160,6 +167,7 @@ fn confirm_held(user: &User, held: &[Rule], wanted: &[Rule]) -> Result<(), Strin
             GRANTS_BYTES_MAX >> 20
         ));
     }
+
     covers(held, wanted).map_err(|missing| {
         let list: Vec<String> = missing.iter().take(LISTED_GRANTS_MAX).map(Rule::to_string).collect();
         format!(

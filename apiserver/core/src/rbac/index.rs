@@ -121,12 +121,14 @@ impl RbacIndex {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
         });
+
         for subject in std::iter::once(Subject::User(user.name.clone())).chain(account).chain(groups) {
             for key in self.by_subject.get(&subject).into_iter().flatten() {
                 let Some(binding) = self.bindings.get(key) else { continue };
                 if !binding.namespace.is_empty() && binding.namespace != namespace {
                     continue;
                 }
+
                 let rules = self.role_rules(&binding.role_kind, &binding.namespace, &binding.role_name).unwrap_or(&[]);
                 if rules.iter().any(|rule| visit(rule, binding, &subject)) {
                     return;
@@ -143,6 +145,7 @@ impl RbacIndex {
             rules.push(Rule { verbs: all(), api_groups: all(), resources: all(), ..Rule::default() });
             rules.push(Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() });
         }
+
         self.visit_rules(user, namespace, |rule, _, _| {
             if !rules.contains(rule) {
                 rules.push(rule.clone());
@@ -170,6 +173,7 @@ fn read_binding(object: &Value) -> Binding {
             _ => None,
         }
     });
+
     Binding {
         subjects: subjects.collect(),
         name: meta::name(object).to_owned(),
@@ -190,6 +194,7 @@ pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipp
     if asked.user.in_group(SYSTEM_MASTERS) {
         return Decision::Allow(String::new());
     }
+
     let mut reason = None;
     index.visit_rules(asked.user, asked.namespace, |rule, binding, subject| {
         if binding.role_kind == "Role" && skipped_roles.contains(&binding.role_name.as_str()) {
@@ -199,6 +204,7 @@ pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipp
         if !rule.allows(asked) || (!asked.resource_request && !binding.namespace.is_empty()) {
             return false;
         }
+
         let who = subject.describe();
         let role = format!("{} {:?}", binding.role_kind, binding.role_name);
         reason = Some(if binding.namespace.is_empty() {
@@ -208,6 +214,7 @@ pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipp
         });
         true
     });
+
     reason.map_or_else(|| Decision::NoOpinion(String::new()), Decision::Allow)
 }
 

@@ -36,14 +36,16 @@ pub struct NodeGraph {
 }
 
 impl NodeGraph {
-    /// Takes over a pod.
+    /// Records the objects that a pod gives its node access to, replacing those of its previous version.
     pub fn apply_pod(&mut self, pod: &Value) {
         let key = (meta::namespace(pod).to_owned(), meta::name(pod).to_owned());
         self.remove_pod(&key.0, &key.1);
+
         let node = meta::str_at(pod, &["spec", "nodeName"]);
         if node.is_empty() {
             return;
         }
+
         // A node writes its mirror pods itself: trusting their references would let it read any secret.
         let is_mirror = meta::annotation(pod, "kubernetes.io/config.mirror").is_some();
         let needs = if is_mirror { Vec::new() } else { needs_of(pod) };
@@ -67,7 +69,7 @@ impl NodeGraph {
         }
     }
 
-    /// Takes over a PersistentVolume.
+    /// Records a PersistentVolume's claim and the Secrets that a node needs to mount it.
     pub fn apply_volume(&mut self, volume: &Value) {
         let claim = (
             meta::str_at(volume, &["spec", "claimRef", "namespace"]),
@@ -78,7 +80,9 @@ impl NodeGraph {
         if claim.1.is_empty() {
             return;
         }
+
         self.volumes.insert(name.to_owned(), (claim.0.to_owned(), claim.1.to_owned()));
+
         let csi = CSI_NODE_SECRETS.map(|field| &volume["spec"]["csi"][field]);
         let in_tree = SOURCES_WITH_SECRET.map(|source| &volume["spec"][source]["secretRef"]);
         for reference in csi.into_iter().chain(in_tree).filter(|reference| reference.is_object()) {
@@ -131,6 +135,7 @@ impl NodeGraph {
         if kind == "pods" {
             return self.runs(node, namespace, name);
         }
+
         self.counts.contains_key(&(node.to_owned(), (kind, namespace.to_owned(), name.to_owned())))
             || (kind == "secrets" && self.mounts_with_secret(node, namespace, name))
     }
@@ -156,10 +161,12 @@ pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
             found.insert((kind, namespace.to_owned(), name.to_owned()));
         }
     };
+
     add("serviceaccounts", meta::str_at(pod, &["spec", "serviceAccountName"]));
     for secret in meta::list_at(pod, &["spec", "imagePullSecrets"]) {
         add("secrets", meta::str_at(secret, &["name"]));
     }
+
     for list in ["containers", "initContainers", "ephemeralContainers"] {
         for container in meta::list_at(pod, &["spec", list]) {
             for env in meta::list_at(container, &["env"]) {
@@ -172,6 +179,7 @@ pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
             }
         }
     }
+
     for volume in meta::list_at(pod, &["spec", "volumes"]) {
         add("secrets", meta::str_at(volume, &["secret", "secretName"]));
         add("configmaps", meta::str_at(volume, &["configMap", "name"]));
@@ -189,6 +197,7 @@ pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
             add("configmaps", meta::str_at(source, &["configMap", "name"]));
         }
     }
+
     for claim in meta::list_at(pod, &["status", "resourceClaimStatuses"]) {
         add("resourceclaims", meta::str_at(claim, &["resourceClaimName"]));
     }
@@ -196,6 +205,7 @@ pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
         add("resourceclaims", meta::str_at(claim, &["resourceClaimName"]));
     }
     add("resourceclaims", meta::str_at(pod, &["status", "extendedResourceClaimStatus", "resourceClaimName"]));
+
     found.into_iter().collect()
 }
 
@@ -214,6 +224,7 @@ pub fn authorize_node_selecting(
     selector: &FieldSelector,
 ) -> Decision {
     let Some(node) = asked.user.node_name() else { return Decision::NoOpinion(String::new()) };
+
     if asked.resource_request {
         let selects_own = selector.exact("spec.nodeName") == Some(node);
         match (asked.api_group, asked.resource) {
@@ -240,6 +251,7 @@ pub fn authorize_node_selecting(
             _ => {}
         }
     }
+
     if node_rules.iter().any(|rule| rule.allows(asked)) {
         Decision::Allow(String::new())
     } else {

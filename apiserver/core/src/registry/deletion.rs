@@ -38,6 +38,7 @@ pub fn decide(
     ctx: &RequestContext,
 ) -> Result<Deletion, Status> {
     check_delete_preconditions(descriptor, object, options)?;
+
     let is_core = |kind: &str| descriptor.gvk.group.is_empty() && descriptor.gvk.kind == kind;
     if descriptor.is("scheduling.k8s.io", "PriorityClass")
         && SYSTEM_PRIORITIES.iter().any(|(name, _)| *name == meta::name(object))
@@ -45,21 +46,26 @@ pub fn decide(
         let why = "this is a system priority class and cannot be deleted";
         return Err(Status::forbidden(&descriptor.resource, meta::name(object), why));
     }
+
     let mut marked = object.clone();
     if descriptor.is("apiextensions.k8s.io", "CustomResourceDefinition") && meta::deletion_timestamp(object).is_none() {
         return Ok(Deletion::MarkAndUpdate(definition(marked, ctx)));
     }
+
     // The garbage collector ignores Events, so it would never remove its finalizer from one.
     if !is_core("Event") && !descriptor.is("events.k8s.io", "Event") {
         change_finalizers(&mut marked, options.propagation.or_else(|| default_propagation(descriptor, object)));
     }
+
     if is_core("Namespace") {
         return Ok(namespace(object, marked, ctx));
     }
+
     let grace = if is_core("Pod") { Some(pod_grace_seconds(object, options)) } else { None };
     if meta::deletion_timestamp(object).is_some() {
         return Ok(already_deleting(object, marked, options));
     }
+
     let finalizers = !meta::finalizers(&marked).is_empty();
     match grace {
         Some(seconds) if seconds > 0 => mark(&mut marked, ctx.now, seconds),
@@ -146,6 +152,7 @@ fn already_deleting(object: &Value, mut marked: Value, options: &DeleteOptions) 
     let current = meta::deletion_grace_period_seconds(object).unwrap_or(0);
     let wanted = options.grace_period_seconds.map(|s| if s < 0 { 1 } else { s });
     let no_finalizers = meta::finalizers(&marked).is_empty();
+
     if current == 0 {
         return match (no_finalizers, finalizers_changed) {
             (true, _) => Deletion::DeleteNow,
@@ -153,16 +160,19 @@ fn already_deleting(object: &Value, mut marked: Value, options: &DeleteOptions) 
             (false, false) => Deletion::Pending,
         };
     }
+
     if let Some(seconds) = wanted.filter(|seconds| *seconds < current) {
         if seconds == 0 && no_finalizers {
             return Deletion::DeleteNow;
         }
+
         let was =
             meta::deletion_timestamp(object).and_then(|t| time::parse_time(t).ok()).unwrap_or(Timestamp::UNIX_EPOCH);
         let at = was.checked_sub(SignedDuration::from_secs(current - seconds)).unwrap_or(was);
         set_deletion(&mut marked, at, seconds);
         return Deletion::MarkAndUpdate(marked);
     }
+
     if finalizers_changed { Deletion::MarkAndUpdate(marked) } else { Deletion::Pending }
 }
 

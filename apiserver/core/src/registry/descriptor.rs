@@ -156,7 +156,10 @@ impl ResourceDescriptor {
                 meta::set(object, &["metadata", "managedFields"], entries);
             }
         }
+
         self.default(object);
+
+        // The stored version is v2, so the canonical form of v1 is what survives a round trip.
         if self.is("autoscaling", "HorizontalPodAutoscaler") && self.gvk.version == "v1" {
             Conversion::AutoscalerV1.store(object);
             Conversion::AutoscalerV1.serve(object);
@@ -165,7 +168,7 @@ impl ResourceDescriptor {
     }
 
     fn built_in_type(&self) -> Option<&'static Type> {
-        built_in_schema().kind(&self.gvk).filter(|_| self.custom.is_none())
+        if self.custom.is_some() { None } else { built_in_schema().kind(&self.gvk) }
     }
 
     /// Whether this is the built-in kind of this group and name.
@@ -201,6 +204,7 @@ impl ResourceDescriptor {
     ) -> Result<(), Status> {
         self.check_namespace(object, namespace)?;
         self.generate_name(object, ctx, attempt);
+
         meta::set_uid(object, &ctx.uid);
         let created = Value::from(ctx.now_text());
         let metadata = meta::metadata_mut(object);
@@ -208,6 +212,7 @@ impl ResourceDescriptor {
         for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "resourceVersion", "selfLink"] {
             metadata.remove(field);
         }
+
         // A node registers with its capacity and conditions.
         if self.status == StatusRule::Subresource && !self.is("", "Node") {
             meta::remove(object, &["status"]);
@@ -215,8 +220,10 @@ impl ResourceDescriptor {
         if self.starts_generation() {
             meta::set_generation(object, 1);
         }
+
         self.default(object);
         (self.strategy.prepare_create)(object, ctx);
+
         let mut errors = self.screen(object, None);
         self.canonicalize(object)?;
         errors.extend(self.validate_metadata(object, self.strategy.name));
@@ -239,9 +246,12 @@ impl ResourceDescriptor {
             );
             return Err(Status::bad_request(message));
         }
-        let (stored, mut old) = (old, without_managed_fields(old));
+
+        let stored = old;
+        let mut old = without_managed_fields(old);
         self.default(&mut old);
         let old = &old;
+
         *new = self.confine(subresource, new.take(), old);
         keep_system_metadata(new, old);
         match subresource {
@@ -249,13 +259,16 @@ impl ResourceDescriptor {
             "status" if self.custom.is_none() => prepare::status(new, old),
             _ => {}
         }
+
         let mut errors = self.screen(new, Some(old));
         self.canonicalize(new)?;
+
         // Binding is the scheduler's report of a fact, not a new desired state.
         if subresource != "binding" {
             self.count_generation(new, old, subresource);
         }
         keep_times_if_unchanged(new, old, stored);
+
         let metadata_errors = |object: &Value| self.validate_metadata(object, self.strategy.name);
         errors.extend(validate::ratchet(metadata_errors(new), || metadata_errors(old)));
         errors.extend(validate_metadata_update(new, old));
@@ -288,12 +301,14 @@ impl ResourceDescriptor {
             meta::metadata_mut(object).remove("namespace");
             return Ok(());
         }
+
         let own = meta::namespace(object);
         if !own.is_empty() && own != namespace {
             return Err(Status::bad_request(
                 "the namespace of the provided object does not match the namespace sent on the request",
             ));
         }
+
         let namespace = namespace.to_owned();
         meta::set_namespace(object, &namespace);
         Ok(())
@@ -318,13 +333,14 @@ impl ResourceDescriptor {
     }
 
     fn count_generation(&self, new: &mut Value, old: &Value, subresource: &str) {
-        let counted = counted_metadata(&self.gvk).filter(|_| subresource.is_empty());
+        let counted = if subresource.is_empty() { counted_metadata(&self.gvk) } else { None };
         let changed = match self.strategy.generation {
             GenerationRule::None => return,
             _ if counted.is_some_and(|field| counted_entries(new, field) != counted_entries(old, field)) => true,
             GenerationRule::Spec => new.get("spec") != old.get("spec"),
             GenerationRule::Content => content(new, self.status) != content(old, self.status),
         };
+
         // An object that was stored without a generation counts from where a new one starts.
         let generation = meta::generation(old).max(self.starts_generation().into()) + i64::from(changed);
         if generation > 0 {
@@ -353,10 +369,13 @@ fn keep_system_metadata(new: &mut Value, old: &Value) {
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         let absent = metadata.get(field).is_none_or(|v| v.is_null() || v.as_str() == Some(""));
         // A client's timestamps never replace stored ones.
-        if let (true, Some(value)) = (absent || field.ends_with("Timestamp"), kept(field)) {
+        if (absent || field.ends_with("Timestamp"))
+            && let Some(value) = kept(field)
+        {
             metadata.insert(field.into(), value);
         }
     }
+
     metadata.remove("selfLink");
     metadata.remove("generation");
     if let Some(value) = kept("generation") {

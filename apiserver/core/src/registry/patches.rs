@@ -29,10 +29,14 @@ impl Patch {
         let is_own_kind = *kind == resource.gvk;
         let patched = self.patched(if is_own_kind { resource.into() } else { kind.into() }, object)?;
         crate::limits::check_object(&patched, Some(object)).map_err(|status| status.message)?;
+
         let decoded = match is_own_kind {
             true => resource.decode(&patched)?,
             false => codec::decode_value(kind, &patched).map_err(|error| error.to_string())?,
         };
-        decoded.strict.first().map_or(Ok(patched), |error| Err(format!("strict decoding error: {error}")))
+        if let Some(error) = decoded.strict.first() {
+            return Err(format!("strict decoding error: {error}"));
+        }
+        Ok(patched)
     }
 }

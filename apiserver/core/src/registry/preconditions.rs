@@ -17,6 +17,7 @@ pub fn check_update_preconditions(descriptor: &ResourceDescriptor, new: &Value, 
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", meta::uid(old));
         return Err(Status::conflict(&descriptor.resource, meta::name(old), &why));
     }
+
     let version = meta::resource_version(new);
     if version.is_empty() {
         if descriptor.strategy.unconditional_update {
@@ -27,6 +28,7 @@ pub fn check_update_preconditions(descriptor: &ResourceDescriptor, new: &Value, 
         let resource = GroupKind::new(&*descriptor.resource.group, &*descriptor.resource.resource);
         return Err(Status::invalid(&resource, meta::name(old), &[error]));
     }
+
     if version != meta::resource_version(old) {
         return Err(Status::modified(&descriptor.resource, meta::name(old)));
     }
@@ -47,6 +49,7 @@ pub fn check_resource_version(
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", meta::uid(object));
         return Err(Status::conflict(&descriptor.resource, meta::name(object), &why));
     }
+
     if let Some(version) = version.filter(|version| *version != meta::resource_version(object)) {
         let why = format!(
             "Precondition failed: ResourceVersion in precondition: {version}, ResourceVersion in object meta: {}",

@@ -30,18 +30,24 @@ fn merge_label_keys(pod: &mut Value) {
             let known = keys.filter_map(|key| Some((key, labels.get(key)?)));
             requirements.extend(known.map(|(key, value)| json!({"key": key, "operator": operator, "values": [value]})));
         }
+
         if term["labelSelector"].is_object() && !requirements.is_empty() {
             term["labelSelector"]["matchExpressions"] = requirements.into();
         }
     };
+
     let mut each = |path: &[&str], change: &dyn Fn(&mut Value)| {
-        meta::get_mut(pod, path).and_then(Value::as_array_mut).into_iter().flatten().for_each(change);
+        for term in meta::get_mut(pod, path).and_then(Value::as_array_mut).into_iter().flatten() {
+            change(term);
+        }
     };
     each(&["spec", "topologySpreadConstraints"], &merge);
     for kind in ["podAffinity", "podAntiAffinity"] {
         each(&["spec", "affinity", kind, "requiredDuringSchedulingIgnoredDuringExecution"], &merge);
         each(&["spec", "affinity", kind, "preferredDuringSchedulingIgnoredDuringExecution"], &|weighted| {
-            weighted.get_mut("podAffinityTerm").into_iter().for_each(merge);
+            if let Some(term) = weighted.get_mut("podAffinityTerm") {
+                merge(term);
+            }
         });
     }
 }
@@ -145,12 +151,19 @@ fn drop_unsupported_sources(claim: &mut Value, old: &Value) {
 /// A PersistentVolume records when its phase changed, unless the writer of its status did.
 pub fn volume_status(new: &mut Value, old: &Value, ctx: &RequestContext) {
     const TIME: [&str; 2] = ["status", "lastPhaseTransitionTime"];
-    let (given, before) = (meta::get(new, &TIME), meta::get(old, &TIME));
-    let time = match new["status"]["phase"] == old["status"]["phase"] {
-        true => given.or(before).cloned(),
-        false => Some(given.filter(|_| given != before).cloned().unwrap_or_else(|| ctx.now_text().into())),
+    let given = meta::get(new, &TIME);
+    let before = meta::get(old, &TIME);
+    let time = if new["status"]["phase"] == old["status"]["phase"] {
+        given.or(before).cloned()
+    } else if given.is_some() && given != before {
+        given.cloned()
+    } else {
+        Some(ctx.now_text().into())
     };
-    time.into_iter().for_each(|time| meta::set(new, &TIME, time));
+
+    if let Some(time) = time {
+        meta::set(new, &TIME, time);
+    }
 }
 
 /// A LimitRange needs no name.
@@ -163,7 +176,9 @@ pub(super) fn limit_range(range: &mut Value, ctx: &RequestContext) {
 /// A ServiceAccount refers to its Secrets by name only.
 pub(super) fn service_account(account: &mut Value) {
     let secrets = account.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
-    secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));
+    for secret in secrets.filter_map(Value::as_object_mut) {
+        secret.retain(|field, _| field == "name");
+    }
 }
 
 /// Older controllers and `kubectl rollout` read the generation of a DaemonSet's template from an annotation.

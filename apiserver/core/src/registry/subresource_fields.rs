@@ -38,10 +38,12 @@ impl ResourceDescriptor {
             }
             return sent;
         }
+
         let bookkeeping = BOOKKEEPING.map(|field| vec!["metadata", field]);
         let paths = bookkeeping.into_iter().chain(self.writable_paths(subresource));
         let written: Vec<_> = paths.map(|path| (meta::remove(&mut sent, &path), path)).collect();
         let resized = (subresource == "resize").then(|| sent.take());
+
         let mut new = without_managed_fields_reusing(stored, sent);
         for (value, path) in written {
             match value {
@@ -61,17 +63,23 @@ impl ResourceDescriptor {
         if subresource.is_empty() {
             return self.confine("", configuration.clone(), &Value::Null);
         }
+
         let mut identity = json!({});
         for path in [&["apiVersion"][..], &["kind"], &["metadata", "name"], &["metadata", "namespace"]] {
             copy(configuration, &mut identity, path);
         }
-        for list in CONTAINER_LISTS.into_iter().filter(|_| subresource == "resize") {
-            let names = meta::list_at(configuration, &["spec", list]).iter().map(|one| json!({"name": one["name"]}));
-            let names: Vec<Value> = names.collect();
-            if !names.is_empty() {
-                meta::set(&mut identity, &["spec", list], names.into());
+
+        if subresource == "resize" {
+            for list in CONTAINER_LISTS {
+                let names =
+                    meta::list_at(configuration, &["spec", list]).iter().map(|one| json!({"name": one["name"]}));
+                let names: Vec<Value> = names.collect();
+                if !names.is_empty() {
+                    meta::set(&mut identity, &["spec", list], names.into());
+                }
             }
         }
+
         self.confine(subresource, configuration.clone(), &identity)
     }
 

@@ -103,6 +103,7 @@ fn clauses(header: &str) -> Vec<Clause<'_>> {
             Some(Clause { name, params, quality: (q * 1000.0) as u32, order })
         })
         .collect();
+
     // The more specific of two equal clauses wins, then the one named first.
     out.sort_by_key(|c| (std::cmp::Reverse(c.quality), c.name.matches('*').count(), c.order));
     out
@@ -119,9 +120,11 @@ pub fn negotiate_output(
     let agent = user_agent.to_ascii_lowercase();
     let human = ["curl", "wget", "mozilla/5.0"].iter().any(|prefix| agent.starts_with(prefix));
     let pretty = pretty.map_or(human, |v| v != "false" && v != "0");
+
     if accept.trim().is_empty() {
         return Ok(Wanted { media: MediaType::Json, transform: Transform::None, stream_watch: false, pretty });
     }
+
     for clause in clauses(accept).iter().filter(|c| c.quality > 0) {
         let media = match clause.name {
             "*/*" | "application/*" => MediaType::Json,
@@ -130,11 +133,13 @@ pub fn negotiate_output(
                 None => continue,
             },
         };
+
         let param = |key: &str| clause.params.iter().find(|(k, _)| *k == key).map_or("", |(_, v)| *v);
         let Some(transform) = transform_of(param("as"), param("g"), param("v"), tables) else { continue };
         let pretty = if param("pretty").is_empty() { pretty } else { param("pretty") != "0" };
         return Ok(Wanted { media, transform, stream_watch: param("stream") == "watch", pretty });
     }
+
     Err(NegotiationError::NotAcceptable(OBJECT_MEDIA.into()))
 }
 
@@ -160,6 +165,7 @@ pub fn negotiate_discovery(accept: &str) -> Result<(MediaType, Option<&'static s
     if accept.trim().is_empty() {
         return Ok((MediaType::Json, None));
     }
+
     for clause in clauses(accept).iter().filter(|c| c.quality > 0) {
         let media = match clause.name {
             "*/*" | "application/*" => MediaType::Json,
@@ -168,6 +174,7 @@ pub fn negotiate_discovery(accept: &str) -> Result<(MediaType, Option<&'static s
                 None => continue,
             },
         };
+
         let param = |key: &str| clause.params.iter().find(|(k, _)| *k == key).map_or("", |(_, v)| *v);
         match (param("as"), param("g"), param("v")) {
             ("", ..) => return Ok((media, None)),
@@ -176,6 +183,7 @@ pub fn negotiate_discovery(accept: &str) -> Result<(MediaType, Option<&'static s
             _ => {}
         }
     }
+
     Err(NegotiationError::NotAcceptable(OBJECT_MEDIA.into()))
 }
 

@@ -100,8 +100,10 @@ impl RequestInfo {
             ["watch", rest @ ..] if !rest.is_empty() => (rest, true),
             rest => (rest, false),
         };
+
         info.is_resource = true;
         info.take_resource(rest);
+
         info.verb = match method {
             "POST" => Verb::Create,
             "GET" | "HEAD" => Verb::Get,
@@ -130,18 +132,22 @@ impl RequestInfo {
         if own.len() > 3 || prefix.iter().chain(own).any(|segment| segment.is_empty()) {
             return Err(Status::path_not_found());
         }
+
         let after_version = prefix.get(if self.api_prefix == "api" { 2 } else { 3 }..).unwrap_or_default();
-        let (watch_prefix, below_namespace) = (after_version.first() == Some(&"watch"), after_version.len() >= 2);
+        let watch_prefix = after_version.first() == Some(&"watch");
+        let below_namespace = after_version.len() >= 2;
         if below_namespace != namespaced && (below_namespace || !own.get(1..).unwrap_or_default().is_empty()) {
             return Err(Status::path_not_found());
         }
         if watch_prefix && !self.subresource.is_empty() {
             return Err(Status::path_not_found());
         }
+
         let spans_namespaces = namespaced && !below_namespace;
         if watch_prefix && self.verb != Verb::Watch || spans_namespaces && !self.verb.is_read_only() {
             return Err(Status::method_not_allowed());
         }
+
         // The name of a list or watch comes from its field selector, and may be anything.
         let names = [&self.namespace, &self.name].into_iter().take(if own.len() > 1 { 2 } else { 1 });
         match names.filter_map(|name| Some((name, crate::metadata::path_segment_name(name).pop()?))).next() {
@@ -199,6 +205,7 @@ impl RequestInfo {
                 parts = after;
             }
         }
+
         self.parts = parts.iter().map(|part| (*part).to_owned()).collect();
         let at = |n: usize| parts.get(n).map_or(String::new(), |part| (*part).to_owned());
         self.resource = at(0);
@@ -216,12 +223,14 @@ impl RequestInfo {
         if !self.name.is_empty() {
             return;
         }
+
         self.verb = match self.verb {
             Verb::Get if query.flag("watch") => Verb::Watch,
             Verb::Get => Verb::List,
             Verb::Delete => Verb::DeleteCollection,
             other => other,
         };
+
         if matches!(self.verb, Verb::List | Verb::Watch)
             && let Some(name) = query.get("fieldSelector").and_then(name_in_field_selector)
         {

@@ -12,19 +12,22 @@ use super::Query;
 pub fn check_log_options(query: &Query, name: &str) -> Result<(), Status> {
     let number = |key: &str| query.integer(key).map_err(|error| error.to_status());
     let mut errors = Vec::new();
-    let has_both = query.get("sinceSeconds").is_some() && query.get("sinceTime").is_some();
     for (key, least, why) in [
         ("tailLines", 0, "must be greater than or equal to 0"),
         ("limitBytes", 1, "must be greater than 0"),
         ("sinceSeconds", 1, "must be greater than 0"),
     ] {
-        errors.extend(
-            number(key)?.filter(|value| *value < least).map(|value| Error::invalid(&Path::new(key), value, why)),
-        );
+        if let Some(value) = number(key)?
+            && value < least
+        {
+            errors.push(Error::invalid(&Path::new(key), value, why));
+        }
     }
-    if has_both {
+
+    if query.get("sinceSeconds").is_some() && query.get("sinceTime").is_some() {
         errors
             .push(Error::forbidden(&Path::new("[]"), "at most one of `sinceTime` or `sinceSeconds` may be specified"));
     }
+
     if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&GroupKind::new("", "PodLogOptions"), name, &errors)) }
 }

@@ -128,6 +128,7 @@ impl WriteOptions {
                 return Err(OptionsError::not_supported(kind, "fieldValidation", other, &supported));
             }
         };
+
         let field_manager = query.get("fieldManager").unwrap_or("").to_owned();
         if field_manager.len() > FIELD_MANAGER_BYTES_MAX {
             let error = field::Error::too_long(&Path::new("fieldManager"), FIELD_MANAGER_BYTES_MAX);
@@ -138,6 +139,7 @@ impl WriteOptions {
             let error = field::Error::invalid(&path, field_manager, "should not contain control characters");
             return Err(OptionsError::Invalid { kind, error });
         }
+
         Ok(Self { dry_run, field_manager, field_validation, force: query.flag("force") })
     }
 }
@@ -201,6 +203,7 @@ impl ListOptions {
                 return Err(OptionsError::not_supported("ListOptions", "resourceVersionMatch", other, &supported));
             }
         };
+
         let options = Self {
             label_selector: text("labelSelector"),
             field_selector: text("fieldSelector"),
@@ -213,12 +216,14 @@ impl ListOptions {
             continue_token: text("continue"),
             send_initial_events: query.tristate("sendInitialEvents"),
         };
+
         options.validate()?;
         Ok(options)
     }
 
     fn validate(&self) -> Result<(), OptionsError> {
         let forbidden = |parameter, why: &str| Err(OptionsError::forbidden("ListOptions", parameter, why));
+
         if self.watch {
             if self.send_initial_events.is_some() {
                 return match self.resource_version_match {
@@ -235,6 +240,7 @@ impl ListOptions {
                     )),
                 };
             }
+
             if self.resource_version_match.is_some() {
                 return forbidden(
                     "resourceVersionMatch",
@@ -243,9 +249,11 @@ impl ListOptions {
             }
             return Ok(());
         }
+
         if self.send_initial_events.is_some() {
             return forbidden("sendInitialEvents", "sendInitialEvents is forbidden for list");
         }
+
         let Some(rule) = self.resource_version_match else { return Ok(()) };
         if self.resource_version.is_empty() {
             return forbidden(
@@ -305,6 +313,7 @@ impl DeleteOptions {
         if let Some(orphan) = query.tristate("orphanDependents") {
             body.insert("orphanDependents".into(), orphan.into());
         }
+
         let dry_run: Vec<&str> = query.all("dryRun").filter(|v| !v.is_empty()).collect();
         body.insert("dryRun".into(), dry_run.into());
         Self::from_body(&Value::Object(body))
@@ -314,6 +323,7 @@ impl DeleteOptions {
     pub fn from_body(body: &Value) -> Result<Self, OptionsError> {
         let dry_run =
             parse_dry_run(meta::list_at(body, &["dryRun"]).iter().filter_map(Value::as_str), "DeleteOptions")?;
+
         let policy = body.get("propagationPolicy").and_then(Value::as_str);
         let orphan = body.get("orphanDependents").and_then(Value::as_bool);
         let propagation = match (policy, orphan) {
@@ -331,6 +341,7 @@ impl DeleteOptions {
             }
             (None, None) => None,
         };
+
         let precondition =
             |key: &str| Some(meta::str_at(body, &["preconditions", key]).to_owned()).filter(|v| !v.is_empty());
         Ok(Self {

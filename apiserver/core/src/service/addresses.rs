@@ -97,6 +97,7 @@ pub fn assign(service: &mut Value, ip: Option<IpAddr>, range: &IpNet) {
         meta::get(service, &["spec", "selector"]).and_then(Value::as_object).is_none_or(Map::is_empty);
     meta::set(service, &["spec", "clusterIP"], text.as_str().into());
     meta::set(service, &["spec", "clusterIPs"], json!([text]));
+
     let (family, other) = if matches!(range, IpNet::V4(_)) { ("IPv4", "IPv6") } else { ("IPv6", "IPv4") };
     // Headless without a selector: the endpoints' writer decides the families, so both are allowed.
     let is_open = ip.is_none() && is_selectorless;
@@ -122,12 +123,17 @@ pub fn family_of(ip: IpAddr) -> &'static str {
 /// # Errors
 /// What the Service asks for that the cluster cannot give.
 pub fn settle_families(service: &mut Value, ranges: &[IpNet]) -> Result<Vec<(IpNet, Want)>, field::Error> {
-    let (primary, path) = (want(service), field::Path::new("spec"));
-    let Some(first) = ranges.first().filter(|_| primary != Want::Nothing) else { return Ok(Vec::new()) };
+    let primary = want(service);
+    let path = field::Path::new("spec");
+    let Some(first) = ranges.first() else { return Ok(Vec::new()) };
+    if primary == Want::Nothing {
+        return Ok(Vec::new());
+    }
     if primary == Want::Headless && service["spec"]["selector"].as_object().is_none_or(Map::is_empty) {
         assign(service, None, first);
         return Ok(Vec::new());
     }
+
     let policy = service["spec"]["ipFamilyPolicy"].as_str().unwrap_or("SingleStack").to_owned();
     let texts = |field: &str| {
         meta::list_at(service, &["spec", field]).iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>()
@@ -135,6 +141,7 @@ pub fn settle_families(service: &mut Value, ranges: &[IpNet]) -> Result<Vec<(IpN
     let named: Vec<IpAddr> = texts("clusterIPs").iter().filter_map(|text| text.parse().ok()).collect();
     let mut families = texts("ipFamilies");
     families.extend(named.iter().skip(families.len()).map(|ip| family_of(*ip).to_owned()));
+
     let invalid_policy = |why| Err(field::Error::invalid(&path.child("ipFamilyPolicy"), policy.as_str(), why));
     match policy.as_str() {
         "RequireDualStack" if ranges.len() < 2 => {
@@ -152,11 +159,13 @@ pub fn settle_families(service: &mut Value, ranges: &[IpNet]) -> Result<Vec<(IpN
         }
         _ => {}
     }
+
     for family in ranges.iter().map(|range| family_of(range.addr())) {
         if families.is_empty() || (policy != "SingleStack" && !families.iter().any(|listed| listed == family)) {
             families.push(family.to_owned());
         }
     }
+
     let mut wanted = Vec::new();
     for (index, family) in families.iter().enumerate() {
         let missing = || {
@@ -169,7 +178,9 @@ pub fn settle_families(service: &mut Value, ranges: &[IpNet]) -> Result<Vec<(IpN
         let range = ranges.iter().find(|range| family_of(range.addr()) == family).ok_or_else(missing)?;
         wanted.push((*range, named.get(index).map_or(Want::Any, |ip| Want::Explicit(*ip))));
     }
-    (service["spec"]["ipFamilies"], service["spec"]["ipFamilyPolicy"]) = (families.into(), policy.into());
+
+    service["spec"]["ipFamilies"] = families.into();
+    service["spec"]["ipFamilyPolicy"] = policy.into();
     Ok(if primary == Want::Headless { Vec::new() } else { wanted })
 }
 
@@ -187,15 +198,18 @@ pub fn ip_address(ip: IpAddr, namespace: &str, service: &str, uid: &str, now: &s
 
 /// What a Service asks for that a cluster with this one range of one IP family cannot give.
 pub fn family_error(service: &Value, range: &IpNet) -> Option<field::Error> {
-    let (spec, path) = (&service["spec"], field::Path::new("spec"));
+    let spec = &service["spec"];
+    let path = field::Path::new("spec");
     // Headless without selector: whoever writes the endpoints decides the families.
     if want(service) == Want::Nothing || (want(service) == Want::Headless && spec["selector"].is_null()) {
         return None;
     }
+
     if spec["ipFamilyPolicy"] == "RequireDualStack" {
         let why = "this cluster is not configured for dual-stack services";
         return Some(field::Error::invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", why));
     }
+
     let own = if matches!(range, IpNet::V4(_)) { "IPv4" } else { "IPv6" };
     let (index, family) = meta::list_at(spec, &["ipFamilies"]).iter().enumerate().find(|(_, family)| *family != own)?;
     Some(field::Error::invalid(

@@ -5,7 +5,7 @@ use xebec_api::meta;
 
 use super::{held_ports, wants_health_check, wants_node_ports};
 
-/// An update that leaves numbers out keeps them, and one that changes the type gives back what the new type has no use for
+/// An update that omits ClusterIPs or node ports keeps them; one that changes the type drops those it cannot use
 /// (kubernetes `pkg/registry/core/service/storage/storage.go`, `patchAllocatedValues`; `strategy.go`,
 /// `dropTypeDependentFields`).
 pub fn keep_allocated(new: &mut Value, old: &Value) {
@@ -22,6 +22,7 @@ pub fn keep_allocated(new: &mut Value, old: &Value) {
             _ => {}
         }
     }
+
     keep_health_check_port(new, old);
     keep_node_ports(new, old);
 }
@@ -36,11 +37,13 @@ fn keep_health_check_port(new: &mut Value, old: &Value) {
 }
 
 fn keep_node_ports(new: &mut Value, old: &Value) {
-    let (wants, given) = (wants_node_ports(new), held_ports(old));
+    let wants = wants_node_ports(new);
+    let given = held_ports(old);
     let had = wants_node_ports(old);
     let used = held_ports(new);
     let before = meta::list_at(old, &["spec", "ports"]).to_vec();
     let Some(ports) = meta::get_mut(new, &["spec", "ports"]).and_then(Value::as_array_mut) else { return };
+
     for port in ports {
         let number = meta::i64_at(port, &["nodePort"]).unwrap_or(0);
         if !wants {
@@ -50,6 +53,7 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
             }
             continue;
         }
+
         let is_same = |other: &&Value| other["port"] == port["port"] && other["protocol"] == port["protocol"];
         let is_named = !meta::str_at(port, &["name"]).is_empty() || before.len() == 1;
         let by_name = before.iter().find(|other| is_named && other["name"] == port["name"]);
@@ -79,22 +83,24 @@ pub(crate) fn prepare_create(service: &mut Value) {
 /// Keeps what the server allocated, and drops the unchanged fields that only the former type could have.
 pub(crate) fn prepare_update(new: &mut Value, old: &Value) {
     keep_allocated(new, old);
+
     let is_same = |new: &Value, field: &str| new["spec"][field] == old["spec"][field];
     if !is_same(new, "clusterIP") && is_same(new, "clusterIPs") {
         meta::remove(new, &["spec", "clusterIPs"]);
     }
     prepare_create(new);
+
     // Going back to one family drops the second.
     if new["spec"]["ipFamilyPolicy"] == "SingleStack" && old["spec"]["ipFamilyPolicy"] != "SingleStack" {
         for field in ["clusterIPs", "ipFamilies"] {
-            if is_same(new, field) {
-                meta::get_mut(new, &["spec", field])
-                    .and_then(Value::as_array_mut)
-                    .into_iter()
-                    .for_each(|list| list.truncate(1));
+            if is_same(new, field)
+                && let Some(list) = meta::get_mut(new, &["spec", field]).and_then(Value::as_array_mut)
+            {
+                list.truncate(1);
             }
         }
     }
+
     let is_balanced = new["spec"]["type"] == "LoadBalancer";
     for (is_needed, field) in [
         (is_externally_accessible(new) || !is_externally_accessible(old), "externalTrafficPolicy"),
@@ -105,6 +111,7 @@ pub(crate) fn prepare_update(new: &mut Value, old: &Value) {
             meta::remove(new, &["spec", field]);
         }
     }
+
     if !is_balanced && old["spec"]["type"] == "LoadBalancer" {
         meta::set(new, &["status", "loadBalancer"], json!({}));
     }

@@ -158,11 +158,16 @@ impl PortBitmap {
     /// The field, its value and what is wrong with it.
     pub fn allocate(&mut self, service: &mut Value, before: &[i64], entropy: u64) -> Result<(), Refusal> {
         let wished = held_ports(service);
-        before.iter().filter(|number| !wished.contains(number)).for_each(|number| self.release(*number));
+        for number in before.iter().filter(|number| !wished.contains(number)) {
+            self.release(*number);
+        }
+
         let mut mine: Vec<i64> = before.iter().copied().filter(|number| wished.contains(number)).collect();
-        let (gets_ports, gets_health) = (wants_node_ports(service), wants_health_check(service));
+        let gets_ports = wants_node_ports(service);
+        let gets_health = wants_health_check(service);
         let mut state = entropy;
         let list = |service: &Value| meta::list_at(service, &["spec", "ports"]).to_vec();
+
         for (index, port) in list(service).iter().enumerate() {
             let path = || Path::new("spec").child("ports").index(index).child("nodePort");
             // Any node port of the same port will do, whether allocated earlier or requested later in the list.
@@ -180,6 +185,7 @@ impl PortBitmap {
                 ports[index]["nodePort"] = number.into();
             }
         }
+
         let health = meta::i64_at(service, &["spec", "healthCheckNodePort"]).filter(|number| *number != 0);
         let path = || Path::new("spec").child("healthCheckNodePort");
         match health {
@@ -224,7 +230,8 @@ impl PortBitmap {
 
     /// Reads upstream's `RangeAllocation`; `None`: it is about another range.
     pub fn from_range_allocation(range: &RangeInclusive<u16>, object: &Value) -> Option<Self> {
-        let (first, last) = (*range.start(), *range.end());
+        let first = *range.start();
+        let last = *range.end();
         let data = STANDARD.decode(meta::str_at(object, &["data"])).ok()?;
         (meta::str_at(object, &["range"]) == format!("{first}-{last}")).then(|| Self::from_bytes(first, last, &data))
     }

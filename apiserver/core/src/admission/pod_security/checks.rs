@@ -66,14 +66,17 @@ pub(super) fn violations(template: &Value, standard: Standard) -> Vec<Violation>
     if standard.is_privileged() {
         return Vec::new();
     }
+
     let spec = &template["spec"];
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     let containers = lists.into_iter().flat_map(|list| meta::list_at(spec, &[list])).collect();
     let pod = Pod { template, spec, containers, standard };
+
     let restricted = |minor: u32| standard.level == Level::Restricted && standard.since(minor);
     let is_linux = !(standard.since(25) && spec["os"]["name"] == "windows");
     // In a user namespace root is not the node's root (KEP-127).
     let has_own_users = standard.since(35) && spec["hostUsers"] == false;
+
     type Control<'a> = fn(&Pod<'a>) -> Option<Violation>;
     // Where a restricted control is stricter, it replaces the baseline one.
     let controls: [(bool, Control<'_>); 19] = [
@@ -97,6 +100,7 @@ pub(super) fn violations(template: &Value, standard: Standard) -> Vec<Violation>
         (restricted(23) && !has_own_users, Pod::run_as_user),
         (restricted(19) && is_linux, Pod::restricted_seccomp),
     ];
+
     controls.into_iter().filter(|(applies, _)| *applies).filter_map(|(_, control)| control(&pod)).collect()
 }
 
@@ -229,7 +233,8 @@ impl<'a> Pod<'a> {
             let ports = meta::list_at(container, &["ports"]).iter().filter_map(|port| port["hostPort"].as_i64());
             ports.filter(|port| *port != 0).map(|port| port.to_string()).collect()
         })?;
-        let (noun, ports) = (plural("hostPort", ports.len()), Vec::from_iter(ports).join(", "));
+        let noun = plural("hostPort", ports.len());
+        let ports = Vec::from_iter(ports).join(", ");
         violation("hostPort", format!("{who} {} {noun} {ports}", uses(&who)))
     }
 
@@ -267,6 +272,7 @@ impl<'a> Pod<'a> {
             !is_allowed(option(context, "type"))
                 || ["user", "role"].iter().any(|name| !option(context, name).is_empty())
         })?;
+
         let types: BTreeSet<_> =
             self.contexts().map(|context| option(context, "type")).filter(|kind| !is_allowed(kind)).collect();
         let types = (!types.is_empty()).then(|| format!("{} {}", plural("type", types.len()), quoted(types)));
@@ -274,6 +280,7 @@ impl<'a> Pod<'a> {
             .into_iter()
             .filter(|name| self.contexts().any(|context| !option(context, name).is_empty()));
         let details: Vec<String> = types.into_iter().chain(set.map(|name| format!("{name} may not be set"))).collect();
+
         violation(
             "seLinuxOptions",
             format!("{who} set forbidden securityContext.seLinuxOptions: {}", details.join("; ")),
@@ -288,13 +295,18 @@ impl<'a> Pod<'a> {
                 format!("{} must not set securityContext.seccompProfile.type to {}", who?, quoted(types)),
             );
         }
+
         let annotations = self.annotations_with(|key, profile| {
             (key == "seccomp.security.alpha.kubernetes.io/pod"
                 || key.starts_with("container.seccomp.security.alpha.kubernetes.io/"))
                 && !(matches!(profile, "runtime/default" | "docker/default") || profile.starts_with("localhost/"))
         });
+        if annotations.is_empty() {
+            return None;
+        }
+
         let detail = format!("forbidden {} {}", plural("annotation", annotations.len()), annotations.join(", "));
-        violation("seccompProfile", detail).filter(|_| !annotations.is_empty())
+        violation("seccompProfile", detail)
     }
 
     /// The containers that have no value of a field, neither their own nor the pod's.
@@ -318,7 +330,11 @@ impl<'a> Pod<'a> {
         let is_allowed =
             |name: &str| SYSCTLS.iter().any(|(known, minor)| *known == name && self.standard.since(*minor));
         let forbidden: Vec<&str> = names.filter(|name| !is_allowed(name)).collect();
-        violation("forbidden sysctls", forbidden.join(", ")).filter(|_| !forbidden.is_empty())
+        if forbidden.is_empty() {
+            return None;
+        }
+
+        violation("forbidden sysctls", forbidden.join(", "))
     }
 
     fn host_process(&self) -> Option<Violation> {

@@ -70,11 +70,13 @@ impl PodSecurity {
         if configuration.kind != "PodSecurityConfiguration" || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
             return Err("expected a PodSecurityConfiguration of pod-security.admission.config.k8s.io/v1".into());
         }
+
         let settings = configuration.defaults.unwrap_or_default();
         let is_known = |key: &str| matches!(key.strip_suffix("-version").unwrap_or(key), "enforce" | "audit" | "warn");
         if let Some(unknown) = settings.keys().find(|key| !is_known(key)) {
             return Err(format!("defaults.{unknown}: unknown field"));
         }
+
         let setting = |name: &str| settings.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let (defaults, errors) = Policy::default().overridden(setting);
         match errors.first() {
@@ -106,13 +108,15 @@ impl PodSecurity {
         object: &Value,
         enforces: bool,
     ) -> Result<(), Status> {
-        let (request, exemptions) = (&attributes.request, &self.exemptions);
+        let request = &attributes.request;
+        let exemptions = &self.exemptions;
         let annotate =
             |key: &str, value: &str| attributes.recorder.annotate(format!("pod-security.kubernetes.io/{key}"), value);
         let Some(template) = (if enforces { Some(object) } else { pod_template(object).map(|(template, _)| template) })
         else {
             return Ok(());
         };
+
         let exempt = [
             ("namespace", lists(&exemptions.namespaces, request.namespace)),
             ("user", lists(&exemptions.usernames, &request.ctx.user.name)),
@@ -122,9 +126,12 @@ impl PodSecurity {
             annotate("exempt", reason);
             return Ok(());
         }
+
+        // A pod that was admitted is checked again only if its images change.
         if enforces && request.old.is_some_and(|old| images(old) == images(object)) {
             return Ok(());
         }
+
         let Some(namespace) = snapshot.get("", "namespaces", "", request.namespace) else {
             let why = format!("failed to lookup namespace {:?}", request.namespace);
             return if enforces { Err(Status::internal_error(&why)) } else { Ok(()) };
@@ -133,6 +140,7 @@ impl PodSecurity {
         if !errors.is_empty() {
             annotate("error", &format!("Failed to parse policy: {}", xebec_api::field::aggregate(&errors)));
         }
+
         if let Some(violated) = violated(template, policy.audit) {
             annotate("audit-violations", &format!("would violate {violated}"));
         }
@@ -153,14 +161,17 @@ impl PodSecurity {
     }
 
     fn namespace(&self, snapshot: &dyn Snapshot, attributes: &Attributes<'_>, namespace: &Value) -> Result<(), Status> {
-        let (name, (policy, errors)) = (meta::name(namespace), self.defaults.of_namespace(namespace));
+        let name = meta::name(namespace);
+        let (policy, errors) = self.defaults.of_namespace(namespace);
         let before = attributes.request.old.map(|old| self.defaults.of_namespace(old));
         // Labels that were invalid before may stay as they are.
         if !errors.is_empty() && before.as_ref().is_none_or(|(_, old_errors)| *old_errors != errors) {
             return Err(Status::invalid(&GroupKind::new("", "Namespace"), name, &errors));
         }
+
         let tightens = before.as_ref().map(|(old, _)| {
-            let (new, old) = (policy.enforce, old.enforce);
+            let new = policy.enforce;
+            let old = old.enforce;
             !new.is_privileged() && (new.minor != old.minor || new.level > old.level)
         });
         if tightens != Some(false) && lists(&self.exemptions.namespaces, name) {
@@ -186,12 +197,14 @@ impl PodSecurity {
     fn existing_violations(&self, snapshot: &dyn Snapshot, namespace: &str, standard: Standard) -> Vec<String> {
         let mut pods = snapshot.list("", "pods", namespace);
         pods.retain(|pod| !self.has_exempt_runtime(pod));
+
         // Replicas are alike, so the first pod of each controller is checked before all others.
         let mut controllers = std::collections::HashSet::new();
         let (mut pods, replicas): (Vec<&Arc<Value>>, Vec<&Arc<Value>>) = pods
             .iter()
             .partition(|pod| meta::controller_of(pod).is_none_or(|owner| controllers.insert(owner.uid.to_owned())));
         pods.extend(replicas);
+
         let mut by_reasons: HashMap<String, Vec<&str>> = HashMap::new();
         for pod in pods.iter().take(CHECKED_PODS_MAX) {
             let reasons = violations(pod, standard).into_iter().map(|violation| violation.reason);
@@ -199,6 +212,7 @@ impl PodSecurity {
                 by_reasons.entry(reasons).or_default().push(meta::name(pod));
             }
         }
+
         let describe =
             |(reasons, names): (String, Vec<&str>)| match (names.iter().min().unwrap_or(&""), names.len() - 1) {
                 (first, 0) => format!("{first}: {reasons}"),
@@ -207,6 +221,7 @@ impl PodSecurity {
             };
         let mut warnings: Vec<String> = by_reasons.into_iter().map(describe).collect();
         warnings.sort_unstable();
+
         let heading = (!warnings.is_empty()).then(|| {
             format!("existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{standard}\"")
         });

@@ -72,26 +72,29 @@ impl Policy {
         ] {
             if let Some(text) = setting(mode) {
                 let level = LEVELS.into_iter().find(|(name, _)| *name == text).map(|(_, level)| level);
-                errors.extend(
-                    level.is_none().then(|| (mode.to_owned(), "must be one of privileged, baseline, restricted")),
-                );
+                if level.is_none() {
+                    errors.push((mode.to_owned(), "must be one of privileged, baseline, restricted"));
+                }
                 standard.level = level.unwrap_or(fallback);
             }
+
             let key = format!("{mode}-version");
             if let Some(text) = setting(&key) {
                 let minor = text.strip_prefix("v1.").and_then(|digits| digits.parse::<u32>().ok());
                 standard.minor = minor.filter(|minor| text == format!("v1.{minor}"));
-                errors.extend(
-                    (standard.minor.is_none() && text != "latest").then_some((key, "must be \"latest\" or \"v1.x\"")),
-                );
+                if standard.minor.is_none() && text != "latest" {
+                    errors.push((key, "must be \"latest\" or \"v1.x\""));
+                }
             }
         }
+
         (self, errors)
     }
 
     /// The policy of a namespace with these defaults, and what is wrong with its labels.
     pub fn of_namespace(self, namespace: &Value) -> (Self, Vec<Error>) {
         let (mut policy, errors) = self.overridden(|name| label(namespace, name));
+
         // Workloads are not rejected, only their pods: a warning tells their writer what will be.
         let enforces = label(namespace, "enforce").is_some() && !errors.iter().any(|(name, _)| name == "enforce");
         if enforces && label(namespace, "warn").is_none() && policy.enforce.level > policy.warn.level {
@@ -100,6 +103,7 @@ impl Policy {
                 policy.warn.minor = policy.enforce.minor;
             }
         }
+
         let error = |(name, why): (String, &str)| {
             let path = Path::new("metadata.labels").key(&format!("{LABEL_PREFIX}{name}"));
             Error::invalid(&path, label(namespace, &name).unwrap_or(""), why)

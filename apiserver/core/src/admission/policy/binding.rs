@@ -48,8 +48,10 @@ impl MatchResources {
         if target.is_none() || matching("excludeResourceRules").is_some() {
             return Ok(None);
         }
-        let is_selected = self.selectors.as_ref()?.matches(snapshot, attributes, object);
-        is_selected.map(|is_selected| target.filter(|_| is_selected)).map_err(|status: Status| status.message)
+
+        let selectors = self.selectors.as_ref()?;
+        let is_selected = selectors.matches(snapshot, attributes, object).map_err(|status: Status| status.message)?;
+        Ok(if is_selected { target } else { None })
     }
 }
 
@@ -110,6 +112,7 @@ impl Binding {
             (true, stated) | (false, stated @ "") => stated,
             (false, _) => return Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".into()),
         };
+
         match (meta::str_at(reference, &["name"]), reference.get("selector").filter(|selector| !selector.is_null())) {
             ("", None) => Err("one of name or selector must be provided".into()),
             ("", Some(selector)) => match LabelSelector::from_object(selector) {

@@ -58,11 +58,14 @@ impl Policy {
         let spec = &policy["spec"];
         let list = |key: &str| meta::list_at(spec, &[key]).iter();
         let param_kind = param_kind(spec);
+
         let mut for_messages = environment(object, param_kind.as_ref().map(|_| params));
         let mut environment = with_authorizer(for_messages.clone());
         if list("mutations").len() > 0 {
             environment = Mutation::with_constructors(environment);
         }
+
+        // Each variable is declared after it is compiled, so it can refer only to earlier ones.
         let mut variables = Variables::new();
         for variable in list("variables") {
             let name = meta::str_at(variable, &["name"]);
@@ -72,6 +75,7 @@ impl Policy {
             for_messages.declare_policy_variable(name, declared);
             variables.insert(name.to_owned(), program);
         }
+
         let annotation = |annotation: &Value| {
             let source = meta::str_at(annotation, &["valueExpression"]);
             let key = meta::str_at(annotation, &["key"]).to_owned();

@@ -32,8 +32,10 @@ impl MatchConditions {
     /// # Errors
     /// The authorization check that a condition needs.
     pub fn evaluate(&self, inputs: &Inputs<'_>, decisions: &AccessDecisions) -> Evaluated<Result<bool, String>> {
-        let (resource, budget) = (inputs.request_resource(), Budget::new(MATCH_CONDITIONS_COST_MAX));
+        let resource = inputs.request_resource();
+        let budget = Budget::new(MATCH_CONDITIONS_COST_MAX);
         let activation = inputs.activation(&resource, decisions);
+
         let mut errors = Vec::new();
         for condition in &self.0 {
             match condition.is_true(&activation, &budget)? {
@@ -43,6 +45,7 @@ impl MatchConditions {
                 Err(failure) => errors.push(failure.message),
             }
         }
+
         Ok(match errors.len() {
             0 => Ok(true),
             1 => Err(errors.remove(0)),

@@ -31,6 +31,7 @@ fn request_type() -> Type {
         ("groups", Type::list(Type::String)),
         ("extra", Type::map(Type::String, Type::list(Type::String))),
     ];
+
     let fields = [
         ("kind", kind.clone()),
         ("resource", resource.clone()),
@@ -54,6 +55,7 @@ fn struct_type(of: &'static schema::Type, enclosing: &mut Vec<&'static str>) -> 
     if of.special.is_some() || enclosing.contains(&of.name) {
         return Type::Dyn;
     }
+
     enclosing.push(of.name);
     let fields = of.json_fields().into_iter().map(|field| {
         let element = match field.element {
@@ -70,6 +72,7 @@ fn struct_type(of: &'static schema::Type, enclosing: &mut Vec<&'static str>) -> 
         };
         (field.name, declared)
     });
+
     let object = Type::object(of.name, fields);
     enclosing.pop();
     object

@@ -72,7 +72,11 @@ impl Expression {
     /// The compile error of the expression, which is the field at `path`. That it is missing is reported with the
     /// other required fields.
     pub(super) fn error(&self, path: &Path) -> Option<Error> {
-        let error = self.program.as_ref().err().filter(|_| !self.source.is_empty())?;
+        if self.source.is_empty() {
+            return None;
+        }
+
+        let error = self.program.as_ref().err()?;
         Some(Error::invalid(path, self.source.as_str(), error.to_string()))
     }
 

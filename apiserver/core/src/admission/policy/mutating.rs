@@ -65,8 +65,10 @@ impl Policy {
         inputs: &Inputs<'_>,
         decisions: &AccessDecisions,
     ) -> Evaluated<Result<Patch, String>> {
-        let (resource, budget) = (inputs.request_resource(), Budget::default());
+        let resource = inputs.request_resource();
+        let budget = Budget::default();
         let activation = inputs.activation(&resource, decisions).with_variables(&self.variables);
+
         let patch = mutation.expression.evaluate(&activation, &budget, |value| {
             match (value.to_json(&budget)?, mutation.is_json_patch) {
                 (Value::Array(operations), true) => Ok(Patch::Json(operations)),
@@ -103,9 +105,11 @@ impl Patch {
             Self::ApplyConfiguration(configuration) => return merge_configuration(target, object, configuration),
             Self::Json(operations) => operations,
         };
+
         let apply_first = |count: usize| json_patch(object, &Value::Array(operations[..count].to_vec()));
         apply_first(operations.len()).or_else(|error| {
             if matches!(error, PatchError::DoesNotApply(_)) {
+                // The error does not name the operation, so a binary search over prefixes finds it.
                 let counts: Vec<usize> = (1..operations.len()).collect();
                 let failed = counts.partition_point(|count| apply_first(*count).is_ok());
                 if operations[failed]["op"] == "test" {

@@ -43,6 +43,7 @@ pub fn type_checked_resources(policy: &Value) -> Vec<GroupVersionResource> {
     fn names<'a>(rule: &'a Value, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         meta::list_at(rule, &[key]).iter().filter_map(Value::as_str).filter(|name| !name.contains(['*', '/']))
     }
+
     let rules = meta::list_at(policy, &["spec", "matchConstraints", "resourceRules"]).iter();
     let rules = rules.filter(|rule| names(rule, "apiVersions").next().and(names(rule, "resources").next()).is_some());
     let resources = rules.flat_map(|rule| {
@@ -60,9 +61,11 @@ pub fn type_checked_resources(policy: &Value) -> Vec<GroupVersionResource> {
 pub fn type_checking(policy: &Value, mut kinds: Vec<KindSchema<'_>>, params: Option<KindSchema<'_>>) -> Value {
     kinds.sort_by_key(|kind| (&kind.gvk.group, &kind.gvk.version, &kind.gvk.kind));
     kinds.dedup_by_key(|kind| kind.gvk);
+
     let params = params.map_or(Type::Dyn, KindSchema::cel_type);
     let compile = |kind: &KindSchema<'_>| (kind.gvk.clone(), Policy::compile_for(policy, &kind.cel_type(), &params));
     let compiled: Vec<_> = kinds.iter().take(KINDS_MAX).map(compile).collect();
+
     let warning = |index: usize, field: &str, pick: fn(&Validation) -> Option<&Expression>| {
         let issues = compiled.iter().filter_map(|(gvk, policy)| match &pick(&policy.validations[index])?.program {
             Err(CompileError::Invalid(issues)) => Some(format!("{gvk}: {issues}\n")),
@@ -72,6 +75,7 @@ pub fn type_checking(policy: &Value, mut kinds: Vec<KindSchema<'_>>, params: Opt
         let text = &text[..text.floor_char_boundary(WARNING_BYTES_MAX)];
         (!text.is_empty()).then(|| json!({"fieldRef": format!("spec.validations[{index}].{field}"), "warning": text}))
     };
+
     let warnings = (0..meta::list_at(policy, &["spec", "validations"]).len()).flat_map(|index| {
         let of_expression = warning(index, "expression", |validation| Some(&validation.expression));
         of_expression.into_iter().chain(warning(index, "messageExpression", |one| one.message_expression.as_ref()))

@@ -46,12 +46,15 @@ impl Policy {
         let error = |index, message| (!self.fails_open).then(|| Violation { index, message, reason: String::new() });
         let only_error =
             |message| Ok(Validated { violations: Vec::from_iter(error(0, message)), ..Validated::default() });
+
         match self.conditions.evaluate(inputs, decisions)? {
             Ok(true) => {}
             Ok(false) => return Ok(Validated::default()),
             Err(message) => return only_error(message),
         }
-        let (resource, budget) = (inputs.request_resource(), Budget::default());
+
+        let resource = inputs.request_resource();
+        let budget = Budget::default();
         let activation = inputs.activation(&resource, decisions).with_variables(&self.variables);
         let mut validated = Validated::default();
         for (index, validation) in self.validations.iter().enumerate() {
@@ -65,6 +68,8 @@ impl Policy {
                 Err(Failure { message, .. }) => validated.violations.extend(error(index, message)),
             }
         }
+
+        // Audit annotations have a cost budget of their own.
         let budget = Budget::default();
         for (key, expression) in &self.audit_annotations {
             match expression.evaluate(&activation, &budget, audit_value)? {
@@ -145,10 +150,14 @@ impl Report {
                     "expressionIndex": index, "validationActions": binding.actions}));
             }
         }
+
         for (key, value) in validated.annotations {
             let values = self.annotations.entry(format!("{}/{key}", policy.name)).or_default();
-            values.extend((values.len() < AUDITED_MAX).then_some(value));
+            if values.len() < AUDITED_MAX {
+                values.insert(value);
+            }
         }
+
         if let Some(error) = &validated.annotation_error {
             self.deny(policy, Some(binding), error, "");
         }
@@ -165,6 +174,7 @@ impl Report {
         for (key, values) in self.annotations {
             attributes.recorder.annotate(key, Vec::from_iter(values).join(", "));
         }
+
         let Some((message, reason)) = self.denial else { return Ok(()) };
         let (code, reason) = match reason.as_str() {
             "Unauthorized" => (401, "Unauthorized"),

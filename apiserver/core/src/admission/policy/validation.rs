@@ -12,21 +12,28 @@ pub(crate) fn expression_errors(object: &Value) -> Vec<Error> {
     for (index, webhook) in meta::list_at(object, &["webhooks"]).iter().enumerate() {
         errors.extend(condition_errors(&MatchConditions::compile(webhook), &Path::new("webhooks").index(index)));
     }
-    let (policy, spec) = (Policy::compile(object), Path::new("spec"));
+
+    let policy = Policy::compile(object);
+    let spec = Path::new("spec");
     let item = |list: &str, index: usize| spec.child(list).index(index);
     errors.extend(condition_errors(&policy.conditions, &spec));
+
     for (index, variable) in meta::list_at(object, &["spec", "variables"]).iter().enumerate() {
         let source = meta::str_at(variable, &["expression"]).trim();
-        if let Some(Err(error)) = policy.variables.get(meta::str_at(variable, &["name"])).filter(|_| !source.is_empty())
+        if !source.is_empty()
+            && let Some(Err(error)) = policy.variables.get(meta::str_at(variable, &["name"]))
         {
             errors.push(Error::invalid(&item("variables", index).child("expression"), source, error.to_string()));
         }
     }
+
     for (index, validation) in policy.validations.iter().enumerate() {
-        let (path, message) = (item("validations", index), validation.message_expression.as_ref());
+        let path = item("validations", index);
+        let message = validation.message_expression.as_ref();
         errors.extend(validation.expression.error(&path.child("expression")));
         errors.extend(message.and_then(|message| message.error(&path.child("messageExpression"))));
     }
+
     for (index, (_, value)) in policy.audit_annotations.iter().enumerate() {
         errors.extend(value.error(&item("auditAnnotations", index).child("valueExpression")));
     }
