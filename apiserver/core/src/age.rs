@@ -12,11 +12,15 @@ pub fn human_duration(seconds: i64) -> String {
     if seconds < 0 {
         return "0s".into();
     }
+
     let pair = |big: i64, unit: char, small: i64, small_unit: char| {
         if small == 0 { format!("{big}{unit}") } else { format!("{big}{unit}{small}{small_unit}") }
     };
-    let (minutes, hours) = (seconds / 60, seconds / 3600);
-    let (days, years) = (hours / 24, hours / 24 / 365);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = hours / 24;
+    let years = hours / 24 / 365;
+
     match () {
         () if seconds < 120 => format!("{seconds}s"),
         () if minutes < 10 => pair(minutes, 'm', seconds % 60, 's'),

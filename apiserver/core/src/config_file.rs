@@ -12,13 +12,15 @@ use std::time::Duration;
 pub fn decode<T: DeserializeOwned>(mut document: Value, kind: &str, api_versions: &[&str]) -> Result<T, String> {
     let fields = document.as_object_mut().ok_or_else(|| format!("expected a document of kind {kind}"))?;
     let mut take = |field: &str| fields.remove(field).and_then(|value| value.as_str().map(str::to_owned));
-    let (found_kind, found_version) = (take("kind").unwrap_or_default(), take("apiVersion").unwrap_or_default());
+    let found_kind = take("kind").unwrap_or_default();
+    let found_version = take("apiVersion").unwrap_or_default();
     if found_kind != kind {
         return Err(format!("kind is {found_kind:?}, expected {kind:?}"));
     }
     if !api_versions.contains(&found_version.as_str()) {
         return Err(format!("apiVersion is {found_version:?}, expected one of {api_versions:?}"));
     }
+
     drop_nulls(&mut document);
     serde_json::from_value(document).map_err(|error| without_values(&error.to_string()))
 }
@@ -28,9 +30,15 @@ fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(drop_nulls);
+            for field in fields.values_mut() {
+                drop_nulls(field);
+            }
         }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        Value::Array(items) => {
+            for item in items {
+                drop_nulls(item);
+            }
+        }
         _ => {}
     }
 }

@@ -55,13 +55,15 @@ pub fn kubelet_endpoint(node: &Value, preferred_types: &[impl AsRef<str>]) -> Re
 /// # Errors
 /// 400 if the pod has no IP address that may be proxied to, or no such port.
 pub fn pod_endpoint(pod: &Value, port: &str) -> Result<Endpoint, Status> {
-    let (name, address) = (meta::name(pod), meta::str_at(pod, &["status", "podIP"]));
+    let name = meta::name(pod);
+    let address = meta::str_at(pod, &["status", "podIP"]);
     if address.is_empty() {
         return Err(Status::bad_request(format!("pod {name:?} does not have an IP yet")));
     }
     if !is_global_unicast(address) {
         return Err(Status::bad_request("address not allowed"));
     }
+
     let containers = meta::list_at(pod, &["spec", "containers"]);
     let mut declared = containers.iter().flat_map(|container| meta::list_at(container, &["ports"]));
     let number = match port.parse::<u16>() {
@@ -71,6 +73,7 @@ pub fn pod_endpoint(pod: &Value, port: &str) -> Result<Endpoint, Status> {
             declared.find(|one| meta::str_at(one, &["name"]) == port).and_then(|p| port_at(p, &["containerPort"]))
         }
     };
+
     let port = number.ok_or_else(|| Status::bad_request(format!("pod {name:?} has no port {port:?}")))?;
     Ok(Endpoint { host: address.to_owned(), port, node: non_empty(meta::str_at(pod, &["spec", "nodeName"])) })
 }
@@ -98,12 +101,14 @@ pub fn service_endpoints(service: &Value, slices: &[Value], port: &str) -> Resul
     let Some(port_name) = ports.iter().find(is_meant).map(|one| meta::str_at(one, &["name"])) else {
         return Err(Status::service_unavailable(format!("no service port {port} found for service {name:?}")));
     };
+
     let mut found = Vec::new();
     for slice in slices.iter().filter(|slice| meta::label(slice, "kubernetes.io/service-name") == Some(name)) {
         let slice_port = meta::list_at(slice, &["ports"]).iter().find(|one| meta::str_at(one, &["name"]) == port_name);
         let Some(port) = slice_port.and_then(|one| port_at(one, &["port"])) else { continue };
         found.extend(meta::list_at(slice, &["endpoints"]).iter().filter_map(|one| ready_endpoint(one, port)));
     }
+
     if found.is_empty() {
         return Err(Status::service_unavailable(format!("no endpoints available for service {name:?}")));
     }
@@ -116,7 +121,7 @@ fn ready_endpoint(endpoint: &Value, port: u16) -> Option<ServiceEndpoint> {
     let is_pod = meta::str_at(endpoint, &["targetRef", "kind"]) == "Pod";
     (is_ready && is_global_unicast(address)).then(|| ServiceEndpoint {
         endpoint: Endpoint { host: address.to_owned(), port, node: non_empty(meta::str_at(endpoint, &["nodeName"])) },
-        pod: non_empty(meta::str_at(endpoint, &["targetRef", "name"])).filter(|_| is_pod),
+        pod: if is_pod { non_empty(meta::str_at(endpoint, &["targetRef", "name"])) } else { None },
     })
 }
 

@@ -148,7 +148,8 @@ impl EncryptionConfig {
 
     /// Indexes of the providers of a resource. The first one writes; all of them read. Empty: not encrypted.
     pub fn providers_of(&self, resource: &GroupResource) -> &[usize] {
-        let (group, resource) = (resource.group.as_str(), resource.resource.as_str());
+        let group = resource.group.as_str();
+        let resource = resource.resource.as_str();
         let rules = [(group, resource), (group, "*"), ("*", "*")];
         rules.into_iter().find_map(|(group, resource)| self.rule(group, resource)).unwrap_or_default()
     }
@@ -161,6 +162,7 @@ impl EncryptionConfig {
         if entry.resources.is_empty() || entry.providers.is_empty() {
             return Err("at least one resource and one provider are required".into());
         }
+
         let first = self.providers.len();
         for provider in entry.providers {
             match provider {
@@ -171,6 +173,7 @@ impl EncryptionConfig {
                 ProviderEntry::Kms(kms) => self.add_kms(kms)?,
             }
         }
+
         for name in &entry.resources {
             let (group, resource) = parse_resource(name)?;
             if self.rule(group, "*").or_else(|| self.rule("*", "*")).is_some() {
@@ -182,10 +185,12 @@ impl EncryptionConfig {
     }
 
     fn add_keys(&mut self, algorithm: Algorithm, keys: Vec<Key>) -> Result<(), String> {
-        let (provider, lengths) = (algorithm.name(), algorithm.key_bytes());
+        let provider = algorithm.name();
+        let lengths = algorithm.key_bytes();
         if keys.is_empty() || keys.iter().any(|key| key.name.is_empty()) {
             return Err(format!("{provider}: at least one key is required, and each key needs a name"));
         }
+
         for Key { name, secret } in keys {
             let secret = STANDARD.decode(secret.trim()).ok().filter(|secret| lengths.contains(&secret.len()));
             let secret = secret.ok_or_else(|| {
@@ -201,18 +206,22 @@ impl EncryptionConfig {
         if api_version != "v2" {
             return Err(format!("kms {name:?}: apiVersion must be v2; KMS v1 is not supported"));
         }
+
         let is_taken = self.providers.iter().any(|other| matches!(other, Provider::Kms { name: n, .. } if *n == name));
         if name.is_empty() || name.contains(':') || is_taken {
             return Err(format!("kms {name:?}: the name must be unique, not empty and without ':'"));
         }
+
         let socket = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/'));
         let socket = socket.ok_or_else(|| {
             format!("kms {name:?}: endpoint must be unix:///path/of/a/socket/file or unix:///@abstract")
         })?;
+
         let timeout = timeout.unwrap_or(KMS_TIMEOUT_DEFAULT);
         if timeout.is_zero() {
             return Err(format!("kms {name:?}: timeout must be positive"));
         }
+
         self.providers.push(Provider::Kms { name, socket: socket.to_owned(), timeout });
         Ok(())
     }

@@ -36,6 +36,7 @@ pub fn permit(pod: &Value, budgets: &[Value], ctx: &RequestContext) -> Result<Pe
         "Pending" => return Ok(Permit::WhileUnchanged),
         _ => {}
     }
+
     let selects = |budget: &&Value| {
         let selector = meta::get(budget, &["spec", "selector"]).unwrap_or(&Value::Null);
         LabelSelector::from_object(selector).is_ok_and(|selector| selector.matches(meta::labels(pod)))
@@ -50,6 +51,7 @@ pub fn permit(pod: &Value, budgets: &[Value], ctx: &RequestContext) -> Result<Pe
             return Err(Status::failure(500, "", why));
         }
     };
+
     let ready = meta::list_at(pod, &["status", "conditions"])
         .iter()
         .any(|c| meta::str_at(c, &["type"]) == "Ready" && meta::str_at(c, &["status"]) == "True");
@@ -59,6 +61,7 @@ pub fn permit(pod: &Value, budgets: &[Value], ctx: &RequestContext) -> Result<Pe
     if !ready && (always || healthy_enough) {
         return Ok(Permit::WhileUnchanged);
     }
+
     spend(pod, budget, ctx).map(Permit::Spend)
 }
 
@@ -70,10 +73,12 @@ fn spend(pod: &Value, budget: &Value, ctx: &RequestContext) -> Result<Value, Sta
         let cause = Cause { reason: "DisruptionBudget".into(), message: detail, field: String::new() };
         Err(Status::too_many_requests(message, seconds).with_cause(cause))
     };
+
     if number("observedGeneration") < meta::generation(budget) {
         let why = format!("The disruption budget {name} is still being processed by the server.");
         return refuse(COUNTING_SECONDS, REFUSAL, why);
     }
+
     let forbidden = |why: &str| Err(Status::forbidden(&GroupResource::new("policy", "poddisruptionbudget"), name, why));
     if number("disruptionsAllowed") < 0 {
         return forbidden("pdb disruptions allowed is negative");
@@ -82,15 +87,18 @@ fn spend(pod: &Value, budget: &Value, ctx: &RequestContext) -> Result<Value, Sta
     if unconfirmed.is_some_and(|pods| pods.len() > UNCONFIRMED_MAX) {
         return forbidden("DisruptedPods map too big - too many evictions not confirmed by PDB controller");
     }
+
     if number("disruptionsAllowed") == 0 {
         let failed = meta::list_at(budget, &["status", "conditions"])
             .iter()
             .find(|condition| meta::str_at(condition, &["reason"]) == "SyncFailed");
         let message = failed.map_or(REFUSAL.to_owned(), |c| format!("{REFUSAL} {}", meta::str_at(c, &["message"])));
-        let (desired, current) = (number("desiredHealthy"), number("currentHealthy"));
+        let desired = number("desiredHealthy");
+        let current = number("currentHealthy");
         let why = format!("The disruption budget {name} needs {desired} healthy pods and has {current} currently");
         return refuse(0, &message, why);
     }
+
     let left = number("disruptionsAllowed") - 1;
     let mut updated = budget.clone();
     meta::set(&mut updated, &["status", "disruptionsAllowed"], left.into());

@@ -88,11 +88,13 @@ pub fn value<'a>(object: &'a Value, field: &str) -> Cow<'a, str> {
             None => field.split('.').collect(),
         },
     };
+
     let found = match meta::get(object, &path) {
         // A field path of core events may name the source by either of its two fields.
         None if field == "source" => meta::get(object, &["reportingComponent"]),
         found => found,
     };
+
     match found {
         Some(Value::String(text)) => Cow::Borrowed(text),
         Some(Value::Bool(flag)) => Cow::Owned(flag.to_string()),
@@ -116,7 +118,7 @@ pub fn value<'a>(object: &'a Value, field: &str) -> Cow<'a, str> {
 pub fn check(
     selector: &FieldSelector,
     group: &str,
-    version: &str,
+    _version: &str,
     kind: &str,
     defined: Option<&[String]>,
 ) -> Result<(), String> {
@@ -129,15 +131,12 @@ pub fn check(
         let generic =
             field == "metadata.name" || (field == "metadata.namespace" && (known.is_empty() || !is_cluster_scoped));
         if !generic && !known.contains(&field) && !defined.is_some_and(|defined| defined.iter().any(|d| d == field)) {
-            let prefix = if known.is_empty() && defined.is_none() {
-                format!("{group}/{version}, Kind={kind}")
-            } else {
-                String::new()
-            };
-            return Err(match prefix.as_str() {
-                "" => format!("field label not supported: {field}"),
-                _ => format!("{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\""),
-            });
+            if known.is_empty() && defined.is_none() {
+                return Err(format!(
+                    "{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
+                ));
+            }
+            return Err(format!("field label not supported: {field}"));
         }
     }
     Ok(())

@@ -104,13 +104,16 @@ fn parse_with_schemes(mut document: Value, schemes: &[&str]) -> Result<(Cluster,
         fields.entry("kind").or_insert("Config".into());
     }
     let file: File = config_file::decode(document, "Config", &["v1"])?;
+
     let context = file.contexts.into_iter().find(|context| context.name == file.current_context);
     let context = context.ok_or_else(|| format!("current-context {:?} is not defined", file.current_context))?.context;
+
     let cluster = file.clusters.into_iter().find(|cluster| cluster.name == context.cluster);
     let cluster = cluster.ok_or_else(|| format!("cluster {:?} is not defined", context.cluster))?.cluster;
     if !schemes.iter().any(|scheme| cluster.server.starts_with(scheme)) || cluster.insecure_skip_tls_verify {
         return Err("server must be an https URL, and insecure-skip-tls-verify is not supported".into());
     }
+
     match file.users.into_iter().find(|user| user.name == context.user) {
         Some(user) => Ok((cluster, user.user)),
         None if context.user.is_empty() => Ok((cluster, Credentials::default())),

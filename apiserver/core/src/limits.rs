@@ -105,11 +105,13 @@ pub fn check_object(object: &Value, old: Option<&Value>) -> Result<(), Status> {
             "the object exceeds the limit of {BODY_BYTES_MAX} bytes"
         )));
     }
+
     // Twice a body's counts, since `managedFields` mirror the object.
     check_counts(extent.census, 2)?;
     if extent.depth <= OBJECT_DEPTH_MAX || old.is_some_and(|old| extent.depth <= Extent::of(old).depth) {
         return Ok(());
     }
+
     let content = object.as_object().into_iter().flatten().filter(|(key, _)| *key != "metadata");
     let content_depth = content.map(|(_, value)| Extent::of(value).depth + 1).max().unwrap_or(0);
     if content_depth <= OBJECT_DEPTH_MAX && extent.depth <= STORED_DEPTH_MAX {

@@ -66,10 +66,13 @@ impl LinkRewriter {
     pub fn feed(&mut self, input: &[u8]) -> Vec<u8> {
         let mut buffer = std::mem::take(&mut self.pending);
         buffer.extend_from_slice(input);
-        let (mut rest, mut out) = (buffer.as_slice(), Vec::with_capacity(buffer.len()));
+
+        let mut rest = buffer.as_slice();
+        let mut out = Vec::with_capacity(buffer.len());
         while let Some(consumed) = self.step(rest, &mut out) {
             rest = &rest[consumed..];
         }
+
         self.pending = rest.to_vec();
         out
     }
@@ -103,21 +106,28 @@ impl LinkRewriter {
             }
             (None, _) => rest[1..].iter().position(|byte| *byte == b'<').map_or(rest.len(), |at| at + 1),
         };
+
         out.extend_from_slice(&rest[..copied]);
         Some(copied)
     }
 
     fn tag(&mut self, tag: &Captures<'_>, out: &mut Vec<u8>) -> usize {
-        let (text, mut written) = (&tag[0], 0);
+        let text = &tag[0];
+        let mut written = 0;
         for attribute in ATTRIBUTE.captures_iter(text) {
             let is_url = URL_ATTRIBUTES.iter().any(|name| attribute[1].eq_ignore_ascii_case(name.as_bytes()));
-            let Some(value) = (2..=4).find_map(|group| attribute.get(group)).filter(|_| is_url) else { continue };
+            if !is_url {
+                continue;
+            }
+            let Some(value) = (2..=4).find_map(|group| attribute.get(group)) else { continue };
             let Some(url) = std::str::from_utf8(value.as_bytes()).ok().and_then(|url| self.url(url)) else { continue };
+
             out.extend_from_slice(&text[written..value.start()]);
             out.extend_from_slice(url.as_bytes());
             written = value.end();
         }
         out.extend_from_slice(&text[written..]);
+
         let raw_ends: [&'static [u8]; 3] = [b"</script", b"</style", b"</textarea"];
         self.raw_until = raw_ends.into_iter().find(|end| end[2..].eq_ignore_ascii_case(&tag[1]));
         text.len()

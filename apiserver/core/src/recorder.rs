@@ -41,7 +41,9 @@ impl Recorder {
 
     /// Adds several warnings.
     pub fn warn_all(&self, warnings: impl IntoIterator<Item = String>) {
-        warnings.into_iter().for_each(|warning| self.warn(warning));
+        for warning in warnings {
+            self.warn(warning);
+        }
     }
 
     /// Adds an audit annotation. The first value of a key stays.

@@ -89,6 +89,7 @@ impl Metrics {
                 metadata[field] = value.clone();
             }
         }
+
         let total = total.quantities();
         Self {
             object: json!({"apiVersion": format!("{GROUP}/{VERSION}"), "kind": kind, "metadata": metadata,

@@ -69,20 +69,25 @@ pub fn is_available(api_service: &Value) -> bool {
 /// # Errors
 /// Why it cannot.
 pub fn check_service(reference: &Value, service: Option<&Value>, slices: &[Value]) -> Result<(), Availability> {
-    let (namespace, name) = (meta::str_at(reference, &["namespace"]), meta::str_at(reference, &["name"]));
-    let (port, what) = (meta::i64_at(reference, &["port"]).unwrap_or(443), format!("service/{name} in {namespace:?}"));
+    let namespace = meta::str_at(reference, &["namespace"]);
+    let name = meta::str_at(reference, &["name"]);
+    let port = meta::i64_at(reference, &["port"]).unwrap_or(443);
+    let what = format!("service/{name} in {namespace:?}");
+
     let Some(service) = service else {
         return Err(Availability::failed("ServiceNotFound", format!("{what} is not present")));
     };
     if meta::str_at(service, &["spec", "type"]) == "ExternalName" {
         return Ok(());
     }
+
     let Some(found) = meta::list_at(service, &["spec", "ports"]).iter().find(|one| one["port"] == port) else {
         return Err(Availability::failed("ServicePortError", format!("{what} is not listening on port {port}")));
     };
     if !slices.iter().any(|slice| meta::label(slice, "kubernetes.io/service-name") == Some(name)) {
         return Err(Availability::failed("EndpointsNotFound", format!("cannot find endpointslices for {what}")));
     }
+
     service_endpoints(service, slices, &port.to_string()).map(drop).map_err(|_| {
         let port_name = meta::str_at(found, &["name"]);
         let message = format!("endpointslices for {what} have no addresses with port name {port_name:?}");

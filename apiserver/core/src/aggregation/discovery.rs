@@ -34,6 +34,7 @@ struct Resource {
 pub fn resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, String> {
     let list: ResourceList =
         serde_json::from_slice(body).map_err(|error| format!("not an APIResourceList: {error}"))?;
+
     let mut found: BTreeMap<&str, Value> = BTreeMap::new();
     let mut subresources: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for resource in list.resources.iter().flatten().filter(|resource| !resource.name.is_empty()) {
@@ -42,6 +43,7 @@ pub fn resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, Strin
             "version": or_served(&resource.version, &served.version), "kind": resource.kind});
         let verbs = resource.verbs.as_deref().unwrap_or_default();
         let scope = if resource.namespaced { "Namespaced" } else { "Cluster" };
+
         if let Some((parent, name)) = resource.name.split_once('/') {
             // The custom metrics API has subresources without parents.
             let placeholder = || json!({"resource": parent, "scope": scope, "singularResource": "", "verbs": []});
@@ -52,6 +54,7 @@ pub fn resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, Strin
                 .push(json!({"subresource": name, "responseKind": kind, "verbs": verbs}));
             continue;
         }
+
         let mut entry = json!({"resource": resource.name, "responseKind": kind, "scope": scope,
             "singularResource": resource.singular_name, "verbs": verbs});
         for (key, names) in [("shortNames", &resource.short_names), ("categories", &resource.categories)] {
@@ -61,6 +64,7 @@ pub fn resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, Strin
         }
         found.insert(&resource.name, entry);
     }
+
     let complete = |(name, mut entry): (&str, Value)| {
         if let Some(subresources) = subresources.remove(name) {
             entry["subresources"] = subresources.into();

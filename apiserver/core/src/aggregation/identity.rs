@@ -16,6 +16,7 @@ pub fn identity_headers(user: &User) -> Result<Vec<(String, &str)>, String> {
         let name = format!("x-remote-extra-{}", escape(key));
         headers.extend(values.iter().map(|value| (name.clone(), value.as_str())));
     }
+
     match headers.iter().find(|(_, value)| value.trim() != *value || value.contains(char::is_control)) {
         Some((name, value)) => Err(format!("the identity {value:?} cannot be sent in the header {name}")),
         None => Ok(headers),

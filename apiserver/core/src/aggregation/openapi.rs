@@ -24,8 +24,12 @@ pub fn v2_share(served: &GroupVersion, document: &Value) -> Result<Value, String
         .filter(|(path, _)| path.starts_with(&prefix))
         .map(|(path, item)| (path.clone(), item.clone()))
         .collect();
+
     let mut wanted = Vec::new();
-    paths.values().for_each(|item| references(item, &mut wanted));
+    for item in paths.values() {
+        references(item, &mut wanted);
+    }
+
     let mut share = json!({"paths": paths, "definitions": {}, "parameters": {}});
     while let Some(reference) = wanted.pop() {
         let target = reference.strip_prefix("#/").and_then(|rest| rest.split_once('/'));
@@ -34,6 +38,7 @@ pub fn v2_share(served: &GroupVersion, document: &Value) -> Result<Value, String
         if share[section].get(name).is_some() {
             continue;
         }
+
         let mut value = document[section][name].clone();
         references(&value, &mut wanted);
         if section == "definitions" {
@@ -72,9 +77,15 @@ fn references(value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(map) => {
             found.extend(map.get("$ref").and_then(Value::as_str).map(str::to_owned));
-            map.values().for_each(|below| references(below, found));
+            for below in map.values() {
+                references(below, found);
+            }
         }
-        Value::Array(items) => items.iter().for_each(|below| references(below, found)),
+        Value::Array(items) => {
+            for below in items {
+                references(below, found);
+            }
+        }
         _ => {}
     }
 }
@@ -84,6 +95,7 @@ fn check_schema(schema: &Value) -> Result<(), String> {
     if !schema.is_object() {
         return Err("a schema must be an object".into());
     }
+
     let has_properties = schema.get("properties").is_some();
     match schema.get("$ref") {
         Some(reference) if has_properties || !reference.as_str().is_some_and(|to| to.starts_with("#/definitions/")) => {
@@ -91,12 +103,14 @@ fn check_schema(schema: &Value) -> Result<(), String> {
         }
         _ => {}
     }
+
     match schema.get("type").map(|name| name.as_str().unwrap_or("?")) {
         None | Some("object") => {}
         Some("array") => check_schema(&schema["items"])?,
         Some("string" | "number" | "integer" | "boolean") => {}
         Some(other) => return Err(format!("unknown type {other:?}")),
     }
+
     let additional = schema.get("additionalProperties").filter(|additional| !additional.is_boolean());
     let properties = schema["properties"].as_object().into_iter().flat_map(Map::values);
     properties.chain(additional).try_for_each(check_schema)

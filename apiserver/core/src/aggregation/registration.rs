@@ -87,6 +87,7 @@ pub fn plan(custom: impl IntoIterator<Item = GroupVersion>, existing: &[Value]) 
     let built_in = resource::group_versions().into_iter().map(|served| local(&served, "onstart"));
     let wanted: BTreeMap<String, Value> =
         custom.chain(built_in).map(|object| (meta::name(&object).to_owned(), object)).collect();
+
     let mut changes = Vec::new();
     for object in existing.iter().filter(|object| meta::deletion_timestamp(object).is_none()) {
         let is_synced = meta::label(object, MANAGED_LABEL) == Some("true");
@@ -103,6 +104,7 @@ pub fn plan(custom: impl IntoIterator<Item = GroupVersion>, existing: &[Value]) 
             _ => {}
         }
     }
+
     let present: BTreeSet<&str> = existing.iter().map(meta::name).collect();
     let missing = wanted.into_iter().filter(|(name, _)| !present.contains(name.as_str()));
     changes.extend(missing.map(|(_, object)| Change::Create(object)));

@@ -22,10 +22,13 @@ pub struct Event {
 impl Event {
     /// The event of a request that arrived at `received`. `fields` has `auditID`, `requestURI`, `sourceIPs` and `userAgent`.
     pub fn new(policy: RequestPolicy, info: &RequestInfo, user: &User, received: Timestamp, mut fields: Value) -> Self {
-        (fields["kind"], fields["apiVersion"]) = (json!("Event"), json!("audit.k8s.io/v1"));
-        (fields["level"], fields["user"]) = (json!(policy.level), user.to_user_info());
+        fields["kind"] = json!("Event");
+        fields["apiVersion"] = json!("audit.k8s.io/v1");
+        fields["level"] = json!(policy.level);
+        fields["user"] = user.to_user_info();
         fields["verb"] = json!(if info.is_resource { info.verb.as_str() } else { &info.method_verb });
         fields["requestReceivedTimestamp"] = json!(time::format_micro_time(received));
+
         let mut event = Self { policy, received, fields };
         if info.is_resource {
             event.add_to_object_ref([
@@ -84,10 +87,12 @@ impl Event {
     /// Records a failure. `has_read_body` says whether the handler got as far as the request's body.
     pub fn set_failure(&mut self, status: &Status, has_read_body: bool) {
         self.set_response_object(status.to_value());
+
         let resource = meta::str_at(&self.fields, &["objectRef", "resource"]);
         // Decoding, validation and admission errors may quote the body.
         let may_quote_credentials =
             has_read_body && self.policy.level < Level::Request && CREDENTIAL_RESOURCES.contains(&resource);
+
         let mut recorded = status.to_value();
         if let Some(fields) = recorded.as_object_mut() {
             fields.retain(|field, _| match field.as_str() {
@@ -105,7 +110,8 @@ impl Event {
             return None;
         }
         let at = if stage == Stage::RequestReceived { self.received } else { now };
-        (self.fields["stage"], self.fields["stageTimestamp"]) = (json!(stage), json!(time::format_micro_time(at)));
+        self.fields["stage"] = json!(stage);
+        self.fields["stageTimestamp"] = json!(time::format_micro_time(at));
         if !annotations.is_empty() {
             self.fields["annotations"] = json!(annotations);
         }
@@ -129,11 +135,17 @@ impl Event {
                     metadata.remove("managedFields");
                 }
             };
+
             omit(&mut object);
-            object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten().for_each(omit);
+            for item in object.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+                omit(item);
+            }
             let rows = object.get_mut("rows").and_then(Value::as_array_mut).into_iter().flatten();
-            rows.filter_map(|row| row.get_mut("object")).for_each(omit);
+            for item in rows.filter_map(|row| row.get_mut("object")) {
+                omit(item);
+            }
         }
+
         self.fields[field] = object;
     }
 }

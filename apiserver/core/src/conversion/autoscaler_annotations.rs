@@ -33,6 +33,7 @@ pub(super) fn text(value: &Value) -> String {
         currentAverageUtilization targetValue currentValue targetAverageValue currentAverageValue selector averageValue \
         container lastTransitionTime reason message matchLabels matchExpressions ScaleUp ScaleDown \
         StabilizationWindowSeconds SelectPolicy Policies Type Value PeriodSeconds";
+
     match value {
         Value::Object(map) => {
             let mut entries: Vec<_> = map.iter().collect();
@@ -74,14 +75,19 @@ fn metric(metric: &Value, side: &str, to_v2: bool) -> Value {
             converted[kind] = source.clone();
             continue;
         }
+
         let own = FIELDS.into_iter().filter(|(_, kinds, _)| kinds.contains(&kind.as_str())).map(|(v1, _, v2)| (v1, v2));
-        for (v1, v2) in own.chain(OBJECT_FIELDS.into_iter().filter(|_| kind == "object")) {
+        let of_object = if kind == "object" { &OBJECT_FIELDS[..] } else { &[] };
+        for (v1, v2) in own.chain(of_object.iter().copied()) {
             let v1 = v1.replace('*', side);
-            let (v1, v2): (Vec<&str>, Vec<&str>) =
-                (vec![v1.as_str()], v2.iter().map(|step| if *step == "*" { side } else { *step }).collect());
+            let v1 = vec![v1.as_str()];
+            let v2: Vec<&str> = v2.iter().map(|step| if *step == "*" { side } else { *step }).collect();
             let (from, to) = if to_v2 { (v1, v2) } else { (v2, v1) };
-            meta::get(source, &from).into_iter().for_each(|value| meta::set(&mut converted[kind], &to, value.clone()));
+            if let Some(value) = meta::get(source, &from) {
+                meta::set(&mut converted[kind], &to, value.clone());
+            }
         }
+
         if to_v2 && side == "target" {
             let types = [("averageUtilization", "Utilization"), ("averageValue", "AverageValue")];
             let found =

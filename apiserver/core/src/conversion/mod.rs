@@ -91,13 +91,17 @@ fn store_autoscaler(object: &mut Value) {
         }
     }
     drop_empty_annotations(object);
+
     if let Some(percent) = take(object, "/spec", "targetCPUUtilizationPercentage") {
         let target = json!({"type": "Utilization", "averageUtilization": percent});
         prepend(object, "/spec/metrics", json!({"type": "Resource", "resource": {"name": "cpu", "target": target}}));
     }
+
     // The annotation has all current metrics, that of the CPU too.
     let percent = take(object, "/status", "currentCPUUtilizationPercentage");
-    if let Some(percent) = percent.filter(|_| object.pointer("/status/currentMetrics").is_none()) {
+    if let Some(percent) = percent
+        && object.pointer("/status/currentMetrics").is_none()
+    {
         let current = json!({"averageUtilization": percent, "averageValue": "0"});
         let metric = json!({"type": "Resource", "resource": {"name": "cpu", "current": current}});
         prepend(object, "/status/currentMetrics", metric);
@@ -118,21 +122,25 @@ fn serve_autoscaler(object: &mut Value) {
     if let Some(status) = object.get_mut("status").and_then(Value::as_object_mut) {
         status.entry("currentReplicas").or_insert(0.into());
     }
+
     let target = "/resource/target/averageUtilization";
     if let Some(percent) = take_cpu(object, "/spec/metrics", target) {
         set(object, "/spec/targetCPUUtilizationPercentage", percent);
     }
+
     let current = object["status"]["currentMetrics"].as_array().into_iter().flatten();
     let of_cpu = current.map(|metric| &metric["resource"]).filter(|resource| resource["name"] == "cpu");
     if let Some(percent) = of_cpu.filter_map(|cpu| cpu["current"].get("averageUtilization")).next_back().cloned() {
         set(object, "/status/currentCPUUtilizationPercentage", percent);
     }
+
     for (annotation, path) in AUTOSCALER_ANNOTATIONS {
         let (parent, field) = split(path);
         let Some(value) = take(object, parent, field) else { continue };
         if value.is_null() || value.as_array().is_some_and(Vec::is_empty) {
             continue;
         }
+
         set(object, "/metadata/annotations", Value::Null);
         if let Some(map) = annotations(object) {
             map.insert(

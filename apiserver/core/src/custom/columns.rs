@@ -36,12 +36,14 @@ impl Column {
 
     fn parse(column: &Value) -> Self {
         let text = |key: &str| meta::str_at(column, &[key]).to_owned();
-        let (path, description) = (text("jsonPath"), text("description"));
+        let path = text("jsonPath");
+        let description = text("description");
         let description = if description.is_empty() {
             format!("Custom resource definition column (in JSONPath format): {path}")
         } else {
             description
         };
+
         Self {
             name: text("name"),
             kind: text("type"),

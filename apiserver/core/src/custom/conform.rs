@@ -136,7 +136,9 @@ impl Checker<'_> {
         if !self.afford(path.len() + cost(schema, value)) {
             return Report::default();
         }
+
         let report = self.check_node(schema, value, old, path);
+
         let bytes = |error: &Error| {
             let value_bytes = error.bad_value.as_ref().map_or(0, |value| Extent::of(value).bytes);
             error.field.as_str().len() + error.detail.len() + value_bytes
@@ -158,6 +160,7 @@ impl Checker<'_> {
             report.errors.extend(self.check_values(schema, value, path));
             return report;
         }
+
         self.check_junctions(schema, value, path, &mut report);
         match value {
             Value::String(text) => report.errors.extend(self.check_string(schema, text, path)),
@@ -169,6 +172,7 @@ impl Checker<'_> {
         if value.is_object() {
             self.check_object(schema, value, old, path, &mut report);
         }
+
         report.passed += usize::from(report.errors.is_empty());
         report
     }
@@ -201,6 +205,7 @@ impl Checker<'_> {
         let limits = &schema.limits;
         let length = text.chars().count() as u64;
         let mut errors = Vec::new();
+
         // Of these three, only the first is reported.
         if let Some(max) = limits.length_max.filter(|max| length > *max || limits.is_length_max_negative) {
             errors.push(Error::too_long(&self.place(path), usize::try_from(max).unwrap_or(usize::MAX)));
@@ -214,6 +219,7 @@ impl Checker<'_> {
                 Err(error) => errors.push(Error::forbidden(&self.place(path), format!("pattern not checked: {error}"))),
             }
         }
+
         let of_strings = matches!(schema.type_name.as_str(), "" | "string");
         if of_strings && !limits.format.is_empty() && !formats::holds(&limits.format, text) {
             let message = format!("{path} in body must be of type {}: {text:?}", limits.format);
@@ -227,6 +233,7 @@ impl Checker<'_> {
         let value = number.as_f64().unwrap_or(f64::NAN);
         // Bounds of an integer are integers, too.
         let bound = |bound: f64| if number.is_f64() { bound } else { bound.trunc() };
+
         if schema.type_name == "integer"
             && limits.format == "int32"
             && !(-2_147_483_648.0..2_147_483_648.0).contains(&value)
@@ -236,6 +243,7 @@ impl Checker<'_> {
         if let Some(factor) = limits.multiple_of.map(bound).filter(|factor| *factor > 0.0 && value % factor != 0.0) {
             errors.push(self.invalid(path, number.clone(), &format!("be a multiple of {}", shown(factor))));
         }
+
         if let Some(max) = limits.maximum.map(bound) {
             if limits.exclusive_maximum && value >= max {
                 errors.push(self.invalid(path, number.clone(), &format!("be less than {}", shown(max))));
@@ -243,6 +251,7 @@ impl Checker<'_> {
                 errors.push(self.invalid(path, number.clone(), &format!("be less than or equal to {}", shown(max))));
             }
         }
+
         if let Some(min) = limits.minimum.map(bound) {
             if limits.exclusive_minimum && value <= min {
                 errors.push(self.invalid(path, number.clone(), &format!("be greater than {}", shown(min))));
@@ -260,7 +269,9 @@ impl Checker<'_> {
                 report.absorb(self.check(below, item, was, &format!("{path}[{index}]")));
             }
         }
-        let (limits, count) = (&schema.limits, items.len());
+
+        let limits = &schema.limits;
+        let count = items.len();
         if let Some(min) = limits.items_min.filter(|min| (count as u64) < *min) {
             report.errors.push(self.invalid(path, count, &format!("have at least {min} items")));
         }
@@ -272,7 +283,8 @@ impl Checker<'_> {
 
     fn check_object(&self, schema: &Schema, value: &Value, old: Option<&Value>, path: &str, report: &mut Report) {
         let Some(map) = value.as_object() else { return };
-        let (limits, count) = (&schema.limits, map.len());
+        let limits = &schema.limits;
+        let count = map.len();
         if let Some(min) = limits.properties_min.filter(|min| (count as u64) < *min) {
             report.errors.push(self.invalid(path, count, &format!("have at least {min} properties")));
         }
@@ -280,6 +292,7 @@ impl Checker<'_> {
             let max = usize::try_from(max).unwrap_or(usize::MAX);
             report.errors.push(Error::too_many(&self.place(path), count, max));
         }
+
         if let Additional::Schema(below) = &schema.additional {
             for (key, value) in map.iter().filter(|(key, _)| !schema.properties.contains_key(*key)) {
                 report.absorb(self.check(below, value, old.and_then(|old| old.get(key)), &child(path, path_key(key))));
@@ -290,6 +303,7 @@ impl Checker<'_> {
                 report.absorb(self.check(property, value, old.and_then(|old| old.get(name)), &child(path, name)));
             }
         }
+
         let missing = limits.required.iter().filter(|name| !map.contains_key(*name)).take(ERRORS_MAX);
         report.errors.extend(missing.map(|name| Error::required(&self.place(&format!("{path}.{name}")), "")));
     }
@@ -301,6 +315,7 @@ impl Checker<'_> {
         };
         let nearest = |reports: Vec<Report>| reports.into_iter().reduce(|a, b| if b.passed > a.passed { b } else { a });
         let valid = |reports: &[Report]| reports.iter().filter(|report| report.errors.is_empty()).count();
+
         if !schema.any_of.is_empty() {
             let reports = each(&schema.any_of);
             if valid(&reports) == 0 {
@@ -309,6 +324,7 @@ impl Checker<'_> {
                 report.errors.extend(nearest(reports).into_iter().flat_map(|report| report.errors));
             }
         }
+
         if !schema.one_of.is_empty() {
             let reports = each(&schema.one_of);
             let found = match valid(&reports) {
@@ -324,16 +340,20 @@ impl Checker<'_> {
                 }
             }
         }
+
         if !schema.all_of.is_empty() {
             let reports = each(&schema.all_of);
             let count = valid(&reports);
             let all = count == reports.len();
-            reports.into_iter().for_each(|one| report.absorb(one));
+            for one in reports {
+                report.absorb(one);
+            }
             if !all {
                 let none = if count == 0 { ". None validated" } else { "" };
                 report.errors.push(self.junction(format!("{path:?} must validate all the schemas (allOf){none}")));
             }
         }
+
         if schema.not.as_ref().is_some_and(|not| self.check(not, value, None, path).errors.is_empty()) {
             report.errors.push(self.junction(format!("{path:?} must not validate the schema (not)")));
         }

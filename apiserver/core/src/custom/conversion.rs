@@ -34,16 +34,19 @@ impl ConversionWebhook {
         if meta::str_at(spec, &["conversion", "strategy"]) != "Webhook" {
             return None;
         }
+
         let webhook = &spec["conversion"]["webhook"];
         let mut offered = meta::list_at(webhook, &["conversionReviewVersions"]).iter();
         let api_version =
             |version: &Value| format!("{}/{}", meta::str_at(spec, &["group"]), meta::str_at(version, &["name"]));
         let versions = meta::list_at(spec, &["versions"]).iter().zip(schemas);
         let schemas = versions.filter_map(|(version, schema)| Some((api_version(version), schema.clone()?)));
+
+        let preserves_unknown = meta::bool_at(spec, &["preserveUnknownFields"]);
         Some(Self {
             client_config: webhook["clientConfig"].clone(),
             review_version: offered.find_map(|offered| REVIEW_VERSIONS.into_iter().find(|known| offered == known)),
-            schemas: schemas.filter(|_| !meta::bool_at(spec, &["preserveUnknownFields"])).collect(),
+            schemas: if preserves_unknown { Default::default() } else { schemas.collect() },
         })
     }
 
@@ -113,6 +116,7 @@ impl ConversionReview<'_> {
                 self.objects.len()
             )));
         }
+
         for (index, (object, original)) in converted.iter_mut().zip(&self.objects).enumerate() {
             let invalid =
                 |what: &str, why: String| self.message(&format!("returned invalid {what} at index {index}: {why}"));
@@ -137,11 +141,13 @@ impl ConversionReview<'_> {
         if is_strict && got != expected {
             return Err(format!("expected webhook response of {expected}, got {got}"));
         }
+
         let response = review.get("response").filter(|response| response.is_object()).ok_or("no response provided")?;
         let uid = meta::str_at(response, &["uid"]);
         if is_strict && uid != self.uid {
             return Err(format!("expected response.uid={:?}, got {uid:?}", self.uid));
         }
+
         match (meta::str_at(response, &["result", "status"]), meta::str_at(response, &["result", "message"])) {
             ("Success", _) => Ok(()),
             (status, "") => Err(format!("response.result.status was '{status}', not 'Success'")),
@@ -150,15 +156,18 @@ impl ConversionReview<'_> {
     }
 
     fn check_identity(&self, object: &Value, original: &Value) -> Result<(), String> {
-        let (expected, received) = (self.desired.api_version(), meta::api_version(object));
+        let expected = self.desired.api_version();
+        let received = meta::api_version(object);
         if received != expected {
             return Err(format!("invalid groupVersion (expected {expected}, received {received})"));
         }
         if meta::kind(object) != meta::kind(original) {
             return Err(format!("invalid kind (expected {}, received {})", meta::kind(original), meta::kind(object)));
         }
+
         for (field, what) in [("name", "name"), ("namespace", "namespace"), ("uid", "UID")] {
-            let (was, is) = (meta::str_at(original, &["metadata", field]), meta::str_at(object, &["metadata", field]));
+            let was = meta::str_at(original, &["metadata", field]);
+            let is = meta::str_at(object, &["metadata", field]);
             if was != is {
                 return Err(format!("must have the same {what}: {was} != {is}"));
             }
@@ -172,6 +181,7 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
     let Some(Value::Object(mut returned)) = meta::remove(object, &["metadata"]) else {
         return Err("missing metadata in converted object".into());
     };
+
     object["metadata"] = original["metadata"].clone();
     for field in ["labels", "annotations"] {
         let map = match returned.remove(field) {
@@ -188,6 +198,7 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
         if original["metadata"][field].as_object() == Some(&map) {
             continue;
         }
+
         let path = Path::new("metadata").child(field);
         let errors = if field == "labels" { validate_labels(&map, &path) } else { validate_annotations(&map, &path) };
         meta::metadata_mut(object).insert(field.into(), Value::Object(map));

@@ -53,9 +53,11 @@ pub fn storage_version(definition: &Value) -> Option<&str> {
 impl Definition {
     /// Parses a CRD.
     pub fn parse(definition: &Value) -> Self {
-        let Some(storage_version) = storage_version(definition).filter(|_| is_true(definition, "Established")) else {
+        if !is_true(definition, "Established") {
             return Self::default();
-        };
+        }
+        let Some(storage_version) = storage_version(definition) else { return Self::default() };
+
         let versions = meta::list_at(definition, &["spec", "versions"]);
         let schema = |version: &Value| {
             meta::get(version, &["schema", "openAPIV3Schema"]).map(|schema| Arc::new(Schema::parse(schema)))
@@ -64,9 +66,11 @@ impl Definition {
         let named = |name: &str| versions.iter().position(|version| meta::str_at(version, &["name"]) == name);
         let stored_schema = named(storage_version).and_then(|at| schemas[at].clone());
         let webhook = ConversionWebhook::of_crd(definition, &schemas).map(Arc::new);
+
         let mut read = Self::default();
         for (version, schema) in versions.iter().zip(schemas) {
-            let (stored_schema, conversion_webhook) = (stored_schema.clone(), webhook.clone());
+            let stored_schema = stored_schema.clone();
+            let conversion_webhook = webhook.clone();
             let kind = Arc::new(Kind { schema, stored_schema, conversion_webhook, ..kind(definition, version) });
             if kind.gvk.version == storage_version {
                 read.stored = Some(Arc::clone(&kind));
@@ -91,6 +95,7 @@ fn kind(definition: &Value, version: &Value) -> Kind {
         selector: meta::str_at(scale, &["labelSelectorPath"]).to_owned(),
     });
     let selectable = meta::list_at(version, &["selectableFields"]).iter();
+
     Kind {
         gvk: GroupVersionKind::new(group, meta::str_at(version, &["name"]), name("kind")),
         list_kind: name("listKind"),
@@ -118,8 +123,9 @@ fn warning(definition: &Value, version: &Value) -> String {
     if let Some(text) = version.get("deprecationWarning").and_then(Value::as_str) {
         return text.to_owned();
     }
-    let (group, kind) =
-        (meta::str_at(definition, &["spec", "group"]), meta::str_at(definition, &["spec", "names", "kind"]));
+
+    let group = meta::str_at(definition, &["spec", "group"]);
+    let kind = meta::str_at(definition, &["spec", "names", "kind"]);
     let name = |version: &Value| meta::str_at(version, &["name"]).to_owned();
     let own = name(version);
     let newer = meta::list_at(definition, &["spec", "versions"])
@@ -128,6 +134,7 @@ fn warning(definition: &Value, version: &Value) -> String {
         .map(name)
         .filter(|other| resource::preference(other, &own).is_lt())
         .min_by(|a, b| resource::preference(a, b));
+
     let instead = newer.map(|newer| format!("; use {group}/{newer} {kind}")).unwrap_or_default();
     format!("{group}/{own} {kind} is deprecated{instead}")
 }

@@ -42,6 +42,7 @@ impl JsonPath {
         if text.len() > JSON_PATH_BYTES_MAX {
             return None;
         }
+
         let mut steps = Vec::new();
         let mut rest = text;
         while !rest.is_empty() {
@@ -91,7 +92,8 @@ fn field(text: &str) -> (String, &str) {
 
 /// The offset of the matching `]`; brackets within quotes are skipped.
 fn closing(text: &str) -> Option<usize> {
-    let (mut depth, mut quote) = (0, None);
+    let mut depth = 0;
+    let mut quote = None;
     for (at, c) in text.char_indices() {
         match (c, quote) {
             (c, Some(open)) if c == open => quote = None,
@@ -137,12 +139,14 @@ fn filter(text: &str) -> Option<Filter> {
         ("<", Operator::Less),
         (">", Operator::Greater),
     ];
+
     let Some((left, operator, right)) = operators
         .iter()
         .find_map(|(symbol, operator)| text.split_once(symbol).map(|(left, right)| (left, *operator, right.trim())))
     else {
         return Some(Filter { left: path(text)?, test: None });
     };
+
     let value = match unquoted(right) {
         Some(text) => Value::from(text),
         None => serde_json::from_str(right).ok()?,
@@ -155,11 +159,13 @@ impl Filter {
         let found = self.left.find(value);
         let Some((operator, wanted)) = &self.test else { return !found.is_empty() };
         let Some(found) = found.first() else { return false };
+
         let order = match (found, wanted) {
             (Value::Number(a), Value::Number(b)) => a.as_f64().partial_cmp(&b.as_f64()),
             (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
             (a, b) => (**a == *b).then_some(std::cmp::Ordering::Equal),
         };
+
         match operator {
             Operator::Equal => order.is_some_and(|order| order.is_eq()),
             Operator::NotEqual => order.is_none_or(|order| order.is_ne()),
@@ -178,7 +184,8 @@ impl Step {
             (Self::Index(index), Value::Array(items)) => items.get(place(*index, items.len())).into_iter().collect(),
             (Self::Slice(from, to), Value::Array(items)) => {
                 let bound = |bound: &Option<i64>, otherwise| bound.map_or(otherwise, |at| place(at, items.len()));
-                let (from, to) = (bound(from, 0), bound(to, items.len()).min(items.len()));
+                let from = bound(from, 0);
+                let to = bound(to, items.len()).min(items.len());
                 items.get(from..to).unwrap_or_default().iter().collect()
             }
             (Self::All, Value::Array(items)) => items.iter().collect(),

@@ -88,10 +88,12 @@ impl Kind {
         if !object.is_object() {
             return Err("json: cannot unmarshal into Go value of type map[string]interface {}".into());
         }
+
         let mut unknown = Vec::new();
         // One budget for the metadata of the object and of all that it embeds.
         let budget = Budget::new(Budget::OBJECT);
         metadata::coerce(&mut object, &Path::root(), &mut unknown, &budget)?;
+
         let schema = self.schema.as_deref();
         if !self.preserves_unknown {
             let mut pruned = Unknown::default();
@@ -100,6 +102,7 @@ impl Kind {
             unknown.extend(pruned.paths.into_iter().map(StrictError::UnknownField));
             pruning::drop_nulls(&mut object, schema);
         }
+
         if let Some(schema) = schema {
             metadata::coerce_embedded(&mut object, schema, &Path::root(), &mut unknown, &budget)?;
         }
@@ -153,13 +156,16 @@ impl Kind {
             }
         }
         errors.extend(self.scale.iter().flat_map(|scale| scale_errors(new, scale, is_status)));
+
         let Some(schema) = &self.schema else { return errors };
         errors.extend(lists::embedded(schema, new, &Path::root()));
+
         let duplicates = lists::duplicates(schema, new, &Path::root());
         let were_there = || old.is_some_and(|old| !lists::duplicates(schema, old, &Path::root()).is_empty());
         if !duplicates.is_empty() && !were_there() {
             errors.extend(duplicates);
         }
+
         if schema.has_rules {
             errors.extend(if errors.iter().any(blocks_rules) {
                 let why = "some validation rules were not checked because the object was invalid; correct the existing \
@@ -217,6 +223,7 @@ fn scale_errors(object: &Value, scale: &ScalePaths, is_status: bool) -> Vec<Erro
             },
         }
     }
+
     if let Some(value) = meta::get(object, &steps(&scale.selector)).filter(|value| !value.is_string()) {
         let path = &scale.selector;
         errors.push(Error::invalid(

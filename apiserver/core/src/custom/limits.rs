@@ -32,13 +32,15 @@ pub(super) fn cost_exceeded(path: &Path, what: &str) -> Error {
 pub(crate) fn exceeded_limit(versions: &[Value], path: &Path) -> Option<Error> {
     let budget = Budget::default();
     versions.iter().enumerate().find_map(|(index, version)| {
-        let (path, columns) = (path.index(index), meta::list_at(version, &["additionalPrinterColumns"]));
+        let path = path.index(index);
+        let columns = meta::list_at(version, &["additionalPrinterColumns"]);
         if let Some(column) =
             columns.iter().position(|one| meta::str_at(one, &["jsonPath"]).len() > JSON_PATH_BYTES_MAX)
         {
             let path = path.child("additionalPrinterColumns").index(column).child("jsonPath");
             return Some(Error::too_long(&path, JSON_PATH_BYTES_MAX));
         }
+
         let is_affordable = charge(&Schema::parse(&version["schema"]["openAPIV3Schema"]), &budget);
         (!is_affordable).then(|| cost_exceeded(&path.child("schema"), "compiling patterns and validating defaults"))
     })

@@ -49,8 +49,10 @@ fn visit(
     if errors.len() >= ERRORS_MAX || !is_relevant(schema) {
         return;
     }
+
     check(schema, value, path, errors);
     errors.truncate(ERRORS_MAX);
+
     let is_container = |value: &Value| value.is_array() || value.is_object();
     match (value, &schema.items) {
         (Value::Array(items), Some(below)) => {
@@ -77,11 +79,16 @@ pub(super) fn duplicates(schema: &Schema, value: &Value, path: &Path) -> Vec<Err
 }
 
 fn duplicates_in_list(schema: &Schema, list: &Value, path: &Path, errors: &mut Vec<Error>) {
-    let Some(items) = list.as_array().filter(|_| schema.list_type != ListType::Atomic) else { return };
+    if schema.list_type == ListType::Atomic {
+        return;
+    }
+    let Some(items) = list.as_array() else { return };
+
     let identity = |item: &Value| match &schema.list_type {
         ListType::Map(keys) => keys_of(item, keys),
         _ => item.clone(),
     };
+
     let mut counts: HashMap<Value, usize> = HashMap::new();
     for (index, item) in items.iter().enumerate() {
         let count = counts.entry(identity(item)).or_default();
@@ -120,12 +127,14 @@ fn object_errors(object: &Value, path: &Path) -> Vec<Error> {
             Some(other) => errors.push(Error::invalid(&place, other.clone(), "must be a string")),
         }
     };
+
     text("apiVersion", |text| text.parse::<GroupVersion>().err().map(|error| error.to_string()));
     text("kind", |text| {
         let problems = name_rules::dns_1035_label(&text.to_lowercase());
         let why = "may have mixed case, but should otherwise match: ";
         (!problems.is_empty()).then(|| why.to_owned() + &problems.join(","))
     });
+
     if object.get("metadata").is_some() {
         let mut named = serde_json::json!({"metadata": object["metadata"]});
         if meta::name(&named).is_empty() {

@@ -19,10 +19,12 @@ pub(super) fn coerce(
     budget: &Budget<'_>,
 ) -> Result<(), String> {
     let Some(metadata) = object.get_mut("metadata").filter(|metadata| !metadata.is_null()) else { return Ok(()) };
+
     // The one kind that is nothing but metadata.
     let gvk = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
     let partial = Value::from_iter([("metadata", metadata.take())]);
     let mut decoded = codec::decode_owned_within(&gvk, partial, budget).map_err(|error| error.to_string())?;
+
     let placed = |path: String| at.child(&path).as_str().to_owned();
     unknown.extend(decoded.strict.into_iter().take(ERRORS_MAX.saturating_sub(unknown.len())).map(
         |error| match error {
@@ -30,6 +32,7 @@ pub(super) fn coerce(
             StrictError::DuplicateField(path) => StrictError::DuplicateField(placed(path)),
         },
     ));
+
     let mut metadata = decoded.value["metadata"].take();
     if let Some(map) = metadata.as_object_mut() {
         map.retain(|_, value| !value.is_null());
@@ -55,6 +58,7 @@ pub(super) fn coerce_embedded(
     if schema.embedded && value.is_object() {
         coerce(value, at, unknown, budget)?;
     }
+
     match value {
         Value::Object(map) => {
             for (key, value) in map {

@@ -50,6 +50,7 @@ pub fn settle(definitions: &[Value], now: &str) -> Vec<Value> {
         let key = |d: &Value| (meta::creation_timestamp(d).unwrap_or_default().to_owned(), meta::name(d).to_owned());
         key(a).cmp(&key(b))
     });
+
     let mut changed = Vec::new();
     for index in 0..current.len() {
         let mut settled = current[index].clone();
@@ -80,10 +81,12 @@ fn taken(definition: &Value, all: &[Value], keys: [&str; 2], with_short: bool) -
 fn settle_one(definition: &mut Value, all: &[Value], now: &str) {
     let wanted = definition["spec"]["names"].clone();
     let mut accepted = meta::get(definition, &["status", "acceptedNames"]).cloned().unwrap_or(json!({}));
+
     // Fast path: nearly every CRD already has its names, and there may be a thousand.
     let rivals = if wanted == accepted { &[] } else { all };
     let resources = taken(definition, rivals, ["plural", "singular"], true);
     let kinds = taken(definition, rivals, ["kind", "listKind"], false);
+
     let mut conflict: Option<(&str, String)> = None;
     let in_use = |name: &str| format!("{name:?} is already in use");
     for (key, names, reason) in [
@@ -93,7 +96,8 @@ fn settle_one(definition: &mut Value, all: &[Value], now: &str) {
         ("kind", &kinds, "KindConflict"),
         ("listKind", &kinds, "ListKindConflict"),
     ] {
-        let (wish, own) = (&wanted[key], &accepted[key]);
+        let wish = &wanted[key];
+        let own = &accepted[key];
         let problem = match wish {
             _ if wish == own => None,
             Value::Array(wishes) => {
@@ -111,31 +115,35 @@ fn settle_one(definition: &mut Value, all: &[Value], now: &str) {
             }
             _ => wish.as_str().filter(|wish| names.contains(*wish)).map(in_use),
         };
+
         match problem {
             Some(problem) => conflict = Some((reason, problem)),
             None => set_or_remove(&mut accepted, key, wish),
         }
     }
+
     set_or_remove(&mut accepted, "categories", &wanted["categories"]);
     if meta::get(definition, &["status", "acceptedNames"]) != Some(&accepted) {
         meta::set(definition, &["status", "acceptedNames"], accepted);
     }
-    let is = conflict.is_none();
+
+    let is_accepted = conflict.is_none();
     let (reason, message) = conflict.unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
-    update(definition, "NamesAccepted", is, (reason, &message), now);
-    if is && !is_true(definition, "Established") {
+    update(definition, "NamesAccepted", is_accepted, (reason, &message), now);
+    if is_accepted && !is_true(definition, "Established") {
         update(definition, "Established", true, ("InitialNamesAccepted", "the initial names have been accepted"), now);
     } else if condition(definition, "Established").is_none() {
         update(definition, "Established", false, ("NotAccepted", "not all names are accepted"), now);
     }
+
     if is_protected(meta::str_at(definition, &["spec", "group"])) {
-        let (is, reason, message) = match approval(definition) {
+        let (is_approved, reason, message) = match approval(definition) {
             Ok(message) if message.starts_with("not") => (false, "UnapprovedAnnotation", message),
             Ok(message) => (true, "ApprovedAnnotation", message),
             Err((true, message)) => (false, "MissingAnnotation", message),
             Err((false, message)) => (false, "InvalidAnnotation", message),
         };
-        update(definition, APPROVAL_CONDITION, is, (reason, &message), now);
+        update(definition, APPROVAL_CONDITION, is_approved, (reason, &message), now);
     }
 }
 

@@ -41,11 +41,13 @@ impl Unknown {
 pub(crate) fn prune(value: &mut Value, schema: Option<&Schema>, root: bool, unknown: &mut Unknown) {
     let preserves = schema.is_some_and(|schema| schema.preserves_unknown);
     let is_object = root || schema.is_some_and(|schema| schema.embedded);
+
     match value {
         Value::Object(map) => map.retain(|key, value| {
             if is_object && META_FIELDS.contains(&key.as_str()) {
                 return true;
             }
+
             let known = schema.and_then(|schema| schema.properties.get(key));
             match (known, schema.map(|schema| &schema.additional)) {
                 (Some(property), _) => unknown.within(key, |at| prune(value, Some(property), false, at)),
@@ -95,7 +97,9 @@ pub(super) fn drop_nulls(value: &mut Value, schema: Option<&Schema>) {
         }),
         Value::Array(items) => {
             let below = schema.and_then(|schema| schema.items.as_deref());
-            items.iter_mut().for_each(|item| drop_nulls(item, below));
+            for item in items {
+                drop_nulls(item, below);
+            }
         }
         _ => {}
     }
@@ -132,6 +136,7 @@ impl Defaulter {
         if self.is_full() {
             return;
         }
+
         match value {
             Value::Object(map) => {
                 for name in &schema.defaulted {
@@ -143,6 +148,7 @@ impl Defaulter {
                         map.insert(name.clone(), self.copy(default));
                     }
                 }
+
                 for (key, value) in map {
                     if let Some(below) = schema.field(key) {
                         self.apply_to_child(value, below);
@@ -151,7 +157,9 @@ impl Defaulter {
             }
             Value::Array(items) => {
                 if let Some(below) = &schema.items {
-                    items.iter_mut().for_each(|item| self.apply_to_child(item, below));
+                    for item in items {
+                        self.apply_to_child(item, below);
+                    }
                 }
             }
             _ => {}
@@ -160,8 +168,9 @@ impl Defaulter {
 
     /// A null that the schema does not allow is replaced by the default too.
     fn apply_to_child(&mut self, value: &mut Value, schema: &Schema) {
-        if let Some(default) =
-            schema.default.as_ref().filter(|_| is_disallowed_null(value, Some(schema)) && !self.is_full())
+        if let Some(default) = &schema.default
+            && is_disallowed_null(value, Some(schema))
+            && !self.is_full()
         {
             *value = self.copy(default);
         }

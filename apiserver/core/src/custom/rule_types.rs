@@ -27,8 +27,9 @@ impl Schema {
             // Undeclared fields cannot be named, even where they are preserved.
             ("object", Additional::None) => {
                 let declared = self.properties.iter().map(|(name, property)| (name.as_str(), property.cel_type(false)));
-                let implied = META_FIELDS.into_iter().filter(|_| is_root || self.embedded);
-                let implied = implied.map(|name| (name, if name == "metadata" { Type::Dyn } else { Type::String }));
+                let implied: &[&str] = if is_root || self.embedded { &META_FIELDS } else { &[] };
+                let implied =
+                    implied.iter().map(|&name| (name, if name == "metadata" { Type::Dyn } else { Type::String }));
                 Type::object("object", declared.chain(implied))
             }
             _ => Type::Dyn,
@@ -54,6 +55,7 @@ impl<'s> RuleChecker<'s> {
         let own = self.self_type.get_or_init(|| self.schema.cel_type(self.is_root));
         let old = if is_old_optional { Type::optional(own.clone()) } else { own.clone() };
         let environment = Environment::default().variable("self", own.clone()).variable("oldSelf", old);
+
         Some(match environment.compile(expression, &[if is_rule { Type::Bool } else { Type::String }]) {
             Ok(program) if cost::is_excessive(&program, self.schema, self.cardinality) => {
                 "estimated rule cost exceeds budget by factor of more than 100x (try simplifying the rule, or adding \

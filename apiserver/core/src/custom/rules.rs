@@ -76,11 +76,13 @@ impl Rule {
         if let Some(old) = old {
             activation = activation.with("oldSelf", old);
         }
+
         match compiled.program.evaluate(&activation, budget)?.as_bool() {
             Some(true) => return Ok(None),
             Some(false) => {}
             None => return Err(cel::Error::Evaluation("must evaluate to a bool".into())),
         }
+
         let computed = match compiled.message.as_ref().map(|message| message.evaluate(&activation, budget)) {
             Some(Err(error @ (cel::Error::CostLimit | cel::Error::BudgetExhausted))) => return Err(error),
             Some(Ok(message)) => message.as_str().map(|text| text.trim().to_owned()),
@@ -148,11 +150,13 @@ impl Validator {
         if value.is_null() || !schema.has_rules {
             return ControlFlow::Continue(());
         }
+
         let is_unchanged = subject.old.map_or(is_parent_unchanged, |old| old == value);
         let old = subject.old.filter(|old| !old.is_null());
         for rule in &schema.rules {
             self.apply(rule, &Subject { old, ..subject }, is_unchanged)?;
         }
+
         match (value, &schema.items) {
             (Value::Object(map), _) => {
                 for (key, value) in map {
@@ -181,6 +185,7 @@ impl Validator {
         if let Err(error) = self.budget.charge(1) {
             return ControlFlow::Break(invalid(error.to_string()));
         }
+
         let outcome = match rule.compiled() {
             // A transition rule needs an old value; other rules leave unchanged values alone (KEP-4008).
             Ok(compiled) if compiled.is_transition && subject.old.is_none() && !rule.optional_old => Ok(None),
@@ -188,6 +193,7 @@ impl Validator {
             Ok(compiled) => rule.evaluate(compiled, subject, &self.budget),
             Err(error) => Err(cel::Error::Evaluation(format!("rule compile error: {error}"))),
         };
+
         let name = rule.name();
         self.errors.push(match outcome {
             Ok(None) => return ControlFlow::Continue(()),
@@ -203,6 +209,7 @@ impl Validator {
             }
             Err(error) => invalid(format!("{error} evaluating rule: {name}")),
         });
+
         if self.errors.len() >= ERRORS_MAX {
             return ControlFlow::Break(invalid(format!(
                 "no further validation rules will be run after {ERRORS_MAX} errors"

@@ -102,6 +102,7 @@ impl Limits {
         let count = |key: &str| schema.get(key).and_then(Value::as_i64).map(|count| count.max(0).unsigned_abs());
         let pattern = meta::str_at(schema, &["pattern"]);
         let texts = |key: &str| meta::list_at(schema, &[key]).iter().filter_map(Value::as_str).map(str::to_owned);
+
         Self {
             format: meta::str_at(schema, &["format"]).to_owned(),
             minimum: number("minimum"),
@@ -129,6 +130,7 @@ impl Schema {
         let flag = |key: &str| meta::bool_at(schema, &[key]);
         let list = |key: &str| meta::list_at(schema, &[key]).iter().map(Self::parse).collect::<Vec<_>>();
         let boxed = |key: &str| schema.get(key).filter(|inner| inner.is_object()).map(|s| Box::new(Self::parse(s)));
+
         let properties: BTreeMap<String, Self> = schema
             .get("properties")
             .and_then(Value::as_object)
@@ -141,12 +143,14 @@ impl Schema {
             Some(inner @ Value::Object(_)) => Additional::Schema(Box::new(Self::parse(inner))),
             _ => Additional::None,
         };
+
         let keys = meta::list_at(schema, &["x-kubernetes-list-map-keys"]);
         let list_type = match meta::str_at(schema, &["x-kubernetes-list-type"]) {
             "set" => ListType::Set,
             "map" => ListType::Map(keys.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
             _ => ListType::Atomic,
         };
+
         let rules: Vec<Rule> = meta::list_at(schema, &["x-kubernetes-validations"]).iter().map(Rule::parse).collect();
         let items = boxed("items");
         let any_child = |test: fn(&Self) -> bool| {
@@ -154,6 +158,7 @@ impl Schema {
                 || items.as_deref().is_some_and(test)
                 || properties.values().any(test)
         };
+
         Self {
             type_name: meta::str_at(schema, &["type"]).to_owned(),
             nullable: flag("nullable"),

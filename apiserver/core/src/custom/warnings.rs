@@ -27,11 +27,18 @@ fn collect_formats(schema: &Value, found: &mut BTreeSet<String>) {
     if meta::str_at(schema, &["type"]) == "string" && !format.is_empty() && !formats::is_known(format) {
         found.insert(format.to_owned());
     }
+
     for (key, below) in schema.as_object().into_iter().flatten() {
         match (key.as_str(), below) {
-            ("properties", Value::Object(all)) => all.values().for_each(|schema| collect_formats(schema, found)),
+            ("properties", Value::Object(all)) => {
+                for schema in all.values() {
+                    collect_formats(schema, found);
+                }
+            }
             ("allOf" | "anyOf" | "oneOf", Value::Array(all)) => {
-                all.iter().for_each(|schema| collect_formats(schema, found))
+                for schema in all {
+                    collect_formats(schema, found);
+                }
             }
             ("items" | "additionalProperties" | "not", schema) => collect_formats(schema, found),
             _ => {}

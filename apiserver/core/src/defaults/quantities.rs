@@ -29,11 +29,18 @@ fn round(ty: &Type, value: &mut Value) {
         let Some((field, below)) = ty.field(name).and_then(|field| Some((field, field.element_type()?))) else {
             continue;
         };
+
         match (field.container, below.special, value) {
             (Container::Map, Some(Special::Quantity), Value::Object(amounts)) => {
-                amounts.values_mut().for_each(round_up)
+                for amount in amounts.values_mut() {
+                    round_up(amount);
+                }
             }
-            (Container::List, None, Value::Array(items)) => items.iter_mut().for_each(|item| round(below, item)),
+            (Container::List, None, Value::Array(items)) => {
+                for item in items {
+                    round(below, item);
+                }
+            }
             (Container::One | Container::Pointer, None, value) => round(below, value),
             _ => {}
         }
@@ -41,8 +48,9 @@ fn round(ty: &Type, value: &mut Value) {
 }
 
 fn round_up(amount: &mut Value) {
-    let parsed = amount.as_str().filter(|_| has_tiny_amount(amount)).and_then(|text| text.parse::<Quantity>().ok());
-    if let Some(parsed) = parsed {
+    if has_tiny_amount(amount)
+        && let Some(parsed) = amount.as_str().and_then(|text| text.parse::<Quantity>().ok())
+    {
         *amount = Quantity::from_milli(parsed.milli_value(), parsed.format()).to_string().into();
     }
 }

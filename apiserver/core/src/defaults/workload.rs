@@ -60,17 +60,22 @@ pub fn stateful_set(object: &mut Value) {
     absent(spec, "replicas", 1);
     absent(spec, "revisionHistoryLimit", 10);
     empty(spec, "podManagementPolicy", "OrderedReady");
+
     let strategy = child(spec, "updateStrategy");
     if meta::str_at(strategy, &["type"]).is_empty() {
         strategy["type"] = "RollingUpdate".into();
         child(strategy, "rollingUpdate");
     }
-    if meta::str_at(strategy, &["type"]) == "RollingUpdate" {
-        existing(strategy, "rollingUpdate").into_iter().for_each(|rolling| absent(rolling, "partition", 0));
+    if meta::str_at(strategy, &["type"]) == "RollingUpdate"
+        && let Some(rolling) = existing(strategy, "rollingUpdate")
+    {
+        absent(rolling, "partition", 0);
     }
+
     let retention = child(spec, "persistentVolumeClaimRetentionPolicy");
     empty(retention, "whenDeleted", "Retain");
     empty(retention, "whenScaled", "Retain");
+
     for claim in items(spec, "volumeClaimTemplates") {
         super::persistent_volume_claim(claim);
     }
@@ -91,26 +96,35 @@ pub fn daemon_set(object: &mut Value) {
     if meta::annotation(object, TEMPLATE_GENERATION).is_none() {
         meta::set_annotation(object, TEMPLATE_GENERATION, "0");
     }
+
     let spec = child(object, "spec");
     absent(spec, "revisionHistoryLimit", 10);
+
     let strategy = child(spec, "updateStrategy");
     empty(strategy, "type", "RollingUpdate");
     if meta::str_at(strategy, &["type"]) == "RollingUpdate" {
         let rolling = child(strategy, "rollingUpdate");
         absent(rolling, "maxUnavailable", 1);
     }
+
     // Upstream's internal type has no absent value for these.
     for field in ["maxUnavailable", "maxSurge"] {
-        existing(strategy, "rollingUpdate").into_iter().for_each(|rolling| absent(rolling, field, 0));
+        if let Some(rolling) = existing(strategy, "rollingUpdate") {
+            absent(rolling, field, 0);
+        }
     }
+
     template_spec(spec);
 }
 
 /// A Job.
 pub fn job(object: &mut Value) {
     job_spec(child(object, "spec"), true);
+
     let labels = meta::get(object, &["spec", "template", "metadata", "labels"]).cloned();
-    if let Some(labels) = labels.filter(|_| meta::labels(object).is_none_or(Map::is_empty)) {
+    if let Some(labels) = labels
+        && meta::labels(object).is_none_or(Map::is_empty)
+    {
         meta::set(object, &["metadata", "labels"], labels);
     }
 }
@@ -131,9 +145,13 @@ fn job_spec(spec: &mut Value, counts: bool) {
         let policy = if unset(spec, "podFailurePolicy") { "TerminatingOrFailed" } else { "Failed" };
         absent(spec, "podReplacementPolicy", policy);
     }
+
     for rule in existing(spec, "podFailurePolicy").into_iter().flat_map(|policy| items(policy, "rules")) {
-        items(rule, "onPodConditions").for_each(|pattern| empty(pattern, "status", "True"));
+        for pattern in items(rule, "onPodConditions") {
+            empty(pattern, "status", "True");
+        }
     }
+
     if let Some(spec) = existing(spec, "template") {
         absent(spec, "metadata", Map::new());
         pod_spec(child(spec, "spec"));
@@ -157,7 +175,9 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
     if meta::bool_at(object, &["spec", "manualSelector"]) {
         return;
     }
-    let (uid, name) = (meta::uid(object).to_owned(), meta::name(object).to_owned());
+
+    let uid = meta::uid(object).to_owned();
+    let name = meta::name(object).to_owned();
     for (key, value) in [
         ("batch.kubernetes.io/controller-uid", &uid),
         ("batch.kubernetes.io/job-name", &name),
@@ -166,6 +186,7 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
     ] {
         absent(["spec", "template", "metadata", "labels"].into_iter().fold(&mut *object, child), key, value.as_str());
     }
+
     absent(
         ["spec", "selector", "matchLabels"].into_iter().fold(object, child),
         "batch.kubernetes.io/controller-uid",
@@ -178,7 +199,7 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
 pub fn share_job_labels(job: &mut Value, admitted: &Value) {
     const TEMPLATE_LABELS: [&str; 4] = ["spec", "template", "metadata", "labels"];
     let is_shared = meta::get(admitted, &["metadata", "labels"]) == meta::get(admitted, &TEMPLATE_LABELS);
-    if let Some(labels) = meta::get(job, &TEMPLATE_LABELS).filter(|_| is_shared).cloned() {
+    if is_shared && let Some(labels) = meta::get(job, &TEMPLATE_LABELS).cloned() {
         meta::set(job, &["metadata", "labels"], labels);
     }
 }

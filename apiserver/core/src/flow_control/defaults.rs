@@ -20,6 +20,7 @@ fn priority_levels() -> Vec<Value> {
             "limited": {"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": response}})
     };
     let queue = |queues: u32, hand: u32| json!({"type": "Queue", "queuing": {"queues": queues, "handSize": hand, "queueLengthLimit": 50}});
+
     let levels = [
         ("exempt", json!({"type": "Exempt", "exempt": {"nominalConcurrencyShares": 0, "lendablePercent": 0}})),
         ("catch-all", limited(5, 0, json!({"type": "Reject"}))),
@@ -38,8 +39,10 @@ fn flow_schemas() -> Vec<Value> {
     let user = |name: &str| json!({"kind": "User", "user": {"name": name}});
     let system_accounts =
         json!({"kind": "ServiceAccount", "serviceAccount": {"namespace": "kube-system", "name": "*"}});
-    let (manager, scheduler) = (user("system:kube-controller-manager"), user("system:kube-scheduler"));
+    let manager = user("system:kube-controller-manager");
+    let scheduler = user("system:kube-scheduler");
     let everybody = [group("system:unauthenticated"), group("system:authenticated")];
+
     let resources = |verbs: &[&str], group: &str, resources: &[&str], cluster_scope: bool| {
         let mut rule = json!({"verbs": verbs, "apiGroups": [group], "resources": resources, "namespaces": ["*"]});
         if cluster_scope {
@@ -51,12 +54,14 @@ fn flow_schemas() -> Vec<Value> {
         json!({"subjects": subjects, "resourceRules": [resources(&["*"], "*", &["*"], true)],
             "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}]})
     };
+
     let probes = json!({"subjects": everybody,
         "nonResourceRules": [{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]});
     let elections = json!({"subjects": [manager, scheduler, system_accounts],
         "resourceRules": [resources(&["get", "create", "update"], "coordination.k8s.io", &["leases"], false)]});
     let heartbeats = json!({"subjects": [group("system:nodes")], "resourceRules": [
         resources(&["*"], "", &["nodes", "nodes/status"], true), resources(&["*"], "coordination.k8s.io", &["leases"], false)]});
+
     let schemas = [
         ("exempt", "exempt", 1, "", everything(&[group("system:masters")])),
         ("probes", "exempt", 2, "", probes),
@@ -70,6 +75,7 @@ fn flow_schemas() -> Vec<Value> {
         ("global-default", "global-default", 9900, "ByUser", everything(&everybody)),
         ("catch-all", "catch-all", 10_000, "ByUser", everything(&everybody)),
     ];
+
     let schema = |(name, level, precedence, distinguisher, rule): (&str, &str, u32, &str, Value)| {
         let mut spec =
             json!({"priorityLevelConfiguration": {"name": level}, "matchingPrecedence": precedence, "rules": [rule]});

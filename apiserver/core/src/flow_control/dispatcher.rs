@@ -82,9 +82,11 @@ impl<W> Dispatcher<W> {
         let number = |value: &Value, key: &str| value[key].as_u64().and_then(|number| usize::try_from(number).ok());
         let shares = |level: &Value| number(&part(level), "nominalConcurrencyShares").unwrap_or(0);
         let all_shares = configurations.iter().map(shares).sum::<usize>().max(1);
+
         self.levels.retain(|_, level| !level.queues.is_empty());
         for configuration in configurations {
-            let (spec, nominal) = (part(configuration), (self.seats * shares(configuration)).div_ceil(all_shares));
+            let spec = part(configuration);
+            let nominal = (self.seats * shares(configuration)).div_ceil(all_shares);
             let percent = |key: &str| number(&spec, key).map(|percent| (nominal * percent + 50) / 100);
             let queuing = |key: &str| number(&spec["limitResponse"]["queuing"], key);
             let queues = queuing("queues").unwrap_or(1).clamp(1, QUEUES_MAX);
@@ -97,9 +99,11 @@ impl<W> Dispatcher<W> {
                 hand: queuing("handSize").unwrap_or(1).clamp(1, queues),
                 queue_length: queuing("queueLengthLimit").unwrap_or(0),
             };
+
             let empty = || Level { limits, executing: 0, queues: BTreeMap::new() };
             self.levels.entry(meta::name(configuration).into()).or_insert_with(empty).limits = limits;
         }
+
         self.dispatch()
     }
 
@@ -118,13 +122,17 @@ impl<W> Dispatcher<W> {
         if level.limits.is_exempt {
             return Admitted::Exempt;
         }
-        let (mut state, limits) = (flow, level.limits);
+
+        // Shuffle sharding: a flow always draws the same queues, and joins the shortest.
+        let mut state = flow;
+        let limits = level.limits;
         let hand = (0..limits.hand).map(|_| (next_random(&mut state) % limits.queues as u64) as usize);
         let index =
             hand.min_by_key(|index| level.queues.get(index).map_or(0, |queue| queue.waiting.len())).unwrap_or(0);
         if !has_seat && limits.queue_length == 0 {
             return Admitted::Rejected;
         }
+
         let empty = || Queue { waiting: VecDeque::new(), executing: 0, served_at: 0 };
         let queue = level.queues.entry(index).or_insert_with(empty);
         if has_seat {
@@ -132,6 +140,7 @@ impl<W> Dispatcher<W> {
             level.executing += 1;
             return Admitted::Seated(Seat { level: name, queue: index });
         }
+
         queue.waiting.retain(is_waiting);
         if queue.waiting.len() >= limits.queue_length {
             return Admitted::Rejected;
@@ -173,15 +182,19 @@ impl<W> Dispatcher<W> {
             // A level below its own share goes before one that borrows.
             let next = ready.min_by_key(|(_, level)| level.executing.saturating_sub(level.limits.nominal));
             let Some((name, level)) = next else { return seated };
+
             let waiting = level.queues.iter_mut().filter(|(_, queue)| !queue.waiting.is_empty());
             let Some((index, queue)) = waiting.min_by_key(|(_, queue)| (queue.executing, queue.served_at)) else {
                 return seated;
             };
+
             self.clock += 1;
-            (queue.executing, queue.served_at) = (queue.executing + 1, self.clock);
+            queue.executing += 1;
+            queue.served_at = self.clock;
             level.executing += 1;
-            seated
-                .extend(queue.waiting.pop_front().map(|next| (next, Seat { level: Arc::clone(name), queue: *index })));
+            if let Some(waiter) = queue.waiting.pop_front() {
+                seated.push((waiter, Seat { level: Arc::clone(name), queue: *index }));
+            }
         }
     }
 

@@ -46,6 +46,7 @@ impl Configuration {
                 }
             }
         }
+
         schemas.retain(|schema| level_of(schema, &levels).is_some());
         let order = |schema: &Value| {
             let name = meta::name(schema);
@@ -66,6 +67,7 @@ impl Configuration {
         let schema = self.schemas.iter().find(matches);
         let schema = schema.or_else(|| self.schemas.iter().find(|schema| meta::name(schema) == "catch-all"));
         let schema = schema.expect("the mandatory schemas are always there");
+
         let distinguisher = match meta::str_at(schema, &["spec", "distinguisherMethod", "type"]) {
             "ByUser" => asked.user.name.as_str(),
             "ByNamespace" => asked.namespace,
@@ -73,6 +75,7 @@ impl Configuration {
         };
         let mut hasher = DefaultHasher::new();
         (meta::name(schema), distinguisher).hash(&mut hasher);
+
         let level = level_of(schema, &self.levels).expect("schemas without a level were dropped");
         Classification { schema, level, flow: hasher.finish() }
     }
@@ -98,6 +101,7 @@ fn matches(rule: &Value, asked: &Attributes<'_>) -> bool {
     if !meta::list_at(rule, &["subjects"]).iter().any(|subject| is_subject(subject, asked.user)) {
         return false;
     }
+
     let has = |rule: &Value, key: &str, wanted: &str| {
         meta::list_at(rule, &[key]).iter().any(|one| one == "*" || one == wanted)
     };
@@ -110,6 +114,7 @@ fn matches(rule: &Value, asked: &Attributes<'_>) -> bool {
         return rules
             .any(|one| has(one, "verbs", asked.verb) && meta::list_at(one, &["nonResourceURLs"]).iter().any(covers));
     }
+
     let resource = asked.combined_resource();
     meta::list_at(rule, &["resourceRules"]).iter().any(|one| {
         let in_scope = match asked.namespace {

@@ -39,6 +39,7 @@ pub(super) fn published(definition: &Value, dialect: Dialect, descriptions: &Des
         ];
         Defined { entry, schemas: schemas.into_iter().collect() }
     };
+
     Definition::parse(definition).kinds.iter().map(|kind| one(kind)).collect()
 }
 
@@ -59,9 +60,11 @@ fn entry(kind: &Kind) -> Entry {
         verbs: vec!["get", "patch", "update"],
         schema: schema.to_owned(),
     };
+
     let gvk = &kind.gvk;
     let status = kind.has_status.then(|| sub("status", &gvk.group, &gvk.version, &gvk.kind, &schema));
     let scale = kind.scale.is_some().then(|| sub("scale", "autoscaling", "v1", "Scale", SCALE));
+
     Entry {
         group: gvk.group.clone(),
         version: gvk.version.clone(),
@@ -95,6 +98,7 @@ impl Publisher<'_> {
                 object
             }
         };
+
         object["x-kubernetes-group-version-kind"] = self.types(kind, &kind.gvk.kind);
         if !kind.selectable.is_empty() {
             let fields = kind.selectable.iter().map(|path| json!({ "fieldPath": path }));
@@ -125,6 +129,7 @@ impl Publisher<'_> {
             let text = self.descriptions.of_field(like, field);
             meta::set(schema, &["properties", field], json!({"type": "string", "description": text}));
         }
+
         let text = self.descriptions.of_field(like, "metadata");
         let reference = json!({"$ref": self.dialect.reference(metadata)});
         let mut metadata = match self.dialect {
@@ -148,13 +153,17 @@ impl Publisher<'_> {
             Dialect::V3 if flag(&schema, "x-kubernetes-int-or-string") => unfold(&mut schema),
             Dialect::V3 => {}
         }
+
         let below = schema.get_mut("properties").and_then(Value::as_object_mut);
-        below.into_iter().flat_map(Map::values_mut).for_each(|property| *property = self.converted(property));
+        for property in below.into_iter().flat_map(Map::values_mut) {
+            *property = self.converted(property);
+        }
         for key in ["items", "additionalProperties"] {
             if let Some(inner) = schema.get_mut(key).filter(|inner| inner.is_object()) {
                 *inner = self.converted(inner);
             }
         }
+
         if flag(&schema, "x-kubernetes-embedded-resource") && !(preserves && self.dialect == Dialect::V2) {
             self.add_meta_fields(&mut schema, ANY_KIND, OBJECT_META);
             let mut required = meta::list_at(&schema, &["required"]).to_vec();
@@ -193,6 +202,7 @@ fn simplify(schema: &mut Value, preserves: bool) {
         properties.into_iter().flatten().filter(|(_, p)| nullable(p)).map(|(name, _)| name.as_str().into()).collect();
     let is_null_map = schema.get("additionalProperties").is_some_and(nullable);
     let is_nullable = nullable(schema);
+
     let Some(map) = schema.as_object_mut() else { return };
     for key in ["allOf", "anyOf", "oneOf", "not", "nullable"] {
         map.remove(key);
@@ -204,10 +214,12 @@ fn simplify(schema: &mut Value, preserves: bool) {
         map.remove("items");
         map.remove("properties");
     }
+
     let kind = map.get("type").and_then(Value::as_str).unwrap_or_default();
     if (kind == "array" && !map.contains_key("items")) || (kind == "object" && preserves) {
         map.remove("type");
     }
+
     if let Some(required) = map.get_mut("required").and_then(Value::as_array_mut) {
         required.retain(|name| !may_be_null.contains(name) && !is_null_map);
         if required.is_empty() {

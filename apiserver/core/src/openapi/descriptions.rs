@@ -22,13 +22,14 @@ struct Described {
 }
 
 impl Descriptions {
-    /// Unpacks them.
+    /// Decompresses and indexes the descriptions that `build.rs` embedded.
     pub(crate) fn load() -> Self {
         let mut text = String::new();
         GzDecoder::new(COMPRESSED)
             .take(TEXT_BYTES_MAX)
             .read_to_string(&mut text)
             .expect("build.rs compressed text, and reading memory does not fail");
+
         let mut types: HashMap<String, Described> = HashMap::new();
         let mut current = "";
         for line in text.lines() {
@@ -58,6 +59,7 @@ fn unescape(text: &str) -> String {
     if !text.contains('\\') {
         return text.to_owned();
     }
+
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

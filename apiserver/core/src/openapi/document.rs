@@ -43,6 +43,7 @@ pub fn v3_index<'a>(documents: impl IntoIterator<Item = (&'a str, &'a str)>) -> 
 pub fn v3_document(path: &str, definitions: &[Value]) -> Option<Value> {
     let mut all = group_versions().into_iter().chain(definitions.iter().flat_map(custom::group_versions));
     let served = all.find(|served| base(&served.group, &served.version)[1..] == *path)?;
+
     let descriptions = Descriptions::load();
     let mut builder = Builder::new(Dialect::V3, &descriptions);
     builder.discovery(&served);
@@ -50,8 +51,10 @@ pub fn v3_document(path: &str, definitions: &[Value]) -> Option<Value> {
     for entry in built_in().filter(own) {
         builder.entry(&entry);
     }
+
     let defined = definitions.iter().flat_map(|definition| published(definition, Dialect::V3, &descriptions));
     let schemas = builder.definitions(defined.filter(|defined| own(&defined.entry)));
+
     Some(json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": xebec_api::version::VERSION},
@@ -73,8 +76,10 @@ pub fn v2_document(definitions: &[Value]) -> Value {
     for entry in built_in() {
         builder.entry(&entry);
     }
+
     let defined = definitions.iter().flat_map(|definition| published(definition, Dialect::V2, &descriptions));
     let schemas = builder.definitions(defined);
+
     json!({
         "swagger": "2.0",
         "info": {"title": "Kubernetes", "version": xebec_api::version::VERSION},
@@ -171,6 +176,7 @@ impl<'a> Builder<'a> {
             answer: Answer::Object(schema.to_owned()),
             codes: &[200],
         };
+
         let resources = operation(
             format!("get{prefix}{}APIResources", capitalized(&served.version)),
             "get available resources",
@@ -179,6 +185,7 @@ impl<'a> Builder<'a> {
         );
         let path = base(&served.group, &served.version) + "/";
         self.path(PathItem { path, operations: vec![resources], options: None });
+
         if self.dialect == Dialect::V2 && !served.group.is_empty() {
             let group = operation(format!("get{prefix}APIGroup"), "get information of a group", tag, API_GROUP);
             self.path(PathItem { path: format!("/apis/{}/", served.group), operations: vec![group], options: None });
@@ -192,6 +199,7 @@ impl<'a> Builder<'a> {
             self.roots.extend(operation.body.as_ref().map(|body| body.schema_name().to_owned()));
             value.insert(operation.method.to_owned(), operation.render(self.dialect));
         }
+
         let placeholders = item.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let mut parameters: Vec<Value> = placeholders.map(|name| path_parameter(name, self.dialect)).collect();
         if let Some(options) = &item.options {
@@ -200,6 +208,7 @@ impl<'a> Builder<'a> {
         if !parameters.is_empty() {
             value.insert("parameters".to_owned(), Value::Array(parameters));
         }
+
         self.paths.insert(item.path, Value::Object(value));
     }
 
@@ -217,6 +226,7 @@ impl<'a> Builder<'a> {
             let description = schema["properties"][field.name]["description"].as_str().unwrap_or("");
             option_parameter(field.name, kind, description, self.dialect)
         };
+
         ty.fields.iter().filter(of).map(render).collect()
     }
 }

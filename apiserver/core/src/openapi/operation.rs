@@ -67,6 +67,7 @@ pub(super) struct Operation {
 impl Operation {
     pub(super) fn render(&self, dialect: Dialect) -> Value {
         let mut operation = json!({"description": self.description, "operationId": self.id, "tags": [self.tag]});
+
         let mut parameters: Vec<Value> = self.query.iter().map(|parameter| parameter.render(dialect)).collect();
         if let Some(body) = &self.body {
             match dialect {
@@ -77,6 +78,7 @@ impl Operation {
         if !parameters.is_empty() {
             operation["parameters"] = Value::Array(parameters);
         }
+
         if dialect == Dialect::V2 {
             operation["consumes"] = match &self.body {
                 Some(Body::Patch { strategic, .. }) => json!(patches(*strategic)),
@@ -85,6 +87,7 @@ impl Operation {
             operation["produces"] = json!(self.answer.media_types());
             operation["schemes"] = json!(["https"]);
         }
+
         operation["responses"] = self.responses(dialect);
         if !self.action.is_empty() {
             operation["x-kubernetes-action"] = self.action.into();
@@ -118,6 +121,7 @@ impl Operation {
             };
             responses.insert(code.to_string(), response);
         }
+
         responses.insert("401".to_owned(), json!({"description": "Unauthorized"}));
         Value::Object(responses)
     }

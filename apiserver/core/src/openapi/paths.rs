@@ -70,6 +70,7 @@ pub(super) fn of(entry: &Entry) -> Vec<PathItem> {
         tag: format!("{tag}_{}", entry.version),
         object: if entry.namespaced { format!("Namespaced{}", entry.kind) } else { entry.kind.clone() },
     };
+
     let base = base(&entry.group, &entry.version);
     let scope = if entry.namespaced { "/namespaces/{namespace}" } else { "" };
     let collection = format!("{scope}/{}", entry.plural);
@@ -77,6 +78,7 @@ pub(super) fn of(entry: &Entry) -> Vec<PathItem> {
         item(format!("{base}{collection}"), builder.collection()),
         item(format!("{base}{collection}/{{name}}"), builder.single()),
     ];
+
     let lists = entry.verbs.contains(&"list");
     if entry.namespaced && lists {
         items.push(item(format!("{base}/{}", entry.plural), vec![builder.list(true)]));
@@ -88,6 +90,7 @@ pub(super) fn of(entry: &Entry) -> Vec<PathItem> {
             items.push(item(format!("{base}/watch/{}", entry.plural), vec![builder.watch_list(true)]));
         }
     }
+
     for sub in &entry.subresources {
         let path = format!("{base}{collection}/{{name}}/{}", sub.name);
         let options = sub.kind.ends_with("Options").then(|| sub.kind.clone());
@@ -101,6 +104,7 @@ pub(super) fn of(entry: &Entry) -> Vec<PathItem> {
         let operations = if options.is_some() { builder.connect(sub, false) } else { builder.subresource(sub) };
         items.push(PathItem { path, operations, options });
     }
+
     items.retain(|item| !item.operations.is_empty());
     items
 }
@@ -146,11 +150,15 @@ impl Builder<'_> {
     }
 
     fn collection(&self) -> Vec<Operation> {
-        let (prefix, object, kind) = (&self.prefix, &self.object, &self.entry.kind);
+        let prefix = &self.prefix;
+        let object = &self.object;
+        let kind = &self.entry.kind;
+
         let mut operations = Vec::new();
         if self.has("list") {
             operations.push(self.list(false));
         }
+
         if self.has("create") {
             let schema = self.entry.schema.clone();
             operations.push(Operation {
@@ -166,6 +174,7 @@ impl Builder<'_> {
                 )
             });
         }
+
         if self.has("deletecollection") {
             let name = format!("delete{prefix}Collection{object}");
             let without_watch = LIST.into_iter().filter(|parameter| !parameter.name.to_lowercase().contains("watch"));
@@ -185,7 +194,8 @@ impl Builder<'_> {
     }
 
     fn list(&self, all_namespaces: bool) -> Operation {
-        let (prefix, kind) = (&self.prefix, &self.entry.kind);
+        let prefix = &self.prefix;
+        let kind = &self.entry.kind;
         let name = if all_namespaces {
             format!("list{prefix}{kind}ForAllNamespaces")
         } else {
@@ -199,7 +209,8 @@ impl Builder<'_> {
     }
 
     fn watch_list(&self, all_namespaces: bool) -> Operation {
-        let (prefix, kind) = (&self.prefix, &self.entry.kind);
+        let prefix = &self.prefix;
+        let kind = &self.entry.kind;
         let name = if all_namespaces {
             format!("watch{prefix}{kind}ListForAllNamespaces")
         } else {
@@ -223,9 +234,12 @@ impl Builder<'_> {
     }
 
     fn single(&self) -> Vec<Operation> {
-        let (prefix, object, kind) = (&self.prefix, &self.object, &self.entry.kind);
+        let prefix = &self.prefix;
+        let object = &self.object;
+        let kind = &self.entry.kind;
         let schema = &self.entry.schema;
         let answer = || Answer::Object(schema.clone());
+
         let mut operations = Vec::new();
         if self.has("get") {
             operations.push(self.operation(
@@ -236,15 +250,19 @@ impl Builder<'_> {
                 answer(),
             ));
         }
+
         if self.has("update") {
-            let (name, description) = (format!("replace{prefix}{object}"), format!("replace the specified {kind}"));
+            let name = format!("replace{prefix}{object}");
+            let description = format!("replace the specified {kind}");
             operations.push(self.replacing(self.operation("put", "put", name, description, answer()), schema));
         }
+
         if self.has("patch") {
-            let (name, description) =
-                (format!("patch{prefix}{object}"), format!("partially update the specified {kind}"));
+            let name = format!("patch{prefix}{object}");
+            let description = format!("partially update the specified {kind}");
             operations.push(self.patching(self.operation("patch", "patch", name, description, answer())));
         }
+
         if self.has("delete") {
             operations.push(Operation {
                 query: with(DELETE),
@@ -273,7 +291,9 @@ impl Builder<'_> {
     }
 
     fn subresource(&self, sub: &SubEntry) -> Vec<Operation> {
-        let (prefix, object, kind) = (&self.prefix, &self.object, &self.entry.kind);
+        let prefix = &self.prefix;
+        let object = &self.object;
+        let kind = &self.entry.kind;
         let suffix = capitalized(&sub.name);
         let gvk = Some((sub.group.clone(), sub.version.clone(), sub.kind.clone()));
         let named = |method, action, verb: &str, description: String| Operation {
@@ -286,6 +306,7 @@ impl Builder<'_> {
                 Answer::Object(sub.schema.clone()),
             )
         };
+
         let name = &sub.name;
         let mut operations = Vec::new();
         if sub.verbs.contains(&"get") {
@@ -294,12 +315,14 @@ impl Builder<'_> {
             let answer = if name == "log" { Answer::Text } else { read.answer.clone() };
             operations.push(Operation { query, answer, ..read });
         }
+
         if sub.verbs.contains(&"update") {
             operations.push(self.replacing(
                 named("put", "put", "replace", format!("replace {name} of the specified {kind}")),
                 &sub.schema,
             ));
         }
+
         if sub.verbs.contains(&"patch") {
             operations.push(self.patching(named(
                 "patch",
@@ -308,6 +331,7 @@ impl Builder<'_> {
                 format!("partially update {name} of the specified {kind}"),
             )));
         }
+
         if sub.verbs.contains(&"create") {
             operations.push(Operation {
                 query: with([DRY_RUN, FIELD_MANAGER, FIELD_VALIDATION]),

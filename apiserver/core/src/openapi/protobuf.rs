@@ -94,6 +94,7 @@ fn parameter(parameter: &Value) -> Vec<u8> {
         Some("path") => (4, 5, 19, 22),
         _ => (3, 6, 20, 23),
     };
+
     let fields = [
         ("required", 1, Bool),
         ("in", 2, Text),
@@ -215,7 +216,11 @@ fn put(out: &mut Vec<u8>, number: u64, kind: Type, value: &Value) {
             out.extend(double.as_f64().unwrap_or(0.0).to_le_bytes());
         }
         (Message(encode), _) => put_bytes(out, number, &encode(value)),
-        (Repeated(kind), Value::Array(items)) => items.iter().for_each(|item| put(out, number, *kind, item)),
+        (Repeated(kind), Value::Array(items)) => {
+            for item in items {
+                put(out, number, *kind, item);
+            }
+        }
         _ => {}
     }
 }

@@ -45,12 +45,14 @@ impl<'a> Schemas<'a> {
                 wanted.push(ty);
             }
         }
+
         let mut out = Map::new();
         while let Some(ty) = wanted.pop() {
             let name = self.api_schema.openapi_name(ty.name);
             if out.contains_key(&name) {
                 continue;
             }
+
             out.insert(name, self.schema(ty));
             if ty.special.is_none() {
                 wanted.extend(
@@ -61,6 +63,7 @@ impl<'a> Schemas<'a> {
                 );
             }
         }
+
         if names.contains(PATCH) {
             let description = self.descriptions.of_type(PATCH);
             out.insert(PATCH.to_owned(), described(json!({"type": "object"}), description));
@@ -75,6 +78,7 @@ impl<'a> Schemas<'a> {
         if let Some(special) = ty.special {
             return described(self.special(ty, special), description);
         }
+
         let mut properties = Map::new();
         let mut required: Vec<&str> = Vec::new();
         for field in ty.json_fields() {
@@ -87,6 +91,7 @@ impl<'a> Schemas<'a> {
                 required.push(field.name);
             }
         }
+
         let mut schema = json!({"type": "object"});
         if !properties.is_empty() {
             schema["properties"] = Value::Object(properties);
@@ -94,6 +99,7 @@ impl<'a> Schemas<'a> {
         if !required.is_empty() {
             schema["required"] = json!(required);
         }
+
         if ty.atomic {
             schema["x-kubernetes-map-type"] = json!("atomic");
         }
@@ -106,6 +112,7 @@ impl<'a> Schemas<'a> {
             schema["x-kubernetes-unions"] =
                 json!([{"discriminator": discriminator, "fields-to-discriminateBy": members}]);
         }
+
         described(schema, description)
     }
 
@@ -152,6 +159,7 @@ impl<'a> Schemas<'a> {
             Container::List => json!({"type": "array", "items": self.element(field.element)}),
             Container::Map => json!({"type": "object", "additionalProperties": self.element(field.element)}),
         };
+
         let mut put = |key: &str, value: Value| {
             schema[key] = value;
         };
@@ -170,12 +178,14 @@ impl<'a> Schemas<'a> {
         if let Some(map_type) = field.map_type {
             put("x-kubernetes-map-type", json!(map_type));
         }
+
         if !field.patch_strategies.is_empty() {
             put("x-kubernetes-patch-strategy", json!(field.patch_strategies.join(",")));
         }
         if let Some(key) = field.merge_key {
             put("x-kubernetes-patch-merge-key", json!(key));
         }
+
         if self.dialect == Dialect::V3 {
             if let Some(default) = field.default.and_then(|text| serde_json::from_str(text).ok()) {
                 put("default", default);

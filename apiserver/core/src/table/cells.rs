@@ -108,6 +108,7 @@ fn workload(kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> V
     let status = |key: &str| number(o, &["status", key]);
     let selector = || selector(&o["spec"]["selector"]);
     let ready = || json!(format!("{}/{}", status("readyReplicas"), number(o, &["spec", "replicas"])));
+
     match kind {
         "Deployment" => {
             vec![name, ready(), status("updatedReplicas"), status("availableReplicas"), age, names, images, selector()]
@@ -264,6 +265,7 @@ fn api_service(o: &Value, name: Value, age: Value) -> Vec<Value> {
     } else {
         "Local".into()
     };
+
     let available =
         meta::list_at(o, &["status", "conditions"]).iter().find(|c| meta::str_at(c, &["type"]) == "Available");
     let available = available.map_or_else(
@@ -273,6 +275,7 @@ fn api_service(o: &Value, name: Value, age: Value) -> Vec<Value> {
             (status, reason) => format!("{status} ({reason})"),
         },
     );
+
     vec![name, json!(shown), json!(available), age]
 }
 

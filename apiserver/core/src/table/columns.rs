@@ -27,7 +27,8 @@ pub(super) fn name() -> &'static (Column, String) {
 
 fn parse(text: &'static str) -> Columns {
     let descriptions = Descriptions::load();
-    let (mut columns, mut kind) = (Columns::new(), "");
+    let mut columns = Columns::new();
+    let mut kind = "";
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         match line.strip_prefix("  ") {
             Some(line) => columns.entry(kind).or_default().push(column(line, &descriptions)),
@@ -43,6 +44,7 @@ fn column(line: &'static str, descriptions: &Descriptions) -> (Column, String) {
         "Age" => "Age | | =meta.v1.ObjectMeta.creationTimestamp",
         other => other,
     };
+
     let mut parts = line.splitn(3, '|').map(str::trim);
     let [name, flags, description] = std::array::from_fn(|_| parts.next().unwrap_or(""));
     let flag = |known: &[&str]| flags.split(' ').find(|flag| known.contains(flag));
@@ -52,6 +54,7 @@ fn column(line: &'static str, descriptions: &Descriptions) -> (Column, String) {
         format: flag(&["name"]).unwrap_or(""),
         priority: flag(&["wide"]).is_some().into(),
     };
+
     let description = match description.strip_prefix('=').and_then(|path| path.rsplit_once('.')) {
         Some((ty, field)) => descriptions.of_field(&built_in_schema().openapi_name(ty), field),
         None => description,

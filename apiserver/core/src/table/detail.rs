@@ -37,7 +37,8 @@ fn load_balancer_addresses(o: &Value) -> Vec<&str> {
 
 pub(super) fn service_ports(spec: &Value) -> Value {
     let ports = meta::list_at(spec, &["ports"]).iter().map(|port| {
-        let (number, protocol) = (number(port, &["port"]), meta::str_at(port, &["protocol"]));
+        let number = number(port, &["port"]);
+        let protocol = meta::str_at(port, &["protocol"]);
         match meta::i64_at(port, &["nodePort"]).unwrap_or(0) {
             0 => format!("{number}/{protocol}"),
             node_port => format!("{number}:{node_port}/{protocol}"),
@@ -56,6 +57,7 @@ pub(super) fn node(o: &Value, name: Value, age: Value) -> Vec<Value> {
     if meta::bool_at(o, &["spec", "unschedulable"]) {
         status.push_str(",SchedulingDisabled");
     }
+
     let mut roles: Vec<&str> = meta::labels(o)
         .into_iter()
         .flatten()
@@ -67,6 +69,7 @@ pub(super) fn node(o: &Value, name: Value, age: Value) -> Vec<Value> {
         .collect();
     roles.sort_unstable();
     roles.dedup();
+
     let address = |kind: &str| {
         let found = meta::list_at(o, &["status", "addresses"]).iter().find(|a| meta::str_at(a, &["type"]) == kind);
         or_none(found.map_or("", |a| meta::str_at(a, &["address"])))
@@ -75,6 +78,7 @@ pub(super) fn node(o: &Value, name: Value, age: Value) -> Vec<Value> {
         "" => json!("<unknown>"),
         text => json!(text),
     };
+
     vec![
         name,
         json!(status),
@@ -97,13 +101,16 @@ pub(super) fn event(o: &Value, name: Value, now: Timestamp) -> Vec<Value> {
         Some(series) => (series["lastObservedTime"].as_str(), series["count"].as_i64().unwrap_or(0)),
         None => (first_of(&[&["lastTimestamp"]]).or(first), o["count"].as_i64().unwrap_or(1)),
     };
+
     let object = &o["involvedObject"];
     let target = match meta::str_at(object, &["name"]) {
         "" => meta::kind(object).to_lowercase(),
         name => format!("{}/{name}", meta::kind(object).to_lowercase()),
     };
+
     let component = first_of(&[&["source", "component"], &["reportingComponent"]]).unwrap_or("");
     let host = first_of(&[&["source", "host"], &["reportingInstance"]]);
+
     vec![
         json!(since(last, now)),
         text(o, &["type"]),
@@ -120,17 +127,25 @@ pub(super) fn event(o: &Value, name: Value, now: Timestamp) -> Vec<Value> {
 
 pub(super) fn endpoints(o: &Value) -> Value {
     let subsets = meta::list_at(o, &["subsets"]);
-    let (mut shown, mut count) = (Vec::new(), 0);
+    let mut shown: Vec<String> = Vec::new();
+    let mut count = 0;
     for subset in subsets {
-        let (addresses, ports) = (meta::list_at(subset, &["addresses"]), meta::list_at(subset, &["ports"]));
+        let addresses = meta::list_at(subset, &["addresses"]);
+        let ports = meta::list_at(subset, &["ports"]);
         count += addresses.len() * ports.len().max(1);
+
         let ips = || addresses.iter().map(|address| meta::str_at(address, &["ip"]));
         let with_ports = ports.iter().map(|port| number(port, &["port"])).flat_map(|port| {
             ips().map(move |ip| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") })
         });
-        let bare = ips().filter(|_| ports.is_empty()).map(str::to_owned);
-        shown.extend(with_ports.chain(bare).take(ITEMS_SHOWN - shown.len()));
+        let remaining = ITEMS_SHOWN - shown.len();
+        if ports.is_empty() {
+            shown.extend(ips().map(str::to_owned).take(remaining));
+        } else {
+            shown.extend(with_ports.take(remaining));
+        }
     }
+
     json!(if subsets.is_empty() { NONE.to_owned() } else { with_more(shown.join(","), count, ITEMS_SHOWN) })
 }
 
@@ -176,6 +191,7 @@ pub(super) fn persistent_volume(o: &Value, name: Value, age: Value) -> Vec<Value
     });
     let phase =
         if meta::deletion_timestamp(o).is_some() { "Terminating" } else { meta::str_at(o, &["status", "phase"]) };
+
     vec![
         name,
         json!(amount(&spec["capacity"]["storage"])),
@@ -192,11 +208,13 @@ pub(super) fn persistent_volume(o: &Value, name: Value, age: Value) -> Vec<Value
 }
 
 pub(super) fn persistent_volume_claim(o: &Value, name: Value, age: Value) -> Vec<Value> {
-    let (spec, bound) = (&o["spec"], !meta::str_at(o, &["spec", "volumeName"]).is_empty());
+    let spec = &o["spec"];
+    let bound = !meta::str_at(o, &["spec", "volumeName"]).is_empty();
     let phase =
         if meta::deletion_timestamp(o).is_some() { "Terminating" } else { meta::str_at(o, &["status", "phase"]) };
     let capacity = if bound { amount(&o["status"]["capacity"]["storage"]) } else { String::new() };
     let modes = if bound { access_modes(&o["status"]["accessModes"]) } else { String::new() };
+
     vec![
         name,
         json!(phase),
@@ -231,10 +249,12 @@ pub(super) fn job(o: &Value, now: Timestamp) -> (String, String, String) {
             (None, parallelism) if parallelism > 1 => format!("{succeeded}/1 of {parallelism}"),
             (None, _) => format!("{succeeded}/1"),
         };
+
     let start = time::parse_time(meta::str_at(o, &["status", "startTime"])).ok();
     let end = time::parse_time(meta::str_at(o, &["status", "completionTime"])).ok();
     let duration =
         start.map_or(String::new(), |start| human_duration(end.unwrap_or(now).as_second() - start.as_second()));
+
     let holds = |kind: &str| {
         let conditions = meta::list_at(o, &["status", "conditions"]).iter();
         conditions.into_iter().any(|c| meta::str_at(c, &["type"]) == kind && meta::str_at(c, &["status"]) == "True")
@@ -254,6 +274,7 @@ pub(super) fn job(o: &Value, now: Timestamp) -> (String, String, String) {
     } else {
         "Running"
     };
+
     (state.into(), completions, duration)
 }
 
@@ -274,11 +295,14 @@ fn metric(spec: &Value, status: &Value) -> String {
         "ContainerResource" => "containerResource",
         _ => return "<unknown type>".into(),
     };
-    let (target, current) = (&spec[source]["target"], &status[source]["current"]);
+
+    let target = &spec[source]["target"];
+    let current = &status[source]["current"];
     let pair = |field: &str, unit: &str| {
         let shown = |side: &Value, absent: &str| side.get(field).map_or(absent.to_owned(), |value| plain(value) + unit);
         format!("{}/{}", shown(current, "<unknown>"), shown(target, "<auto>"))
     };
+
     let name = meta::str_at(spec, &[source, "name"]);
     match (source, target.get("averageValue").is_some()) {
         ("pods", _) => pair("averageValue", ""),
@@ -311,6 +335,7 @@ pub(super) fn csr_condition(o: &Value) -> String {
         (_, true) => "Approved",
         _ => "Pending",
     };
+
     let mut shown = verdict.to_owned();
     if has("Failed") {
         shown.push_str(",Failed");

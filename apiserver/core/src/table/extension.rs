@@ -75,14 +75,17 @@ fn param_ref(spec: &Value) -> Value {
 fn go_selector(selector: &Value) -> String {
     let labels = selector["matchLabels"].as_object().into_iter().flatten();
     let labels: String = labels.map(|(key, value)| [key, ": ", value.as_str().unwrap_or(""), ","].concat()).collect();
+
     let requirement = |one: &Value| {
-        let (key, operator) = (meta::str_at(one, &["key"]), meta::str_at(one, &["operator"]));
+        let key = meta::str_at(one, &["key"]);
+        let operator = meta::str_at(one, &["operator"]);
         format!(
             "LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{}],}},",
             strings(&one["values"]).join(" ")
         )
     };
     let requirements: String = meta::list_at(selector, &["matchExpressions"]).iter().map(requirement).collect();
+
     format!(
         "&LabelSelector{{MatchLabels:map[string]string{{{labels}}},MatchExpressions:[]LabelSelectorRequirement{{{requirements}}},}}"
     )

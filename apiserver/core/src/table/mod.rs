@@ -114,6 +114,7 @@ pub fn row(printer: Printer<'_>, object: &Value, now: Timestamp, include: Includ
             row["conditions"] = conditions.into();
         }
     }
+
     row["object"] = match include {
         IncludeObject::None => Value::Null,
         IncludeObject::Object => object.clone(),

@@ -36,7 +36,7 @@ fn restartable(pod: &Value, name: &str) -> bool {
         .any(|c| meta::str_at(c, &["name"]) == name && meta::str_at(c, &["restartPolicy"]) == "Always")
 }
 
-/// Sums a pod up.
+/// The READY, STATUS and RESTARTS columns of `kubectl get pods`.
 pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
     let mut status = match meta::str_at(pod, &["status", "reason"]) {
         "" => meta::str_at(pod, &["status", "phase"]).to_owned(),
@@ -47,8 +47,10 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
     if scheduled.is_some_and(|c| meta::str_at(c, &["reason"]) == "SchedulingGated") {
         status = "SchedulingGated".into();
     }
+
     let mut total = meta::list_at(pod, &["spec", "containers"]).len();
-    let (mut ready, mut restarts) = (0, Restarts::default());
+    let mut ready = 0;
+    let mut restarts = Restarts::default();
     let mut sidecar_restarts = Restarts::default();
     let initializing = initialization(pod, &mut status, &mut restarts, &mut sidecar_restarts, &mut total, &mut ready);
     let initialized = meta::list_at(pod, &["status", "conditions"])
@@ -58,6 +60,7 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
         restarts = sidecar_restarts;
         containers(pod, &mut status, &mut restarts, &mut ready);
     }
+
     if meta::deletion_timestamp(pod).is_some() {
         let lost = meta::str_at(pod, &["status", "reason"]) == "NodeLost";
         let ended = matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed");
@@ -67,6 +70,7 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
             status = "Terminating".into();
         }
     }
+
     let restarts = match restarts.last {
         Some(last) if restarts.count != 0 => {
             format!("{} ({} ago)", restarts.count, human_duration(now.as_second() - last.as_second()))
@@ -90,12 +94,14 @@ fn initialization(
         .iter()
         .filter(|c| meta::str_at(c, &["restartPolicy"]) == "Always")
         .count();
+
     for (i, container) in meta::list_at(pod, &["status", "initContainerStatuses"]).iter().enumerate() {
         restarts.add(container);
         let sidecar = restartable(pod, meta::str_at(container, &["name"]));
         if sidecar {
             sidecar_restarts.add(container);
         }
+
         let terminated = meta::get(container, &["state", "terminated"]).filter(|t| t.is_object());
         let waiting = meta::str_at(container, &["state", "waiting", "reason"]);
         if let Some(terminated) = terminated {
@@ -117,7 +123,8 @@ fn initialization(
 }
 
 fn ended(terminated: &Value) -> String {
-    let (reason, signal) = (meta::str_at(terminated, &["reason"]), meta::i64_at(terminated, &["signal"]).unwrap_or(0));
+    let reason = meta::str_at(terminated, &["reason"]);
+    let signal = meta::i64_at(terminated, &["signal"]).unwrap_or(0);
     match (reason, signal) {
         ("", 0) => format!("ExitCode:{}", meta::i64_at(terminated, &["exitCode"]).unwrap_or(0)),
         ("", signal) => format!("Signal:{signal}"),
@@ -126,7 +133,8 @@ fn ended(terminated: &Value) -> String {
 }
 
 fn containers(pod: &Value, status: &mut String, restarts: &mut Restarts, ready: &mut usize) {
-    let (mut running, mut failure) = (false, None);
+    let mut running = false;
+    let mut failure = None;
     for container in meta::list_at(pod, &["status", "containerStatuses"]).iter().rev() {
         restarts.add(container);
         let waiting = meta::str_at(container, &["state", "waiting", "reason"]);
@@ -143,6 +151,7 @@ fn containers(pod: &Value, status: &mut String, restarts: &mut Restarts, ready: 
             *ready += 1;
         }
     }
+
     // One finished container does not finish a pod whose others run or have failed.
     if status == "Completed" {
         let is_ready = meta::list_at(pod, &["status", "conditions"])
@@ -163,6 +172,7 @@ pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
     let or_none = |text: &str| json!(if text.is_empty() { "<none>" } else { text });
     let first_ip = meta::list_at(pod, &["status", "podIPs"]).first().map_or("", |ip| meta::str_at(ip, &["ip"]));
     let ip = if first_ip.is_empty() { meta::str_at(pod, &["status", "podIP"]) } else { first_ip };
+
     vec![
         meta::name(pod).into(),
         summary.ready.into(),

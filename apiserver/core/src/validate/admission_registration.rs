@@ -28,11 +28,14 @@ checks!(
 );
 
 fn review_versions(webhook: &Cursor<'_>) {
-    let (versions, mut seen) = (webhook.at("admissionReviewVersions"), HashSet::new());
-    versions
-        .items()
-        .filter(|version| !seen.insert(version.str()))
-        .for_each(|version| version.invalid("duplicate version"));
+    let versions = webhook.at("admissionReviewVersions");
+    let mut seen = HashSet::new();
+    for version in versions.items() {
+        if !seen.insert(version.str()) {
+            version.invalid("duplicate version");
+        }
+    }
+
     if !seen.is_empty() && !seen.contains("v1") && !seen.contains("v1beta1") {
         versions.invalid("must include at least one of v1, v1beta1");
     }
@@ -48,12 +51,14 @@ fn client_config(config: &Cursor<'_>) {
 
 fn webhook_url(url: &Cursor<'_>) {
     let invalid = |part: &str, why: &str| url.invalid_as(part, format!("{why}; desired format: https://host[/path]"));
+
     let (rest, fragment) = url.str().split_once('#').unwrap_or((url.str(), ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (scheme, authority) =
         rest.split_once("://").map_or(("", ""), |(s, rest)| (s, rest.split('/').next().unwrap_or("")));
     let host = authority.rsplit('@').next().unwrap_or(authority);
     let port = host.rsplit(']').next().and_then(|end| end.split_once(':')).map_or("", |(_, port)| port);
+
     if url.str().contains(char::is_control) || host.contains(' ') || !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return url.required("url must be a valid URL; desired format: https://host[/path]");
     }
@@ -63,6 +68,7 @@ fn webhook_url(url: &Cursor<'_>) {
     if host.is_empty() {
         invalid("", "host must be specified");
     }
+
     // The user information may hold a password, which stays out of the error.
     for (is_present, shown, why) in [
         (authority.contains('@'), "<value omitted>", "user information is not permitted in the URL"),
@@ -82,12 +88,15 @@ fn service_path(path: &Cursor<'_>) {
     if !path.str().starts_with('/') {
         path.invalid("must start with a '/'");
     }
+
     let segments = path.str().get(1..).unwrap_or("");
     for (index, segment) in segments.strip_suffix('/').unwrap_or(segments).split('/').enumerate() {
         if segment.is_empty() {
             path.invalid(format!("segment[{index}] may not be empty"));
         } else {
-            name_rules::dns_subdomain(segment).iter().for_each(|why| path.invalid(format!("segment[{index}]: {why}")));
+            for why in name_rules::dns_subdomain(segment) {
+                path.invalid(format!("segment[{index}]: {why}"));
+            }
         }
     }
 }
@@ -103,7 +112,10 @@ fn admission_rule(rule: &Cursor<'_>) {
     for (field, noun) in [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions")] {
         lone_wildcard(rule, field, noun);
     }
-    rule.each("apiVersions").chain(rule.each("resources")).for_each(|item| item.require(|_| {}));
+    for item in rule.each("apiVersions").chain(rule.each("resources")) {
+        item.require(|_| {});
+    }
+
     let mut seen = HashSet::new();
     for resource in rule.each("resources") {
         if let Some((parent, subresource)) = resource.str().split_once('/') {
@@ -115,6 +127,7 @@ fn admission_rule(rule: &Cursor<'_>) {
         }
         seen.insert(resource.str());
     }
+
     if seen.contains("*/*") && rule.list("resources").len() > 1 {
         rule.at("resources").invalid("if '*/*' is present, must not specify other resources");
     }
@@ -189,7 +202,9 @@ fn param_ref(reference: &Cursor<'_>) {
     match (reference.get("name"), reference.get("selector")) {
         (None, None) => reference.required("one of name or selector must be specified"),
         (Some(name), Some(selector)) => {
-            [name, selector].iter().for_each(|field| field.forbidden("name and selector are mutually exclusive"));
+            for field in [name, selector] {
+                field.forbidden("name and selector are mutually exclusive");
+            }
         }
         _ => {}
     }
@@ -206,6 +221,7 @@ fn mutation(mutation: &Cursor<'_>) {
         "ApplyConfiguration" => ("applyConfiguration", "jsonPatch"),
         _ => return,
     };
+
     if !mutation.has(own) {
         mutation.at(own).required(format!("must be specified when patchType is {kind}"));
     }
@@ -225,19 +241,25 @@ fn api_service(service: &Cursor<'_>) {
             name.invalid(format!("must be `spec.version+\".\"+spec.group`: {wanted:?}"));
         }
     }
+
     if !spec.has("group") && spec.text("version") != "v1" {
         spec.at("group").required("only v1 may have an empty group and it better be legacy kube");
     }
     formats::optional_subdomain(&spec.at("group"));
+
     let skips = spec.get("insecureSkipTLSVerify");
     if spec.has("service") {
-        skips
-            .filter(|_| spec.has("caBundle"))
-            .iter()
-            .for_each(|skips| skips.invalid("may not be true if caBundle is present"));
+        if spec.has("caBundle")
+            && let Some(skips) = &skips
+        {
+            skips.invalid("may not be true if caBundle is present");
+        }
         return;
     }
-    skips.iter().for_each(|skips| skips.invalid("local APIServices may not have insecureSkipTLSVerify"));
+
+    if let Some(skips) = &skips {
+        skips.invalid("local APIServices may not have insecureSkipTLSVerify");
+    }
     if let Some(bundle) = spec.get("caBundle") {
         let bytes = base64::engine::general_purpose::STANDARD.decode(bundle.str()).map_or(0, |bytes| bytes.len());
         bundle.invalid_as(format!("{bytes} bytes"), "local APIServices may not have a caBundle");

@@ -34,12 +34,14 @@ fn autoscaler(spec: &Cursor<'_>) {
     if spec.number("minReplicas").is_some_and(|least| least > most.int()) {
         most.invalid("must be greater than or equal to `minReplicas`");
     }
+
     let outlives_pods =
         spec.list("metrics").iter().any(|metric| metric["type"] == "Object" || metric["type"] == "External");
     if spec.number("minReplicas") == Some(0) && !outlives_pods {
         spec.at("metrics")
             .forbidden("must specify at least one Object or External metric to support scaling to zero replicas");
     }
+
     let version = spec.at("scaleTargetRef.apiVersion").or_empty();
     match version.str().matches('/').count() {
         0 if spec.text("scaleTargetRef.kind") != "ReplicationController" => {
@@ -75,8 +77,10 @@ fn metric_spec(metric: &Cursor<'_>) {
 }
 
 fn target(kind: &str, target: &Cursor<'_>) {
-    let (value, average, utilization) =
-        (target.at("value"), target.at("averageValue"), target.at("averageUtilization"));
+    let value = target.at("value");
+    let average = target.at("averageValue");
+    let utilization = target.at("averageUtilization");
+
     match (kind, target.has("value"), target.has("averageValue"), target.has("averageUtilization")) {
         ("Object", false, false, _) => average.required("must set either a target value or averageValue"),
         ("External", false, false, _) => {

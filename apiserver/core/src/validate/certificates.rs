@@ -30,9 +30,11 @@ fn certificate_request(request: &Cursor<'_>) {
         String::from_utf8_lossy(&text).lines().any(|line| line.trim_end() == marker)
     };
     let is_request = has_line("BEGIN") && has_line("END");
-    let Some(block) = pem_blocks(&text).into_iter().next().filter(|_| is_request) else {
+    let blocks = if is_request { pem_blocks(&text) } else { Vec::new() };
+    let Some(block) = blocks.first() else {
         return request.invalid("PEM block type must be CERTIFICATE REQUEST");
     };
+
     match X509CertificationRequest::from_der(&block.contents) {
         Err(error) => request.invalid(format!("failed to parse the certificate request: {error}")),
         Ok((_, parsed)) if is_forged(&parsed) => request.invalid("the signature does not match the public key"),
@@ -54,11 +56,15 @@ fn signer_name(name: &Cursor<'_>) {
     let Some((domain, path)) = name.str().split_once('/').filter(|(_, path)| !path.contains('/')) else {
         return name.invalid("must be a fully qualified domain and path of the form 'example.com/signer-name'");
     };
+
     for (part, rule) in [(domain, name_rules::dns_label as fn(&str) -> Vec<String>), (path, name_rules::dns_subdomain)]
     {
         let problems = part.split('.').flat_map(|label| rule(label).into_iter().map(move |why| (label, why)));
-        problems.take(2).for_each(|(label, why)| name.invalid_as(part, format!("validating label {label:?}: {why}")));
+        for (label, why) in problems.take(2) {
+            name.invalid_as(part, format!("validating label {label:?}: {why}"));
+        }
     }
+
     if !domain.contains('.') {
         name.invalid_as(domain, "should be a domain with at least two segments separated by dots");
     }
@@ -92,7 +98,8 @@ fn certificates(chain: &Cursor<'_>) {
 
 /// The name begins with the signer's, so that a permission to attest for a signer covers its names.
 fn trust_bundle_name(bundle: &Cursor<'_>) {
-    let (name, signer) = (meta::name(bundle.value), bundle.text("spec.signerName"));
+    let name = meta::name(bundle.value);
+    let signer = bundle.text("spec.signerName");
     let prefix = if signer.is_empty() { String::new() } else { format!("{}:", signer.replace('/', ":")) };
     match name.strip_prefix(&prefix) {
         Some(rest) => bundle.at("metadata.name").problems(name_rules::dns_subdomain(rest)),
@@ -108,6 +115,7 @@ fn trust_anchors(bundle: &Cursor<'_>) {
     if blocks.is_empty() {
         invalid("at least one trust anchor must be provided".into());
     }
+
     let mut seen = HashSet::new();
     for (index, block) in blocks.iter().enumerate() {
         match block.parse_x509() {

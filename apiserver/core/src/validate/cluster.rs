@@ -93,7 +93,8 @@ fn runtime_class(class: &Cursor<'_>) {
 }
 
 fn priority_class(class: &Cursor<'_>) {
-    let (name, value) = (meta::name(class.value), class.number("value").unwrap_or(0));
+    let name = meta::name(class.value);
+    let value = class.number("value").unwrap_or(0);
     if !name.starts_with("system-") {
         if value > USER_PRIORITY_MAX {
             class

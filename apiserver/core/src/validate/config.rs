@@ -48,6 +48,7 @@ fn secret(secret: &Cursor<'_>) {
     if data_bytes(&data, true) > DATA_BYTES_MAX {
         data.too_long(DATA_BYTES_MAX);
     }
+
     let missing = |keys: [&str; 2]| keys.map(|key| data.key(key)).into_iter().filter(|entry| entry.value.is_null());
     match secret.text("type") {
         "kubernetes.io/service-account-token" => {
@@ -56,10 +57,16 @@ fn secret(secret: &Cursor<'_>) {
         "kubernetes.io/dockerconfigjson" => json_entry(&data.key(".dockerconfigjson")),
         "kubernetes.io/dockercfg" => json_entry(&data.key(".dockercfg")),
         "kubernetes.io/basic-auth" if missing(["username", "password"]).count() == 2 => {
-            missing(["username", "password"]).for_each(|entry| entry.required(""));
+            for entry in missing(["username", "password"]) {
+                entry.required("");
+            }
         }
         "kubernetes.io/ssh-auth" => data.key("ssh-privatekey").require(|_| {}),
-        "kubernetes.io/tls" => missing(["tls.crt", "tls.key"]).for_each(|entry| entry.required("")),
+        "kubernetes.io/tls" => {
+            for entry in missing(["tls.crt", "tls.key"]) {
+                entry.required("");
+            }
+        }
         _ => {}
     }
 }

@@ -34,9 +34,11 @@ pub(super) fn validate(container: &Cursor<'_>, role: Role, pod: &PodContext<'_>)
     mounts(container, pod);
     devices(container, pod);
     resize_policy(container, text(pod.spec, "restartPolicy"));
+
     if container.has("restartPolicyRules") && !container.has("restartPolicy") {
         container.at("restartPolicy").required("must specify restartPolicy when restart rules are used");
     }
+
     match role {
         Role::Ephemeral => ephemeral(container),
         Role::Init if container.text("restartPolicy") != "Always" => {
@@ -52,12 +54,17 @@ fn ephemeral(container: &Cursor<'_>) {
     const REFUSAL: &str = "cannot be set for an Ephemeral Container";
     let fields =
         ["ports", "resizePolicy", "restartPolicy", "restartPolicyRules", "lifecycle"].into_iter().chain(PROBES);
-    fields.filter_map(|name| container.get(name)).for_each(|field| field.forbidden(REFUSAL));
+    for field in fields.filter_map(|name| container.get(name)) {
+        field.forbidden(REFUSAL);
+    }
     if container.value["resources"].as_object().is_some_and(|resources| !resources.is_empty()) {
         container.at("resources").forbidden(REFUSAL);
     }
+
     for mount in container.each("volumeMounts") {
-        ["subPath", "subPathExpr"].into_iter().filter_map(|name| mount.get(name)).for_each(|f| f.forbidden(REFUSAL));
+        for field in ["subPath", "subPathExpr"].into_iter().filter_map(|name| mount.get(name)) {
+            field.forbidden(REFUSAL);
+        }
     }
 }
 
@@ -65,16 +72,17 @@ fn probes_and_hooks(container: &Cursor<'_>, pod: &PodContext<'_>) {
     for (name, probe) in PROBES.into_iter().filter_map(|name| Some((name, container.get(name)?))) {
         probe.validate_as("core.v1.Probe");
         if name == "readinessProbe" {
-            probe
-                .get("terminationGracePeriodSeconds")
-                .iter()
-                .for_each(|f| f.invalid("must not be set for readinessProbes"));
+            if let Some(grace) = probe.get("terminationGracePeriodSeconds") {
+                grace.invalid("must not be set for readinessProbes");
+            }
         } else if probe.number("successThreshold").is_some_and(|threshold| threshold != 1) {
             probe.at("successThreshold").invalid("must be 1");
         }
     }
+
     let Some(lifecycle) = container.get("lifecycle") else { return };
     lifecycle.validate_as("core.v1.Lifecycle");
+
     let grace = pod.spec["terminationGracePeriodSeconds"].as_i64().unwrap_or(0);
     for sleep in ["postStart.sleep", "preStop.sleep"].into_iter().filter_map(|path| lifecycle.get(path)) {
         let seconds = sleep.number("seconds").unwrap_or(0);
@@ -150,18 +158,23 @@ fn env_from(container: &Cursor<'_>, pod: &PodContext<'_>) {
 fn mounts(container: &Cursor<'_>, pod: &PodContext<'_>) {
     let Some(mounts) = container.get("volumeMounts") else { return };
     let of_devices = |field| container.list("volumeDevices").iter().map(|d| text(d, field)).collect::<HashSet<_>>();
-    let (device_names, device_paths) = (of_devices("name"), of_devices("devicePath"));
+    let device_names = of_devices("name");
+    let device_paths = of_devices("devicePath");
+
     let mut paths = HashSet::new();
     for mount in mounts.items() {
-        let (name, path) = (mount.at("name").or_empty(), mount.at("mountPath").or_empty());
+        let name = mount.at("name").or_empty();
+        let path = mount.at("mountPath").or_empty();
         name.require(|_| {});
         if !pod.volumes.contains_key(name.str()) {
             name.not_found("");
         }
+
         path.require(|_| {});
         if !paths.insert(path.str()) {
             path.invalid("must be unique");
         }
+
         if device_names.contains(name.str()) {
             name.invalid("must not already exist in volumeDevices");
         }
@@ -171,19 +184,24 @@ fn mounts(container: &Cursor<'_>, pod: &PodContext<'_>) {
         if mount.has("subPath") && mount.has("subPathExpr") {
             mount.at("subPathExpr").invalid("subPathExpr and subPath are mutually exclusive");
         }
+
         // Upstream reports these without the mount's index.
         mount_options(&mount.with(mount.value, mounts.path.clone()), container.is_true("securityContext.privileged"));
     }
 }
 
 fn mount_options(mount: &Cursor<'_>, is_privileged: bool) {
-    ["subPath", "subPathExpr"].into_iter().filter_map(|name| mount.get(name)).for_each(|f| volume::relative_path(&f));
+    for path in ["subPath", "subPathExpr"].into_iter().filter_map(|name| mount.get(name)) {
+        volume::relative_path(&path);
+    }
+
     if let Some(propagation) = mount.get("mountPropagation") {
         propagation.one_of(&["Bidirectional", "HostToContainer", "None"]);
         if propagation.str() == "Bidirectional" && !is_privileged {
             propagation.forbidden("Bidirectional mount propagation is available only to privileged containers");
         }
     }
+
     let Some(recursive) = mount.get("recursiveReadOnly") else { return };
     recursive.one_of(&["Disabled", "Enabled", "IfPossible"]);
     if matches!(recursive.str(), "Enabled" | "IfPossible") {
@@ -199,16 +217,21 @@ fn mount_options(mount: &Cursor<'_>, is_privileged: bool) {
 fn devices(container: &Cursor<'_>, pod: &PodContext<'_>) {
     let Some(devices) = container.get("volumeDevices") else { return };
     let of_mounts = |field| container.list("volumeMounts").iter().map(|m| text(m, field)).collect::<HashSet<_>>();
-    let (mount_names, mount_paths) = (of_mounts("name"), of_mounts("mountPath"));
-    let (mut names, mut paths) = (HashSet::new(), HashSet::new());
+    let mount_names = of_mounts("name");
+    let mount_paths = of_mounts("mountPath");
+
+    let mut names = HashSet::new();
+    let mut paths = HashSet::new();
     for device in devices.items() {
-        let (name, path) = (device.at("name").or_empty(), device.at("devicePath").or_empty());
+        let name = device.at("name").or_empty();
+        let path = device.at("devicePath").or_empty();
         for (field, seen) in [(&name, &mut names), (&path, &mut paths)] {
             field.require(|_| {});
             if !seen.insert(field.str()) {
                 field.invalid("must be unique");
             }
         }
+
         match pod.volumes.get(name.str()) {
             None => name.not_found(""),
             Some(volume) if ["persistentVolumeClaim", "ephemeral"].iter().all(|f| lookup(volume, f).is_null()) => {
@@ -216,6 +239,7 @@ fn devices(container: &Cursor<'_>, pod: &PodContext<'_>) {
             }
             Some(_) => {}
         }
+
         if volume::has_backsteps(path.str()) {
             path.invalid("can not contain backsteps ('..')");
         }
@@ -235,6 +259,7 @@ fn resize_policy(container: &Cursor<'_>, pod_restart_policy: &str) {
         if !seen.insert(policy.text("resourceName")) {
             policy.duplicate(policy.text("resourceName"));
         }
+
         let field = |name: &str| policy.with(&policy.value[name], policies.path.clone());
         field("resourceName").require(|name| name.one_of(&["cpu", "memory"]));
         field("restartPolicy").require(|restart| restart.one_of(&["NotRequired", "RestartContainer"]));

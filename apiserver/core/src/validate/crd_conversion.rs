@@ -15,12 +15,15 @@ pub(super) fn conversion(conversion: &Value, path: &Path) -> Vec<Error> {
     if conversion.is_null() {
         return Vec::new();
     }
+
     let mut errors = match meta::str_at(conversion, &["strategy"]) {
         "None" | "Webhook" => Vec::new(),
         "" => vec![Error::required(&path.child("strategy"), "")],
         other => vec![Error::not_supported(&path.child("strategy"), other, &["None", "Webhook"])],
     };
-    let (webhook, at) = (&conversion["webhook"], path.child("webhookClientConfig"));
+
+    let webhook = &conversion["webhook"];
+    let at = path.child("webhookClientConfig");
     if meta::str_at(conversion, &["strategy"]) != "Webhook" {
         for (field, at) in [("clientConfig", at), ("conversionReviewVersions", path.child("conversionReviewVersions"))]
         {
@@ -30,6 +33,7 @@ pub(super) fn conversion(conversion: &Value, path: &Path) -> Vec<Error> {
         }
         return errors;
     }
+
     errors.extend(client_config(&webhook["clientConfig"], &at));
     errors.extend(review_versions(webhook, &path.child("conversionReviewVersions")));
     errors
@@ -65,13 +69,16 @@ fn service(service: &Value, path: &Path) -> Vec<Error> {
     if let Some(port) = meta::i64_at(service, &["port"]).filter(|port| !(1..=65_535).contains(port)) {
         errors.push(Error::invalid(&path.child("port"), port, "must be between 1 and 65535, inclusive"));
     }
-    let (given, at) = (meta::str_at(service, &["path"]), path.child("path"));
+
+    let given = meta::str_at(service, &["path"]);
+    let at = path.child("path");
     if matches!(given, "" | "/") {
         return errors;
     }
     if !given.starts_with('/') {
         errors.push(Error::invalid(&at, given, "must start with a '/'"));
     }
+
     let inner = given.strip_prefix('/').unwrap_or(given);
     for (index, segment) in inner.strip_suffix('/').unwrap_or(inner).split('/').enumerate() {
         let found = match segment {
@@ -88,6 +95,7 @@ fn review_versions(webhook: &Value, path: &Path) -> Vec<Error> {
     if versions.is_empty() {
         return vec![Error::required(path, "")];
     }
+
     let mut errors = Vec::new();
     let mut seen = std::collections::BTreeSet::new();
     for (index, version) in versions.iter().map(|version| version.as_str().unwrap_or_default()).enumerate() {
@@ -95,6 +103,7 @@ fn review_versions(webhook: &Value, path: &Path) -> Vec<Error> {
             if seen.insert(version) { name_rules::dns_1035_label(version) } else { vec!["duplicate version".into()] };
         errors.extend(problems(&path.index(index), version, found));
     }
+
     if !REVIEW_VERSIONS.iter().any(|known| seen.contains(known)) {
         let why = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
         errors.push(Error::invalid(path, versions.to_vec(), why));

@@ -210,12 +210,16 @@ impl<'a> Cursor<'a> {
 
     /// Invalid once for each problem.
     pub fn problems(&self, problems: Vec<String>) {
-        problems.into_iter().for_each(|problem| self.invalid(problem));
+        for problem in problems {
+            self.invalid(problem);
+        }
     }
 
     /// Invalid once for each problem that `rule` finds in `value`.
     pub fn problems_of(&self, value: &str, rule: fn(&str) -> Vec<String>) {
-        rule(value).into_iter().for_each(|problem| self.invalid_as(value, problem));
+        for problem in rule(value) {
+            self.invalid_as(value, problem);
+        }
     }
 
     pub fn duplicate(&self, value: impl Into<Value>) {

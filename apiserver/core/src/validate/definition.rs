@@ -19,12 +19,16 @@ const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float
 
 /// A CRD: its names, its scope, its versions and their schemas.
 pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
-    let (spec, path) = (&object["spec"], Path::new("spec"));
+    let spec = &object["spec"];
+    let path = Path::new("spec");
     let mut errors = Vec::new();
-    let (name, group) = (meta::name(object), meta::str_at(spec, &["group"]));
+
+    let name = meta::name(object);
+    let group = meta::str_at(spec, &["group"]);
     if !name.is_empty() && name != format!("{}.{group}", meta::str_at(spec, &["names", "plural"])) {
         errors.push(Error::invalid(&Path::new("metadata.name"), name, NAME_RULE));
     }
+
     let at = path.child("group");
     match name_rules::dns_subdomain(group) {
         _ if group.is_empty() => errors.push(Error::required(&at, "")),
@@ -34,8 +38,10 @@ pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
         }
         _ => {}
     }
+
     errors.extend(enumerated(spec, "scope", &["Cluster", "Namespaced"], &path));
     errors.extend(versions(spec, &path));
+
     let names = path.child("names");
     for key in ["plural", "singular", "kind", "listKind"] {
         if meta::str_at(spec, &["names", key]).is_empty() {
@@ -43,6 +49,7 @@ pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
         }
     }
     errors.extend(names_errors(&spec["names"], &names));
+
     errors.extend(conversion(&spec["conversion"], &path.child("conversion")));
     errors.extend(approval(object));
     errors
@@ -50,7 +57,9 @@ pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
 
 fn crd_create(crd: &Cursor<'_>) {
     let prefix = crd.get("metadata.generateName").filter(|prefix| prefix.str() != meta::name(crd.value));
-    prefix.iter().for_each(|prefix| prefix.invalid(NAME_RULE));
+    if let Some(prefix) = &prefix {
+        prefix.invalid(NAME_RULE);
+    }
     if !crd.has("status.storedVersions") {
         crd.at("status.storedVersions").invalid("must have at least one stored version");
     }
@@ -65,6 +74,7 @@ pub fn custom_resource_definition_update(new: &Value, old: &Value) -> Vec<Error>
     }
     errors.extend(immutable(new, old, &["spec", "group"]));
     errors.extend(immutable(new, old, &["spec", "names", "plural"]));
+
     let path = Path::new("status.storedVersions");
     let versions = meta::list_at(new, &["spec", "versions"]);
     for (index, stored) in meta::list_at(new, &["status", "storedVersions"]).iter().enumerate() {
@@ -118,10 +128,13 @@ const SHARED_PARTS: [(&str, &str, PartCheck); 4] = [
 ];
 
 fn versions(spec: &Value, path: &Path) -> Vec<Error> {
-    let (versions, spec_path, path) = (meta::list_at(spec, &["versions"]), path, path.child("versions"));
+    let versions = meta::list_at(spec, &["versions"]);
+    let spec_path = path;
+    let path = spec_path.child("versions");
     if let Some(error) = custom::exceeded_limit(versions, &path) {
         return vec![error];
     }
+
     let mut errors = Vec::new();
     let preserves = meta::bool_at(spec, &["preserveUnknownFields"]);
     if preserves {
@@ -129,9 +142,11 @@ fn versions(spec: &Value, path: &Path) -> Vec<Error> {
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         errors.push(Error::invalid(&Path::new("spec.preserveUnknownFields"), true, why));
     }
+
     let mut names: Vec<&str> = Vec::new();
     for (index, version) in versions.iter().enumerate() {
-        let (at, name) = (path.index(index), meta::str_at(version, &["name"]));
+        let at = path.index(index);
+        let name = meta::str_at(version, &["name"]);
         let problems = name_rules::dns_1035_label(name);
         if !problems.is_empty() {
             errors.push(Error::invalid(&at.child("name"), name, problems.join(",")));
@@ -142,6 +157,7 @@ fn versions(spec: &Value, path: &Path) -> Vec<Error> {
         errors.extend(one_version(version, &at));
         names.push(name);
     }
+
     for (field, shared_name, check) in SHARED_PARTS {
         if versions.iter().all(|version| version[field] == versions[0][field]) {
             errors.extend(
@@ -152,6 +168,7 @@ fn versions(spec: &Value, path: &Path) -> Vec<Error> {
             errors.extend(own.flat_map(|(index, one)| check(&one[0], one, &path.index(index).child(field))));
         }
     }
+
     let mut invalid = |why: &str| errors.push(Error::invalid(&path, Value::Array(versions.to_vec()), why));
     if names.iter().enumerate().any(|(index, name)| names[..index].contains(name)) {
         invalid("must contain unique version names");
@@ -180,6 +197,7 @@ fn one_version(version: &Value, path: &Path) -> Vec<Error> {
             say("must only contain printable UTF-8 characters");
         }
     }
+
     if meta::get(version, &["schema", "openAPIV3Schema"]).is_none() {
         errors.push(Error::required(&path.child("schema.openAPIV3Schema"), ""));
     }
@@ -190,11 +208,13 @@ fn selectable(version: &Value, schema: &Schema, path: &Path) -> Vec<Error> {
     let mut errors = Vec::new();
     let mut seen: Vec<&str> = Vec::new();
     for (index, field) in meta::list_at(version, &["selectableFields"]).iter().enumerate() {
-        let (at, given) = (path.index(index).child("jsonPath"), meta::str_at(field, &["jsonPath"]));
+        let at = path.index(index).child("jsonPath");
+        let given = meta::str_at(field, &["jsonPath"]);
         if given.is_empty() {
             errors.push(Error::required(&at, ""));
             continue;
         }
+
         match custom::resolve(given, schema) {
             Err(why) => {
                 errors.push(Error::invalid(&at, given, format!("is an invalid path: {why}")));
@@ -210,12 +230,14 @@ fn selectable(version: &Value, schema: &Schema, path: &Path) -> Vec<Error> {
             }
             Ok(_) => {}
         }
+
         if seen.contains(&given) {
             errors.push(Error::duplicate(&at, given));
         } else {
             seen.push(given);
         }
     }
+
     if seen.len() > SELECTABLE_MAX {
         errors.push(Error::too_many(path, seen.len(), SELECTABLE_MAX));
     }
@@ -237,10 +259,12 @@ fn scale_errors(scale: &Value, path: &Path) -> Vec<Error> {
         ("statusReplicasPath", &[".status."], "should be a json path under .status"),
         ("labelSelectorPath", &[".spec.", ".status."], "should be a json path under either .spec or .status"),
     ] {
-        let (at, given) = (path.child(&format!("scale.{key}")), meta::str_at(scale, &[key]));
+        let at = path.child(&format!("scale.{key}"));
+        let given = meta::str_at(scale, &[key]);
         if key == "labelSelectorPath" && given.is_empty() {
             continue;
         }
+
         match simple_path(given, &at) {
             Some(error) => errors.push(error),
             None if roots.iter().any(|root| given.starts_with(root)) => {}
@@ -256,17 +280,20 @@ fn column_errors(column: &Value, path: &Path) -> Vec<Error> {
     if text("name").is_empty() {
         errors.push(Error::required(&path.child("name"), ""));
     }
+
     let types = format!("must be one of {}", COLUMN_TYPES.join(","));
     match text("type") {
         "" => errors.push(Error::required(&path.child("type"), types)),
         kind if !COLUMN_TYPES.contains(&kind) => errors.push(Error::invalid(&path.child("type"), kind, types)),
         _ => {}
     }
+
     let format = text("format");
     if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
         let why = format!("must be one of {}", COLUMN_FORMATS.join(","));
         errors.push(Error::invalid(&path.child("format"), format, why));
     }
+
     errors.extend(simple_path(text("jsonPath"), &path.child("JSONPath")));
     errors
 }
@@ -274,7 +301,8 @@ fn column_errors(column: &Value, path: &Path) -> Vec<Error> {
 fn names_errors(names: &Value, path: &Path) -> Vec<Error> {
     let mut errors = Vec::new();
     for key in ["plural", "singular", "kind", "listKind"] {
-        let (name, is_kind) = (meta::str_at(names, &[key]), key.ends_with("ind"));
+        let name = meta::str_at(names, &[key]);
+        let is_kind = matches!(key, "kind" | "listKind");
         let problems =
             if is_kind { name_rules::dns_1035_label(&name.to_lowercase()) } else { name_rules::dns_1035_label(name) };
         if !name.is_empty() && !problems.is_empty() {
@@ -282,6 +310,7 @@ fn names_errors(names: &Value, path: &Path) -> Vec<Error> {
             errors.push(Error::invalid(&path.child(key), name, format!("{mixed}{}", problems.join(","))));
         }
     }
+
     for key in ["shortNames", "categories"] {
         for (index, name) in meta::list_at(names, &[key]).iter().enumerate() {
             let name = name.as_str().unwrap_or_default();
@@ -291,6 +320,7 @@ fn names_errors(names: &Value, path: &Path) -> Vec<Error> {
             }
         }
     }
+
     let kind = meta::str_at(names, &["kind"]);
     if !kind.is_empty() && kind == meta::str_at(names, &["listKind"]) {
         errors.push(Error::invalid(&path.child("listKind"), kind, "kind and listKind may not be the same"));

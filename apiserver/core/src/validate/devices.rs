@@ -66,7 +66,9 @@ fn request_names(claim: &Value) -> HashSet<String> {
 }
 
 fn request_reference(reference: &Cursor<'_>, names: &HashSet<String>) {
-    reference.str().splitn(2, '/').for_each(|part| reference.problems_of(part, name_rules::dns_label));
+    for part in reference.str().splitn(2, '/') {
+        reference.problems_of(part, name_rules::dns_label);
+    }
     if !names.contains(reference.str()) {
         let why =
             "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
@@ -77,7 +79,9 @@ fn request_reference(reference: &Cursor<'_>, names: &HashSet<String>) {
 fn request_references(claim: &Cursor<'_>) {
     let names = request_names(claim.value);
     let references = claim.each("constraints").chain(claim.each("config")).flat_map(|item| item.each("requests"));
-    references.for_each(|reference| request_reference(&reference, &names));
+    for reference in references {
+        request_reference(&reference, &names);
+    }
 }
 
 fn device_request(request: &Cursor<'_>) {
@@ -87,10 +91,12 @@ fn device_request(request: &Cursor<'_>) {
         (Some(_), Some(_)) => request.invalid_as(Value::Null, format!("{ONE}, but multiple fields are set")),
         (Some(exactly), None) => exactly.validate_as("resource.v1.ExactDeviceRequest"),
         (None, Some(alternatives)) => {
-            let (mut names, count) = (HashSet::new(), alternatives.items().count());
+            let mut names = HashSet::new();
+            let count = alternatives.items().count();
             if count > SUBREQUESTS_MAX {
                 alternatives.report(|path| xebec_api::field::Error::too_many(path, count, SUBREQUESTS_MAX));
             }
+
             for alternative in alternatives.items() {
                 alternative.validate_as("resource.v1.DeviceSubRequest");
                 if !names.insert(alternative.text("name")) {
@@ -151,15 +157,21 @@ fn pool_name(name: &Cursor<'_>) {
     if name.str().len() > name_rules::DNS_SUBDOMAIN_BYTES_MAX {
         name.too_long(name_rules::DNS_SUBDOMAIN_BYTES_MAX);
     }
-    name.str().split('/').for_each(|part| name.problems_of(part, name_rules::dns_subdomain));
+    for part in name.str().split('/') {
+        name.problems_of(part, name_rules::dns_subdomain);
+    }
 }
 
 fn device_claim_status(claim: &Cursor<'_>) {
     fn identity(device: &Value) -> [&str; 3] {
         ["driver", "pool", "device"].map(|field| text(device, field))
     }
-    let (status, names) = (claim.at("status"), request_names(&claim.value["spec"]["devices"]));
-    status.each("allocation.devices.results").for_each(|result| request_reference(&result.at("request"), &names));
+
+    let status = claim.at("status");
+    let names = request_names(&claim.value["spec"]["devices"]);
+    for result in status.each("allocation.devices.results") {
+        request_reference(&result.at("request"), &names);
+    }
     for reference in status.each("allocation.devices.config").flat_map(|config| config.each("requests")) {
         request_reference(&reference, &names);
     }
@@ -200,11 +212,13 @@ fn slice_nodes(spec: &Cursor<'_>) {
             Some(_) => set.push(format!("`{name}`")),
         }
     }
+
     match set.len() {
         0 => spec.required(ONE),
         1 => {}
         _ => spec.invalid_as(format!("{{{}}}", set.join(", ")), format!("{ONE}, but multiple fields are set")),
     }
+
     formats::optional_subdomain(&spec.at("nodeName"));
     if spec.has("nodeSelector") && spec.list("nodeSelector.nodeSelectorTerms").len() != 1 {
         spec.at("nodeSelector.nodeSelectorTerms").invalid("must have exactly one node selector term");
@@ -212,9 +226,15 @@ fn slice_nodes(spec: &Cursor<'_>) {
 }
 
 fn device(device: &Cursor<'_>) {
-    let (attributes, capacity) = (device.at("attributes"), device.at("capacity"));
-    attributes.entries().chain(capacity.entries()).for_each(|(name, entry)| attribute_name(&entry, name));
-    attributes.entries().for_each(|(_, attribute)| attribute.validate_as("resource.v1.DeviceAttribute"));
+    let attributes = device.at("attributes");
+    let capacity = device.at("capacity");
+    for (name, entry) in attributes.entries().chain(capacity.entries()) {
+        attribute_name(&entry, name);
+    }
+    for (_, attribute) in attributes.entries() {
+        attribute.validate_as("resource.v1.DeviceAttribute");
+    }
+
     let count = attributes.entries().count() + capacity.entries().count();
     if count > ATTRIBUTES_MAX {
         device.invalid_as(

@@ -52,11 +52,20 @@ fn retain(ty: &'static Type, value: &mut Value, keeps: &mut dyn FnMut(&'static s
             }
             continue;
         }
+
         let child = if field.inline { Some(&mut *value) } else { value.get_mut(field.name) };
         let (Some(below), Some(child)) = (struct_of(field), child) else { continue };
         match (field.container, child) {
-            (Container::List, Value::Array(items)) => items.iter_mut().for_each(|item| retain(below, item, keeps)),
-            (Container::Map, Value::Object(map)) => map.values_mut().for_each(|item| retain(below, item, keeps)),
+            (Container::List, Value::Array(items)) => {
+                for item in items {
+                    retain(below, item, keeps);
+                }
+            }
+            (Container::Map, Value::Object(map)) => {
+                for item in map.values_mut() {
+                    retain(below, item, keeps);
+                }
+            }
             (_, child) => retain(below, child, keeps),
         }
     }

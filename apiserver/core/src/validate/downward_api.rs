@@ -30,15 +30,19 @@ const RESOURCES: [&str; 6] = [
 const BYTE_DIVISORS: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
 pub(super) fn field_ref(reference: &Cursor<'_>, supported: &[&str]) {
-    let (version, path) = (reference.text("apiVersion"), reference.at("fieldPath"));
+    let version = reference.text("apiVersion");
+    let path = reference.at("fieldPath");
     let unconvertible = |why: String| path.invalid(format!("error converting fieldPath: {why}"));
     let subscripted = path.str().strip_suffix("']").and_then(|start| start.split_once("['"));
+
     match (path.str(), subscripted) {
         ("", _) => path.required(""),
         _ if version != "v1" => unconvertible(format!("unsupported pod version: {version}")),
         (_, Some(("metadata.labels", key))) => reference.problems_of(key, name_rules::qualified_name),
         (_, Some(("metadata.annotations", key))) => {
-            name_rules::qualified_name(&key.to_lowercase()).into_iter().for_each(|why| reference.invalid_as(key, why));
+            for why in name_rules::qualified_name(&key.to_lowercase()) {
+                reference.invalid_as(key, why);
+            }
         }
         (label, Some(_)) => unconvertible(format!("field label does not support subscript: {label}")),
         // The former name of `spec.nodeName`.
@@ -70,10 +74,13 @@ fn resource_field(reference: &Cursor<'_>) {
     if !resource.is_empty() && !name.starts_with("hugepages-") {
         reference.at("resource").one_of(&RESOURCES);
     }
+
     if quantity(&reference.value["divisor"]).is_none_or(xebec_api::Quantity::is_zero) {
         return;
     }
-    let (divisor, bytes) = (reference.text("divisor"), BYTE_DIVISORS.join(", "));
+
+    let divisor = reference.text("divisor");
+    let bytes = BYTE_DIVISORS.join(", ");
     let (values, noun) = match name {
         "cpu" if !matches!(divisor, "1m" | "1") => ("1m and 1", "cpu"),
         _ if BYTE_DIVISORS.contains(&divisor) => return,

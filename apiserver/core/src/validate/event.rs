@@ -15,7 +15,8 @@ fn core_event(event: &Cursor<'_>) {
 
 /// `reporter` is the client's name for `reportingComponent`.
 fn stored_event(event: &Cursor<'_>, reporter: &str) {
-    let (namespace, regarding) = (event.text("metadata.namespace"), event.at("involvedObject.namespace").or_empty());
+    let namespace = event.text("metadata.namespace");
+    let regarding = event.at("involvedObject.namespace").or_empty();
     let is_misplaced = match (regarding.str(), event.has("eventTime")) {
         ("", false) => namespace != "default",
         ("", true) => !matches!(namespace, "default" | "kube-system"),
@@ -24,13 +25,18 @@ fn stored_event(event: &Cursor<'_>, reporter: &str) {
     if is_misplaced {
         regarding.invalid("does not match event.namespace");
     }
+
     if !event.has("eventTime") {
         return;
     }
+
     let reporter = event.aliased("reportingComponent", reporter);
     reporter.require(|_| {});
     formats::qualified_name(&reporter);
-    ["reportingInstance", "action", "reason"].into_iter().for_each(|name| event.at(name).require(|_| {}));
+    for name in ["reportingInstance", "action", "reason"] {
+        event.at(name).require(|_| {});
+    }
+
     for (name, bytes_max) in [
         ("reportingInstance", SHORT_TEXT_BYTES_MAX),
         ("action", SHORT_TEXT_BYTES_MAX),
@@ -69,7 +75,9 @@ fn event_create(event: &Cursor<'_>) {
 /// Only the series changes.
 fn event_update(event: &Cursor<'_>) {
     let same = ["reason", "type", "eventTime", "action", "related", "reportingController", "reportingInstance"];
-    same.into_iter().for_each(|name| event.immutable(name, name));
+    for name in same {
+        event.immutable(name, name);
+    }
     for (core, name) in EVENT_FIELDS.into_iter().filter(|(_, name)| !same.contains(name)) {
         event.immutable(name, core);
     }

@@ -32,7 +32,11 @@ fn flow_rule(rule: &Cursor<'_>) {
 fn flow_subject(subject: &Cursor<'_>) {
     const KINDS: [(&str, &str); 3] = [("ServiceAccount", "serviceAccount"), ("User", "user"), ("Group", "group")];
     let wanted = subject.text("kind");
-    for (kind, name) in KINDS.into_iter().filter(|_| KINDS.iter().any(|(kind, _)| *kind == wanted)) {
+    if !KINDS.iter().any(|(kind, _)| *kind == wanted) {
+        return;
+    }
+
+    for (kind, name) in KINDS {
         match (kind == wanted, subject.get(name)) {
             (true, Some(field)) => field.validate_as(&format!("flowcontrol.v1.{kind}Subject")),
             (true, None) => subject.at(name).required(format!("{name} is required when subject kind is '{kind}'")),
@@ -68,7 +72,11 @@ fn flow_resource_rule(rule: &Cursor<'_>) {
 }
 
 fn flow_namespace(namespace: &Cursor<'_>) {
-    for why in name_rules::dns_label(namespace.str()).into_iter().filter(|_| namespace.str() != "*") {
+    if namespace.str() == "*" {
+        return;
+    }
+
+    for why in name_rules::dns_label(namespace.str()) {
         namespace.invalid(format!("each member of this list must be '*' or a DNS-1123 label; {why}"));
     }
 }
@@ -90,13 +98,18 @@ fn priority_level(level: &Cursor<'_>) {
     if (meta::name(level.value) == "exempt") != (spec.text("type") == "Exempt") {
         spec.at("type").invalid("must be 'Exempt' if and only if `name` is 'exempt'");
     }
+
     match spec.text("type") {
         "Exempt" => {
-            spec.get("limited").iter().for_each(|limited| limited.forbidden("must be nil if the type is not Limited"));
+            if let Some(limited) = spec.get("limited") {
+                limited.forbidden("must be nil if the type is not Limited");
+            }
             spec.at("exempt").validate_as("flowcontrol.v1.ExemptPriorityLevelConfiguration");
         }
         "Limited" => {
-            spec.get("exempt").iter().for_each(|exempt| exempt.forbidden("must be nil if the type is Limited"));
+            if let Some(exempt) = spec.get("exempt") {
+                exempt.forbidden("must be nil if the type is Limited");
+            }
             match spec.get("limited") {
                 Some(limited) => limited.validate_as("flowcontrol.v1.LimitedPriorityLevelConfiguration"),
                 None => spec.at("limited").required("must not be empty when type is Limited"),
@@ -118,7 +131,8 @@ fn limit_response(response: &Cursor<'_>) {
 }
 
 fn hand_size(queuing: &Cursor<'_>) {
-    let (hand, queues) = (queuing.at("handSize"), queuing.number("queues").unwrap_or(0));
+    let hand = queuing.at("handSize");
+    let queues = queuing.number("queues").unwrap_or(0);
     if hand.int() > queues.max(0) {
         hand.invalid(format!("should not be greater than queues ({queues})"));
     } else if hand.int() > 0 && ((queues as f64).log2() * hand.int() as f64).ceil() > HASH_BITS_MAX {

@@ -92,13 +92,17 @@ pub(super) fn label_value(value: &Cursor<'_>) {
 }
 
 pub(super) fn labels(labels: &Cursor<'_>) {
-    let errors = labels.value.as_object().map(|map| validate_labels(map, &labels.path));
-    errors.into_iter().flatten().for_each(|error| labels.report(|_| error));
+    let Some(map) = labels.value.as_object() else { return };
+    for error in validate_labels(map, &labels.path) {
+        labels.report(|_| error);
+    }
 }
 
 pub(super) fn annotations(annotations: &Cursor<'_>) {
-    let errors = annotations.value.as_object().map(|map| crate::metadata::validate_annotations(map, &annotations.path));
-    errors.into_iter().flatten().for_each(|error| annotations.report(|_| error));
+    let Some(map) = annotations.value.as_object() else { return };
+    for error in crate::metadata::validate_annotations(map, &annotations.path) {
+        annotations.report(|_| error);
+    }
 }
 
 /// The metadata of a template, from which only labels and annotations are copied.
@@ -177,6 +181,7 @@ pub(super) fn endpoint_ip(address: &Cursor<'_>) {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(v6) => (v6.is_unicast_link_local(), v6.segments()[0] & 0xff0f == 0xff02),
     };
+
     if parsed.is_unspecified() {
         address.invalid(format!("may not be unspecified ({})", address.str()));
     } else if parsed.is_loopback() {

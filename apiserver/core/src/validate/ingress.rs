@@ -62,17 +62,21 @@ fn wildcard_host(host: &Cursor<'_>) {
 fn ingress_path(rule: &Cursor<'_>) {
     let Some(kind) = rule.get("pathType") else { return rule.at("pathType").required("pathType must be specified") };
     kind.one_of(&["Exact", "ImplementationSpecific", "Prefix"]);
-    let (path, is_literal) = (rule.at("path").or_empty(), matches!(kind.str(), "Exact" | "Prefix"));
+
+    let path = rule.at("path").or_empty();
+    let is_literal = matches!(kind.str(), "Exact" | "Prefix");
     let is_checked = is_literal || (kind.str() == "ImplementationSpecific" && !path.str().is_empty());
     if is_checked && !path.str().starts_with('/') {
         path.invalid("must be an absolute path");
     }
+
     for part in ["//", "/./", "/../", "%2f", "%2F"].into_iter().filter(|part| is_literal && path.str().contains(part)) {
         path.invalid(format!("must not contain '{part}'"));
     }
     for end in ["/..", "/."].into_iter().filter(|end| is_literal && path.str().ends_with(end)) {
         path.invalid(format!("cannot end with '{end}'"));
     }
+
     ingress_backend(&rule.at("backend"));
 }
 
@@ -81,8 +85,12 @@ fn ingress_backend(backend: &Cursor<'_>) {
         (Some(_), Some(_)) => backend.invalid_as("", "cannot set both resource and service backends"),
         (None, None) => backend.invalid_as("", "resource or service backend is required"),
         (Some(resource), None) => {
-            resource.get("apiGroup").iter().for_each(formats::dns_subdomain);
-            ["kind", "name"].into_iter().for_each(|field| resource.at(field).require(formats::path_segment));
+            if let Some(group) = &resource.get("apiGroup") {
+                formats::dns_subdomain(group);
+            }
+            for field in ["kind", "name"] {
+                resource.at(field).require(formats::path_segment);
+            }
         }
         (None, Some(service)) => {
             service.validate_as("networking.v1.IngressServiceBackend");
@@ -159,10 +167,12 @@ fn service_cidrs(spec: &Cursor<'_>) {
 
 /// The second IP family may be added.
 fn service_cidr_update(range: &Cursor<'_>) {
-    let (now, before) = (range.list("spec.cidrs"), list(range.old, "spec.cidrs"));
+    let now = range.list("spec.cidrs");
+    let before = list(range.old, "spec.cidrs");
     if now.len() < before.len() {
         return range.immutable("spec.cidrs", "spec.cidrs");
     }
+
     for (cidr, _) in range.each("spec.cidrs").zip(before).filter(|(cidr, before)| cidr.value != *before) {
         cidr.invalid("field is immutable");
     }

@@ -38,13 +38,16 @@ fn job(job: &Cursor<'_>) {
         spec.at("selector").required("");
         return selects_template(&spec, &LabelSelector::nothing());
     };
+
     selector.validate_as("meta.v1.LabelSelector");
     let Ok(parsed) = LabelSelector::from_object(selector.value) else { return };
     selects_template(&spec, &parsed);
     if spec.is_true("manualSelector") {
         return;
     }
-    let (uid, labels) = (meta::uid(job.value), spec.at("template.metadata.labels"));
+
+    let uid = meta::uid(job.value);
+    let labels = spec.at("template.metadata.labels");
     let generated = [
         ("controller-uid", uid),
         ("job-name", meta::name(job.value)),
@@ -60,6 +63,7 @@ fn job(job: &Cursor<'_>) {
             Some(_) => {}
         }
     }
+
     let generated = generated.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
     if !parsed.matches(Some(&generated)) {
         selector.invalid("`selector` not auto-generated");
@@ -84,12 +88,16 @@ fn job_spec(spec: &Cursor<'_>) {
         indexed(spec);
     } else if !spec.has("completionMode") || spec.text("completionMode") == "NonIndexed" {
         let fields = ["backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"];
-        fields.into_iter().filter_map(|name| spec.get(name)).for_each(|field| field.invalid(NEEDS_INDEXES));
+        for field in fields.into_iter().filter_map(|name| spec.get(name)) {
+            field.invalid(NEEDS_INDEXES);
+        }
     }
+
     failure_policy(spec);
     if let Some(policy) = spec.get("podReplacementPolicy") {
         policy.one_of(if spec.has("podFailurePolicy") { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] });
     }
+
     let restart = spec.at("template.spec.restartPolicy");
     match restart.str() {
         "" | "Always" => restart.required("valid values: \"OnFailure\", \"Never\""),
@@ -102,7 +110,11 @@ fn job_spec(spec: &Cursor<'_>) {
 
 fn indexed(spec: &Cursor<'_>) {
     let at_most = |field: &str, most: i64, why: String| {
-        spec.get(field).filter(|field| field.int() > most).iter().for_each(|field| field.invalid(why.as_str()));
+        if let Some(field) = spec.get(field)
+            && field.int() > most
+        {
+            field.invalid(why);
+        }
     };
     at_most(
         "parallelism",
@@ -110,10 +122,12 @@ fn indexed(spec: &Cursor<'_>) {
         format!("must be less than or equal to {INDEXES_MAX} when completion mode is Indexed"),
     );
     at_most("maxFailedIndexes", INDEXES_MAX, format!("must be less than or equal to {INDEXES_MAX}"));
+
     let Some(completions) = spec.number("completions") else {
         return spec.at("completions").required("when completion mode is Indexed");
     };
     at_most("maxFailedIndexes", completions, "must be less than or equal to completions".into());
+
     if completions > INDEXES_MAX && spec.has("backoffLimitPerIndex") {
         let when = format!("when completions are above {INDEXES_MAX} and used with backoff limit per index");
         if !spec.has("maxFailedIndexes") {
@@ -124,17 +138,21 @@ fn indexed(spec: &Cursor<'_>) {
             at_most(field, INDEXES_OF_LARGE_JOB_MAX, why);
         }
     }
+
     if spec.has("successPolicy") && spec.list("successPolicy.rules").is_empty() {
         spec.at("successPolicy.rules")
             .required("at least one rules must be specified when the successPolicy is specified");
     }
-    spec.each("successPolicy.rules").for_each(|rule| success_rule(&rule, completions));
+    for rule in spec.each("successPolicy.rules") {
+        success_rule(&rule, completions);
+    }
 }
 
 fn success_rule(rule: &Cursor<'_>, completions: i64) {
     if !rule.has("succeededIndexes") && !rule.has("succeededCount") {
         rule.required("at least one of succeededCount or succeededIndexes must be specified");
     }
+
     let listed = rule.get("succeededIndexes").map(|indexes| {
         intervals(&indexes, "succeededIndexes", completions).iter().map(|(first, last)| last - first + 1).sum()
     });
@@ -142,6 +160,7 @@ fn success_rule(rule: &Cursor<'_>, completions: i64) {
     if count.int() < 0 {
         count.invalid(super::formats::NEGATIVE);
     }
+
     for (most, what) in [
         (Some(completions), "the number of specified completions"),
         (listed, "the number of indexes in the specified succeededIndexes field"),
@@ -154,15 +173,21 @@ fn success_rule(rule: &Cursor<'_>, completions: i64) {
 
 /// The first and last index of each interval of a list such as `1,3-5`; none for an invalid list, which is reported.
 pub(super) fn intervals(indexes: &Cursor<'_>, name: &str, completions: i64) -> Vec<(i64, i64)> {
+    if indexes.str().is_empty() {
+        return Vec::new();
+    }
+
     let parse = |text: &str| match text.parse::<i64>() {
         Ok(index) if index >= completions => Err(format!("too large index: {text:?}")),
         Ok(index) => Ok(index),
         Err(_) => Err(format!("cannot convert string to integer for index: {text:?}")),
     };
+
     let mut previous = -1;
     let interval = |text: &str| {
         let (start, end) = text.split_once('-').map_or((text, None), |(start, end)| (start, Some(end)));
-        let (start, end) = (parse(start)?, end.map(parse).transpose()?);
+        let start = parse(start)?;
+        let end = end.map(parse).transpose()?;
         let unordered =
             |previous, current| Err(format!("non-increasing order, previous: {previous}, current: {current}"));
         let before = std::mem::replace(&mut previous, end.unwrap_or(start));
@@ -172,8 +197,8 @@ pub(super) fn intervals(indexes: &Cursor<'_>, name: &str, completions: i64) -> V
             _ => Ok((start, previous)),
         }
     };
-    let parsed: Result<Vec<_>, String> =
-        indexes.str().split(',').filter(|_| !indexes.str().is_empty()).map(interval).collect();
+
+    let parsed: Result<Vec<_>, String> = indexes.str().split(',').map(interval).collect();
     parsed.map_err(|why| indexes.invalid(format!("error parsing {name}: {why}"))).unwrap_or_default()
 }
 
@@ -223,16 +248,22 @@ fn job_update(job: &Cursor<'_>) {
     {
         spec.at("completions").invalid("can only be modified in tandem with spec.parallelism");
     }
+
     // A suspended Job that never started may be placed elsewhere (KEP-2926).
     let is_waiting = lookup(job.old, "spec.suspend") == true && lookup(job.old, "status.startTime").is_null();
     let fixed = |job: &Value| {
         let mut template = job["spec"]["template"].clone();
+        if !is_waiting {
+            return template;
+        }
+
         let placement = ["spec.affinity.nodeAffinity", "spec.nodeSelector", "spec.tolerations", "spec.schedulingGates"];
-        for path in placement.into_iter().chain(["metadata.labels", "metadata.annotations"]).filter(|_| is_waiting) {
+        for path in placement.into_iter().chain(["metadata.labels", "metadata.annotations"]) {
             meta::set(&mut template, &path.split('.').collect::<Vec<_>>(), Value::Null);
         }
         template
     };
+
     if job.changed("spec.template") && fixed(job.value) != fixed(job.old) {
         spec.at("template").invalid("field is immutable");
     }
@@ -240,7 +271,9 @@ fn job_update(job: &Cursor<'_>) {
 
 fn cron_job(spec: &Cursor<'_>) {
     let job = spec.at("jobTemplate.spec");
-    job.get("selector").iter().for_each(|selector| selector.invalid("`selector` will be auto-generated"));
+    if let Some(selector) = job.get("selector") {
+        selector.invalid("`selector` will be auto-generated");
+    }
     if job.is_true("manualSelector") {
         job.at("manualSelector").unsupported(&["nil", "false"]);
     }
@@ -260,6 +293,10 @@ fn time_zone(zone: &Cursor<'_>) {
         name if name.eq_ignore_ascii_case("local") => {
             zone.invalid("timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones");
         }
-        name => cron::zone(Some(name)).err().iter().for_each(|why| zone.invalid(why.to_string())),
+        name => {
+            if let Err(why) = cron::zone(Some(name)) {
+                zone.invalid(why.to_string());
+            }
+        }
     }
 }

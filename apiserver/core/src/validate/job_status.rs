@@ -34,7 +34,9 @@ fn job_status_update(job: &Cursor<'_>) {
 }
 
 fn counters(job: &Cursor<'_>) {
-    let (status, spec) = (job.at("status"), &job.value["spec"]);
+    let status = job.at("status");
+    let spec = &job.value["spec"];
+
     // An elastic Indexed Job forgets the indexes that it no longer has.
     let is_elastic = is_indexed(spec) && spec["completions"] == spec["parallelism"];
     for field in ["failed"].into_iter().chain((!is_elastic).then_some("succeeded")) {
@@ -45,12 +47,14 @@ fn counters(job: &Cursor<'_>) {
     if status.has("ready") && count(job.value, "ready") > count(job.value, "active") {
         status.at("ready").invalid("cannot set more ready pods than active");
     }
+
     if !is(job.value, "Complete") && !is(job.value, "Failed") {
         return;
     }
     for field in ["active", "terminating"].into_iter().filter(|field| count(job.value, field) > 0) {
         status.at(field).invalid(format!("{field}>0 is invalid for finished job"));
     }
+
     let uncounted = status.at("uncountedTerminatedPods");
     if uncounted.has("succeeded") || uncounted.has("failed") {
         uncounted.invalid("must be empty for finished job");
@@ -69,13 +73,15 @@ fn uncounted_pods(pods: &Cursor<'_>) {
 }
 
 fn indexes(job: &Cursor<'_>) {
-    let (completed, failed) = (job.at("status.completedIndexes"), job.at("status.failedIndexes"));
+    let completed = job.at("status.completedIndexes");
+    let failed = job.at("status.failedIndexes");
     if !completed.str().is_empty() && !is_indexed(&job.value["spec"]) {
         completed.invalid("cannot set non-empty completedIndexes when non-indexed completion mode");
     }
     if !failed.value.is_null() && !job.has("spec.backoffLimitPerIndex") {
         failed.invalid("cannot set non-null failedIndexes when backoffLimitPerIndex is null");
     }
+
     let Some(completions) = job.number("spec.completions") else { return };
     let mut all = intervals(&completed, "completedIndexes", completions);
     all.extend(intervals(&failed, "failedIndexes", completions));
@@ -89,6 +95,7 @@ fn conditions(job: &Cursor<'_>) {
     let invalid = |why: String| {
         job.at("status.conditions").report(|path| Error { bad_value: None, ..Error::invalid(path, "", why) });
     };
+
     for (one, other) in EXCLUSIVE.into_iter().filter(|(one, other)| is(job.value, one) && is(job.value, other)) {
         invalid(format!("cannot set {one}=True and {other}=true conditions"));
     }
@@ -97,6 +104,7 @@ fn conditions(job: &Cursor<'_>) {
             invalid(format!("cannot set {last}=True condition without the {interim}=true condition"));
         }
     }
+
     let is_disabled = |condition: &&str| is(job.old, condition) && !is(job.value, condition);
     for condition in ["Failed", "Complete", "FailureTarget"].into_iter().filter(is_disabled) {
         invalid(format!("cannot disable the terminal {condition}=True condition"));
@@ -107,12 +115,14 @@ fn conditions(job: &Cursor<'_>) {
 }
 
 fn times(job: &Cursor<'_>) {
-    let (start, end) = (job.at("status.startTime"), job.at("status.completionTime"));
+    let start = job.at("status.startTime");
+    let end = job.at("status.completionTime");
     match (is(job.value, "Complete"), end.value.is_null()) {
         (true, true) => end.required("completionTime is required for Complete jobs"),
         (false, false) => end.invalid("cannot set completionTime when there is no Complete=True condition"),
         _ => {}
     }
+
     // Times in canonical form sort as text.
     if !end.value.is_null() && end.str() < start.str() {
         end.invalid("must be equal to or after `startTime`");
@@ -120,6 +130,7 @@ fn times(job: &Cursor<'_>) {
     if !end.value.is_null() && !lookup(job.old, "status.completionTime").is_null() {
         job.immutable("status.completionTime", "status.completionTime");
     }
+
     // Suspending a Job clears its start time, and resuming it sets a new one.
     if job.is_true("spec.suspend") || is(job.old, "Suspended") {
         return;

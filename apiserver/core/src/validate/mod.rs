@@ -143,7 +143,8 @@ pub(crate) fn operation(name: &str, new: &Value, old: &Value) -> Vec<Error> {
 
 /// The value must be as it was.
 fn immutable(new: &Value, old: &Value, steps: &[&str]) -> Vec<Error> {
-    let (report, path) = (Report::default(), steps.join("."));
+    let report = Report::default();
+    let path = steps.join(".");
     Cursor::new(new, Path::root(), old, &report).immutable(&path, &path);
     report.into_errors()
 }

@@ -21,7 +21,9 @@ fn service(service: &Cursor<'_>) {
     let kind = spec.text("type");
     if kind == "ExternalName" {
         let fields = ["clusterIPs", "ipFamilies", "ipFamilyPolicy"].into_iter().filter_map(|name| spec.get(name));
-        fields.for_each(|field| field.forbidden("may not be set for ExternalName services"));
+        for field in fields {
+            field.forbidden("may not be set for ExternalName services");
+        }
         match spec.text("externalName").strip_suffix('.').unwrap_or(spec.text("externalName")) {
             "" => spec.at("externalName").required(""),
             name => spec.at("externalName").problems_of(name, name_rules::dns_subdomain),
@@ -29,8 +31,10 @@ fn service(service: &Cursor<'_>) {
     } else {
         cluster_ips(&spec);
     }
+
     ports(&spec);
     source_ranges(service);
+
     for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass"].into_iter().filter_map(|name| spec.get(name)) {
         if kind != "LoadBalancer" {
             field.forbidden(LOAD_BALANCER_ONLY);
@@ -38,6 +42,7 @@ fn service(service: &Cursor<'_>) {
             formats::qualified_name(&field);
         }
     }
+
     if let Some(policy) = spec.get("externalTrafficPolicy") {
         if crate::service::is_externally_accessible(service.value) {
             policy.one_of(&["Cluster", "Local"]);
@@ -45,22 +50,28 @@ fn service(service: &Cursor<'_>) {
             policy.invalid("may only be set for externally-accessible services");
         }
     }
-    if let Some(port) = spec.get("healthCheckNodePort").filter(|_| !wants_health_check(service.value)) {
+    if let Some(port) = spec.get("healthCheckNodePort")
+        && !wants_health_check(service.value)
+    {
         port.invalid("may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'");
     }
 }
 
 fn cluster_ips(spec: &Cursor<'_>) {
-    let (kind, primary, all) = (spec.text("type"), spec.text("clusterIP"), spec.texts("clusterIPs"));
+    let kind = spec.text("type");
+    let primary = spec.text("clusterIP");
+    let all = spec.texts("clusterIPs");
     let addresses = spec.at("clusterIPs");
     if spec.list("ports").is_empty() && primary != "None" {
         spec.at("ports").required("");
     }
+
     match all.first() {
         Some(_) if primary.is_empty() => addresses.invalid("must be empty when `clusterIP` is not specified"),
         Some(first) if *first != primary => addresses.invalid("first value must match `clusterIP`"),
         _ => {}
     }
+
     for (index, address) in addresses.items().enumerate() {
         let family = spec.list("ipFamilies").get(index).and_then(|family| family.as_str()).unwrap_or("");
         match address.str().parse::<IpAddr>() {
@@ -76,6 +87,7 @@ fn cluster_ips(spec: &Cursor<'_>) {
             Ok(_) => {}
         }
     }
+
     if primary == "None" && all.len() > 1 {
         addresses.invalid("'None' must be the first and only value");
     } else if !formats::is_one_per_family(&all) {
@@ -84,15 +96,19 @@ fn cluster_ips(spec: &Cursor<'_>) {
 }
 
 fn ports(spec: &Cursor<'_>) {
-    let (mut numbers, mut node_ports) = (HashSet::new(), HashSet::new());
+    let mut numbers = HashSet::new();
+    let mut node_ports = HashSet::new();
     for port in spec.each("ports") {
         if spec.list("ports").len() > 1 {
             port.at("name").require(|_| {});
         }
-        let (protocol, number) = (port.text("protocol"), port.number("port"));
+
+        let protocol = port.text("protocol");
+        let number = port.number("port");
         if !numbers.insert((protocol, number)) {
             port.duplicate(json!({"port": number, "protocol": protocol}));
         }
+
         let Some(node_port) = port.get("nodePort") else { continue };
         if spec.text("type") == "ClusterIP" {
             node_port.forbidden("may not be used when `type` is 'ClusterIP'");
@@ -111,9 +127,14 @@ fn source_ranges(service: &Cursor<'_>) {
     if service.text("spec.type") != "LoadBalancer" {
         given.forbidden(LOAD_BALANCER_ONLY);
     }
-    given.items().for_each(|range| range.problems_of(range.str().trim(), formats::cidr_problems));
-    for range in given.str().split(',').filter(|_| !given.str().trim().is_empty()) {
-        given.problems_of(range.trim(), formats::cidr_problems);
+
+    for range in given.items() {
+        range.problems_of(range.str().trim(), formats::cidr_problems);
+    }
+    if !given.str().trim().is_empty() {
+        for range in given.str().split(',') {
+            given.problems_of(range.trim(), formats::cidr_problems);
+        }
     }
 }
 
@@ -122,14 +143,17 @@ fn service_update(service: &Cursor<'_>) {
     if types == ["LoadBalancer"; 2] && service.changed("spec.loadBalancerClass") {
         service.at("spec.loadBalancerClass").invalid("may not change once set");
     }
+
     let checked = wants_health_check(service.value) && wants_health_check(service.old);
     if checked && service.changed("spec.healthCheckNodePort") {
         service.at("spec.healthCheckNodePort").forbidden("field is immutable");
     }
+
     let addresses = service.at("spec.clusterIPs");
-    let (Some(before), false) = (list(service.old, "spec.clusterIPs").first(), types.contains(&"ExternalName")) else {
+    if types.contains(&"ExternalName") {
         return;
-    };
+    }
+    let Some(before) = list(service.old, "spec.clusterIPs").first() else { return };
     if addresses.value[0] != *before {
         addresses.index(0).invalid_as(addresses.value.clone(), "may not change once set");
     }
@@ -140,9 +164,14 @@ fn service_status(service: &Cursor<'_>) {
     if service.text("spec.type") != "LoadBalancer" {
         return ingresses.forbidden("may only be used when `spec.type` is 'LoadBalancer'");
     }
+
     for ingress in ingresses.items() {
-        ingress.get("ip").iter().for_each(formats::ip);
-        ingress.get("hostname").iter().for_each(load_balancer_hostname);
+        if let Some(ip) = &ingress.get("ip") {
+            formats::ip(ip);
+        }
+        if let Some(hostname) = &ingress.get("hostname") {
+            load_balancer_hostname(hostname);
+        }
         match ingress.get("ipMode") {
             Some(mode) if ingress.has("ip") => mode.one_of(&["Proxy", "VIP"]),
             Some(mode) => mode.forbidden("may not be specified when `ip` is not set"),
@@ -162,7 +191,11 @@ fn endpoint_subset(subset: &Cursor<'_>) {
     if !subset.has("addresses") && !subset.has("notReadyAddresses") {
         subset.required("must specify `addresses` or `notReadyAddresses`");
     }
-    subset.each("ports").filter(|_| subset.list("ports").len() > 1).for_each(|port| port.at("name").require(|_| {}));
+    if subset.list("ports").len() > 1 {
+        for port in subset.each("ports") {
+            port.at("name").require(|_| {});
+        }
+    }
 }
 
 fn endpoint_slice(slice: &Cursor<'_>) {
@@ -179,6 +212,7 @@ fn endpoint_slice(slice: &Cursor<'_>) {
             }
         }
     }
+
     let mut names = HashSet::new();
     for port in slice.each("ports").filter(|port| !names.insert(port.text("name"))) {
         port.at("name").duplicate(port.text("name"));

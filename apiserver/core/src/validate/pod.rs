@@ -35,27 +35,37 @@ const HOSTNAME_BYTES_MAX: usize = 64;
 fn pod(pod: &Cursor<'_>) {
     let spec = pod.at("spec");
     annotations(pod, &pod.at("metadata.annotations"));
+
     for container in CONTAINER_LISTS.into_iter().flat_map(|list| spec.each(list)) {
         if container.text("image").trim() != container.text("image") {
             container.at("image").invalid("must not have leading or trailing whitespace");
         }
     }
+
     for volume in spec.each("volumes") {
         if volume.has("image") {
             volume.at("image.reference").require(|_| {});
         }
-        let tokens = volume.each("projected.sources").filter_map(|source| source.get("serviceAccountToken"));
-        for token in tokens.filter(|_| spec.text("serviceAccountName").is_empty()) {
-            token.forbidden("must not be specified when serviceAccountName is not set");
+
+        if spec.text("serviceAccountName").is_empty() {
+            for token in volume.each("projected.sources").filter_map(|source| source.get("serviceAccountToken")) {
+                token.forbidden("must not be specified when serviceAccountName is not set");
+            }
         }
-        // The volume's claim is named after both.
-        let claim = format!("{}-{}", meta::name(pod.value), volume.text("name"));
-        let problems = if volume.has("ephemeral") { name_rules::dns_subdomain(&claim) } else { Vec::new() };
-        for problem in problems.into_iter().filter(|_| !meta::name(pod.value).is_empty()) {
-            volume.at("name").or_empty().invalid(format!("PVC name {claim:?}: {problem}"));
+
+        if volume.has("ephemeral") && !meta::name(pod.value).is_empty() {
+            // The volume's claim is named after the pod and the volume.
+            let claim = format!("{}-{}", meta::name(pod.value), volume.text("name"));
+            for problem in name_rules::dns_subdomain(&claim) {
+                volume.at("name").or_empty().invalid(format!("PVC name {claim:?}: {problem}"));
+            }
         }
     }
-    for container in spec.each("containers").filter(|_| spec.is_true("hostNetwork")) {
+
+    if !spec.is_true("hostNetwork") {
+        return;
+    }
+    for container in spec.each("containers") {
         for port in
             container.each("ports").filter(|port| !port.has("hostPort") && port.number("containerPort") != Some(0))
         {
@@ -98,6 +108,7 @@ fn annotations(pod: &Cursor<'_>, annotations: &Cursor<'_>) {
             _ => {}
         }
     }
+
     security::profile_annotations(&pod.value["spec"], annotations);
 }
 
@@ -108,6 +119,7 @@ fn pod_spec(spec: &Cursor<'_>) {
     if spec.list("containers").is_empty() {
         spec.at("containers").required("");
     }
+
     let mut names = HashSet::new();
     for (list, role) in
         [("containers", Role::Main), ("initContainers", Role::Init), ("ephemeralContainers", Role::Ephemeral)]
@@ -115,7 +127,8 @@ fn pod_spec(spec: &Cursor<'_>) {
         let targets = if role == Role::Ephemeral { names.clone() } else { HashSet::new() };
         for container in spec.each(list) {
             container::validate(&container, role, &context);
-            let (name, target) = (container.text("name"), container.text("targetContainerName"));
+            let name = container.text("name");
+            let target = container.text("targetContainerName");
             if !names.insert(name) && !name.is_empty() {
                 container.at("name").duplicate(name);
             }
@@ -124,11 +137,13 @@ fn pod_spec(spec: &Cursor<'_>) {
             }
         }
     }
+
     host_ports(spec);
     resources::pod_level(spec, &context.claims);
     if let Some(overhead) = spec.get("overhead") {
         resources::overhead(&overhead, &overhead.path);
     }
+
     dns_policy(spec);
     hostname_override(spec);
     security::namespaces(spec);
@@ -161,6 +176,7 @@ fn host_ports(spec: &Cursor<'_>) {
         if list == "initContainers" {
             taken.clear();
         }
+
         for port in container.each("ports") {
             let Some(number) = port.number("hostPort") else { continue };
             let binding = format!("{}/{}/{number}", port.text("protocol"), port.text("hostIP"));
@@ -205,6 +221,7 @@ fn dns_search(search: &Cursor<'_>) {
     if search.str() == "." {
         return;
     }
+
     let domain = search.str().strip_suffix('.').unwrap_or(search.str());
     if domain.len() > name_rules::DNS_SUBDOMAIN_BYTES_MAX {
         search.invalid_as(domain, "must be no more than 253 characters");

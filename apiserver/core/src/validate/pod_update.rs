@@ -22,7 +22,9 @@ fn pod_update(pod: &Cursor<'_>) {
     if !pod.changed("spec") {
         return;
     }
-    let (spec, old) = (pod.at("spec"), &pod.old["spec"]);
+
+    let spec = pod.at("spec");
+    let old = &pod.old["spec"];
     for name in ["containers", "initContainers"] {
         if spec.list(name).len() != list(old, name).len() {
             return spec.at(name).forbidden("pod updates may not add or remove containers");
@@ -32,6 +34,7 @@ fn pod_update(pod: &Cursor<'_>) {
         return;
     }
     tolerations(&spec, old);
+
     let gates: HashSet<&Value> = list(old, "schedulingGates").iter().collect();
     for gate in spec.each("schedulingGates").filter(|gate| !gates.contains(gate.value)) {
         let name = gate.text("name");
@@ -41,6 +44,7 @@ fn pod_update(pod: &Cursor<'_>) {
     if !gates.is_empty() {
         narrowed_placement(&spec, old);
     }
+
     let ends_negative_grace = old["terminationGracePeriodSeconds"].as_i64().is_some_and(|seconds| seconds < 0)
         && spec.number("terminationGracePeriodSeconds") == Some(1);
     let fixed = |spec: &Value| fixed_part(spec, !gates.is_empty(), ends_negative_grace);
@@ -55,10 +59,14 @@ fn fixed_part(spec: &Value, is_gated: bool, ends_negative_grace: bool) -> Value 
     for field in ["activeDeadlineSeconds", "tolerations", "schedulingGates"].into_iter().chain(grace) {
         meta::remove(&mut spec, &[field]);
     }
+
     for name in ["containers", "initContainers"] {
         let containers = spec.get_mut(name).and_then(Value::as_array_mut).into_iter().flatten();
-        containers.for_each(|container| drop(meta::remove(container, &["image"])));
+        for container in containers {
+            meta::remove(container, &["image"]);
+        }
     }
+
     if is_gated {
         meta::remove(&mut spec, &["nodeSelector"]);
         meta::set(&mut spec, &["affinity", "nodeAffinity"], Value::Null);
@@ -97,12 +105,14 @@ fn narrowed_placement(spec: &Cursor<'_>, old: &Value) {
     if old["nodeSelector"].as_object().into_iter().flatten().any(|(key, value)| selector.value[key] != *value) {
         selector.invalid("only additions to spec.nodeSelector are allowed (no mutations or deletions)");
     }
+
     let before = list(old, REQUIRED_TERMS);
     if !before.is_empty() && before.len() != spec.list(REQUIRED_TERMS).len() {
         return spec
             .at(REQUIRED_TERMS)
             .invalid("no additions/deletions to non-empty NodeSelectorTerms list are allowed");
     }
+
     for (term, before) in spec.each(REQUIRED_TERMS).zip(before) {
         let extends = |field: &str| term.list(field).starts_with(list(before, field));
         if !extends("matchExpressions")
@@ -117,9 +127,11 @@ fn narrowed_placement(spec: &Cursor<'_>, old: &Value) {
 /// The node authorizer trusts the references of a pod that is no mirror pod, and PodSecurity has admitted the AppArmor
 /// profiles: both stay as they were created.
 fn fixed_annotations(pod: &Cursor<'_>) {
-    let (annotations, before) = (pod.at("metadata.annotations"), lookup(pod.old, "metadata.annotations"));
+    let annotations = pod.at("metadata.annotations");
+    let before = lookup(pod.old, "metadata.annotations");
     let keys = [annotations.value, before].into_iter().filter_map(Value::as_object).flat_map(|map| map.keys());
     let changed: std::collections::BTreeSet<_> = keys.filter(|key| annotations.value[key] != before[key]).collect();
+
     for key in changed {
         let what = match key.as_str() {
             MIRROR_ANNOTATION => "mirror pod annotation",
@@ -136,12 +148,15 @@ fn pod_status_update(pod: &Cursor<'_>) {
     if !text(pod.old, "status.qosClass").is_empty() {
         pod.immutable("status.qosClass", "status.qosClass");
     }
+
     let claims: HashSet<&str> = pod.list("spec.resourceClaims").iter().map(|claim| text(claim, "name")).collect();
     for claim in pod.each("status.resourceClaimStatuses") {
         if !claims.contains(claim.text("name")) {
             claim.at("name").invalid("must match the name of an entry in `spec.resourceClaims`");
         }
-        claim.get("resourceClaimName").iter().for_each(formats::dns_subdomain);
+        if let Some(name) = &claim.get("resourceClaimName") {
+            formats::dns_subdomain(name);
+        }
     }
 }
 
@@ -149,15 +164,21 @@ fn pod_ips(status: &Cursor<'_>) {
     for entry in status.each("podIPs").chain(status.each("hostIPs")) {
         formats::ip(&entry.with(&entry.value["ip"], entry.path.clone()));
     }
+
     for list in ["podIPs", "hostIPs"] {
         let mut seen = HashSet::new();
-        status.each(list).filter(|entry| !seen.insert(entry.text("ip"))).for_each(|one| one.duplicate(one.text("ip")));
+        for entry in status.each(list) {
+            if !seen.insert(entry.text("ip")) {
+                entry.duplicate(entry.text("ip"));
+            }
+        }
 
         let families: HashSet<bool> = seen.iter().map(|ip| ip.contains(':')).collect();
         if families.len() < seen.len() {
             status.at(list).invalid("may specify no more than one IP for each IP family");
         }
     }
+
     if let Some(first) = status.each("hostIPs").next().filter(|first| first.text("ip") != status.text("hostIP")) {
         first.at("ip").invalid("must be equal to `hostIP`");
     }
@@ -169,6 +190,7 @@ fn ephemeral_update(pod: &Cursor<'_>) {
     if meta::annotation(pod.old, MIRROR_ANNOTATION).is_some() && pod.changed("spec") {
         return containers.forbidden("static pods do not support ephemeral containers");
     }
+
     let by_name: HashMap<&str, &Value> = containers.items().map(|one| (one.text("name"), one.value)).collect();
     for before in list(pod.old, "spec.ephemeralContainers") {
         let name = text(before, "name");
@@ -194,9 +216,11 @@ fn pod_resize(pod: &Cursor<'_>) {
     if spec.text("os.name") == "windows" {
         return spec.forbidden("windows pods cannot be resized");
     }
+
     if qos_class(pod.value) != qos_class(pod.old) {
         spec.invalid_as(qos_class(pod.old), "Pod QOS Class may not change as a result of resizing");
     }
+
     for name in ["containers", "initContainers"] {
         for (container, before) in spec.each(name).zip(list(&pod.old["spec"], name)) {
             let runs_once = name == "initContainers" && container.text("restartPolicy") != "Always";
@@ -216,14 +240,17 @@ fn resized_resources(spec: &Cursor<'_>, resources: &Cursor<'_>, before: &Value) 
         amounts.retain(|name, _| !RESIZABLE.contains(&name.as_str()));
         amounts
     };
+
     let mut is_fixed_part_changed = resources.value["claims"] != before["claims"];
     for name in ["requests", "limits"] {
-        let (now, before) = (&resources.value[name], &before[name]);
+        let now = &resources.value[name];
+        let before = &before[name];
         if RESIZABLE.iter().any(|resource| now[resource].is_null() && !before[resource].is_null()) {
             resources.at(name).forbidden(format!("resource {name} cannot be removed"));
         }
         is_fixed_part_changed |= others(now) != others(before);
     }
+
     if is_fixed_part_changed {
         spec.forbidden("only cpu and memory resources are mutable");
     }

@@ -26,7 +26,9 @@ fn quota_amounts(amounts: &Cursor<'_>) {
 }
 
 fn quota_status(status: &Cursor<'_>) {
-    ["hard", "used"].into_iter().for_each(|name| quota_amounts(&status.at(name)));
+    for name in ["hard", "used"] {
+        quota_amounts(&status.at(name));
+    }
 }
 
 fn applies_to(scope: &str, resource: &str) -> bool {
@@ -44,11 +46,14 @@ fn is_scope(scope: &str) -> bool {
 fn quota_spec(spec: &Cursor<'_>) {
     let hard = spec.at("hard");
     quota_amounts(&hard);
+
     let standard: Vec<&str> =
         hard.entries().map(|(name, _)| name).filter(|n| resources::is_standard_for_quota(n)).collect();
-    let (scopes, selector) = (spec.at("scopes"), spec.aliased("scopeSelector", "scopeSelector.matchExpressions"));
+    let scopes = spec.at("scopes");
+    let selector = spec.aliased("scopeSelector", "scopeSelector.matchExpressions");
     let plain: BTreeSet<&str> = spec.texts("scopes").into_iter().collect();
     let selected: BTreeSet<&str> = selector.list("matchExpressions").iter().map(|one| text(one, "scopeName")).collect();
+
     if !plain.iter().all(|scope| is_scope(scope)) {
         scopes.invalid("unsupported scope");
     }
@@ -60,13 +65,17 @@ fn quota_spec(spec: &Cursor<'_>) {
             place.invalid("conflicting scopes");
         }
     }
+
     for requirement in selector.list("matchExpressions") {
         scope_requirement(&selector.with(requirement, selector.path.clone()));
     }
 }
 
 fn scope_requirement(requirement: &Cursor<'_>) {
-    let (scope, operator, values) = (requirement.at("scopeName"), requirement.at("operator"), requirement.at("values"));
+    let scope = requirement.at("scopeName");
+    let operator = requirement.at("operator");
+    let values = requirement.at("values");
+
     if !is_scope(scope.str()) {
         scope.invalid("unsupported scope");
     }
@@ -76,6 +85,7 @@ fn scope_requirement(requirement: &Cursor<'_>) {
              ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity",
         );
     }
+
     match (operator.str(), values.value.is_null()) {
         ("In" | "NotIn", true) => {
             values.required("must be at least one value when `operator` is 'In' or 'NotIn' for scope selector");
@@ -96,13 +106,15 @@ fn limit_type(kind: &Cursor<'_>) {
 }
 
 fn limit_range_item(item: &Cursor<'_>) {
-    let (kind, mut names) = (item.text("type"), BTreeSet::new());
+    let kind = item.text("type");
+    let mut names = BTreeSet::new();
     for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
         let Some(amounts) = item.get(field) else { continue };
         if kind == "Pod" && field.starts_with("default") {
             amounts.forbidden("may not be specified when `type` is 'Pod'");
             continue;
         }
+
         for (name, amount) in amounts.entries() {
             let rule = if matches!(kind, "Pod" | "Container") {
                 resources::container_resource
@@ -113,19 +125,24 @@ fn limit_range_item(item: &Cursor<'_>) {
             names.insert(name);
         }
     }
+
     if kind == "PersistentVolumeClaim" && !item.has("min.storage") && !item.has("max.storage") {
         item.at("limits").required("either minimum or maximum storage value is required, but neither was provided");
     }
-    names.into_iter().for_each(|name| ordered_bounds(item, name));
+    for name in names {
+        ordered_bounds(item, name);
+    }
 }
 
 /// For one resource: min <= default request <= default limit <= max.
 fn ordered_bounds(item: &Cursor<'_>, name: &str) {
     let has_defaults = item.text("type") != "Pod";
-    let amount =
-        |field: &str| quantity(&item.value[field][name]).filter(|_| has_defaults || !field.starts_with("default"));
+    let amount = |field: &str| {
+        if has_defaults || !field.starts_with("default") { quantity(&item.value[field][name]) } else { None }
+    };
     let report =
         |field: &str, shown: Quantity, why: String| item.at(field).key(name).invalid_as(shown.to_string(), why);
+
     // The lower and the upper bound with their words, the field that is reported, and the value that is shown.
     for (low, low_words, high, high_words, field, shown) in [
         ("min", "min", "max", "max", "min", "min"),
@@ -141,6 +158,7 @@ fn ordered_bounds(item: &Cursor<'_>, name: &str) {
             report(field, shown, format!("{low_words} value {low} is greater than {high_words} value {high}"));
         }
     }
+
     if let Some(ratio) = amount("maxLimitRequestRatio") {
         if ratio.as_f64() < 1.0 {
             report("maxLimitRequestRatio", ratio, format!("ratio {ratio} is less than 1"));
@@ -150,6 +168,7 @@ fn ordered_bounds(item: &Cursor<'_>, name: &str) {
             report("maxLimitRequestRatio", ratio, format!("ratio {ratio} is greater than max/min = {widest:.6}"));
         }
     }
+
     if let (Some(limit), Some(request)) = (amount("default"), amount("defaultRequest"))
         && limit != request
         && !resources::may_overcommit(name)

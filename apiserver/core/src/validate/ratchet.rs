@@ -16,11 +16,19 @@ pub(crate) fn ratchet(mut errors: Vec<Error>, stored: impl FnOnce() -> Vec<Error
     if errors.is_empty() || errors.len() >= ERRORS_MAX {
         return errors;
     }
+
     let mut tolerated = HashMap::new();
-    stored().iter().for_each(|error| *tolerated.entry(identity(error)).or_insert(0_usize) += 1);
-    errors.retain(|error| {
-        let left = tolerated.get_mut(&identity(error)).filter(|left| **left > 0);
-        left.map(|left| *left -= 1).is_none()
+    for error in &stored() {
+        *tolerated.entry(identity(error)).or_insert(0_usize) += 1;
+    }
+
+    // Each stored error excuses one new error.
+    errors.retain(|error| match tolerated.get_mut(&identity(error)) {
+        Some(left) if *left > 0 => {
+            *left -= 1;
+            false
+        }
+        _ => true,
     });
     errors
 }

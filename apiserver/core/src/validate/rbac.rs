@@ -55,8 +55,11 @@ fn subject(subject: &Cursor<'_>) {
 }
 
 fn access_review(review: &Cursor<'_>) {
-    let (spec, kind) = (review.at("spec"), meta::kind(review.value));
-    let (resource, other) = (spec.at("resourceAttributes"), spec.at("nonResourceAttributes"));
+    let spec = review.at("spec");
+    let kind = meta::kind(review.value);
+    let resource = spec.at("resourceAttributes");
+    let other = spec.at("nonResourceAttributes");
+
     match (resource.value.is_null(), other.value.is_null()) {
         (false, false) => other.invalid("cannot be specified in combination with resourceAttributes"),
         (true, true) => {
@@ -64,9 +67,11 @@ fn access_review(review: &Cursor<'_>) {
         }
         _ => {}
     }
+
     if kind != "SelfSubjectAccessReview" && !spec.has("user") && !spec.has("groups") {
         spec.at("user").invalid_as("", "at least one of user or group must be specified");
     }
+
     for selector in ["fieldSelector", "labelSelector"].into_iter().filter_map(|name| resource.get(name)) {
         match (selector.has("rawSelector"), selector.has("requirements")) {
             (true, true) => selector.at("rawSelector").invalid("may not specified at the same time as requirements"),
@@ -76,6 +81,7 @@ fn access_review(review: &Cursor<'_>) {
             _ => {}
         }
     }
+
     let is_local = kind == "LocalSubjectAccessReview";
     let mut metadata = review.value["metadata"].as_object().into_iter().flat_map(|metadata| metadata.keys());
     if metadata.any(|field| field != "managedFields" && !(is_local && field == "namespace")) {

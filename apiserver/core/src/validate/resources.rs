@@ -101,7 +101,8 @@ pub(super) fn overhead(amounts: &Cursor<'_>, path: &Path) {
 }
 
 fn requirements(resources: &Cursor<'_>, name_rule: fn(&Cursor<'_>, &str)) {
-    let (mut has_huge_pages, mut has_cpu_or_memory) = (false, false);
+    let mut has_huge_pages = false;
+    let mut has_cpu_or_memory = false;
     for (name, value) in ["limits", "requests"].into_iter().filter_map(|l| resources.get(l)).flat_map(|l| l.entries()) {
         name_rule(&value, name);
         amount(&value, name);
@@ -114,6 +115,7 @@ fn requirements(resources: &Cursor<'_>, name_rule: fn(&Cursor<'_>, &str)) {
             }
         }
     }
+
     for (name, request) in resources.value["requests"].as_object().into_iter().flatten() {
         let invalid = |why: String| resources.at("requests").invalid_as(request.clone(), why);
         match (quantity(request), quantity(&resources.value["limits"][name])) {
@@ -129,6 +131,7 @@ fn requirements(resources: &Cursor<'_>, name_rule: fn(&Cursor<'_>, &str)) {
             _ => {}
         }
     }
+
     if has_huge_pages && !has_cpu_or_memory {
         resources.forbidden("HugePages require cpu or memory");
     }
@@ -139,16 +142,21 @@ fn claim_references(resources: &Cursor<'_>, claims: &BTreeSet<&str>) {
     const LISTED_MAX: usize = 32;
     let mut seen = HashSet::new();
     for claim in resources.each("claims") {
-        let (name, request) = (claim.text("name"), claim.text("request"));
+        let name = claim.text("name");
+        let request = claim.text("request");
         if name.is_empty() {
             claim.required("");
             continue;
         }
+
         let key = if request.is_empty() { name.to_owned() } else { format!("{name}/{request}") };
         if seen.contains(name) || !seen.insert(key.clone()) {
             claim.duplicate(key);
         }
-        claim.get("request").iter().for_each(formats::dns_label);
+        if let Some(request) = &claim.get("request") {
+            formats::dns_label(request);
+        }
+
         if !claims.contains(name) {
             let known = claims.iter().take(LISTED_MAX).copied().collect::<Vec<_>>().join(", ");
             let known = if claims.is_empty() { " which is empty".to_owned() } else { format!(": {known}") };
@@ -164,12 +172,13 @@ pub(super) fn pod_level(spec: &Cursor<'_>, claims: &BTreeSet<&str>) {
     if spec.text("os.name") == "windows" {
         return resources.forbidden("may not be set for a windows pod");
     }
-    resources
-        .get("claims")
-        .iter()
-        .for_each(|claims| claims.forbidden("claims may not be set for Resources at pod-level"));
+
+    if let Some(claims) = resources.get("claims") {
+        claims.forbidden("claims may not be set for Resources at pod-level");
+    }
     requirements(&resources, pod_resource);
     claim_references(&resources, claims);
+
     let containers =
         json!({"spec": {"containers": spec.value["containers"], "initContainers": spec.value["initContainers"]}});
     for (name, sum) in pod_resources::of_pod(&containers, "requests") {
@@ -178,6 +187,7 @@ pub(super) fn pod_level(spec: &Cursor<'_>, claims: &BTreeSet<&str>) {
             request.invalid(format!("must be greater than or equal to aggregate container requests of {sum}"));
         }
     }
+
     for (index, container) in spec.list("containers").iter().enumerate() {
         for (name, limit) in container["resources"]["limits"].as_object().into_iter().flatten() {
             let of_pod = quantity(&resources.value["limits"][name]).filter(|of_pod| quantity(limit) > Some(*of_pod));

@@ -89,7 +89,8 @@ fn words(mut line: &'static str) -> Vec<Word> {
 
 fn parse(text: &'static str) -> Result<Rules, String> {
     let mut rules = Rules::new();
-    let (mut packages, mut types) = (Vec::new(), Vec::new());
+    let mut packages = Vec::new();
+    let mut types = Vec::new();
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
         let result = if let Some(names) = line.strip_prefix('[') {
             packages = names.trim_end_matches(']').split(' ').collect();
@@ -114,6 +115,7 @@ fn type_line(rules: &mut Rules, packages: &[&str], line: &'static str) -> Result
             return Err(format!("unknown type {name}"));
         }
     }
+
     for ty in &types {
         let rules = rules.entry(ty.name).or_default();
         for word in words(directives) {
@@ -151,6 +153,7 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
         max,
         message: if message.is_empty() { default } else { message.to_owned() },
     };
+
     match name {
         "required" => rules.required = Some(message.replace('\'', "\"")),
         "always" => rules.always = true,

@@ -11,7 +11,10 @@ use super::formats;
 checks!(toleration, node_selector_term, node_selector_values, match_label_keys, min_domains);
 
 fn toleration(toleration: &Cursor<'_>) {
-    let (operator, value, effect) = (toleration.text("operator"), toleration.text("value"), toleration.text("effect"));
+    let operator = toleration.text("operator");
+    let value = toleration.text("value");
+    let effect = toleration.text("effect");
+
     if !toleration.has("key") && operator != "Exists" {
         let why = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
         toleration.at("operator").invalid_as(operator, why);
@@ -19,6 +22,7 @@ fn toleration(toleration: &Cursor<'_>) {
     if toleration.has("tolerationSeconds") && effect != "NoExecute" {
         toleration.at("effect").invalid_as(effect, "effect must be 'NoExecute' when `tolerationSeconds` is set");
     }
+
     match operator {
         _ if value.is_empty() => {}
         "" | "Equal" => toleration.at("operator").problems_of(value, |value| {
@@ -38,6 +42,7 @@ fn node_selector_term(term: &Cursor<'_>) {
             requirement.at("values").required("must be specified single value when `operator` is 'Lt' or 'Gt'");
         }
     }
+
     for requirement in term.each("matchFields") {
         if !matches!(requirement.text("operator"), "In" | "NotIn") {
             requirement.at("operator").invalid("not a valid selector operator");
@@ -45,8 +50,11 @@ fn node_selector_term(term: &Cursor<'_>) {
             let why = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
             requirement.at("values").required(why);
         }
+
         if requirement.text("key") == "metadata.name" {
-            requirement.each("values").for_each(|name| formats::dns_subdomain(&name));
+            for name in requirement.each("values") {
+                formats::dns_subdomain(&name);
+            }
         } else {
             requirement.at("key").invalid("not a valid field selector key");
         }
@@ -56,21 +64,27 @@ fn node_selector_term(term: &Cursor<'_>) {
 /// A preferred term may have values that no label can have; a required one may not.
 fn node_selector_values(selector: &Cursor<'_>) {
     let requirements = selector.each("nodeSelectorTerms").flat_map(|term| term.each("matchExpressions"));
-    requirements.flat_map(|requirement| requirement.each("values")).for_each(|value| formats::label_value(&value));
+    for value in requirements.flat_map(|requirement| requirement.each("values")) {
+        formats::label_value(&value);
+    }
 }
 
 fn match_label_keys(term: &Cursor<'_>) {
     for keys in ["matchLabelKeys", "mismatchLabelKeys"].into_iter().filter_map(|name| term.get(name)) {
         if term.has("labelSelector") {
-            keys.items().for_each(|key| formats::qualified_name(&key));
+            for key in keys.items() {
+                formats::qualified_name(&key);
+            }
         } else {
             keys.forbidden("must not be specified when labelSelector is not set");
         }
     }
+
     let matched: HashMap<&str, usize> = term.texts("matchLabelKeys").into_iter().zip(0..).collect();
     if matched.is_empty() {
         return;
     }
+
     // In a Pod each key is in the selector once, since its creation merged it in.
     let labels = term.value["labelSelector"]["matchLabels"].as_object().into_iter().flat_map(|labels| labels.keys());
     let mut selected: HashSet<&str> = labels.map(String::as_str).collect();
@@ -80,6 +94,7 @@ fn match_label_keys(term: &Cursor<'_>) {
                 .invalid_as(key, "exists in both matchLabelKeys and labelSelector");
         }
     }
+
     for index in term.texts("mismatchLabelKeys").into_iter().filter_map(|key| matched.get(key)) {
         term.at("matchLabelKeys").index(*index).invalid("exists in both matchLabelKeys and mismatchLabelKeys");
     }
@@ -87,7 +102,9 @@ fn match_label_keys(term: &Cursor<'_>) {
 
 fn min_domains(constraint: &Cursor<'_>) {
     let action = constraint.text("whenUnsatisfiable");
-    if let Some(domains) = constraint.get("minDomains").filter(|_| action != "DoNotSchedule") {
+    if let Some(domains) = constraint.get("minDomains")
+        && action != "DoNotSchedule"
+    {
         domains.invalid(format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}"));
     }
 }

@@ -42,14 +42,17 @@ pub(super) fn root(schema: &Value, has_status: bool, path: &Path) -> Vec<Error> 
             "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
         errors.push(Error::invalid(&path.child("type"), kind, why));
     }
+
     let mut found = Found::default();
     node(schema, Place { is_root: true, in_meta: false }, path, &mut found);
     errors.append(&mut found.errors);
+
     // A schema with an unsupported keyword has no structure to check.
     if let Some(keyword) = found.unsupported {
         let why = format!("OpenAPIV3Schema '{}' is not supported", keyword.trim_start_matches('$'));
         return if errors.is_empty() { vec![Error::invalid(path, "", why)] } else { errors };
     }
+
     errors.extend(structural::errors(schema, path));
     // Rules and defaults of a schema that makes no sense would be complained of in ways that do not help.
     if errors.is_empty() {
@@ -76,6 +79,7 @@ struct Place {
 fn node(schema: &Value, place: Place, path: &Path, found: &mut Found) {
     let unsupported = UNSUPPORTED.into_iter().chain(["$schema"]).find(|key| !schema[key].is_null());
     found.unsupported = found.unsupported.or(unsupported);
+
     let errors = &mut found.errors;
     let text = |key: &str| meta::str_at(schema, &[key]);
     let kind = text("type");
@@ -85,6 +89,7 @@ fn node(schema: &Value, place: Place, path: &Path, found: &mut Found) {
     for key in UNSUPPORTED.iter().filter(|key| schema.get(**key).is_some_and(|value| !value.is_null())) {
         errors.push(Error::forbidden(&path.child(key), format!("{key} is not supported")));
     }
+
     if place.in_meta && schema.get("default").is_some() {
         errors.push(Error::forbidden(&path.child("default"), "must not be set in top-level metadata"));
     }
@@ -95,6 +100,7 @@ fn node(schema: &Value, place: Place, path: &Path, found: &mut Found) {
     if schema.get("items").is_some_and(Value::is_array) {
         errors.push(Error::forbidden(&path.child("items"), "items must be a schema object and not an array"));
     }
+
     let has_properties = schema.get("properties").and_then(Value::as_object).is_some_and(|map| !map.is_empty());
     if has_properties && schema.get("additionalProperties").is_some_and(|additional| *additional != Value::Bool(true)) {
         let why = "additionalProperties and properties are mutual exclusive";
@@ -104,6 +110,7 @@ fn node(schema: &Value, place: Place, path: &Path, found: &mut Found) {
         let at = path.child("x-kubernetes-preserve-unknown-fields");
         errors.push(Error::invalid(&at, false, "must be true or undefined"));
     }
+
     list_and_map_types(schema, kind, path, errors);
     below(schema, place, path, found);
 }
@@ -114,11 +121,13 @@ fn below(schema: &Value, place: Place, path: &Path, found: &mut Found) {
         let in_meta = place.in_meta || place.is_root && matches!(name.as_str(), "metadata" | "apiVersion" | "kind");
         node(property, Place { in_meta, ..inner }, &path.child("properties").key(name), found);
     }
+
     for key in ["items", "additionalProperties"] {
         if let Some(value) = schema.get(key).filter(|value| value.is_object()) {
             node(value, inner, &path.child(key), found);
         }
     }
+
     for key in ["allOf", "anyOf", "oneOf"] {
         for (index, value) in meta::list_at(schema, &[key]).iter().enumerate() {
             node(value, inner, &path.child(key).index(index), found);
@@ -145,8 +154,9 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
             errors.push(Error::not_supported(&path.child(key), given, supported));
         }
     }
-    let (list_type, keys) =
-        (meta::str_at(schema, &["x-kubernetes-list-type"]), meta::list_at(schema, &["x-kubernetes-list-map-keys"]));
+
+    let list_type = meta::str_at(schema, &["x-kubernetes-list-type"]);
+    let keys = meta::list_at(schema, &["x-kubernetes-list-map-keys"]);
     let at = path.child("x-kubernetes-list-map-keys");
     if !keys.is_empty() && list_type != "map" {
         let why = "must be map if x-kubernetes-list-map-keys is non-empty";
@@ -154,6 +164,7 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
         let is_absent = schema["x-kubernetes-list-type"].is_null();
         errors.push(if is_absent { Error::required(&at, why) } else { Error::invalid(&at, list_type, why) });
     }
+
     let items = &schema["items"];
     let is = |key: &str| meta::str_at(items, &[key]);
     for (of, key) in [("object", "x-kubernetes-map-type"), ("array", "x-kubernetes-list-type")] {
@@ -168,6 +179,7 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
         let why = format!("cannot be nullable when x-kubernetes-list-type is {list_type}");
         errors.push(Error::forbidden(&path.child("items").child("nullable"), why));
     }
+
     if list_type != "map" {
         return;
     }
@@ -179,6 +191,7 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
         errors.push(Error::invalid(&path.child("items").child("type"), is("type"), why));
         return;
     }
+
     for (index, key) in keys.iter().enumerate() {
         let name = key.as_str().unwrap_or_default();
         let place = path.child("items").child("properties").key(name);
@@ -231,10 +244,12 @@ fn semantics(schema: &Value, around: &Around, path: &Path, errors: &mut Vec<Erro
             errors.extend(rule_errors(rule, &parsed, &checker, around, &at));
         }
     }
+
     for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         let around = Around { is_root: false, uncorrelated: around.uncorrelated.clone(), ..*around };
         semantics(property, &around, &path.child("properties").key(name), errors);
     }
+
     for (key, most) in [("items", "maxItems"), ("additionalProperties", "maxProperties")] {
         if let Some(value) = schema.get(key).filter(|value| value.is_object()) {
             let times = around.times.each(schema.get(most).and_then(Value::as_u64));
@@ -256,9 +271,11 @@ fn default_errors(default: &Value, schema: &Schema, path: &Path) -> Vec<Error> {
 
 fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around: &Around, path: &Path) -> Vec<Error> {
     let text = |key: &str| meta::str_at(rule, &[key]);
-    let (expression, message) = (text("rule").trim(), text("message"));
+    let expression = text("rule").trim();
+    let message = text("message");
     let mut errors = Vec::new();
     let lines = |text: &str| text.contains(['\n', '\r']);
+
     if expression.is_empty() {
         errors.push(Error::required(&path.child("rule"), "rule is not specified"));
     } else if !message.is_empty() && message.trim().is_empty() {
@@ -269,6 +286,7 @@ fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around:
         let why = "message must be specified if rule contains line breaks";
         errors.push(Error::required(&path.child("message"), why));
     }
+
     let message = text("messageExpression");
     if !message.is_empty() && message.trim().is_empty() {
         errors.push(Error::required(
@@ -276,6 +294,7 @@ fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around:
             "messageExpression must be non-empty if specified",
         ));
     }
+
     let reason = text("reason");
     if !reason.is_empty() && !REASONS.contains(&reason) {
         errors.push(Error::not_supported(&path.child("reason"), reason, &REASONS));
@@ -287,12 +306,14 @@ fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around:
     if !errors.is_empty() {
         return errors;
     }
+
     for (key, expression) in [("rule", expression), ("messageExpression", message)] {
         if !expression.is_empty() {
             let problem = checker.problem(expression, key == "rule", meta::bool_at(rule, &["optionalOldSelf"]));
             errors.extend(problem.map(|problem| Error::invalid(&path.child(key), rule.clone(), problem)));
         }
     }
+
     let optional = rule.get("optionalOldSelf").filter(|optional| !optional.is_null());
     match (custom::is_transition_rule(expression), &around.uncorrelated, optional) {
         (true, Some(list), _) => {

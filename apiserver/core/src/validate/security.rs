@@ -56,6 +56,7 @@ fn app_armor_profile(profile: &Cursor<'_>) {
 pub(super) fn profile_annotations(spec: &Value, annotations: &Cursor<'_>) {
     let containers = CONTAINER_LISTS.into_iter().flat_map(|name| list(spec, name));
     let names: HashSet<&str> = containers.map(|container| text(container, "name")).collect();
+
     for (key, value) in annotations.entries() {
         let profile = value.str();
         if let Some(container) = key.strip_prefix(APP_ARMOR_ANNOTATION) {
@@ -132,6 +133,7 @@ pub(super) fn namespaces(spec: &Cursor<'_>) {
         let why = "ShareProcessNamespace and HostPID cannot both be enabled";
         spec.aliased("shareProcessNamespace", "securityContext.shareProcessNamespace").invalid(why);
     }
+
     for sysctl in spec.each("securityContext.sysctls") {
         let name = sysctl.text("name").replace('/', ".");
         if spec.is_true("hostNetwork") && name.starts_with("net.") {
@@ -140,6 +142,7 @@ pub(super) fn namespaces(spec: &Cursor<'_>) {
             sysctl.at("name").invalid("may not be specified when 'hostIPC' is true");
         }
     }
+
     let has_own_users = spec.is_false("hostUsers");
     for (field, alias) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
         if has_own_users && spec.is_true(field) {
@@ -176,18 +179,25 @@ pub(super) fn operating_system(spec: &Cursor<'_>) {
         "allowPrivilegeEscalation",
         "procMount",
     ];
+
     let (foreign, why): (&[&str], _) = match spec.text("os.name") {
         "linux" => (&["windowsOptions"], "windows options cannot be set for a linux pod"),
         "windows" => (&LINUX_ONLY, "cannot be set for a windows pod"),
         _ => return,
     };
+
     let holders = CONTAINER_LISTS.into_iter().flat_map(|name| spec.each(name)).chain([spec.clone()]);
     for context in holders.filter_map(|holder| holder.get("securityContext")) {
-        foreign.iter().filter_map(|name| context.get(name)).for_each(|field| field.forbidden(why));
+        for field in foreign.iter().filter_map(|name| context.get(name)) {
+            field.forbidden(why);
+        }
     }
+
     if spec.text("os.name") == "windows" {
         let fields = ["hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"];
-        fields.into_iter().filter_map(|name| spec.get(name)).for_each(|field| field.forbidden(why));
+        for field in fields.into_iter().filter_map(|name| spec.get(name)) {
+            field.forbidden(why);
+        }
     }
 }
 

@@ -48,8 +48,11 @@ fn claim_spec(spec: &Cursor<'_>) {
     } else if resources::sign(storage.value) <= 0 {
         storage.invalid("must be greater than zero");
     }
+
     for source in ["dataSource", "dataSourceRef"].into_iter().filter_map(|name| spec.get(name)) {
-        ["name", "kind"].into_iter().for_each(|field| source.at(field).require(|_| {}));
+        for field in ["name", "kind"] {
+            source.at(field).require(|_| {});
+        }
         if source.text("apiGroup").is_empty() && source.text("kind") != "PersistentVolumeClaim" {
             source.invalid_as(
                 source.text("kind"),
@@ -57,8 +60,13 @@ fn claim_spec(spec: &Cursor<'_>) {
             );
         }
         formats::optional_subdomain(&source.at("apiGroup"));
-        source.get("namespace").filter(|namespace| !namespace.str().is_empty()).iter().for_each(formats::dns_label);
+        if let Some(namespace) = &source.get("namespace")
+            && !namespace.str().is_empty()
+        {
+            formats::dns_label(namespace);
+        }
     }
+
     let (Some(source), Some(reference)) = (spec.get("dataSource"), spec.get("dataSourceRef")) else { return };
     if !reference.text("namespace").is_empty() {
         spec.invalid_as(serde_json::json!({}), "may not be specified when dataSourceRef.namespace is specified");
@@ -69,7 +77,8 @@ fn claim_spec(spec: &Cursor<'_>) {
 
 /// A claim gets bound, gets a class if it has none, and grows once it is bound.
 fn claim_update(claim: &Cursor<'_>) {
-    let (old, annotated) = (claim.old, meta::annotation(claim.old, CLASS_ANNOTATION));
+    let old = claim.old;
+    let annotated = meta::annotation(claim.old, CLASS_ANNOTATION);
     let class = lookup(claim.value, "spec.storageClassName").as_str();
     let gets_class = lookup(old, "spec.storageClassName").is_null() && annotated.is_none_or(|name| class == Some(name));
     let now_annotated = meta::annotation(claim.value, CLASS_ANNOTATION);
@@ -77,6 +86,7 @@ fn claim_update(claim: &Cursor<'_>) {
         let annotation = claim.at("metadata.annotations").at(CLASS_ANNOTATION);
         annotation.invalid_as(now_annotated.unwrap_or(""), "field is immutable");
     }
+
     let is_bound = claim.text("status.phase") == "Bound";
     let fixed = |claim: &Value| {
         let mut spec = claim["spec"].clone();
@@ -97,11 +107,14 @@ fn claim_update(claim: &Cursor<'_>) {
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         claim.at("spec").forbidden(why);
     }
+
     let size = |claim: &Value, path: &str| quantity(lookup(claim, path)).unwrap_or_default();
-    let (request, capacity) = ("spec.resources.requests.storage", size(old, "status.capacity.storage"));
+    let request = "spec.resources.requests.storage";
+    let capacity = size(old, "status.capacity.storage");
     if size(claim.value, request) < size(old, request) && size(claim.value, request) <= capacity {
         claim.at(request).forbidden("field can not be less than status.capacity");
     }
+
     claim.immutable("spec.volumeMode", "volumeMode");
 }
 
@@ -124,8 +137,10 @@ fn claim_status(status: &Cursor<'_>) {
 }
 
 fn persistent_volume(volume: &Cursor<'_>) {
-    let (spec, size) = (volume.at("spec"), volume.at("spec.capacity"));
+    let spec = volume.at("spec");
+    let size = volume.at("spec.capacity");
     access_modes(&spec);
+
     if size.value.is_null() {
         size.required("");
     }
@@ -133,9 +148,10 @@ fn persistent_volume(volume: &Cursor<'_>) {
         size.unsupported(&["storage"]);
     }
     capacity(&size);
-    size.entries().filter(|(_, amount)| resources::sign(amount.value) <= 0).for_each(|(_, amount)| {
+    for (_, amount) in size.entries().filter(|(_, amount)| resources::sign(amount.value) <= 0) {
         amount.invalid("must be greater than zero");
-    });
+    }
+
     if spec.has("local") && !spec.has("nodeAffinity") {
         spec.at("nodeAffinity").required("Local volume requires node affinity");
     }
@@ -143,6 +159,7 @@ fn persistent_volume(volume: &Cursor<'_>) {
     if is_root && spec.text("persistentVolumeReclaimPolicy") == "Recycle" {
         spec.at("persistentVolumeReclaimPolicy").forbidden("may not be 'recycle' for a hostPath mount of '/'");
     }
+
     let Some(class) = spec.get("volumeAttributesClassName") else { return };
     if class.str().is_empty() {
         class.required("an empty string is disallowed");
@@ -160,10 +177,12 @@ fn persistent_volume_update(volume: &Cursor<'_>) {
     if old["csi"].is_object() && old["csi"]["controllerExpandSecretRef"].is_null() && !added.is_null() {
         old["csi"]["controllerExpandSecretRef"] = added.clone();
     }
+
     let sources = built_in_schema().by_name("core.v1.PersistentVolumeSource").into_iter().flat_map(|ty| &ty.fields);
     if sources.into_iter().any(|source| volume.value["spec"][source.name] != old[source.name]) {
         volume.at("spec.persistentvolumesource").forbidden("spec.persistentvolumesource is immutable after creation");
     }
+
     volume.immutable("spec.volumeMode", "volumeMode");
     if !old["nodeAffinity"].is_null() && volume.changed("spec.nodeAffinity") {
         let why = "field is immutable, except for updating from beta label to GA";

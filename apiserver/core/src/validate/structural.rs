@@ -60,8 +60,10 @@ fn invariants(schema: &Value, level: Level, path: &Path, errors: &mut Vec<Error>
     let flag = |key: &str| meta::bool_at(schema, &[key]);
     let kind = meta::str_at(schema, &["type"]);
     let items = schema.get("items").filter(|items| items.is_object());
-    let (embedded, preserves) = (flag("x-kubernetes-embedded-resource"), flag("x-kubernetes-preserve-unknown-fields"));
+    let embedded = flag("x-kubernetes-embedded-resource");
+    let preserves = flag("x-kubernetes-preserve-unknown-fields");
     let int_or_string = flag("x-kubernetes-int-or-string");
+
     match items {
         Some(items) => invariants(items, Level::Item, &path.child("items"), errors),
         None if kind == "array" => errors.push(Error::required(&path.child("items"), "must be specified")),
@@ -70,6 +72,7 @@ fn invariants(schema: &Value, level: Level, path: &Path, errors: &mut Vec<Error>
     for (name, property) in properties(schema) {
         invariants(property, Level::Field, &path.child("properties").key(name), errors);
     }
+
     if let Some(additional) = schema.get("additionalProperties") {
         let at = path.child("additionalProperties");
         if level == Level::Root {
@@ -82,6 +85,7 @@ fn invariants(schema: &Value, level: Level, path: &Path, errors: &mut Vec<Error>
             invariants(additional, Level::Field, &at, errors);
         }
     }
+
     if int_or_string {
         for (key, is) in
             [("x-kubernetes-preserve-unknown-fields", preserves), ("x-kubernetes-embedded-resource", embedded)]
@@ -95,6 +99,7 @@ fn invariants(schema: &Value, level: Level, path: &Path, errors: &mut Vec<Error>
             }
         }
     }
+
     validations(schema, path, errors);
     types(kind, embedded, int_or_string || preserves, level, path, errors);
     if level == Level::Root || embedded {
@@ -131,6 +136,7 @@ fn meta_fields(schema: &Value, level: Level, path: &Path, errors: &mut Vec<Error
         if kind != wanted {
             errors.push(Error::invalid(&path.key(name).child("type"), kind, format!("must be {wanted}")));
         }
+
         if name != "metadata" || level != Level::Root {
             continue;
         }
@@ -164,6 +170,7 @@ fn validations(schema: &Value, path: &Path, errors: &mut Vec<Error>) {
         },
         path,
     );
+
     if let Some(pattern) = schema.get("pattern").and_then(Value::as_str).filter(|pattern| !pattern.is_empty())
         && let Err(error) = Pattern::cached(pattern)
     {
@@ -178,6 +185,7 @@ fn nested(schema: &Value, skip_any_of: bool, path: &Path, errors: &mut Vec<Error
         map.remove("anyOf");
     }
     validations(&checked, path, errors);
+
     if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
         nested(items, false, &path.child("items"), errors);
     }
@@ -188,6 +196,7 @@ fn nested(schema: &Value, skip_any_of: bool, path: &Path, errors: &mut Vec<Error
             errors.push(Error::forbidden(&path.child("properties").key(name), why));
         }
     }
+
     let is_empty = |value: &Value| {
         value.is_null() || *value == json!("") || *value == json!(false) || value.as_array().is_some_and(Vec::is_empty)
     };
@@ -202,18 +211,22 @@ fn nested(schema: &Value, skip_any_of: bool, path: &Path, errors: &mut Vec<Error
 /// What is validated within a junction (`inner`, at `at`) has to be specified outside (`outer`, at `path`).
 fn complete(inner: &Value, outer: &Value, path: &Path, at: &Path, errors: &mut Vec<Error>) {
     junctions(inner, |inner, at| complete(inner, outer, path, &at, errors), at);
+
     let missing = |place: &Path, at: &Path| Error::required(place, format!("because it is defined in {at}"));
     if let Some(items) = inner.get("items").filter(|items| items.is_object()) {
-        let (place, at) = (path.child("items"), at.child("items"));
+        let place = path.child("items");
+        let at = at.child("items");
         match outer.get("items").filter(|items| items.is_object()) {
             Some(specified) => complete(items, specified, &place, &at, errors),
             None => errors.push(missing(&place, &at)),
         }
     }
+
     let empty = Map::new();
     let specified = outer.get("properties").and_then(Value::as_object).unwrap_or(&empty);
     for (name, property) in properties(inner) {
-        let (place, at) = (path.child("properties").key(name), at.child("properties").key(name));
+        let place = path.child("properties").key(name);
+        let at = at.child("properties").key(name);
         match specified.get(name) {
             Some(specified) => complete(property, specified, &place, &at, errors),
             None => errors.push(missing(&place, &at)),

@@ -90,6 +90,7 @@ fn projected(volume: &Cursor<'_>) {
         if let Some(token) = source.get("serviceAccountToken") {
             token.with(&token.value["path"], volume.path.child("path")).require(projected_path);
         }
+
         for projection in ["secret", "configMap", "downwardAPI"].into_iter().filter_map(|kind| source.get(kind)) {
             let files = projection.list("items").iter().map(|item| text(item, "path"));
             for path in files.filter(|path| !path.is_empty() && !paths.insert(*path)) {

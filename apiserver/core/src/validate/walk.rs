@@ -33,6 +33,7 @@ impl Cursor<'_> {
 pub(super) fn walk(ty: &'static Type, cursor: &Cursor<'_>) {
     let rules = rules_of(ty);
     let rejected = rules.and_then(|rules| rules.union.as_ref()).map(|union| check_union(union, cursor));
+
     for field in &ty.fields {
         let own = rules.and_then(|rules| rules.fields.get(field.name));
         match (struct_of(field), own) {
@@ -43,6 +44,7 @@ pub(super) fn walk(ty: &'static Type, cursor: &Cursor<'_>) {
             _ => walk_field(field, own.unwrap_or(&NO_RULES), cursor),
         }
     }
+
     run_checks(ty, "", cursor);
 }
 
@@ -57,20 +59,27 @@ pub(super) fn walk_status(ty: &'static Type, object: &Cursor<'_>) {
 /// Runs the checks that a type has for an operation.
 pub(super) fn run_checks(ty: &'static Type, operation: &str, cursor: &Cursor<'_>) {
     let checks = rules_of(ty).into_iter().flat_map(|rules| &rules.checks);
-    checks.filter(|(name, _)| *name == operation).for_each(|(_, check)| check(cursor));
+    for (_, check) in checks.filter(|(name, _)| *name == operation) {
+        check(cursor);
+    }
 }
 
 /// Reports the immutable fields that differ between a struct and its `old` value.
 pub(super) fn walk_immutable(ty: &'static Type, cursor: &Cursor<'_>, old: &Value) {
     let rules = rules_of(ty);
     for field in ty.fields.iter().filter(|field| field.name != "metadata") {
-        let (is, was) = (&cursor.value[field.name], &old[field.name]);
+        let is = &cursor.value[field.name];
+        let was = &old[field.name];
         if is == was {
             continue;
         }
+
         if rules.and_then(|rules| rules.fields.get(field.name)).is_some_and(|rules| rules.immutable) {
             with_zero(field, cursor.at(field.name)).invalid("field is immutable");
-        } else if let Some(below) = struct_of(field).filter(|_| is.is_object() && field.name != "jobTemplate") {
+        } else if let Some(below) = struct_of(field)
+            && is.is_object()
+            && field.name != "jobTemplate"
+        {
             // A CronJob's template may change where a Job may not.
             walk_immutable(below, &cursor.at(field.name), was);
         }
@@ -119,33 +128,46 @@ fn with_zero<'a>(field: &Field, cursor: Cursor<'a>) -> Cursor<'a> {
 
 fn walk_field(field: &'static Field, rules: &FieldRules, parent: &Cursor<'_>) {
     let value = &parent.value[field.name];
-    let below = struct_of(field).filter(|_| rules.descent == Descent::Rules);
+    let below = if rules.descent == Descent::Rules { struct_of(field) } else { None };
     let unset = is_unset(field, value);
     let is_checked = !unset || rules.always || (below.is_some() && field.container == Container::One);
     if !is_checked && rules.required.is_none() {
         return;
     }
+
     let cursor = match rules.alias {
         Some(".") => parent.with(value, parent.path.clone()),
         alias => parent.with(value, parent.path.child(alias.unwrap_or(field.name))),
     };
-    if let Some(message) = rules.required.as_ref().filter(|_| unset) {
+    if unset && let Some(message) = &rules.required {
         cursor.required(message);
     }
+
     let check = |item: Cursor<'_>| {
         let item = if rules.flat { item.with(item.value, cursor.path.clone()) } else { item };
-        rules.values.iter().for_each(|rule| check_value(rule, &item));
-        below.into_iter().for_each(|below| walk(below, &item));
+        for rule in &rules.values {
+            check_value(rule, &item);
+        }
+        if let Some(below) = below {
+            walk(below, &item);
+        }
     };
+
     match field.container {
         _ if !is_checked => {}
         Container::One | Container::Pointer => check(with_zero(field, cursor.clone())),
         // The check `labels` reads the keys, too.
         Container::Map if matches!(rules.values[..], [ValueRule::Check(_)]) => check(cursor.clone()),
-        Container::Map => cursor.entries().for_each(|(_, entry)| check(entry)),
+        Container::Map => {
+            for (_, entry) in cursor.entries() {
+                check(entry);
+            }
+        }
         Container::List => {
             check_list(rules, &cursor);
-            cursor.items().for_each(check);
+            for item in cursor.items() {
+                check(item);
+            }
         }
     }
 }
@@ -155,13 +177,19 @@ fn check_list(rules: &FieldRules, list: &Cursor<'_>) {
     if let Some(items_max) = rules.items_max.filter(|items_max| items.len() > *items_max) {
         list.report(|path| Error::too_many(path, items.len(), items_max));
     }
-    let Some(key) = rules.unique.filter(|_| items.len() > 1) else { return };
+
+    let Some(key) = rules.unique else { return };
+    if items.len() < 2 {
+        return;
+    }
+
     let mut seen = HashSet::new();
     for (index, item) in items.iter().enumerate() {
         let identity = if key.is_empty() { item } else { &item[key] };
         if !identity.is_null() && (key.is_empty() || identity != "") && !seen.insert(identity) {
             let item = list.index(index);
-            if key.is_empty() { item } else { item.at(key) }.duplicate(identity.clone());
+            let place = if key.is_empty() { item } else { item.at(key) };
+            place.duplicate(identity.clone());
         }
     }
 }

@@ -91,7 +91,9 @@ fn deployment_strategy(strategy: &Cursor<'_>) {
 }
 
 fn daemon_set(spec: &Cursor<'_>) {
-    selector(spec, "daemonset").iter().for_each(|selector| selects_template(spec, selector));
+    if let Some(selector) = &selector(spec, "daemonset") {
+        selects_template(spec, selector);
+    }
     runs_forever(spec, "DaemonSet");
 }
 
@@ -99,7 +101,8 @@ fn daemon_set_strategy(strategy: &Cursor<'_>) {
     match (strategy.text("type"), strategy.get("rollingUpdate")) {
         ("RollingUpdate", Some(rolling)) => {
             rolling.validate_as("apps.v1.RollingUpdateDaemonSet");
-            let (unavailable, surge) = (rolling.at("maxUnavailable"), rolling.at("maxSurge"));
+            let unavailable = rolling.at("maxUnavailable");
+            let surge = rolling.at("maxSurge");
             match (int_or_percent_value(&unavailable), int_or_percent_value(&surge)) {
                 (0, 0) => unavailable.required("cannot be 0 when maxSurge is 0"),
                 (0, _) | (_, 0) => {}

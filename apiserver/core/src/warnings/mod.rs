@@ -52,18 +52,21 @@ pub(crate) fn pod_template(object: &Value) -> Option<(&Value, &'static str)> {
 
 /// The warnings about a valid object of a built-in kind. `old` is `None` for a create.
 pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
-    let (mut warnings, root) = (Warnings::default(), Path::root());
+    let mut warnings = Warnings::default();
+    let root = Path::root();
     let has_class_annotation = meta::annotation(new, "kubernetes.io/ingress.class").is_some();
     let changes = |field: &str| old.is_none_or(|old| old[field] != new[field]);
+
     // Most of a Pod cannot change, so repeating its warnings would not help.
     let is_due = old.is_none() || (meta::kind(new) != "Pod" && (changes("spec") || changes("template")));
-    if let Some((template, path)) = pod_template(new).filter(|_| is_due) {
+    if is_due && let Some((template, path)) = pod_template(new) {
         annotations::check(template, &Path::new(path), &mut warnings);
         pod::check(template, &Path::new(path), &mut warnings);
     }
     if old.is_none() {
         hostname(new, &mut warnings);
     }
+
     let spec = &new["spec"];
     match meta::kind(new) {
         "StatefulSet" if is_due => stateful_set(new, &mut warnings),
@@ -74,7 +77,9 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
         "PersistentVolume" => persistent_volume(new, &mut warnings),
         "Service" => service(new, &mut warnings),
         "Node" => {
-            items(new, &root, "spec.podCIDRs").for_each(|(range, path)| ambiguous_cidr(range, &path, &mut warnings));
+            for (range, path) in items(new, &root, "spec.podCIDRs") {
+                ambiguous_cidr(range, &path, &mut warnings);
+            }
             if !spec["externalID"].is_null() {
                 warnings.add("spec.externalID: this field is deprecated, and is unused by Kubernetes");
             }
@@ -110,12 +115,17 @@ pub fn of_resource(group: &str, resource: &str) -> Option<&'static str> {
 pub fn remove_duplicate_owners(object: &mut Value) -> Option<String> {
     let owners =
         meta::get_mut(object, &["metadata", "ownerReferences"])?.as_array_mut().filter(|owners| owners.len() > 1)?;
-    let (mut seen, mut repeated) = (HashSet::new(), Vec::new());
+
+    let mut seen = HashSet::new();
+    let mut repeated = Vec::new();
     owners.retain(|owner| {
         let is_new = seen.insert(owner.clone());
-        repeated.extend((!is_new).then(|| meta::str_at(owner, &["uid"]).to_owned()));
+        if !is_new {
+            repeated.push(meta::str_at(owner, &["uid"]).to_owned());
+        }
         is_new
     });
+
     (!repeated.is_empty()).then(|| {
         format!(
             ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may \
@@ -132,6 +142,7 @@ fn hostname(object: &Value, warnings: &mut Warnings) {
         "Deployment" | "ReplicaSet" | "ReplicationController" | "Job" | "CronJob" => "Pod names and hostnames",
         _ => return,
     };
+
     let problems = name_rules::dns_label(meta::name(object));
     if !problems.is_empty() {
         warnings.add(format_args!(
@@ -192,7 +203,9 @@ fn service(service: &Value, warnings: &mut Warnings) {
     for (range, path) in items(service, &Path::root(), "spec.loadBalancerSourceRanges") {
         ambiguous_cidr(range, &path, warnings);
     }
-    let (is_headless, is_name) = (spec["clusterIP"] == "None", spec["type"] == "ExternalName");
+
+    let is_headless = spec["clusterIP"] == "None";
+    let is_name = spec["type"] == "ExternalName";
     let has = |field: &str| !spec[field].is_null();
     for (applies, warning) in [
         (is_headless && has("loadBalancerIP"), "spec.loadBalancerIP is ignored for headless services"),
@@ -211,7 +224,9 @@ fn network_policy(policy: &Value, warnings: &mut Warnings) {
     for (rules, peers) in [("spec.ingress", "from"), ("spec.egress", "to")] {
         for (peer, path) in items(policy, &Path::root(), rules).flat_map(|(rule, path)| items(rule, &path, peers)) {
             ambiguous_cidr(&peer["ipBlock"]["cidr"], &path.child("ipBlock.cidr"), warnings);
-            items(peer, &path, "ipBlock.except").for_each(|(range, path)| ambiguous_cidr(range, &path, warnings));
+            for (range, path) in items(peer, &path, "ipBlock.except") {
+                ambiguous_cidr(range, &path, warnings);
+            }
         }
     }
 }
@@ -220,7 +235,9 @@ fn ambiguous_cidr(range: &Value, path: &Path, warnings: &mut Warnings) {
     let Some(net) = range.as_str().and_then(|text| text.parse::<IpNet>().ok()).filter(|net| *net != net.trunc()) else {
         return;
     };
-    let (subnet, address) = (net.trunc(), IpNet::from(net.addr()));
+
+    let subnet = net.trunc();
+    let address = IpNet::from(net.addr());
     warnings.at(
         path,
         format_args!("CIDR value {range} is ambiguous in this context (should be \"{subnet}\" or \"{address}\"?)"),

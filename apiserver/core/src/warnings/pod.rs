@@ -34,8 +34,10 @@ const DEPRECATED_LABELS: [(&str, &str); 6] = [
 const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
 pub(super) fn check(template: &Value, path: &Path, warnings: &mut Warnings) {
-    let (spec, path) = (&template["spec"], path.child("spec"));
+    let spec = &template["spec"];
+    let path = path.child("spec");
     placement(spec, &path, warnings);
+
     for (volume, path) in items(spec, &path, "volumes") {
         removed_plugins(volume, &path, warnings);
         if !volume["gitRepo"].is_null() {
@@ -45,6 +47,7 @@ pub(super) fn check(template: &Value, path: &Path, warnings: &mut Warnings) {
         fractional_storage(claim, &path.child("ephemeral.volumeClaimTemplate.spec"), warnings);
         overlapping_paths(volume, warnings);
     }
+
     for (list, key) in [("hostAliases", "ip"), ("imagePullSecrets", "name")] {
         let mut seen = HashSet::new();
         for (item, path) in items(spec, &path, list) {
@@ -57,6 +60,7 @@ pub(super) fn check(template: &Value, path: &Path, warnings: &mut Warnings) {
             }
         }
     }
+
     containers(spec, &path, warnings);
     if spec["terminationGracePeriodSeconds"].as_i64().is_some_and(|seconds| seconds < 0) {
         let path = path.child("terminationGracePeriodSeconds");
@@ -73,9 +77,11 @@ pub(super) fn removed_plugins(source: &Value, path: &Path, warnings: &mut Warnin
 fn placement(spec: &Value, path: &Path, warnings: &mut Warnings) {
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+
     for (label, advice) in DEPRECATED_LABELS.iter().filter(|(label, _)| !spec["nodeSelector"][label].is_null()) {
         warnings.at(&path.child("nodeSelector").key(label), advice);
     }
+
     let below = |list: String, field: &'static str| {
         items(spec, path, &list).map(move |(item, path)| (&item[field], path.child(field)))
     };
@@ -87,11 +93,12 @@ fn placement(spec: &Value, path: &Path, warnings: &mut Warnings) {
         }
         for (value, path) in items(requirement, &path, "values") {
             let value = value.as_str().unwrap_or("");
-            name_rules::label_value(value)
-                .iter()
-                .for_each(|why| warnings.at(&path, format_args!("{value} is invalid, {why}")));
+            for why in name_rules::label_value(value) {
+                warnings.at(&path, format_args!("{value} is invalid, {why}"));
+            }
         }
     }
+
     let terms = ["podAffinity", "podAntiAffinity"].into_iter().flat_map(|kind| {
         items(spec, path, &format!("affinity.{kind}.{REQUIRED}"))
             .chain(below(format!("affinity.{kind}.{PREFERRED}"), "podAffinityTerm"))
@@ -117,10 +124,13 @@ fn overlapping_paths(volume: &Value, warnings: &mut Warnings) {
         listed
             .chain(holder["serviceAccountToken"]["path"].as_str().map(|path| (path, "ServiceAccountToken".to_owned())))
     }
-    let (name, projections) = (&volume["name"], meta::list_at(volume, &["projected", "sources"]));
+
+    let name = &volume["name"];
+    let projections = meta::list_at(volume, &["projected", "sources"]);
     if projections.iter().any(|source| source.as_object().is_none_or(serde_json::Map::is_empty)) {
         warnings.add(format_args!("volume {name} (Projected) has no sources provided"));
     }
+
     // In this order a file comes right before what lies below it.
     let mut all: Vec<_> = files(volume).chain(projections.iter().flat_map(files)).collect();
     all.sort_by(|(a, _), (b, _)| a.split('/').cmp(b.split('/')));
@@ -142,6 +152,7 @@ fn containers(spec: &Value, path: &Path, warnings: &mut Warnings) {
     let mut ports: HashMap<[&Value; 4], Path> = HashMap::new();
     for (container, path) in items(spec, path, "initContainers").chain(items(spec, path, "containers")) {
         fractional_bytes(container, &path, &["memory", "ephemeral-storage"], warnings);
+
         let mut names = HashSet::new();
         for (variable, path) in items(container, &path, "env") {
             let name = meta::str_at(variable, &["name"]);
@@ -153,14 +164,17 @@ fn containers(spec: &Value, path: &Path, warnings: &mut Warnings) {
                 );
             }
         }
+
         for (port, path) in items(container, &path, "ports") {
             if let (Some(ip), None) = (port["hostIP"].as_str(), port.get("hostPort")) {
-                let (name, number, protocol) =
-                    (meta::str_at(port, &["name"]), &port["containerPort"], meta::str_at(port, &["protocol"]));
+                let name = meta::str_at(port, &["name"]);
+                let number = &port["containerPort"];
+                let protocol = meta::str_at(port, &["protocol"]);
                 let shown =
                     format!("{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{ip}}}");
                 warnings.at(&path, format_args!("hostIP set without hostPort: {shown}"));
             }
+
             let identity = ["containerPort", "protocol", "hostIP", "hostPort"].map(|field| &port[field]);
             if let Some(earlier) = ports.insert(identity, path.clone()) {
                 warnings.at(&path, format_args!("duplicate port definition with {earlier}"));
