@@ -34,6 +34,7 @@ impl AdapterMetrics<'_> {
             if metric.resource.is_some() || metric.container_resource.is_some() {
                 continue;
             }
+
             let response = if responses.len() < METRICS_MAX {
                 timeout_at(deadline, self.read_one(metric)).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
             } else {

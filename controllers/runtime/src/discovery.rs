@@ -118,6 +118,7 @@ impl Discovery {
             .filter(|served| served.resource.namespaced && served.allows(&["list", "delete"]))
             .map(|served| served.resource.clone())
             .collect();
+
         let found: Vec<_> = stream::iter(kinds)
             .map(|resource| async move {
                 let listed = list(client, &resource, namespace).await;
@@ -126,12 +127,13 @@ impl Discovery {
             .buffered(LISTS_AT_ONCE_MAX)
             .collect()
             .await;
+
         let mut remaining = Vec::new();
         for (resource, listed) in found {
             match listed {
                 Ok(objects) if objects.is_empty() => {}
                 Ok(objects) => remaining.push(summarize(resource, &objects)),
-                // The kind ended since it was discovered.
+                // The resource was removed after discovery.
                 Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {}
                 // Nothing else may be deleted while it is unknown whether pods are left.
                 Err(error) if resource == Resource::of::<Pod>() => return Err(error),
@@ -165,6 +167,7 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
             .header(http::header::ACCEPT, METADATA_LIST)
             .body(Vec::new())
             .map_err(kube::Error::HttpError)?;
+
         let page: Page = client.request(request).await?;
         objects.extend(page.items.into_iter().flatten());
         if page.metadata.next.is_empty() {
@@ -177,6 +180,7 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
 async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
     let mut catalog = DiscoveredResources::default();
     catalog.add("v1", client.list_core_api_resources("v1").await?);
+
     let mut versions = Vec::new();
     for group in client.list_api_groups().await?.groups {
         // Not every resource exists in its group's preferred version: each CRD has versions of its own.
@@ -184,11 +188,13 @@ async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
         let others = group.versions.iter().filter(|version| Some(*version) != preferred);
         versions.extend(preferred.into_iter().chain(others).map(|version| version.group_version.clone()));
     }
+
     let requests = stream::iter(versions).map(|version| async move {
         let response = tokio::time::timeout(GROUP_TIMEOUT, client.list_api_group_resources(&version)).await;
         (version, response)
     });
     let responses: Vec<_> = requests.buffered(LISTS_AT_ONCE_MAX).collect().await;
+
     for (version, response) in responses {
         match response {
             Ok(Ok(list)) => catalog.add(&version, list),
@@ -213,6 +219,7 @@ impl DiscoveredResources {
             .filter(|r| r.group == group)
             .map(|r| r.plural.to_string())
             .collect();
+
         // Subresources have a slash in their name.
         for found in
             list.resources.into_iter().filter(|found| !found.name.contains('/') && !known.contains(&found.name))

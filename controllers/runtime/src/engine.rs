@@ -35,7 +35,7 @@ pub(crate) type Observing<'a> = BoxFuture<'a, Result<Vec<Action>, kube::Error>>;
 
 /// What a controller decides on.
 pub(crate) enum Decide {
-    /// The caches alone.
+    /// Decides from the informer caches, without a request.
     Cached(fn(&Context, &ObjectKey, Option<Failure>) -> Vec<Action>),
     /// The caches, and live reads.
     Live(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey) -> Observing<'a>),
@@ -53,7 +53,7 @@ pub(crate) struct Controller {
     pub(crate) wake: fn(&Arc<Context>, &WorkQueue),
     /// Every key there is, for the start of a leadership.
     pub(crate) keys: fn(&Context) -> Vec<ObjectKey>,
-    /// Observe and reconcile.
+    /// Computes the actions for one key.
     pub(crate) decide: Decide,
     /// Whether keys may be worked on at the same time.
     pub(crate) concurrent: bool,
@@ -114,6 +114,7 @@ impl ControllerLoop {
             *self.syncing_since.lock() = Some(Instant::now());
             (self.controller.synced)(&self.context).await;
             *self.syncing_since.lock() = None;
+
             self.queue.begin_term();
             // An earlier leadership of this process may have ended in the middle of a key. What it wrote is still
             // waited for.
@@ -121,9 +122,11 @@ impl ControllerLoop {
             for key in (self.controller.keys)(&self.context) {
                 self.queue.add(key);
             }
+
             let workers = if self.controller.concurrent { workers.max(1) } else { 1 };
             futures::future::join_all((0..workers).map(|_| self.work(&executor))).await;
         };
+
         tokio::select! {
             () = stop.cancelled() => {}
             () = work => {}
@@ -150,6 +153,7 @@ impl ControllerLoop {
                     }
                 }
             }
+
             drop(work);
             // A reconcile that writes nothing never waits: a long queue would starve the leader election's heartbeats.
             tokio::task::yield_now().await;
@@ -171,6 +175,7 @@ impl ControllerLoop {
             self.state.lock().writes.insert(key.clone(), (at, writes));
             return Err(Error::Behind);
         }
+
         let failure = self.state.lock().failures.remove(key);
         let decided = match self.controller.decide {
             Decide::Cached(decide) => Ok(decide(&self.context, key, failure)),
@@ -185,6 +190,7 @@ impl ControllerLoop {
         if actions.is_empty() {
             return Ok(None);
         }
+
         tracing::debug!(?actions, "reconciling");
         for action in &mut actions {
             self.context.informers.keep_unknown_fields(action);

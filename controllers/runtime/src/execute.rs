@@ -153,6 +153,7 @@ impl Executor {
     async fn one(&self, action: Action) -> Result<Option<PendingWrite>, Error> {
         let name = action.to_string();
         tracing::debug!(action = name, "executing action");
+
         match action {
             Action::Wake { .. } | Action::Event { .. } => Ok(None),
             Action::Verify { target, uid } => self.verify(&name, target, &uid).await,
@@ -233,7 +234,7 @@ impl Executor {
                 self.record(write_events::of_creation(&target.resource.kind, &object, None));
                 Ok(Some(written(&target, &object, false)))
             }
-            // What a namespace that ends does not take will never be missed.
+            // A terminating namespace would delete the object anyway.
             Err(error) if failure::is_namespace_terminating(&error) => Ok(None),
             Err(error) if failure::is_already_exists(&error) => {
                 Err(Error::Outdated { action: action.to_owned(), source: Box::new(error) })
@@ -265,6 +266,7 @@ impl Executor {
         if let Some(propagation) = options.propagation {
             body["propagationPolicy"] = json!(propagation.as_str());
         }
+
         match self.send(Method::DELETE, target, None, &body).await {
             Ok(_) => Ok(Some(PendingWrite {
                 resource: target.resource.clone(),
@@ -289,7 +291,7 @@ impl Executor {
         let body = json!({ "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background" });
         match self.send(Method::DELETE, target, None, &body).await {
             Ok(_) => Ok(None),
-            // Not every kind can be deleted as a collection; then one by one.
+            // Not every resource has the verb `deletecollection`.
             Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {
                 let list = self.send(Method::GET, target, None, &Value::Null).await;
                 let list = list.map_err(|error| refused(action, None, error))?;
@@ -320,10 +322,12 @@ impl Executor {
             usages: usages.into_iter().filter(|(wanted, _)| *wanted).map(|(_, usage)| usage).collect(),
             validity: order.validity,
         };
+
         let mut request = order.request;
         let pem = String::from_utf8_lossy(&request.spec.request.0).into_owned();
         let certificate =
             authority.sign_csr(&pem, &options).map_err(|source| Error::Sign { action: action.to_owned(), source })?;
+
         let status = request.status.get_or_insert_default();
         status.certificate = Some(k8s_openapi::ByteString(certificate.into_bytes()));
         let Action::Update { body, .. } = Action::update_status(&request) else { return Ok(None) };
@@ -353,12 +357,14 @@ impl Executor {
                 },
             },
         });
+
         let path = accounts.resource.path(accounts.namespace.as_deref(), Some(account), Some("token"));
         let request = Request::post(path)
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(request.to_string().into_bytes())
             .map_err(|source| Error::Malformed { action: action.to_owned(), source })?;
         let answer: Value = self.client.request(request).await.map_err(|error| refused(action, None, error))?;
+
         let token = answer["status"]["token"].as_str().unwrap_or_default();
         body["data"]["token"] = json!(base64::Engine::encode(&base64::engine::general_purpose::STANDARD, token));
         let answer = self.patch(target, None, &body).await;

@@ -108,13 +108,14 @@ impl GraphBuilder {
                 discovery.forget();
             }
         };
+
         tokio::select! {
             () = stop.cancelled() => {}
             () = work => {}
         }
     }
 
-    /// Starts watches of new kinds and ends those of kinds that are no more. Returns whether some could not be seen.
+    /// Starts watches of new resources and stops those of removed ones. Returns whether discovery was incomplete.
     async fn follow_discovery(
         self: &Arc<Self>,
         client: &Client,
@@ -129,6 +130,7 @@ impl GraphBuilder {
                 return true;
             }
         };
+
         let wanted: BTreeSet<Resource> = catalog
             .kinds
             .iter()
@@ -136,6 +138,8 @@ impl GraphBuilder {
             .map(|served| served.resource.clone())
             .filter(|resource| !matches!((&*resource.group, &*resource.plural), ("" | "events.k8s.io", "events")))
             .collect();
+
+        // After a partial discovery, a resource that is not listed may still exist.
         if catalog.failures.is_empty() {
             watches.retain(|resource, watch| {
                 let kept = wanted.contains(resource);
@@ -145,16 +149,19 @@ impl GraphBuilder {
                 kept
             });
         }
+
         // Held until all watches are started, so that the count does not pass through zero.
         let _starting = Unsynced::new(&self.unsynced);
         for resource in wanted {
             if watches.contains_key(&resource) {
                 continue;
             }
+
             let end = stop.child_token();
             watches.insert(resource.clone(), end.clone());
             let unsynced = Unsynced::new(&self.unsynced);
-            let (garbage, client) = (Arc::clone(self), client.clone());
+            let garbage = Arc::clone(self);
+            let client = client.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     () = end.cancelled() => {}
@@ -162,6 +169,7 @@ impl GraphBuilder {
                 }
             });
         }
+
         !catalog.failures.is_empty()
     }
 
@@ -176,10 +184,13 @@ impl GraphBuilder {
         let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(client, &kind);
         let config = watcher::Config::default().page_size(PAGE_OBJECTS);
         let mut events = pin!(watcher(api, config).default_backoff());
+
         let defines_kinds = matches!(&*resource.plural, "customresourcedefinitions" | "apiservices");
         let mut known: HashMap<ObjectKey, String> = HashMap::new();
         let mut listed: HashMap<ObjectKey, String> = HashMap::new();
-        let (mut unsynced, started) = (Some(unsynced), tokio::time::Instant::now());
+        let mut unsynced = Some(unsynced);
+        let started = tokio::time::Instant::now();
+
         while let Some(event) = events.next().await {
             tokio::task::coop::consume_budget().await;
             let event = match event {
@@ -192,6 +203,7 @@ impl GraphBuilder {
                     continue;
                 }
             };
+
             match event {
                 watcher::Event::Init => listed.clear(),
                 watcher::Event::InitApply(object) => listed.extend(self.note(resource, &object)),
@@ -201,7 +213,9 @@ impl GraphBuilder {
                         self.drop_item(&key.namespace, uid);
                     }
                     known = std::mem::take(&mut listed);
-                    self.list_listeners.lock().iter().for_each(|listener| listener());
+                    for listener in self.list_listeners.lock().iter() {
+                        listener();
+                    }
                     drop(unsynced.take());
                 }
                 watcher::Event::Apply(object) => {
@@ -244,13 +258,17 @@ impl GraphBuilder {
         self.deletions.lock().remove(uid);
         self.wake_all(wake);
         if !namespace.is_empty() {
-            self.listeners.lock().iter().for_each(|listener| listener(namespace));
+            for listener in self.listeners.lock().iter() {
+                listener(namespace);
+            }
         }
     }
 
     fn wake_all(&self, uids: Vec<String>) {
         if let Some(queue) = &*self.queue.lock() {
-            uids.into_iter().for_each(|uid| queue.add(ObjectKey::cluster(uid)));
+            for uid in uids {
+                queue.add(ObjectKey::cluster(uid));
+            }
         }
     }
 
@@ -261,7 +279,8 @@ impl GraphBuilder {
 
     /// Enqueues a terminating namespace whenever one of its objects is deleted.
     pub(crate) fn wake_namespaces(&self, context: &Arc<Context>, queue: &WorkQueue) {
-        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        let informers = Arc::downgrade(&context.informers);
+        let queue = queue.clone();
         self.on_gone(move |namespace| {
             let key = ObjectKey::cluster(namespace);
             let object = informers.upgrade().and_then(|informers| informers.namespaces.get(&key));
@@ -345,6 +364,7 @@ pub(crate) fn decide<'a>(
             let Some(item) = graph.get(&key.name) else { return Ok(Vec::new()) };
             (graph.unknown_owners(&key.name), item.target.namespace.clone())
         };
+
         let mut absent = BTreeSet::new();
         let mut recheck = None;
         for owner in owners {
@@ -387,6 +407,7 @@ async fn look_up_owner(
     if context.garbage.is_known_absent(&owner_key(owner, namespace)) || Bug::OwnerIsNotLookedUp.is_enabled() {
         return Ok(OwnerState::Absent);
     }
+
     let catalog = context.discovery.catalog(&executor.client).await?;
     let Some(resource) = catalog.find(&owner.api_version, &owner.kind) else {
         let is_deleted = context.garbage.graph.lock().saw_deleted(&owner.uid);

@@ -21,15 +21,17 @@ impl xebec_client::Health for Health {
     /// One check for each controller, in the format of upstream's `/healthz`.
     fn check(&self, _path: &str, is_verbose: bool) -> (StatusCode, String) {
         let is_leading = self.context.metrics.leading.get() == 1;
-        let (mut lines, mut is_healthy) = (String::new(), true);
+        let mut lines = String::new();
+        let mut is_healthy = true;
         for each in &self.loops {
-            let stall = each.stall().filter(|_| is_leading);
+            let stall = if is_leading { each.stall() } else { None };
             is_healthy &= stall.is_none();
             lines += &match stall {
                 Some(reason) => format!("[-]{} failed: {reason}\n", each.name()),
                 None => format!("[+]{} ok\n", each.name()),
             };
         }
+
         match (is_healthy, is_verbose) {
             (true, false) => (StatusCode::OK, "ok".to_owned()),
             (true, true) => (StatusCode::OK, lines + "healthz check passed\n"),
@@ -38,7 +40,9 @@ impl xebec_client::Health for Health {
     }
 
     fn metrics(&self) -> String {
-        self.loops.iter().for_each(|each| each.queue().update_gauges());
+        for each in &self.loops {
+            each.queue().update_gauges();
+        }
         self.context.metrics.encode()
     }
 }

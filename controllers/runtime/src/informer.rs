@@ -58,7 +58,9 @@ impl<K: Cached + Object> Informer<K> {
     pub(crate) fn feed_with(&self, queue: &WorkQueue, keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static) {
         let queue = queue.clone();
         self.on_change(move |change| {
-            change.old.iter().chain(&change.new).flat_map(|object| keys(object)).for_each(|key| queue.add(key));
+            for key in change.old.iter().chain(&change.new).flat_map(|object| keys(object)) {
+                queue.add(key);
+            }
         });
     }
 

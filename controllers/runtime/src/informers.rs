@@ -247,6 +247,7 @@ impl Informers {
             without_service: Arc::default(),
             api_servers: Arc::default(),
         };
+
         informers.listen();
         informers.follow_services();
         informers.follow_api_servers();
@@ -308,6 +309,7 @@ impl Informers {
                 None
             })
         });
+
         let writes: Vec<PendingWrite> = futures::future::join_all(newest).await.into_iter().flatten().collect();
         if !self.catch_up(&writes, STORE_CATCH_UP_MAX).await {
             tracing::warn!("informer caches lag behind the API server; starting the controllers anyway");
@@ -321,12 +323,15 @@ impl Informers {
             let times = spec.map(|spec| spec.and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0));
             renewed.note(&ObjectKey::cluster(&change.key.name), times);
         });
-        let (posted, taints) = (Arc::clone(&self.posted), Arc::clone(&self.taints));
+
+        let posted = Arc::clone(&self.posted);
+        let taints = Arc::clone(&self.taints);
         self.nodes.on_change(move |change| {
             posted.note(&change.key, change.new.iter().map(|node| node::posted(node)));
             let spec = change.new.iter().filter_map(|node| node.spec.as_ref());
             taints.note(&change.key, spec.flat_map(|spec| spec.taints.iter().flatten().cloned()));
         });
+
         let evicted = Arc::clone(&self.evicted);
         self.budgets.on_change(move |change| {
             let status = change.new.iter().filter_map(|budget| budget.status.as_ref());
@@ -335,6 +340,7 @@ impl Informers {
                 status.flat_map(|status| status.disrupted_pods.iter().flat_map(BTreeMap::keys).cloned()),
             );
         });
+
         let targets = Arc::clone(&self.targets);
         self.pods.on_change(move |change| {
             let marked = change.new.as_ref().is_some_and(|pod| disruption::is_target(pod));
@@ -343,7 +349,8 @@ impl Informers {
     }
 
     fn follow_services(&self) {
-        let (without_service, endpoints) = (Arc::clone(&self.without_service), Arc::clone(&self.endpoints));
+        let without_service = Arc::clone(&self.without_service);
+        let endpoints = Arc::clone(&self.endpoints);
         self.services.on_change(move |change| {
             if change.new.is_none() && endpoints.get(&change.key).is_some() {
                 without_service.lock().insert(change.key.clone());
@@ -351,6 +358,7 @@ impl Informers {
                 without_service.lock().remove(&change.key);
             }
         });
+
         let without_service = Arc::clone(&self.without_service);
         self.endpoints.on_change(move |change| {
             let [old, new] = [&change.old, &change.new].map(|endpoints| endpoints.as_deref().map(meta::uid));
@@ -366,6 +374,7 @@ impl Informers {
             if change.key.name != "kubernetes" || change.key.namespace != "default" {
                 return;
             }
+
             let subsets = change.new.iter().flat_map(|endpoints| endpoints.subsets.iter().flatten());
             let addresses = subsets.flat_map(|subset| subset.addresses.iter().flatten());
             let mut known = api_servers.lock();
@@ -465,21 +474,26 @@ async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<Pen
         metadata: ListMeta,
         items: Option<Vec<Item>>,
     }
+
     #[derive(Deserialize)]
     struct Item {
         metadata: Version,
     }
+
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Version {
         resource_version: String,
     }
-    let (mut highest, mut params) = (None, ListParams::default().limit(LATEST_PAGE_OBJECTS));
+
+    let mut highest = None;
+    let mut params = ListParams::default().limit(LATEST_PAGE_OBJECTS);
     loop {
         let request = kube::core::Request::new(resource.path(None, None, None)).list_metadata(&params);
         let page: Page = client.request(request.map_err(kube::Error::BuildRequest)?).await?;
         let versions = page.items.iter().flatten().filter_map(|item| item.metadata.resource_version.parse().ok());
         highest = versions.max().max(highest);
+
         params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
         if params.continue_token.is_none() {
             let key = ObjectKey::default();

@@ -62,6 +62,7 @@ impl Metrics {
         let leading: Family<Name, Gauge> =
             register(&mut registry, "leader_election_master_status", "1 while this process leads", Family::default());
         let leading = leading.get_or_create(&[("name", leadership)]).clone();
+
         let queues = registry.sub_registry_with_prefix("workqueue");
         Self {
             leading,

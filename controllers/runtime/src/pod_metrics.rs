@@ -86,6 +86,7 @@ impl PodMetricsClient {
             *wanted = Instant::now();
             Arc::clone(reading)
         };
+
         let mut reading = reading.lock().await;
         if reading.asked.is_none_or(|asked| asked.elapsed() >= FRESH) {
             match tokio::time::timeout(ANSWER_MAX, ask(client, node)).await {
@@ -110,7 +111,9 @@ async fn ask(client: &kube::Client, node: &str) -> Result<Summary, kube::Error> 
 impl NodeSample {
     /// A rate takes two readings, so after the first only the kubelet's own is known.
     fn take(&mut self, summary: Summary) {
-        let (before, mut totals, mut usage) = (std::mem::take(&mut self.totals), Of::new(), Of::new());
+        let before = std::mem::take(&mut self.totals);
+        let mut totals = Of::new();
+        let mut usage = Of::new();
         for pod in summary.pods {
             for container in pod.containers {
                 let reported = container.cpu.as_ref().and_then(|cpu| cpu.nanocores).map(|rate| rate as f64 / 1e6);
@@ -121,6 +124,7 @@ impl NodeSample {
                     // A container that started again counts from zero.
                     (nanoseconds > 0).then(|| total.saturating_sub(earlier) as f64 * 1000.0 / nanoseconds as f64)
                 });
+
                 let memory = container.memory.and_then(|memory| memory.working_set).unwrap_or(0);
                 let found = Usage { cpu_milli: cpu_milli.or(reported), memory_bytes: memory as f64 };
                 usage.entry(pod.pod.uid.clone()).or_default().insert(container.name.clone(), found);
@@ -129,7 +133,9 @@ impl NodeSample {
                 }
             }
         }
-        (self.totals, self.usage) = (totals, usage);
+
+        self.totals = totals;
+        self.usage = usage;
     }
 }
 

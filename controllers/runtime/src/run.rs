@@ -39,9 +39,9 @@ pub enum Error {
     /// A file could not be read.
     #[error("failed to read {path}: {source}")]
     File {
-        /// The file.
+        /// The path that the flag gave.
         path: PathBuf,
-        /// Why.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -54,9 +54,9 @@ pub enum Error {
     /// The health address cannot be served.
     #[error("failed to serve health endpoints on {address}: {source}")]
     Health {
-        /// The address.
+        /// The address that could not be bound.
         address: std::net::SocketAddr,
-        /// Why.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -209,21 +209,25 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
     if flags.allocate_node_cidrs && flags.cluster_cidr.is_none() {
         return Err(Error::Flags("--allocate-node-cidrs requires --cluster-cidr".to_owned()));
     }
+
     let mask = |range: ipnet::IpNet| {
         if range.addr().is_ipv4() { flags.node_cidr_mask_size_ipv4 } else { flags.node_cidr_mask_size_ipv6 }
     };
-    let mut ranges =
-        flags.cluster_cidr.into_iter().chain(flags.secondary.cluster_cidr).filter(|_| flags.allocate_node_cidrs);
-    if let Some(range) = ranges.find(|range| range.subnets(mask(*range)).is_err()) {
+    let mut ranges = flags.cluster_cidr.into_iter().chain(flags.secondary.cluster_cidr);
+    if flags.allocate_node_cidrs
+        && let Some(range) = ranges.find(|range| range.subnets(mask(*range)).is_err())
+    {
         let flag = if range.addr().is_ipv4() { "--node-cidr-mask-size-ipv4" } else { "--node-cidr-mask-size-ipv6" };
         return Err(Error::Flags(format!("{flag}: /{} does not fit into --cluster-cidr {range}", mask(range))));
     }
+
     if !matches!(flags.cloud_provider.as_str(), "none" | "external" | "bare") {
         return Err(Error::Flags(format!(
             "--cloud-provider: unknown provider {:?}; use none, external or bare",
             flags.cloud_provider
         )));
     }
+
     let bare = flags.cloud_provider == "bare";
     Ok(Settings {
         root_ca: flags.root_ca_file.as_deref().map(read).transpose()?.map(Arc::from),
@@ -241,14 +245,14 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
             unhealthy_fraction: flags.unhealthy_zone_threshold,
         },
         legacy_token_clean_up_period: flags.legacy_service_account_token_clean_up_period,
-        cluster_cidr: flags.cluster_cidr.filter(|_| flags.allocate_node_cidrs),
+        cluster_cidr: if flags.allocate_node_cidrs { flags.cluster_cidr } else { None },
         service_cidr: flags.service_cluster_ip_range,
         node_mask: flags.cluster_cidr.map_or(flags.node_cidr_mask_size_ipv4, mask),
         secondary_cidr: flags.secondary.cluster_cidr.map(|range| (range, mask(range))),
         cluster_dns: flags.cluster_dns,
         local_volumes: flags.local_volumes,
         terminated_pods_max: flags.terminated_pod_gc_threshold,
-        load_balancer_cidr: flags.load_balancer_cidr.filter(|_| bare),
+        load_balancer_cidr: if bare { flags.load_balancer_cidr } else { None },
         cloud: bare,
     })
 }
@@ -262,6 +266,7 @@ fn reserved(flags: &Flags) -> Result<csr::Reserved, Error> {
     ];
     let ranges = ranges.into_iter().flatten().collect();
     let mut reserved = csr::Reserved { ranges, ..csr::Reserved::default() };
+
     if let Some(path) = &flags.apiserver_cert_file {
         let invalid = |error| Error::Flags(format!("--apiserver-cert-file: {}: {error}", path.display()));
         (reserved.api_server_names, reserved.api_server_addresses) =

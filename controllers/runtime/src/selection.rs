@@ -50,7 +50,8 @@ pub fn check_selection(entries: &[String]) -> Result<(), crate::Error> {
 
 /// The controllers that the flag's entries select, or what is wrong with them.
 pub(crate) fn select(entries: &[String]) -> Result<Vec<&'static Controller>, String> {
-    let (mut added, mut removed) = (Vec::new(), Vec::new());
+    let mut added = Vec::new();
+    let mut removed = Vec::new();
     for entry in entries.iter().filter(|entry| *entry != "*") {
         let name = current_name(entry.trim_start_matches('-'));
         if !ALL_CONTROLLERS.iter().any(|controller| controller.name == name) {
@@ -62,6 +63,7 @@ pub(crate) fn select(entries: &[String]) -> Result<Vec<&'static Controller>, Str
         }
         if entry.starts_with('-') { removed.push(name) } else { added.push(name) }
     }
+
     let named = |name: &str| (added.contains(&name) || removed.contains(&name)).then(|| added.contains(&name));
     let has_defaults = entries.iter().any(|entry| entry == "*");
     let is_selected = |name: &str| {

@@ -47,7 +47,9 @@ impl WorkQueue {
     /// Restarts the waiting times, which would otherwise include the time as a standby.
     pub(crate) fn begin_term(&self) {
         let now = Instant::now();
-        self.0.added.lock().values_mut().for_each(|added| *added = now);
+        for added in self.0.added.lock().values_mut() {
+            *added = now;
+        }
     }
 
     pub(crate) async fn next(&self) -> Option<Work> {

@@ -51,13 +51,17 @@ impl Provider for Metal {
         _: &[Arc<Node>],
         services: &Cache<Service>,
     ) -> Result<Vec<LoadBalancerIngress>> {
-        let (key, mut given) = (ObjectKey::of(service), self.given.lock());
+        let key = ObjectKey::of(service);
+        let mut given = self.given.lock();
         given.retain(|key, _| services.get(key).is_some_and(|service| wants_load_balancer(&service)));
         let has = given.remove(&key).unwrap_or_else(|| pool::assigned(service));
+
+        // An address is taken if another Service's status shows it, or is about to.
         let all = services.list();
         let others = all.iter().filter(|other| ObjectKey::of(&***other) != key).flat_map(|other| pool::assigned(other));
         let taken = others.chain(given.values().flatten().copied()).collect();
         let addresses = pool::allocate(&self.pool, service, &has, &taken).map_err(|reason| anyhow!(reason))?;
+
         let ingress = |ip: &IpAddr| LoadBalancerIngress {
             ip: Some(ip.to_string()),
             ip_mode: Some("VIP".into()),
@@ -84,8 +88,8 @@ mod tests {
             serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "spec": {"type": "LoadBalancer"}}))
                 .unwrap()
         };
-        let (metal, cache) =
-            (Metal::new(vec!["192.0.2.1".parse().unwrap()]), Cache::fixed([service("a"), service("b")]));
+        let metal = Metal::new(vec!["192.0.2.1".parse().unwrap()]);
+        let cache = Cache::fixed([service("a"), service("b")]);
         let first = metal.ensure_load_balancer(&service("a"), &[], &cache).await.unwrap();
         assert!(metal.ensure_load_balancer(&service("b"), &[], &cache).await.is_err());
         cache.remove(&ObjectKey::of(&service("a")));

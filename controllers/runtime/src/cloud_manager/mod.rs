@@ -28,15 +28,24 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
 }
 
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
+    // Only validates the flags: each term opens a provider of its own.
     provider::open(&flags)?;
-    let (kubeconfig, component) = (Some(flags.kubeconfig.clone()), "cloud-controller".to_owned());
-    let connection = Connection::open(ConnectOptions { kubeconfig, component, ..ConnectOptions::default() }).await?;
+
+    let options = ConnectOptions {
+        kubeconfig: Some(flags.kubeconfig.clone()),
+        component: "cloud-controller".to_owned(),
+        ..ConnectOptions::default()
+    };
+    let connection = Connection::open(options).await?;
     let connection = connection.with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
+
     let metrics = Arc::new(Metrics::of(LEADERSHIP));
     xebec_client::health::start(flags.health_address, Arc::new(Health(Arc::clone(&metrics))), stop.clone()).await?;
+
     let identity = flags.leader_elect_identity.clone().unwrap_or_else(crate::run::default_identity);
     let campaign = Campaign { connection: connection.clone(), name: LEADERSHIP.to_owned(), identity: identity.clone() };
     let is_elected = flags.leader_elect;
+
     let shared = Arc::new((flags, connection, metrics, identity));
     let lead = move |fence: Fence, stop: CancellationToken| {
         let shared = Arc::clone(&shared);
@@ -50,6 +59,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
             metrics.leading.set(0);
         }
     };
+
     if is_elected {
         run_while_leading(campaign, stop, lead).await
     } else {

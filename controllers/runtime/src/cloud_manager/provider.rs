@@ -53,6 +53,7 @@ pub(super) fn open(flags: &Flags) -> Result<Box<dyn Provider>> {
         !flags.configure_cloud_routes || !flags.cluster_cidr.is_empty(),
         "--configure-cloud-routes requires --cluster-cidr"
     );
+
     match flags.cloud_provider.as_str() {
         "metal" => {
             ensure!(

@@ -68,9 +68,11 @@ pub(super) async fn lead(
         services: Cache::start(client, stop.clone()),
     };
     tokio::join!(term.nodes.synced(), term.services.synced());
+
     let [nodes, services, routes] = ["cloud-node-controller", "service-lb-controller", "node-route-controller"]
         .map(|name| WorkQueue::new(metrics.queue(name)));
     term.watch(&nodes, &services, &routes);
+
     tokio::join!(
         term.work(&nodes, |key| term.sync_node(key)),
         term.work(&services, |key| term.sync_service(key)),
@@ -83,7 +85,11 @@ impl Term<'_> {
     fn watch(&self, nodes: &WorkQueue, services: &WorkQueue, routes: &WorkQueue) {
         let queue = services.clone();
         self.services.on_change(move |change| queue.add(change.key.clone()));
-        let (nodes, services, routes, cache) = (nodes.clone(), services.clone(), routes.clone(), self.services.clone());
+
+        let nodes = nodes.clone();
+        let services = services.clone();
+        let routes = routes.clone();
+        let cache = self.services.clone();
         let has_targets = self.provider.has_load_balancer_resources();
         self.nodes.on_change(move |change| {
             // Not on every heartbeat: each reconcile is a request to the cloud.
@@ -98,12 +104,15 @@ impl Term<'_> {
                 nodes.add(change.key.clone());
                 routes.add(ObjectKey::cluster("all"));
             }
+
             let target = |node: &Option<Arc<Node>>| {
                 node.as_deref().filter(|node| service::is_target(node)).map(|node| node::provider_id(node).to_owned())
             };
             if has_targets && target(&change.old) != target(&change.new) {
                 let wanting = cache.list().into_iter().filter(|service| service::wants_load_balancer(service));
-                wanting.for_each(|service| services.add(ObjectKey::of(&*service)));
+                for service in wanting {
+                    services.add(ObjectKey::of(&*service));
+                }
             }
         });
     }
@@ -119,6 +128,7 @@ impl Term<'_> {
                         Outcome { actions: panic_events(LEADERSHIP, object, &panic), error: Some(panic.into()) }
                     }
                 };
+
                 let done = self.executor.run(actions).await;
                 match (error, done.result) {
                     (None, Ok(())) => queue.succeeded(key, done.wake),
@@ -130,11 +140,13 @@ impl Term<'_> {
                         tracing::warn!(%key, error, ?pause, "failed to reconcile with the cloud provider; retrying");
                     }
                 }
+
                 drop(work);
                 queue.update_gauges();
                 tokio::task::yield_now().await;
             }
         };
+
         futures::future::join_all((0..WORKERS).map(|_| worker())).await;
     }
 
@@ -145,7 +157,8 @@ impl Term<'_> {
     }
 
     async fn sync_service(&self, key: ObjectKey) -> Option<Outcome> {
-        let (service, provider) = (self.services.get(&key)?, &self.provider);
+        let service = self.services.get(&key)?;
+        let provider = &self.provider;
         let actions = match service::next_step(&service, provider.name(), provider.has_load_balancer_resources()) {
             Step::None => return None,
             Step::Mark(action) => Ok(vec![*action]),
@@ -159,6 +172,7 @@ impl Term<'_> {
                 })
             }
         };
+
         let event = |error| {
             Action::warning(&*service, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {error}"))
         };
@@ -170,7 +184,11 @@ impl Term<'_> {
     }
 
     async fn sync_routes(&self) -> Option<Outcome> {
-        let routes = self.provider.routes().filter(|_| self.flags.configure_cloud_routes)?;
+        if !self.flags.configure_cloud_routes {
+            return None;
+        }
+        let routes = self.provider.routes()?;
+
         let mut actions = vec![Action::Wake { after: RESYNC }];
         let error = self.compare_routes(routes, &mut actions).await.err();
         Some(Outcome { actions, error })
@@ -178,11 +196,13 @@ impl Term<'_> {
 
     /// One route's failure does not hold up the others; the last failure is returned.
     async fn compare_routes(&self, routes: &dyn Routes, events: &mut Vec<Action>) -> Result<()> {
-        let (nodes, cluster) = (self.managed_nodes(), &self.flags.cluster_cidr);
+        let nodes = self.managed_nodes();
+        let cluster = &self.flags.cluster_cidr;
         let failed =
             |node: &Node, error: &anyhow::Error| Action::warning(node, "FailedToCreateRoute", format!("{error:#}"));
         let tables =
             routes.tables().await.inspect_err(|error| events.extend(nodes.iter().map(|node| failed(node, error))))?;
+
         let mut result = Ok(());
         for stale in route::stale(&nodes, &tables, cluster) {
             result = routes
@@ -191,6 +211,7 @@ impl Term<'_> {
                 .with_context(|| format!("failed to delete the route to {}", stale.destination))
                 .and(result);
         }
+
         let needed = route::needed(&nodes, &tables, cluster);
         for node in &nodes {
             for missing in route::needed_by(node, &tables, cluster)
@@ -204,6 +225,7 @@ impl Term<'_> {
                 result = created.inspect_err(|error| events.push(failed(node, error))).and(result);
             }
         }
+
         result
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     work_queue::WorkQueue,
 };
 
-/// ReplicaSets.
+/// Keeps each ReplicaSet's number of pods at `spec.replicas`.
 pub(crate) static REPLICA_SET: Controller = Controller {
     name: "replicaset-controller",
     synced: synced!(replica_sets, pods),
@@ -40,7 +40,7 @@ pub(crate) static REPLICA_SET: Controller = Controller {
     concurrent: true,
 };
 
-/// ReplicationControllers.
+/// The ReplicaSet controller's logic, applied to ReplicationControllers.
 pub(crate) static REPLICATION_CONTROLLER: Controller = Controller {
     name: "replicationcontroller-controller",
     synced: synced!(replication_controllers, pods),
@@ -57,7 +57,7 @@ pub(crate) static REPLICATION_CONTROLLER: Controller = Controller {
     concurrent: true,
 };
 
-/// Deployments.
+/// Rolls out Deployments by creating and scaling ReplicaSets.
 pub(crate) static DEPLOYMENT: Controller = Controller {
     name: "deployment-controller",
     synced: synced!(deployments, replica_sets, pods),
@@ -135,6 +135,7 @@ pub(super) fn wake_by_pods<K: Cached + Object>(
         if meta::controller_of(&pod.metadata).is_some() {
             return owner_key(pod, K::KIND).into_iter().collect();
         }
+
         let Some(informers) = informers.upgrade() else { return Vec::new() };
         let adopts = |wanted: LabelSelector| {
             !selector::is_empty(&wanted) && selector::matches(&wanted, pod.metadata.labels.as_ref())

@@ -27,7 +27,7 @@ use crate::{
 /// Concurrent requests to kubelets.
 const KUBELETS_AT_ONCE_MAX: usize = 16;
 
-/// HorizontalPodAutoscalers.
+/// Scales the targets of HorizontalPodAutoscalers by their metrics.
 pub(crate) static AUTOSCALER: Controller = Controller {
     name: "horizontal-pod-autoscaler-controller",
     synced: synced!(autoscalers, pods),
@@ -57,8 +57,10 @@ async fn look(
         context.term.lock().scale_history.remove(key);
         return Ok(Vec::new());
     };
+
     let reference = autoscaler.spec.as_ref().map(|spec| spec.scale_target_ref.clone()).unwrap_or_default();
     let scale = scale(context, executor, &key.namespace, &reference).await?;
+
     let selector = scale.as_ref().ok().and_then(|scale| scale.body["status"]["selector"].as_str());
     let selector = selector.and_then(|text| LabelSelector::parse(text).ok()).filter(|selector| !selector.is_empty());
     let mut pods = context.informers.pods.namespace(&key.namespace);
@@ -66,19 +68,25 @@ async fn look(
         let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
         selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()))
     });
+
     let nodes: BTreeSet<String> =
         pods.iter().map(|pod| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty()).collect();
     let readings =
         stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
     let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;
+
     let mut past = context.term.lock().scale_history.get(key).cloned().unwrap_or_default();
     let replicas = scale.as_ref().ok().and_then(|scale| i32::try_from(scale.body["spec"]["replicas"].as_i64()?).ok());
-    if let Some(replicas) = replicas.filter(|_| past == autoscaler::ScaleHistory::default()) {
+    if let Some(replicas) = replicas
+        && past == autoscaler::ScaleHistory::default()
+    {
         past = autoscaler::ScaleHistory::starting_at(Timestamp::now(), replicas);
     }
+
     let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
     let mut lookups = look_up(context, executor, key, &observed).await?;
     lookups.failure = failure;
+
     let (actions, past) = autoscaler::reconcile_with(&observed, &lookups);
     context.term.lock().scale_history.insert(key.clone(), past);
     Ok(actions)
@@ -128,6 +136,7 @@ async fn scale(
         let group = version.rsplit_once('/').map_or("", |(group, _)| group);
         return Ok(Err(format!("no matches for kind {:?} in group {group:?}", reference.kind)));
     };
+
     let path = resource.path(Some(namespace), Some(&reference.name), Some("scale"));
     let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
     match executor.client.request::<Value>(request).await {

@@ -27,7 +27,7 @@ use crate::{
     indexes::USER,
 };
 
-/// CertificateSigningRequests.
+/// Approves, signs and cleans up CertificateSigningRequests.
 pub(crate) static CERTIFICATES: Controller = Controller {
     name: "certificatesigningrequest-controller",
     synced: synced!(requests, nodes, endpoints, services),
@@ -57,6 +57,7 @@ async fn sync(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
         validity_max: context.settings.signing_validity_max,
         now: Timestamp::now(),
     };
+
     let mut approval = csr::Approval::default();
     for subresource in csr::access_reviews(&observed) {
         if may_create(executor, &observed.request.spec, subresource).await? {
@@ -67,6 +68,7 @@ async fn sync(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     if observed.node.is_some() && csr::is_pending(&observed.request) {
         approval.reserved = reserved(context);
     }
+
     Ok(csr::reconcile_with(&observed, &approval))
 }
 
@@ -89,6 +91,7 @@ async fn may_create(
         }),
         non_resource_attributes: None,
     };
+
     let review = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
     let review = Api::all(executor.client.clone()).create(&PostParams::default(), &review).await?;
     Ok(review.status.is_some_and(|status| status.allowed))
@@ -123,8 +126,11 @@ fn reserved(context: &Context) -> csr::Reserved {
 pub(crate) fn certificate_names(pem: &str) -> Result<(Vec<String>, Vec<IpAddr>), String> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
     let certificate = pem.parse_x509().map_err(|error| error.to_string())?;
+
     let mut names = csr::Parsed::default();
-    certificate.extensions().iter().for_each(|extension| add_names(&mut names, extension.parsed_extension()));
+    for extension in certificate.extensions() {
+        add_names(&mut names, extension.parsed_extension());
+    }
     Ok((names.dns_names, names.addresses))
 }
 
@@ -134,19 +140,23 @@ fn parse(request: &CertificateSigningRequest) -> Result<csr::Parsed, String> {
         .map_err(|error| format!("spec.request is not PEM: {error}"))?;
     let (_, parsed) = X509CertificationRequest::from_der(&pem.contents)
         .map_err(|error| format!("spec.request is not a PKCS#10 request: {error}"))?;
+
     let subject = &parsed.certification_request_info.subject;
     // The subject is signed as it is, so every value that the approval rests on must be readable here.
     let texts = |attributes: Vec<&AttributeTypeAndValue<'_>>| {
         let texts = attributes.into_iter().map(|value| value.as_str().map(str::to_owned));
         texts.collect::<Result<Vec<_>, _>>().map_err(|error| format!("spec.request has an unreadable subject: {error}"))
     };
+
     let mut names = csr::Parsed {
         common_name: texts(subject.iter_common_name().collect())?.pop().unwrap_or_default(),
         organizations: texts(subject.iter_organization().collect())?,
         proven: parsed.verify_signature().is_ok(),
         ..csr::Parsed::default()
     };
-    parsed.requested_extensions().into_iter().flatten().for_each(|extension| add_names(&mut names, extension));
+    for extension in parsed.requested_extensions().into_iter().flatten() {
+        add_names(&mut names, extension);
+    }
     Ok(names)
 }
 

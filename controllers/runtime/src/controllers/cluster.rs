@@ -43,7 +43,7 @@ pub(crate) static SERVICE_ACCOUNT: Controller = Controller {
     concurrent: true,
 };
 
-/// Namespaces that end.
+/// Deletes the contents of terminating namespaces, then finalizes them.
 pub(crate) static NAMESPACE: Controller = Controller {
     name: "namespace-controller",
     synced: synced!(namespaces),

@@ -31,7 +31,7 @@ const SCALE_RETRY: Duration = Duration::from_secs(5);
 /// Kinds that are known to have a `scale` subresource, so that a 404 means that the object is gone.
 const SCALED_KINDS: [&str; 4] = ["Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"];
 
-/// PodDisruptionBudgets.
+/// Computes how many evictions each PodDisruptionBudget allows.
 pub(crate) static DISRUPTION: Controller = Controller {
     name: "disruption-controller",
     synced: synced!(budgets, pods, deployments, replica_sets, replication_controllers, stateful_sets),
@@ -86,7 +86,8 @@ pub(crate) static STALE_DISRUPTION: Controller = Controller {
     },
     keys: |context| context.informers.pods.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let (informers, now) = (&context.informers, Timestamp::now());
+        let informers = &context.informers;
+        let now = Timestamp::now();
         informers
             .pods
             .get(key)
@@ -144,11 +145,13 @@ async fn owner(context: &Context, executor: &Executor, pod: &Pod) -> Result<Owne
     if let Some(owner) = workload(&context.informers, pod) {
         return Ok(owner);
     }
+
     let catalog = context.discovery.catalog(&executor.client).await?;
     let Some(resource) = catalog.find(&reference.api_version, &reference.kind) else {
         let why = format!("no matches for kind {:?} in version {:?}", reference.kind, reference.api_version);
         return Ok(Owner::Unscaled(why));
     };
+
     let path = resource.path(pod.metadata.namespace.as_deref(), Some(&reference.name), Some("scale"));
     let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
     match executor.client.request::<Value>(request).await {
@@ -171,6 +174,7 @@ fn workload(informers: &Informers, pod: &Pod) -> Option<Owner> {
     fn scaled<O: Replicating>(owner: &O) -> Owner {
         Owner::Scaled { uid: meta::uid(owner).to_owned(), replicas: owner.replicas() }
     }
+
     if let Some(key) = owner_key(pod, "ReplicaSet") {
         let set = informers.replica_sets.get(&key).filter(|set| meta::is_controlled_by(pod, &**set))?;
         let Some(deployment) = owner_key(&*set, "Deployment") else { return Some(scaled(&*set)) };
@@ -179,10 +183,12 @@ fn workload(informers: &Informers, pod: &Pod) -> Option<Owner> {
         let replicas = deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
         return Some(Owner::Scaled { uid: meta::uid(&*deployment).to_owned(), replicas });
     }
+
     if let Some(key) = owner_key(pod, "ReplicationController") {
         let controller = informers.replication_controllers.get(&key)?;
         return meta::is_controlled_by(pod, &*controller).then(|| scaled(&*controller));
     }
+
     let set = informers
         .stateful_sets
         .get(&owner_key(pod, "StatefulSet")?)

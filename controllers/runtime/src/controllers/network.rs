@@ -23,7 +23,7 @@ use crate::{
     work_queue::WorkQueue,
 };
 
-/// EndpointSlices of Services.
+/// Publishes the pods that a Service selects as EndpointSlices.
 pub(crate) static ENDPOINT_SLICE: Controller = Controller {
     name: "endpointslice-controller",
     synced: synced!(services, pods, slices, nodes),
@@ -82,7 +82,7 @@ pub(crate) static ENDPOINT_SLICE_MIRROR: Controller = Controller {
     concurrent: true,
 };
 
-/// Endpoints of Services.
+/// Publishes the pods that a Service selects as a legacy Endpoints object.
 pub(crate) static ENDPOINT: Controller = Controller {
     name: "endpoints-controller",
     synced: synced!(services, pods, endpoints),
@@ -103,8 +103,10 @@ async fn sync_endpoints(context: &Context, executor: &Executor, key: &ObjectKey)
         let pods = selected(informers, &service);
         return Ok(endpoint::reconcile_legacy(&endpoint::LegacyObserved { service, pods, endpoints }));
     }
+
     let leftover = endpoints.filter(|endpoints| endpoint::is_managed(endpoints) || informers.lost_its_service(key));
     let Some(leftover) = leftover else { return Ok(Vec::new()) };
+
     // The cache of Services may lag behind that of Endpoints.
     let service = Api::<Service>::namespaced(executor.client.clone(), &key.namespace).get_opt(&key.name).await?;
     Ok(if service.is_none() { vec![Action::delete(&*leftover)] } else { Vec::new() })
@@ -141,19 +143,28 @@ fn wake_by_nodes(context: &Arc<Context>, queue: &WorkQueue) {
     fn zone(node: &Node) -> Option<&str> {
         meta::label(node, endpoint::ZONE)
     }
-    let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+
+    let informers = Arc::downgrade(&context.informers);
+    let queue = queue.clone();
     context.informers.nodes.on_change(move |change| {
         let Some(informers) = informers.upgrade() else { return };
-        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        let old = change.old.as_deref();
+        let new = change.new.as_deref();
+
         if old.map(zone) != new.map(zone) {
             let pods = informers.pods.indexed(NODE, &change.key.name);
-            pods.iter().flat_map(|pod| services_of(&informers, pod)).for_each(|service| queue.add(service));
+            for service in pods.iter().flat_map(|pod| services_of(&informers, pod)) {
+                queue.add(service);
+            }
         }
+
         // Until the nodes are synced the controller has not started, and its start enqueues every Service.
         if informers.nodes.is_synced() && old.and_then(endpoint::zone_capacity) != new.and_then(endpoint::zone_capacity)
         {
             let aware = informers.services.list().into_iter().filter(|service| endpoint::is_topology_aware(service));
-            aware.for_each(|service| queue.add(ObjectKey::of(&*service)));
+            for service in aware {
+                queue.add(ObjectKey::of(&*service));
+            }
         }
     });
 }

@@ -77,14 +77,17 @@ fn registration_events(context: &Context, key: &ObjectKey) -> Vec<Action> {
 }
 
 fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
-    let (informers, settings) = (&context.informers, &context.settings);
+    let informers = &context.informers;
+    let settings = &context.settings;
     let Some(node) = informers.nodes.get(key) else { return Vec::new() };
+
     let now = Timestamp::now();
     let mut heard = informers.last_heartbeat(&key.name, now);
     // A term may follow an outage in which no node could report, so every node gets a whole grace period from its start.
     if !is_enabled(Failpoint::SkipNodeGraceReset) {
         heard = heard.max(now.checked_sub(context.term.lock().started.elapsed()).unwrap_or(Timestamp::MIN));
     }
+
     let grace =
         if node::reported_readiness(&node).is_some() { settings.node_grace } else { settings.node_startup_grace };
     let pods = informers.pods.indexed(NODE, &key.name);
@@ -92,6 +95,7 @@ fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
     if !observed.is_unhealthy() {
         return node::reconcile_with(&observed, Eviction::Hold);
     }
+
     let (eviction, wait) = eviction(context, &observed.node, now);
     let mut actions = node::reconcile_with(&observed, eviction);
     // Zone states change with other nodes' heartbeats, which enqueue nothing.
@@ -107,12 +111,14 @@ fn eviction(context: &Context, node: &Node, now: Timestamp) -> (Eviction, Durati
     let (_, zones) = term.zones.get_or_insert_with(|| {
         (Instant::now(), ZoneStates::new(&context.informers.heartbeats(now), settings.node_grace, now))
     });
+
     if zones.is_full_disruption() {
         return (Eviction::Cancel, Duration::MAX);
     }
     if node::is_being_evicted(node) {
         return (Eviction::Hold, Duration::MAX);
     }
+
     let rate = zones.eviction_rate(node, &settings.eviction_limits);
     let elapsed = term.started.elapsed();
     match term.evictions.acquire(node, rate, elapsed) {
@@ -228,6 +234,7 @@ fn collect_pod<'a>(
         let informers = &context.informers;
         let missing_since = context.term.lock().without_node.remove(key);
         let Some(pod) = informers.pods.get(key) else { return Ok(Vec::new()) };
+
         let name = pods::node_name(&pod).to_owned();
         let home = if name.is_empty() {
             pod_gc::NodeState::None
@@ -243,6 +250,7 @@ fn collect_pod<'a>(
                 Err(error) => return Err(error),
             }
         };
+
         Ok(pod_gc::reconcile(&pod_gc::Observed { pod, home, now: Timestamp::now() }))
     }
     .boxed()
@@ -262,7 +270,8 @@ pub(crate) static TTL: Controller = Controller {
     synced: synced!(nodes),
     wake: |context, queue| {
         context.informers.nodes.feed(queue);
-        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        let informers = Arc::downgrade(&context.informers);
+        let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
             let Some(informers) = informers.upgrade() else { return };
             let after = informers.nodes.len();

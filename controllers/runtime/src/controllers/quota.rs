@@ -25,7 +25,7 @@ use crate::{
 /// Time between two recounts without a trigger (upstream's `--resource-quota-sync-period`).
 const RECOUNT_PERIOD: Duration = Duration::from_secs(300);
 
-/// ResourceQuotas.
+/// Recounts `status.used` of ResourceQuotas.
 pub(crate) static RESOURCE_QUOTA: Controller = Controller {
     name: "resourcequota-controller",
     synced: synced!(quotas),
@@ -35,11 +35,13 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
             .quotas
             .feed_with(queue, |quota| if quota::is_outdated(quota) { vec![ObjectKey::of(quota)] } else { Vec::new() });
         // Admission only increases usage, so whatever decreases it must enqueue the quota.
-        let (informers, quotas) = (Arc::downgrade(&context.informers), queue.clone());
+        let informers = Arc::downgrade(&context.informers);
+        let quotas = queue.clone();
         context.garbage.on_gone(move |namespace| {
             informers.upgrade().iter().for_each(|informers| wake_namespace(informers, &quotas, namespace));
         });
-        let (informers, quotas) = (Arc::downgrade(&context.informers), queue.clone());
+        let informers = Arc::downgrade(&context.informers);
+        let quotas = queue.clone();
         context.garbage.on_listed(move || {
             informers
                 .upgrade()
@@ -62,7 +64,9 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
 };
 
 fn wake_namespace(informers: &Informers, queue: &WorkQueue, namespace: &str) {
-    informers.quotas.namespace(namespace).iter().for_each(|quota| queue.add(ObjectKey::of(&**quota)));
+    for quota in informers.quotas.namespace(namespace) {
+        queue.add(ObjectKey::of(&*quota));
+    }
 }
 
 /// Enqueues a namespace's quotas when an object's usage may have decreased.
@@ -72,7 +76,8 @@ fn wake_by<K: Cached + Object>(
     kind: fn(&Informers) -> &Arc<Informer<K>>,
     matters: fn(&K, &K) -> bool,
 ) {
-    let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+    let informers = Arc::downgrade(&context.informers);
+    let queue = queue.clone();
     kind(&context.informers).on_change(move |change| {
         let (Some(old), Some(new), Some(informers)) = (&change.old, &change.new, informers.upgrade()) else { return };
         if matters(old, new) {
@@ -91,13 +96,16 @@ fn count<'a>(
             let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
             executor.client.request::<Value>(request).await
         };
+
         let quotas = Resource::of::<k8s_openapi::api::core::v1::ResourceQuota>();
         // Its role may list quotas, but not get them.
         let path =
             format!("{}?fieldSelector=metadata.name%3D{}", quotas.path(Some(&key.namespace), None, None), key.name);
         let Some(quota) = read(path).await?.pointer_mut("/items/0").map(Value::take) else { return Ok(Vec::new()) };
+
         let catalog = context.discovery.catalog(&executor.client).await?;
-        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut found = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut unlisted = Vec::new();
         for served in catalog.kinds.iter().filter(|served| served.resource.namespaced && served.allows(&["list"])) {
             let resource = GroupResource::new(&*served.resource.group, &*served.resource.plural);
@@ -105,11 +113,12 @@ fn count<'a>(
             if !seen.insert(resource.clone()) {
                 continue;
             }
+
             let path = served.resource.path(Some(&key.namespace), None, None);
             let path = if need == Need::Number { format!("{path}?limit=1") } else { path };
             let mut list = match read(path).await {
                 Ok(list) => list,
-                // The kind ended since it was discovered.
+                // The resource was removed after discovery.
                 Err(error) if failure::is_not_found(&error) => continue,
                 // A conversion webhook or an aggregated server is down.
                 Err(kube::Error::Api(status)) if !resource.group.is_empty() => {
@@ -119,6 +128,7 @@ fn count<'a>(
                 }
                 Err(error) => return Err(error),
             };
+
             let items = match list["items"].take() {
                 Value::Array(items) => items,
                 _ => Vec::new(),
@@ -127,6 +137,7 @@ fn count<'a>(
             let number = i64::try_from(items.len()).unwrap_or(i64::MAX).saturating_add(rest);
             found.push((resource, if need == Need::Number { Found::Number(number) } else { Found::Objects(items) }));
         }
+
         let mut actions = quota::reconcile_except(&quota::Observed { quota, found, now: Timestamp::now() }, &unlisted);
         actions.push(Action::Wake { after: RECOUNT_PERIOD });
         Ok(actions)

@@ -13,7 +13,7 @@ use crate::{
     injected_bugs,
 };
 
-/// DaemonSets.
+/// Runs one pod of each DaemonSet on every eligible node.
 pub(crate) static DAEMON_SET: Controller = Controller {
     name: "daemonset-controller",
     synced: synced!(daemon_sets, pods, nodes, revisions),
@@ -64,7 +64,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
     concurrent: true,
 };
 
-/// StatefulSets.
+/// Creates, updates and deletes the pods and claims of StatefulSets, by ordinal.
 pub(crate) static STATEFUL_SET: Controller = Controller {
     name: "statefulset-controller",
     synced: synced!(stateful_sets, pods, revisions, claims),
@@ -131,7 +131,7 @@ fn skip_existing_revision(informers: &Informers, set: &ObjectKey, mut actions: V
     actions
 }
 
-/// Jobs.
+/// Runs each Job's pods until it completes or fails.
 pub(crate) static JOB: Controller = Controller {
     name: "job-controller",
     synced: synced!(jobs, pods),
@@ -164,7 +164,8 @@ pub(crate) static JOB_TRACKING: Controller = Controller {
             .informers
             .pods
             .feed_with(queue, |pod| job::is_tracked(pod).then(|| ObjectKey::of(pod)).into_iter().collect());
-        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        let informers = Arc::downgrade(&context.informers);
+        let queue = queue.clone();
         context.informers.jobs.on_change(move |change| {
             let (Some(old), Some(informers)) = (&change.old, informers.upgrade()) else { return };
             if change.new.as_ref().is_none_or(|new| meta::uid(&**new) != meta::uid(&**old)) {
@@ -182,7 +183,7 @@ pub(crate) static JOB_TRACKING: Controller = Controller {
     concurrent: true,
 };
 
-/// CronJobs.
+/// Creates Jobs on the schedules of CronJobs.
 pub(crate) static CRON_JOB: Controller = Controller {
     name: "cronjob-controller",
     synced: synced!(cron_jobs, jobs),

@@ -24,7 +24,7 @@ use crate::{
 /// The key of the local provisioner's own objects.
 const INSTALL: &str = "/install";
 
-/// Keys are nodes.
+/// Creates and deletes the VolumeAttachments that a node's pods need. Keys are node names.
 pub(crate) static ATTACH_DETACH: Controller = Controller {
     name: "persistentvolume-attach-detach-controller",
     synced: synced!(nodes, pods, claims, volumes, attachments, csi_drivers),
@@ -121,20 +121,26 @@ fn attachable(informers: &Informers, pod: &Pod) -> Vec<Arc<PersistentVolume>> {
     let volume = |name: String| {
         let claim = informers.claims.get(&ObjectKey::new(meta::namespace(pod), name))?;
         let found = informers.volumes.get(&ObjectKey::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))?;
+
         let name = &found.spec.as_ref()?.csi.as_ref()?.driver;
         let driver = informers.csi_drivers.get(&ObjectKey::cluster(name));
         let is_required =
             name != LOCAL_DRIVER && driver.is_none_or(|driver| driver.spec.attach_required != Some(false));
         (is_required && volume::is_for(&found, &claim)).then_some(found)
     };
+
     protection::claims_of(pod).into_iter().filter_map(volume).collect()
 }
 
 fn observe(context: &Context, key: &ObjectKey) -> Observed {
-    let (informers, name) = (&context.informers, key.name.clone());
+    let informers = &context.informers;
+    let name = key.name.clone();
     let node = informers.nodes.get(key);
-    let (mut term, mut needed) = (context.term.lock(), Vec::new());
+
+    let mut term = context.term.lock();
     term.attaching.retain(|_, (_, since)| since.elapsed() < crate::engine::WRITE_REMEMBERED_MAX);
+
+    let mut needed = Vec::new();
     let pods = if node.as_deref().is_none_or(attach_detach::is_managed) {
         informers.pods.indexed(NODE, &name)
     } else {
@@ -147,18 +153,20 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
             if node.is_none() && attachments.iter().all(|attachment| attachment.spec.node_name != name) {
                 continue;
             }
+
             let mut is_attached_elsewhere = attachments.iter().any(|attachment| attachment.spec.node_name != name);
             // The cache may not have an attachment yet that was just created for another node.
             if attachments.is_empty() {
-                is_attached_elsewhere =
-                    term.attaching.entry(meta::name(&*volume).to_owned()).or_insert((name.clone(), Instant::now())).0
-                        != name;
+                let entry = term.attaching.entry(meta::name(&*volume).to_owned());
+                let (attaching_to, _) = entry.or_insert((name.clone(), Instant::now()));
+                is_attached_elsewhere = *attaching_to != name;
             } else {
                 term.attaching.remove(meta::name(&*volume));
             }
             needed.push(Needed { pod: pod.clone(), volume, is_attached_elsewhere });
         }
     }
+
     let mut before = term.unneeded.remove(&name).unwrap_or_default();
     let attached = informers.attachments.indexed(NODE, &name).into_iter().filter_map(|attachment| {
         let volume =
@@ -171,6 +179,7 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
         Some(Attached { attachment, volume, unneeded_for: since.elapsed() })
     });
     let attached = attached.collect();
+
     Observed { name, node, needed, attached }
 }
 
@@ -216,14 +225,17 @@ fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
             &informers.classes.list(),
         ));
     }
+
     let node = |name: &str| informers.nodes.get(&ObjectKey::cluster(name));
     if key.namespace.is_empty() {
         let volume = informers.volumes.get(key)?;
         return Some(local_volume::reclaim(&volume, node(local_volume::node_of(&volume)?).as_deref()));
     }
+
     let has_volume = |claim: &_| informers.volumes.get(&ObjectKey::cluster(local_volume::volume_name(claim))).is_some();
     let claim = informers.claims.get(key).filter(|claim| local_volume::is_waiting(claim) && !has_volume(claim))?;
     let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)))?;
+
     let selected = meta::annotation(&*claim, volume::SELECTED_NODE);
     if selected.is_none() && volume::waits_for_consumer(Some(&class)) {
         return None;

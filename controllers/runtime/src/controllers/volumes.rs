@@ -78,9 +78,11 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
         let named = claim_of(&volume);
         let mut claim = named.as_ref().and_then(|claim| informers.claims.get(claim));
         let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
-        // A released volume's data may be deleted, so the cache's word is not enough.
-        if let Some(named) =
-            named.filter(|_| !is_released && !claim.as_ref().is_some_and(|claim| volume::is_for(&volume, claim)))
+        let is_cached = claim.as_ref().is_some_and(|claim| volume::is_for(&volume, claim));
+        // A released volume's data may be deleted, so the API server must confirm that the claim is gone.
+        if let Some(named) = named
+            && !is_released
+            && !is_cached
         {
             claim = kube::Api::namespaced(executor.client.clone(), &named.namespace)
                 .get_opt(&named.name)
@@ -89,12 +91,14 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
         }
         return Ok(volume::reconcile_volume(&VolumeObserved { volume, claim }));
     }
+
     let Some(claim) = informers.claims.get(key) else { return Ok(Vec::new()) };
     let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
     let mut observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
     if !Bug::VolumeForgetsItsClaim.is_enabled() {
         volume::hide_held_volumes(&mut observed, &informers.claims.list());
     }
+
     Ok(match volume::assign_default_class(&observed, &informers.classes.list()) {
         Some(action) => vec![action],
         None => volume::reconcile_claim(&observed),

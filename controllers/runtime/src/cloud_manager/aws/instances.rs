@@ -72,6 +72,7 @@ impl Ec2Instance {
             ("ExternalDNS", self.dns_name),
         ];
         let addresses = addresses.into_iter().filter(|(_, address)| !address.is_empty());
+
         let zone = self.placement.availability_zone;
         Instance {
             provider_id: format!("aws:///{zone}/{}", self.instance_id),

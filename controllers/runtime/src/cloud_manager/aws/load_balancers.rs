@@ -92,6 +92,7 @@ impl Wanted {
         let spec = service.spec.clone().unwrap_or_default();
         let health_port = spec.health_check_node_port.unwrap_or(PROXY_HEALTH_PORT);
         let mut wanted = Self { scheme: "internet-facing", subnets: None, ports: BTreeMap::new(), health_port };
+
         for (key, value) in service.metadata.annotations.iter().flatten() {
             match (key.strip_prefix(ANNOTATIONS), value.as_str()) {
                 (Some("internal"), "true") | (Some("scheme"), "internal") => wanted.scheme = "internal",
@@ -103,6 +104,7 @@ impl Wanted {
                 _ => bail!("the annotation {key}: {value:?} is not supported"),
             }
         }
+
         for (field, is_set) in [
             ("loadBalancerIP", spec.load_balancer_ip.is_some_and(|ip| !ip.is_empty())),
             ("loadBalancerSourceRanges", spec.load_balancer_source_ranges.is_some_and(|ranges| !ranges.is_empty())),
@@ -113,10 +115,13 @@ impl Wanted {
         ] {
             ensure!(!is_set, "spec.{field} is not supported on AWS");
         }
+
         for port in spec.ports.into_iter().flatten() {
-            let (number, protocol) = (port.port, port.protocol.unwrap_or_else(|| "TCP".into()));
+            let number = port.port;
+            let protocol = port.protocol.unwrap_or_else(|| "TCP".into());
             let node_port = port.node_port.with_context(|| format!("port {number} has no node port"))?;
             ensure!(protocol != "SCTP", "port {number}: network load balancers have no SCTP");
+
             let protocol = match wanted.ports.get(&number) {
                 Some((_, other)) if *other != node_port => {
                     bail!("TCP and UDP on port {number} must have the same node port")
@@ -126,6 +131,7 @@ impl Wanted {
             };
             wanted.ports.insert(number, (protocol, node_port));
         }
+
         Ok(wanted)
     }
 }
@@ -148,12 +154,14 @@ impl Aws {
             .await?;
         // Others cannot be registered.
         instances.retain(Ec2Instance::is_running);
+
         let balancer = self.ensure_subnets(service, &wanted, &instances).await?;
         let arn = &balancer.load_balancer_arn;
         let mut listeners: Vec<Listener> =
             self.elb.list("DescribeListeners", parameters!["LoadBalancerArn" => arn], "Listeners").await?;
         let mut groups = self.groups(service).await?;
         let targets = instances.into_iter().map(|instance| instance.instance_id).collect();
+
         for (port, (protocol, node_port)) in &wanted.ports {
             // The name holds all that cannot be changed, so that a change replaces the group.
             let code = if protocol == "TCP_UDP" { "B" } else { &protocol[..1] };
@@ -170,6 +178,7 @@ impl Aws {
                 }
             };
             self.set_targets(&group.target_group_arn, &targets).await?;
+
             let forward = parameters![
                 "Port" => port, "Protocol" => protocol,
                 "DefaultActions.member.1.Type" => "forward", "DefaultActions.member.1.TargetGroupArn" => group.target_group_arn,
@@ -186,10 +195,13 @@ impl Aws {
             };
             self.elb.call(action, [target, forward].concat()).await?;
         }
+
+        // The listeners and groups that are left belong to ports that the Service no longer has.
         for listener in listeners {
             self.elb.call("DeleteListener", parameters!["ListenerArn" => listener.listener_arn]).await?;
         }
         self.delete_groups(groups).await?;
+
         Ok(balancer.dns_name)
     }
 

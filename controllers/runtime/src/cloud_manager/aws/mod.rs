@@ -56,13 +56,16 @@ impl Aws {
     ) -> Result<Self> {
         let is_name = !region.is_empty() && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         ensure!(is_name, "--aws-region: {region:?} is not the name of a region");
+
         let endpoint = endpoint
             .map(|url| reqwest::Url::parse(url).ok().filter(|url| url.has_host() && url.scheme().starts_with("http")));
         let endpoint = endpoint.map(|url| url.context("--aws-endpoint is not an HTTP or HTTPS URL")).transpose()?;
+
         // It fails only if a provider is installed already.
         rustls::crypto::ring::default_provider().install_default().ok();
-        let (http, credentials) =
-            (reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build()?, credentials()?);
+        let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build()?;
+        let credentials = credentials()?;
+
         let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
         let api = |service, version, paging| Api {
             http: http.clone(),
@@ -73,6 +76,7 @@ impl Aws {
             version,
             paging,
         };
+
         Ok(Self {
             ec2: api("ec2", "2016-11-15", ["NextToken", "nextToken"]),
             elb: api("elasticloadbalancing", "2015-12-01", ["Marker", "NextMarker"]),

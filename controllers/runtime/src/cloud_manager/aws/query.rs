@@ -45,7 +45,7 @@ impl<T> Default for List<T> {
     }
 }
 
-/// An error response.
+/// The `Error` element of a response to a request that AWS rejected.
 #[derive(Debug, Default, Deserialize, thiserror::Error)]
 #[serde(default, rename_all = "PascalCase")]
 #[error("{code}: {message}")]
@@ -90,7 +90,8 @@ impl Api {
         parameters: Parameters,
         name: &str,
     ) -> Result<Vec<T>> {
-        let (mut items, mut page) = (Vec::new(), parameters.clone());
+        let mut items = Vec::new();
+        let mut page = parameters.clone();
         for _ in 0..PAGES_MAX {
             let xml = self.call(action, page).await?;
             // Anything else, such as a proxy's page, must not be read as an empty list: nodes would be deleted.
@@ -98,17 +99,16 @@ impl Api {
                 xml.contains(&format!("</{action}Response>")),
                 "{action}: the response is not from AWS, or is cut short"
             );
-            items.extend(
-                element::<List<T>>(&xml, name)
-                    .with_context(|| format!("{action}: invalid response"))?
-                    .unwrap_or_default()
-                    .item,
-            );
+
+            let list = element::<List<T>>(&xml, name).with_context(|| format!("{action}: invalid response"))?;
+            items.extend(list.unwrap_or_default().item);
+
             let Some(next) = element::<String>(&xml, self.paging[1])?.filter(|next| !next.is_empty()) else {
                 return Ok(items);
             };
             page = [parameters.clone(), parameters![self.paging[0] => next]].concat();
         }
+
         bail!("{action}: more than {PAGES_MAX} pages")
     }
 
@@ -116,6 +116,7 @@ impl Api {
     pub(super) async fn call(&self, action: &str, parameters: Parameters) -> Result<String> {
         let own = [("Action", action), ("Version", self.version)];
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(own).extend_pairs(parameters).finish();
+
         let mut attempt = 1;
         loop {
             let (error, is_transient) = match tokio::time::timeout(REQUEST_TIMEOUT, self.send(&body)).await {
@@ -132,9 +133,11 @@ impl Api {
                 Ok(Err(error)) => (error, true),
                 Err(_) => (anyhow!("no response within {REQUEST_TIMEOUT:?}"), true),
             };
+
             if !is_transient || attempt == ATTEMPTS_MAX {
                 return Err(error.context(action.to_owned()));
             }
+
             // Full jitter.
             tokio::time::sleep((PAUSE_FIRST * 2_u32.pow(attempt - 1)).min(PAUSE_MAX).mul_f64(fastrand::f64())).await;
             attempt += 1;

@@ -37,6 +37,7 @@ impl Routes for Aws {
     async fn tables(&self) -> Result<Tables> {
         let request =
             parameters!["Filter.1.Name" => "tag-key", "Filter.1.Value.1" => self.cluster_tag, "MaxResults" => 100];
+
         let mut tables = Tables::default();
         for table in self.ec2.list::<RouteTable>("DescribeRouteTables", request, "routeTableSet").await? {
             let to_instances = table
@@ -50,6 +51,7 @@ impl Routes for Aws {
             }));
             tables.ids.push(table.route_table_id);
         }
+
         ensure!(!tables.ids.is_empty(), "no route table has the tag {}", self.cluster_tag);
         Ok(tables)
     }
