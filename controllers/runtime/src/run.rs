@@ -149,7 +149,7 @@ impl ControllerManager {
     pub fn start(flags: &Flags, client: &kube::Client, stop: &CancellationToken) -> Result<Self, Error> {
         let settings = settings(flags)?;
         let authority = authority(flags)?;
-        let table = selection::select(&flags.controllers).map_err(Error::Flags)?;
+        let table = selection::select(&flags.controllers)?;
 
         let context = Context::new(Informers::open(client, stop), settings);
         tokio::spawn(Arc::clone(&context.garbage).watch(client.clone(), Arc::clone(&context.discovery), stop.clone()));

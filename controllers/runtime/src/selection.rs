@@ -45,21 +45,20 @@ fn look_up(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
 /// # Errors
 /// One names no controller.
 pub fn check_selection(entries: &[String]) -> Result<(), crate::Error> {
-    select(entries).map(drop).map_err(crate::Error::Flags)
+    select(entries).map(drop)
 }
 
 /// The controllers that the flag's entries select, or what is wrong with them.
-pub(crate) fn select(entries: &[String]) -> Result<Vec<&'static Controller>, String> {
+pub(crate) fn select(entries: &[String]) -> Result<Vec<&'static Controller>, crate::Error> {
     let mut added = Vec::new();
     let mut removed = Vec::new();
     for entry in entries.iter().filter(|entry| *entry != "*") {
         let name = current_name(entry.trim_start_matches('-'));
         if !ALL_CONTROLLERS.iter().any(|controller| controller.name == name) {
             let known: Vec<_> = ALL_CONTROLLERS.iter().map(|controller| controller.name).collect();
-            return Err(format!(
-                "--controllers: unknown controller {entry:?}; known controllers: {}",
-                known.join(", ")
-            ));
+            let message =
+                format!("--controllers: unknown controller {entry:?}; known controllers: {}", known.join(", "));
+            return Err(crate::Error::Flags(message));
         }
         if entry.starts_with('-') { removed.push(name) } else { added.push(name) }
     }
@@ -77,7 +76,7 @@ pub(crate) fn select(entries: &[String]) -> Result<Vec<&'static Controller>, Str
 mod tests {
     use super::*;
 
-    fn names(flag: &str) -> Result<Vec<&'static str>, String> {
+    fn names(flag: &str) -> Result<Vec<&'static str>, crate::Error> {
         let entries: Vec<String> = flag.split(',').map(str::to_owned).collect();
         Ok(select(&entries)?.iter().map(|controller| controller.name).collect())
     }
@@ -103,6 +102,6 @@ mod tests {
         assert_eq!(names("tokencleaner").unwrap(), ["token-cleaner-controller"]);
         assert!(!names("*").unwrap().contains(&OFF_BY_DEFAULT[0]));
         assert_eq!(names("*,-job-controller").unwrap().len(), ALL_CONTROLLERS.len() - OFF_BY_DEFAULT.len() - 2);
-        assert!(names("*,-jobs").unwrap_err().contains("unknown controller \"-jobs\""));
+        assert!(names("*,-jobs").unwrap_err().to_string().contains("unknown controller \"-jobs\""));
     }
 }
