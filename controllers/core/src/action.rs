@@ -50,7 +50,7 @@ pub enum Propagation {
     Background,
     /// They are removed before it.
     Foreground,
-    /// They stay.
+    /// Dependents stay, and lose their reference to the owner.
     Orphan,
 }
 
@@ -85,21 +85,21 @@ pub struct DeleteOptions {
 pub enum Action {
     /// Continue only if a live read finds the object with this UID, and not being deleted.
     Verify {
-        /// The object.
+        /// The object to read from the API server, bypassing the cache.
         target: Target,
-        /// Its UID.
+        /// The UID that it must still have.
         uid: String,
     },
     /// Create the object. Neighbouring creations form a slow-start batch.
     Create {
-        /// Where.
+        /// The collection to post to.
         target: Target,
-        /// The object.
+        /// The new object as JSON.
         body: Value,
     },
     /// Replace the object or one of its subresources, at the version in its metadata.
     Update {
-        /// The object.
+        /// The object to replace.
         target: Target,
         /// `status`, `finalize`, `approval`; the object itself when absent.
         subresource: Option<&'static str>,
@@ -108,37 +108,37 @@ pub enum Action {
     },
     /// JSON merge patch.
     Patch {
-        /// The object.
+        /// The object to patch.
         target: Target,
         /// `status`, or the object itself when absent.
         subresource: Option<&'static str>,
-        /// The patch.
+        /// The fields to change; `null` removes one (RFC 7386).
         body: Value,
     },
     /// Delete the object.
     Delete {
-        /// The object.
+        /// The object to delete.
         target: Target,
-        /// How.
+        /// Preconditions, grace period and propagation policy.
         options: DeleteOptions,
     },
     /// Delete every object of a kind in a namespace, in the background.
     DeleteAll {
-        /// The kind.
+        /// The resource whose objects are deleted.
         resource: Resource,
-        /// The namespace.
+        /// The namespace to empty of them.
         namespace: String,
     },
     /// Sign a certificate for an approved request and put it into the request's status.
     Sign {
-        /// The request.
+        /// The CertificateSigningRequest that gets the certificate.
         target: Target,
         /// What to put into the certificate.
         order: Box<crate::csr::SigningParameters>,
     },
     /// Put a ServiceAccount token, obtained from the API server, into a Secret.
     FillToken {
-        /// The Secret.
+        /// The Secret that gets the token.
         target: Target,
         /// Its UID, to which the token is bound.
         uid: String,

@@ -19,9 +19,9 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// A volume that a pod on the node needs attached.
 #[derive(Debug)]
 pub struct Needed {
-    /// The pod.
+    /// The pod that mounts the volume, and gets the Events.
     pub pod: Arc<Pod>,
-    /// The volume.
+    /// The volume that the pod's claim is bound to.
     pub volume: Arc<PersistentVolume>,
     /// Whether it has an attachment to another node.
     pub is_attached_elsewhere: bool,
@@ -30,7 +30,7 @@ pub struct Needed {
 /// An attachment to the node.
 #[derive(Debug)]
 pub struct Attached {
-    /// The object.
+    /// The cached VolumeAttachment, which may be terminating.
     pub attachment: Arc<VolumeAttachment>,
     /// Its volume, unless that is deleted.
     pub volume: Option<Arc<PersistentVolume>>,
@@ -41,13 +41,13 @@ pub struct Attached {
 /// What is seen of one node.
 #[derive(Debug)]
 pub struct Observed {
-    /// Its name.
+    /// The node's name, known even after the Node is deleted.
     pub name: String,
     /// The Node, unless it is deleted.
     pub node: Option<Arc<Node>>,
     /// What its pods need.
     pub needed: Vec<Needed>,
-    /// What it has.
+    /// The VolumeAttachments that name the node.
     pub attached: Vec<Attached>,
 }
 
@@ -94,14 +94,16 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 /// As [`reconcile`]. If the Node is deleted, `last_seen` tells which volumes its machine may still have mounted.
 #[must_use]
 pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Action> {
-    let (mut reported, mut actions) = (Vec::new(), Vec::new());
+    let mut reported = Vec::new();
+    let mut actions = Vec::new();
     let own = observed.attached.iter().filter(|attached| is_own(&attached.attachment));
     for attached in own.filter(|attached| !meta::is_deleting(&*attached.attachment)) {
         let attachment = &*attached.attachment;
         let users = observed.needed.iter().filter(|needed| {
             attachment_name(&needed.volume, &observed.name).as_deref() == Some(meta::name(attachment))
         });
-        let (users, status): (Vec<_>, _) = (users.collect(), attachment.status.clone().unwrap_or_default());
+        let users: Vec<_> = users.collect();
+        let status = attachment.status.clone().unwrap_or_default();
         if users.is_empty() {
             let Some(wait) = detach_wait(observed.node.as_deref(), last_seen, attached) else {
                 actions.push(Action::delete(attachment));
@@ -109,6 +111,7 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
             };
             actions.push(Action::Wake { after: wait });
         }
+
         if let Some(message) = status.attach_error.and_then(|error| error.message) {
             let message = |needed: &Needed| {
                 format!("AttachVolume.Attach failed for volume {:?} : {message}", meta::name(&*needed.volume))
@@ -117,7 +120,8 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
                 users.iter().map(|needed| Action::warning(&*needed.pod, "FailedAttachVolume", message(needed))),
             );
         }
-        let name = attached.volume.as_deref().and_then(unique_name).filter(|_| status.attached);
+
+        let name = if status.attached { attached.volume.as_deref().and_then(unique_name) } else { None };
         if let (Some(node), Some(name)) = (&observed.node, &name)
             && !is_reported(node, name)
         {
@@ -128,6 +132,7 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
         }
         reported.extend(name.map(|name| AttachedVolume { name, device_path: String::new() }));
     }
+
     let mut known: Vec<String> =
         observed.attached.iter().map(|attached| meta::name(&*attached.attachment).to_owned()).collect();
     for needed in &observed.needed {
@@ -136,16 +141,17 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
             known.push(name);
         }
     }
+
+    // The status is written first, so that the kubelet does not mount a volume that is being detached.
     reported.sort_by(|a, b| a.name.cmp(&b.name));
     let node = observed.node.as_deref().filter(|node| is_managed(node));
     let outdated = node.filter(|node| {
         node.status.as_ref().and_then(|status| status.volumes_attached.as_deref()).unwrap_or_default() != reported
     });
-    outdated
-        .map(|node| Action::patch_status(node, json!({"volumesAttached": reported})))
-        .into_iter()
-        .chain(actions)
-        .collect()
+    if let Some(node) = outdated {
+        actions.insert(0, Action::patch_status(node, json!({"volumesAttached": reported})));
+    }
+    actions
 }
 
 fn is_reported(node: &Node, name: &str) -> bool {
@@ -157,6 +163,7 @@ fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Atta
     let node = present.or(last_seen)?;
     let name = unique_name(attached.volume.as_deref()?)?;
     let status = node.status.as_ref()?;
+
     let is_ready =
         status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let is_out_of_service =
@@ -177,6 +184,7 @@ fn attach(node: &str, Needed { pod, volume, is_attached_elsewhere }: &Needed, na
         );
         return Some(Action::warning(&**pod, "FailedAttachVolume", message));
     }
+
     let source =
         VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
     let spec = VolumeAttachmentSpec { attacher: spec.csi.as_ref()?.driver.clone(), node_name: node.to_owned(), source };

@@ -24,6 +24,7 @@ pub fn reconcile(cluster_info: &ConfigMap, secrets: &[Arc<Secret>], now: Timesta
     let Some(mut data) = cluster_info.data.clone() else { return Vec::new() };
     let Some(kubeconfig) = data.get("kubeconfig").cloned() else { return Vec::new() };
     data.retain(|key, _| !key.starts_with(SIGNATURE_PREFIX));
+
     let mut actions = Vec::new();
     for secret in secrets {
         let Some((id, key)) = signing_key(secret) else { continue };
@@ -34,6 +35,7 @@ pub fn reconcile(cluster_info: &ConfigMap, secrets: &[Arc<Secret>], now: Timesta
         }
         data.insert(format!("{SIGNATURE_PREFIX}{id}"), detached_jws(&kubeconfig, id, key));
     }
+
     if cluster_info.data.as_ref() != Some(&data) {
         actions.push(Action::update(&ConfigMap { data: Some(data), ..cluster_info.clone() }));
     }
@@ -42,7 +44,8 @@ pub fn reconcile(cluster_info: &ConfigMap, secrets: &[Arc<Secret>], now: Timesta
 
 /// The ID and the secret of a bootstrap token that may sign.
 fn signing_key(secret: &Secret) -> Option<(&str, &str)> {
-    let (id, key) = (token::text(secret, "token-id")?, token::text(secret, "token-secret")?);
+    let id = token::text(secret, "token-id")?;
+    let key = token::text(secret, "token-secret")?;
     let may_sign = token::is_bootstrap(secret)
         && meta::name(secret).strip_prefix("bootstrap-token-") == Some(id)
         && token::text(secret, "usage-bootstrap-signing") == Some("true");

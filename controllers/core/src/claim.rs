@@ -47,6 +47,7 @@ where
                 if !selected || meta::is_deleting(owner) || meta::is_deleting(&*candidate) {
                     continue;
                 }
+
                 if !verified {
                     verified = true;
                     claim.actions.push(Action::Verify { target: Target::of(owner), uid: meta::uid(owner).to_owned() });
@@ -66,6 +67,7 @@ where
     let mut owners = object.metadata().owner_references.clone().unwrap_or_default();
     owners.retain(|reference| reference.uid != meta::uid(owner));
     owners.push(meta::controller_reference(owner));
+
     Action::patch(
         object,
         json!({ "metadata": {

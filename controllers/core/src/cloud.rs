@@ -58,6 +58,7 @@ pub fn reconcile_node(node: &Node, provider: &dyn Provider) -> Vec<Action> {
         return Vec::new();
     }
     let Some(instance) = provider.instance(node) else { return Vec::new() };
+
     let mut actions = Vec::new();
     let have = node.status.as_ref().and_then(|status| status.addresses.clone()).unwrap_or_default();
     let missing: Vec<_> = instance.addresses.into_iter().filter(|a| !have.contains(a)).collect();
@@ -65,6 +66,7 @@ pub fn reconcile_node(node: &Node, provider: &dyn Provider) -> Vec<Action> {
         let all: Vec<_> = have.into_iter().chain(missing).collect();
         actions.push(Action::patch_status(node, json!({ "addresses": all })));
     }
+
     let kept: Vec<_> = taints.iter().filter(|taint| taint.key != UNINITIALIZED).collect();
     let mut spec = json!({ "taints": kept });
     if node.spec.as_ref().is_none_or(|spec| spec.provider_id.is_none()) {
@@ -74,7 +76,7 @@ pub fn reconcile_node(node: &Node, provider: &dyn Provider) -> Vec<Action> {
     actions
 }
 
-/// Gives every Service of type LoadBalancer an address of the pool, and takes it from those that are none any more.
+/// Gives every Service of type LoadBalancer an address of the pool, and takes it back when the type changes.
 /// The Services are the state of the allocation, so that a new leader knows it.
 #[must_use]
 pub fn reconcile_services(services: &[Arc<Service>], provider: &dyn Provider) -> Vec<Action> {
@@ -88,6 +90,7 @@ pub fn reconcile_services(services: &[Arc<Service>], provider: &dyn Provider) ->
         let ingress = status.into_iter().flat_map(|lb| lb.ingress.iter().flatten());
         ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect()
     };
+
     let mut taken: BTreeSet<IpAddr> = services.iter().filter(|s| ours(s)).flat_map(|s| addresses(s)).collect();
     let mut actions = Vec::new();
     for service in services.iter().filter(|service| !meta::is_deleting(&***service)) {
@@ -102,6 +105,7 @@ pub fn reconcile_services(services: &[Arc<Service>], provider: &dyn Provider) ->
         if !have.is_empty() {
             continue;
         }
+
         let asked: Option<IpAddr> = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_ref()?.parse().ok());
         let free = match asked.filter(|address| pool.contains(address)) {
             Some(asked) => Some(asked).filter(|address| !taken.contains(address)),
@@ -112,6 +116,7 @@ pub fn reconcile_services(services: &[Arc<Service>], provider: &dyn Provider) ->
             actions.push(Action::warning(&**service, "SyncLoadBalancerFailed", message));
             continue;
         };
+
         taken.insert(free);
         let ingress = LoadBalancerIngress {
             ip: Some(free.to_string()),

@@ -25,11 +25,11 @@ const MISSED_MAX: usize = 100;
 /// What is seen of one CronJob.
 #[derive(Debug)]
 pub struct Observed {
-    /// The CronJob.
+    /// The CronJob to reconcile, as cached.
     pub cron_job: Arc<CronJob>,
     /// The Jobs that it controls.
     pub jobs: Vec<Arc<Job>>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -134,6 +134,7 @@ fn status(observed: &Observed, actions: &mut Vec<Action>) -> CronJobStatus {
     let running = active_jobs(observed);
     let known = |job: &Job| before.active.iter().flatten().find(|known| known.uid == job.metadata.uid).cloned();
     let active: Vec<ObjectReference> = running.map(|job| known(job).unwrap_or_else(|| reference(job))).collect();
+
     for known in before.active.iter().flatten() {
         match observed.jobs.iter().find(|job| known.uid.as_deref() == Some(meta::uid(&***job))) {
             None => {
@@ -146,6 +147,7 @@ fn status(observed: &Observed, actions: &mut Vec<Action>) -> CronJobStatus {
             })),
         }
     }
+
     let ends = observed.jobs.iter().filter_map(|job| job.status.as_ref()?.completion_time.clone());
     CronJobStatus {
         active: Some(active).filter(|active| !active.is_empty()),
@@ -204,20 +206,24 @@ fn start(
     status: &mut CronJobStatus,
     actions: &mut Vec<Action>,
 ) {
-    let (cron_job, now) = (&*observed.cron_job, observed.now);
+    let cron_job = &*observed.cron_job;
+    let now = observed.now;
     let since = status.last_schedule_time.as_ref().map_or_else(|| meta::created(cron_job), |time| time.0);
     let Some(due) = schedule.latest(since, now, zone) else { return };
+
     let deadline = spec.starting_deadline_seconds.map(|seconds| meta::after_seconds(due, seconds));
     if deadline.is_some_and(|deadline| deadline < now) {
         let message = format!("Missed scheduled time to start a job: {}", due.strftime("%a, %d %b %Y %H:%M:%S +0000"));
         actions.push(Action::warning(cron_job, "MissSchedule", message));
         return;
     }
+
     let passed = std::iter::successors(schedule.next(since, zone), |time| schedule.next(*time, zone));
     if deadline.is_none() && passed.take_while(|time| *time <= now).take(MISSED_MAX + 1).count() > MISSED_MAX {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
         actions.push(Action::warning(cron_job, "TooManyMissedTimes", message.to_owned()));
     }
+
     let running = || active_jobs(observed).filter(|job| !meta::is_deleting(&***job));
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if active_jobs(observed).next().is_some() => {
@@ -232,6 +238,7 @@ fn start(
         }
         _ => {}
     }
+
     actions.push(Action::create(&make(cron_job, spec, due, zone)));
     status.last_schedule_time = Some(Time(due));
 }
@@ -245,6 +252,7 @@ fn make(cron_job: &CronJob, spec: &CronJobSpec, due: Timestamp, zone: &TimeZone)
     let text =
         if local.offset().is_zero() { due.to_string() } else { local.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string() };
     annotations.insert(SCHEDULED.to_owned(), text);
+
     Job {
         metadata: ObjectMeta {
             name: Some(format!("{}-{}", meta::name(cron_job), due.as_second() / 60)),

@@ -58,11 +58,11 @@ pub struct Parsed {
 /// What to put into a certificate, beside the request's own names.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SigningParameters {
-    /// The request.
+    /// The approved request, whose status gets the certificate.
     pub request: CertificateSigningRequest,
     /// For serving, rather than for calling.
     pub server_auth: bool,
-    /// For calling.
+    /// Whether the certificate has the extended key usage `clientAuth`.
     pub client_auth: bool,
     /// Life of the certificate.
     pub validity: Duration,
@@ -71,7 +71,7 @@ pub struct SigningParameters {
 /// What is seen of one request.
 #[derive(Debug)]
 pub struct Observed {
-    /// The request.
+    /// The request to reconcile, as cached.
     pub request: Arc<CertificateSigningRequest>,
     /// Its PEM, parsed; the reason when it does not parse.
     pub parsed: Result<Parsed, String>,
@@ -81,7 +81,7 @@ pub struct Observed {
     pub signs: bool,
     /// Longest life of a certificate.
     pub validity_max: Duration,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -131,6 +131,7 @@ pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
     if let Some(done) = delete_expired(observed) {
         return done;
     }
+
     let mut actions = Vec::new();
     if !has_condition(request, "Denied") && !has_condition(request, "Failed") && !is_issued(request) {
         actions.extend(if has_condition(request, "Approved") { sign(observed) } else { approve(observed, approval) });
@@ -164,11 +165,13 @@ fn is_well_formed(spec: &CertificateSigningRequestSpec, parsed: &Parsed) -> bool
 }
 
 fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
-    let (request, parsed) = (&*observed.request, observed.parsed.as_ref().ok()?);
+    let request = &*observed.request;
+    let parsed = observed.parsed.as_ref().ok()?;
     let spec = &request.spec;
     if !is_well_formed(spec, parsed) {
         return None;
     }
+
     let message = match (spec.signer_name.as_str(), approval.allowed) {
         (KUBELET_CLIENT, Some("selfnodeclient")) => {
             "Auto approving self kubelet client certificate after SubjectAccessReview."
@@ -188,6 +191,7 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
             if !parsed.addresses.iter().all(|address| serving::reports(node, *address)) {
                 return None;
             }
+
             if let Some(objection) = approval.reserved.objection(node, parsed) {
                 let name = meta::name(request);
                 let message = format!("{objection}; if it is the node's, run: kubectl certificate approve {name}");
@@ -197,6 +201,7 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
         }
         _ => return None,
     };
+
     Some(decide(observed, "approval", "Approved", "AutoApproved", message))
 }
 

@@ -45,7 +45,7 @@ const TOLERATED: [(&str, &str); 6] = [
 /// What is seen of one DaemonSet.
 #[derive(Debug)]
 pub struct Observed {
-    /// The DaemonSet.
+    /// The DaemonSet to reconcile, as cached.
     pub set: Arc<DaemonSet>,
     /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
@@ -55,7 +55,7 @@ pub struct Observed {
     pub revisions: Vec<Arc<ControllerRevision>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -199,6 +199,7 @@ fn wants(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     let Some(pod) = &spec.template.spec else { return (false, false) };
     let selected = selector::node_matches(pod, meta::name(node), node.metadata.labels.as_ref())
         && pod.node_name.as_ref().is_none_or(|name| name.is_empty() || name == meta::name(node));
+
     let own = daemon_tolerations(pod.host_network == Some(true));
     let tolerated =
         |taint: &&Taint| own.iter().chain(pod.tolerations.iter().flatten()).any(|t| node::tolerates(t, taint));
@@ -226,12 +227,14 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
     if let Some(generation) = meta::annotation(&*observed.set, TEMPLATE_GENERATION) {
         labels.insert(GENERATION_LABEL.to_owned(), generation.to_owned());
     }
+
     let body = pod.spec.get_or_insert_default();
     let own = daemon_tolerations(body.host_network == Some(true));
     let tolerations = body.tolerations.get_or_insert_default();
     // A time limit in the template would still evict the pod.
     tolerations.retain(|given| !own.contains(&Toleration { toleration_seconds: None, ..given.clone() }));
     tolerations.extend(own);
+
     let field = NodeSelectorRequirement {
         key: "metadata.name".to_owned(),
         operator: "In".to_owned(),
@@ -247,6 +250,7 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
         ..affinity.node_affinity.clone().unwrap_or_default()
     };
     affinity.node_affinity = Some(required);
+
     Action::create(&pod)
 }
 
@@ -321,6 +325,7 @@ impl<'a> Plan<'a> {
                 *kept = Some(pod);
             }
         }
+
         if let (Some(old), Some(new)) = (old, new)
             && (!pods::is_ready(old) || self.is_available(new))
         {

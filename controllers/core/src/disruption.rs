@@ -38,7 +38,7 @@ pub enum Owner {
     None,
     /// A controller with a replica count.
     Scaled {
-        /// Its UID.
+        /// The controller's UID, so that its replicas count once for all of its pods.
         uid: String,
         /// Its desired replicas.
         replicas: i32,
@@ -50,14 +50,14 @@ pub enum Owner {
 /// What is seen of one budget.
 #[derive(Debug)]
 pub struct Observed {
-    /// The budget.
+    /// The budget to reconcile, as cached.
     pub budget: Arc<PodDisruptionBudget>,
     /// The selected pods with their controllers; [`needs_owners`] says whether those matter.
     pub pods: Vec<(Arc<Pod>, Owner)>,
     /// When each entry of `status.disruptedPods` was first observed. The entry's own time is by the API server's clock, whose
     /// skew may exceed the timeout.
     pub evicted: BTreeMap<String, Timestamp>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -77,7 +77,7 @@ pub fn needs_owners(budget: &PodDisruptionBudget) -> bool {
     })
 }
 
-/// Counts, and stores the outcome if it is another one.
+/// Recomputes the budget's status, and writes it if it changed.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let budget = &*observed.budget;
@@ -88,13 +88,14 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             let (disrupted, wake) = disrupted(observed, &before, &mut actions);
             (status(observed, &before, expected, desired, disrupted), wake)
         }
-        // What cannot be counted allows nothing.
+        // Fail safe: without an expected pod count, no disruption is allowed.
         Err(why) => {
             let mut status = PodDisruptionBudgetStatus { disruptions_allowed: 0, ..before.clone() };
             set_condition(&mut status, "False", "SyncFailed", &why, observed.now);
             (status, None)
         }
     };
+
     if budget.status.as_ref() != Some(&status) {
         if observed.pods.is_empty() {
             actions.push(Action::normal(budget, "NoPods", "No matching pods found".to_owned()));
@@ -109,10 +110,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
                 To count them, set .spec.minAvailable to an integer.";
             actions.push(Action::warning(budget, "UnmanagedPods", why.to_owned()));
         }
+
         let mut copy = budget.clone();
         copy.status = Some(status);
         actions.push(Action::update_status(&copy));
     }
+
     actions.extend(wake.and_then(|at| meta::until(observed.now, at)).map(|after| Action::Wake { after }));
     actions
 }
@@ -136,6 +139,7 @@ fn expected(observed: &Observed) -> Result<(i32, i32), String> {
         }
         Ok(scales.into_values().fold(0, i32::saturating_add))
     };
+
     match (&spec.max_unavailable, &spec.min_available) {
         (Some(most), _) => {
             let all = all()?;
@@ -150,23 +154,26 @@ fn expected(observed: &Observed) -> Result<(i32, i32), String> {
     }
 }
 
-/// Pods that were evicted and are still there, and when the first of them counts as spared.
+/// The evicted pods that are not terminating yet, and when the first of those entries expires.
 fn disrupted(
     observed: &Observed,
     before: &PodDisruptionBudgetStatus,
     actions: &mut Vec<Action>,
 ) -> (BTreeMap<String, Time>, Option<Timestamp>) {
-    let (mut kept, mut wake) = (BTreeMap::new(), None);
+    let mut kept = BTreeMap::new();
+    let mut wake = None;
     for (pod, _) in observed.pods.iter().filter(|(pod, _)| !meta::is_deleting(&**pod)) {
         let Some(at) = before.disrupted_pods.as_ref().and_then(|pods| pods.get(meta::name(&**pod))) else { continue };
         let since = observed.evicted.get(meta::name(&**pod)).copied().unwrap_or(observed.now);
         let end = meta::after_seconds(since, DELETION_SECONDS);
         if end <= observed.now {
-            let (namespace, name) = (meta::namespace(&*observed.budget), meta::name(&*observed.budget));
+            let namespace = meta::namespace(&*observed.budget);
+            let name = meta::name(&*observed.budget);
             let message = format!("Pod was expected by PDB {namespace}/{name} to be deleted but it wasn't");
             actions.push(Action::warning(&**pod, "NotDeleted", message));
             continue;
         }
+
         wake = Some(wake.map_or(end, |earlier: Timestamp| earlier.min(end)));
         kept.insert(meta::name(&**pod).to_owned(), at.clone());
     }
@@ -188,6 +195,7 @@ fn status(
     let healthy = count(healthy.count());
     // A budget without pods allows nothing, so that its first pods are safe before they are counted.
     let allowed = if expected > 0 { (healthy - desired).max(0) } else { 0 };
+
     let mut status = PodDisruptionBudgetStatus {
         current_healthy: healthy,
         desired_healthy: desired,
@@ -197,6 +205,7 @@ fn status(
         observed_generation: observed.budget.metadata.generation,
         conditions: before.conditions.clone(),
     };
+
     let (value, reason) = if allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
     set_condition(&mut status, value, reason, "", observed.now);
     status
@@ -207,6 +216,7 @@ fn set_condition(status: &mut PodDisruptionBudgetStatus, value: &str, reason: &s
     let conditions = status.conditions.get_or_insert_default();
     let before = conditions.iter().find(|condition| condition.type_ == ALLOWED && condition.status == value);
     let since = before.map_or(meta::wire_time(now), |condition| condition.last_transition_time.clone());
+
     conditions.retain(|condition| condition.type_ != ALLOWED);
     conditions.push(Condition {
         type_: ALLOWED.to_owned(),

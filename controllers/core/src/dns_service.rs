@@ -11,7 +11,7 @@ use crate::action::Action;
 /// Its namespace and name.
 pub const KEY: (&str, &str) = ("kube-system", "kube-dns");
 
-/// Creates it.
+/// Creates the cluster's DNS Service.
 #[must_use]
 pub fn create(address: IpAddr) -> Action {
     let port = |name: &str, protocol: &str| json!({"name": name, "port": 53, "protocol": protocol});

@@ -26,6 +26,7 @@ pub fn reconcile(pod: &Pod, known: &BTreeSet<String>) -> Vec<Action> {
     if meta::is_deleting(pod) || pods::is_terminated(pod) {
         return Vec::new();
     }
+
     let missing = volumes(pod).filter_map(|volume| {
         let template = volume.ephemeral.as_ref()?.volume_claim_template.as_ref()?;
         let name = format!("{}-{}", meta::name(pod), volume.name);

@@ -20,11 +20,11 @@ const FOREGROUND: &str = "foregroundDeletion";
 /// One object, as far as ownership goes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Item {
-    /// The object.
+    /// The object's resource, namespace and name.
     pub target: Target,
-    /// Its UID.
+    /// The UID, by which owner references name it.
     pub uid: String,
-    /// Its version.
+    /// The `resourceVersion` at which the owners were read.
     pub resource_version: Option<String>,
     /// Its owner references.
     pub owners: Vec<OwnerReference>,
@@ -87,6 +87,7 @@ impl Graph {
             // Foreground deletion has begun: each dependent is now deleted, or released if it has another owner.
             wake.extend(self.dependents_of(&uid).map(|dependent| dependent.uid.clone()));
         }
+
         if owners_changed {
             let old: Vec<String> = before.iter().flat_map(|b| &b.owners).map(|owner| owner.uid.clone()).collect();
             for owner in &old {
@@ -98,10 +99,12 @@ impl Graph {
                 self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
             }
         }
+
         let lacks_owner = owners_changed && item.owners.iter().any(|owner| !self.is_solid(&item, owner));
         if item.awaits_dependents() || item.orphans() || lacks_owner {
             wake.push(uid.clone());
         }
+
         self.items.insert(uid, item);
         wake
     }
@@ -113,6 +116,7 @@ impl Graph {
         if !wake.is_empty() {
             self.deleted.insert(uid.to_owned());
         }
+
         for owner in item.owners {
             self.forget_dependent(&owner.uid, uid);
             wake.push(owner.uid);
@@ -155,7 +159,8 @@ impl Graph {
 
     /// Whether `item` waits for itself through a cycle of objects that are all being deleted in the foreground.
     fn is_deadlocked(&self, item: &Item) -> bool {
-        let (mut pending, mut visited) = (vec![item], BTreeSet::new());
+        let mut pending = vec![item];
+        let mut visited = BTreeSet::new();
         while let Some(next) = pending.pop() {
             for blocker in self.blockers(next).filter(|blocker| blocker.awaits_dependents()) {
                 if blocker.uid == item.uid {
@@ -205,15 +210,15 @@ impl Graph {
 /// What is seen of one suspect.
 #[derive(Debug)]
 pub struct Observed<'g> {
-    /// The graph.
+    /// The owner references between all watched objects.
     pub graph: &'g Graph,
-    /// The suspect.
+    /// The UID of the object to reconcile.
     pub uid: &'g str,
     /// UIDs of owners that a live read did not find.
     pub absent: BTreeSet<String>,
 }
 
-/// Settles one suspect (`pkg/controller/garbagecollector`, `attemptToDeleteItem` and `attemptToOrphan`).
+/// Deletes, orphans or keeps one object (`pkg/controller/garbagecollector`, `attemptToDeleteItem` and `attemptToOrphan`).
 #[must_use]
 pub fn reconcile(observed: &Observed<'_>) -> Vec<Action> {
     let Some(item) = observed.graph.get(observed.uid) else { return Vec::new() };
@@ -226,7 +231,10 @@ pub fn reconcile(observed: &Observed<'_>) -> Vec<Action> {
     if item.deleting || item.owners.is_empty() {
         return Vec::new();
     }
-    let (mut solid, mut dangling, mut waiting) = (0, Vec::new(), Vec::new());
+
+    let mut solid = 0;
+    let mut dangling = Vec::new();
+    let mut waiting = Vec::new();
     for owner in &item.owners {
         match observed.graph.get(&owner.uid) {
             _ if observed.absent.contains(&owner.uid) => dangling.push(owner),
@@ -237,6 +245,7 @@ pub fn reconcile(observed: &Observed<'_>) -> Vec<Action> {
     if dangling.is_empty() && waiting.is_empty() {
         return Vec::new();
     }
+
     let mut actions: Vec<Action> =
         dangling.iter().filter_map(|owner| cross_namespace_warning(observed.graph, item, owner)).collect();
     if solid > 0 {
@@ -244,6 +253,7 @@ pub fn reconcile(observed: &Observed<'_>) -> Vec<Action> {
         actions.push(keep_owners(item, |owner| !gone.contains(owner.uid.as_str())));
         return actions;
     }
+
     let passes_on_foreground = !waiting.is_empty() && observed.graph.dependents_of(&item.uid).next().is_some();
     let propagation = if item.has(ORPHAN) && !passes_on_foreground {
         Propagation::Orphan
@@ -260,6 +270,7 @@ pub fn reconcile(observed: &Observed<'_>) -> Vec<Action> {
 fn cross_namespace_warning(graph: &Graph, item: &Item, owner: &OwnerReference) -> Option<Action> {
     let namespace = item.target.namespace.as_ref()?;
     graph.get(&owner.uid)?.target.namespace.as_ref().filter(|other| *other != namespace)?;
+
     let involved = ObjectReference {
         api_version: Some(item.target.resource.api_version()),
         kind: Some(item.target.resource.kind.to_string()),

@@ -18,7 +18,7 @@ const PERIOD: Duration = Duration::from_secs(24 * 3600);
 /// The inputs for one token Secret.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Secret.
+    /// The Secret to reconcile, as cached.
     pub secret: Arc<Secret>,
     /// The ServiceAccount that it names.
     pub account: Option<Arc<ServiceAccount>>,
@@ -46,12 +46,14 @@ fn clean_up(observed: &Observed) -> Option<Action> {
     let is_unused = is_old(tracked_since)
         && meta::created(secret) < cutoff
         && meta::label(secret, LAST_USED).is_none_or(|date| date.parse().is_ok_and(is_old));
+
     // Only generated tokens are listed in their ServiceAccount.
     let mut listed = observed.account.as_ref()?.secrets.iter().flatten();
     let is_generated = listed.any(|reference| reference.name == secret.metadata.name);
     if !is_unused || !is_generated || meta::is_deleting(secret) || observed.pods.iter().any(|pod| uses(pod, secret)) {
         return None;
     }
+
     let resource_version = secret.metadata.resource_version.clone();
     let Some(invalid_since) = meta::label(secret, INVALID_SINCE).and_then(|date| date.parse().ok()) else {
         let labels = json!({ INVALID_SINCE: observed.now.to_zoned(TimeZone::UTC).date().to_string() });
@@ -60,6 +62,7 @@ fn clean_up(observed: &Observed) -> Option<Action> {
             json!({ "metadata": { "resourceVersion": resource_version, "labels": labels } }),
         ));
     };
+
     let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
     is_old(invalid_since).then(|| Action::Delete { target: Target::of(secret), options })
 }

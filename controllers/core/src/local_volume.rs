@@ -36,11 +36,13 @@ pub fn install(has_driver: bool, classes: &[Arc<StorageClass>]) -> Vec<Action> {
     if has_driver {
         return Vec::new();
     }
+
     let is_default = !classes.iter().any(|class| meta::annotation(&**class, IS_DEFAULT) == Some("true"));
     let class = json!({
         "metadata": {"name": CLASS, "annotations": {IS_DEFAULT: is_default.to_string()}},
         "provisioner": LOCAL_DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
     });
+
     match classes.iter().any(|class| meta::name(&**class) == CLASS) {
         false => vec![create::<StorageClass>(class), Action::Wake { after: std::time::Duration::ZERO }],
         true => vec![create::<CSIDriver>(
@@ -102,7 +104,9 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
         // The scheduler then selects another.
         return vec![Action::patch(claim, json!({"metadata": {"annotations": {SELECTED_NODE: null}}}))];
     };
-    let (name, policy) = (volume_name(claim), class.reclaim_policy.as_deref().unwrap_or("Delete"));
+
+    let name = volume_name(claim);
+    let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
     let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [meta::label(node, "kubernetes.io/hostname").unwrap_or(meta::name(node))]});
     let volume = json!({
         "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": LOCAL_DRIVER}, "finalizers": [FINALIZER]},
@@ -117,6 +121,7 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
             "storageClassName": meta::name(class),
         },
     });
+
     let message = format!("Successfully provisioned volume {name}");
     vec![create::<PersistentVolume>(volume), Action::normal(claim, "ProvisioningSucceeded", message)]
 }
@@ -150,22 +155,26 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
             resource_version: volume.metadata.resource_version.clone(),
             ..Default::default()
         };
-        return deletes_data
-            .then(|| Action::Delete { target: crate::action::Target::of(volume), options })
-            .into_iter()
-            .collect();
+        let delete = Action::Delete { target: crate::action::Target::of(volume), options };
+        return if deletes_data { vec![delete] } else { Vec::new() };
     }
+
     if phase == Some("Bound") {
         return Vec::new();
     }
-    let handle = spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
-    let order = node.filter(|_| deletes_data).map(|node| {
-        Action::patch(node, json!({"metadata": {"annotations": {format!("{DELETE_LOCAL_PREFIX}{handle}"): ""}}}))
-    });
+
+    let mut actions = Vec::new();
+    if deletes_data && let Some(node) = node {
+        let handle = spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
+        let patch = json!({"metadata": {"annotations": {format!("{DELETE_LOCAL_PREFIX}{handle}"): ""}}});
+        actions.push(Action::patch(node, patch));
+    }
+
     let kept: Vec<_> =
         volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER).collect();
     let release = json!({"metadata": {"resourceVersion": volume.metadata.resource_version, "finalizers": kept}});
-    order.into_iter().chain([Action::patch(volume, release)]).collect()
+    actions.push(Action::patch(volume, release));
+    actions
 }
 
 #[cfg(test)]

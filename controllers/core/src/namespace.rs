@@ -16,9 +16,9 @@ const RECHECK: Duration = Duration::from_secs(15);
 /// Objects of one kind left in the namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remaining {
-    /// Their kind.
+    /// The resource that still has objects in the namespace.
     pub resource: Resource,
-    /// How many.
+    /// The number of objects, terminating ones included.
     pub count: usize,
     /// How many of them await deletion already.
     pub deleting: usize,
@@ -29,13 +29,13 @@ pub struct Remaining {
 /// What is seen of a namespace that is being deleted.
 #[derive(Debug)]
 pub struct Observed {
-    /// The namespace.
+    /// The namespace to reconcile, as cached.
     pub namespace: Arc<Namespace>,
     /// The remaining objects by kind, from live reads; kinds without any are left out.
     pub remaining: Vec<Remaining>,
     /// Groups and kinds that could not be listed, with the errors.
     pub failures: Vec<String>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -54,6 +54,7 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
     if !meta::is_deleting(namespace) {
         return actions;
     }
+
     let finalizers = namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
     let others: Vec<String> = finalizers.clone().filter(|f| *f != FINALIZER).cloned().collect();
     let ours = finalizers.clone().any(|f| f == FINALIZER);
@@ -67,6 +68,7 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
         copy.status = Some(status);
         actions.push(Action::update_status(&copy));
     }
+
     if !observed.remaining.is_empty() || !observed.failures.is_empty() {
         let is_pods = |left: &&Remaining| left.resource.group.is_empty() && left.resource.plural == "pods";
         let pods_left = observed.remaining.iter().any(|left| is_pods(&left));

@@ -44,9 +44,11 @@ pub fn reconcile(policy: Option<&NetworkPolicy>, existing: &[Arc<ConfigMap>], cl
             let message = "it has too many rules, peers or ports; some of its rules allow nothing".to_owned();
             actions.push(Action::warning(policy, "NetworkPolicyTooLarge", message));
         }
+
         let old = existing.iter().find(|map| meta::name(&***map) == meta::uid(policy));
         let mut new = old.map(|old| (**old).clone()).unwrap_or_default();
-        (new.metadata.namespace, new.metadata.name) = (Some(NAMESPACE.to_owned()), policy.metadata.uid.clone());
+        new.metadata.namespace = Some(NAMESPACE.to_owned());
+        new.metadata.name = policy.metadata.uid.clone();
         new.metadata.annotations =
             Some([(SOURCE.to_owned(), format!("{}/{}", meta::namespace(policy), meta::name(policy)))].into());
         new.data = Some([(KEY.to_owned(), to_json(&resolved))].into());
@@ -56,6 +58,7 @@ pub fn reconcile(policy: Option<&NetworkPolicy>, existing: &[Arc<ConfigMap>], cl
             Some(_) => {}
         }
     }
+
     let stale = existing.iter().filter(|map| policy.is_none_or(|policy| meta::name(&***map) != meta::uid(policy)));
     actions.extend(stale.map(|map| Action::delete(&**map)));
     actions

@@ -40,7 +40,7 @@ const EVICTION_REASON: &str = "DeletionByTaintManager";
 /// What is seen of one node.
 #[derive(Debug)]
 pub struct Observed {
-    /// The node.
+    /// The node to reconcile, as cached.
     pub node: Arc<Node>,
     /// When this process last saw a heartbeat, by its own clock: hosts' clocks need not agree.
     pub heard: Timestamp,
@@ -50,7 +50,7 @@ pub struct Observed {
     pub any_ready: bool,
     /// Pods bound to the node.
     pub pods: Vec<Arc<Pod>>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -74,11 +74,11 @@ impl Observed {
 /// What may happen to the `NoExecute` taint of an unhealthy node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Eviction {
-    /// It is added.
+    /// The `NoExecute` taint is added.
     Start,
     /// It is not added, but stays if it is there.
     Hold,
-    /// It is removed.
+    /// The `NoExecute` taint is removed.
     Cancel,
 }
 
@@ -182,6 +182,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
             }
         }
     }
+
     Some(Action::update_status(&copy))
 }
 
@@ -196,7 +197,9 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let executes = eviction == Eviction::Start || (eviction == Eviction::Hold && is_being_evicted(node));
     let readiness = observed.next_readiness();
-    let (lost, unready) = (readiness == Some("Unknown"), readiness == Some("False"));
+    let lost = readiness == Some("Unknown");
+    let unready = readiness == Some("False");
+
     let mut wanted = vec![
         (UNREACHABLE, NO_SCHEDULE, lost),
         (UNREACHABLE, NO_EXECUTE, lost && executes),
@@ -222,6 +225,7 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
             _ => {}
         }
     }
+
     (taints != present).then(|| {
         // A conflict with a kubelet that registers again is retried from the cache.
         Action::patch(
@@ -254,12 +258,12 @@ pub(crate) fn patch_pod_status(pod: &Pod, status: Value) -> Action {
 /// What is seen of a pod on a node with `NoExecute` taints.
 #[derive(Debug)]
 pub struct EvictionObserved {
-    /// The pod.
+    /// The pod to reconcile, as cached.
     pub pod: Arc<Pod>,
     /// The node's taints, each with the time at which this process first observed it. `timeAdded` may be from a skewed clock,
     /// and upstream's taint manager ignores it too.
     pub taints: Vec<(Taint, Timestamp)>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 

@@ -71,6 +71,7 @@ pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, relea
     };
     let mut taken: Vec<IpNet> = observed.nodes.iter().flat_map(|node| pod_cidr::claimed(node)).filter(counts).collect();
     taken.extend(observed.services);
+
     let mut without: Vec<_> = observed
         .nodes
         .iter()
@@ -86,6 +87,7 @@ pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, relea
     else {
         return Vec::new();
     };
+
     let mut actions = Vec::new();
     for node in without {
         let free =
@@ -96,6 +98,7 @@ pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, relea
             actions.push(Action::normal(&**node, "CIDRNotAvailable", message));
             continue;
         };
+
         let body = json!({
             "metadata": { "resourceVersion": node.metadata.resource_version },
             "spec": { "podCIDR": free[0], "podCIDRs": free },

@@ -29,11 +29,11 @@ pub enum NodeState {
 /// What is seen of one pod.
 #[derive(Debug)]
 pub struct Observed {
-    /// The pod.
+    /// The pod to reconcile, as cached.
     pub pod: Arc<Pod>,
-    /// Its node.
+    /// What is known of the node that the pod is bound to.
     pub home: NodeState,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 

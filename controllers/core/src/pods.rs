@@ -97,6 +97,7 @@ pub fn availability(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Availa
     if min_ready_seconds <= 0 {
         return Availability::Available;
     }
+
     match ready_since(pod) {
         None => Availability::NotReady,
         Some(since) => {
@@ -147,6 +148,7 @@ pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbou
             .and_then(|cost| cost.parse().ok())
             .unwrap_or(0);
         let ready_age = ready_since(pod).map(|since| age_class(now, since));
+
         (
             !node_name(pod).is_empty(),
             phase,

@@ -39,6 +39,7 @@ pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Ac
         // In a foreground deletion such a pod waits for its own claim.
         let is_shut_down = pod.metadata.deletion_grace_period_seconds == Some(0);
         let holds_own = !is_shut_down && is_ephemeral_of(claim, meta::uid(&**pod));
+
         let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let is_mounted = volumes.any(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
             (Some(source), _) => source.claim_name == meta::name(claim),
@@ -47,6 +48,7 @@ pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Ac
         });
         is_mounted && !pods::node_name(pod).is_empty()
     };
+
     keep(claim, CLAIM, || pods.iter().any(uses))
 }
 

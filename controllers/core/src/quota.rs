@@ -27,7 +27,7 @@ const UNKNOWN_RESOURCE: std::time::Duration = std::time::Duration::from_secs(30)
 /// How objects of a resource have to be seen to be counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// One by one.
+    /// Each object, since usage depends on its content.
     Objects,
     /// Only how many there are.
     Number,
@@ -36,7 +36,7 @@ pub enum Need {
 /// Objects of one resource in the quota's namespace.
 #[derive(Debug)]
 pub enum Found {
-    /// All of them.
+    /// The listed objects.
     Objects(Vec<Value>),
     /// How many there are.
     Number(i64),
@@ -49,7 +49,7 @@ pub struct Observed {
     pub quota: Value,
     /// What there is of every resource that it limits.
     pub found: Vec<(GroupResource, Found)>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -115,6 +115,7 @@ pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<
     let hard = amounts(quota.pointer("/spec/hard"));
     let mut used = amounts(quota.pointer("/status/used"));
     used.retain(|name, _| hard.contains_key(name) && unlisted.iter().any(|resource| limits(name, resource)));
+
     let mut next_end: Option<Timestamp> = None;
     for (resource, found) in &observed.found {
         match found {
@@ -131,6 +132,7 @@ pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<
             }
         }
     }
+
     let mut actions = Vec::new();
     let status = |list: &str| amounts(quota.pointer(&format!("/status/{list}")));
     if status("hard") != hard || status("used") != used {
@@ -139,8 +141,10 @@ pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<
         };
         let mut body = quota.clone();
         // An item of a list has neither.
-        (body["apiVersion"], body["kind"]) = (json!("v1"), json!("ResourceQuota"));
+        body["apiVersion"] = json!("v1");
+        body["kind"] = json!("ResourceQuota");
         body["status"] = json!({ "hard": print(&hard), "used": print(&used) });
+
         let text = |path: &str| quota.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
         let target = Target {
             resource: Resource::of::<ResourceQuota>(),
@@ -149,6 +153,7 @@ pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<
         };
         actions.push(Action::Update { target, subresource: Some("status"), body });
     }
+
     let uncounted =
         !unlisted.is_empty() || hard.keys().any(|name| name.starts_with("count/") && !used.contains_key(name));
     actions.extend(uncounted.then_some(Action::Wake { after: UNKNOWN_RESOURCE }));

@@ -30,7 +30,7 @@ pub const BURST_PODS_MAX: usize = 500;
 /// What a ReplicaSet's reconciliation sees.
 #[derive(Debug)]
 pub struct Observed<O> {
-    /// The owner.
+    /// The ReplicaSet or ReplicationController.
     pub owner: Arc<O>,
     /// The pods that it controls, and the orphans in its namespace.
     pub pods: Vec<Arc<Pod>>,
@@ -38,7 +38,7 @@ pub struct Observed<O> {
     pub related: Vec<Arc<Pod>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -107,6 +107,7 @@ impl Replicating for ReplicationController {
             };
             conditions.into_iter().map(convert).collect()
         });
+
         ReplicaSetStatus {
             replicas: status.replicas,
             fully_labeled_replicas: status.fully_labeled_replicas,
@@ -128,6 +129,7 @@ impl Replicating for ReplicationController {
             };
             conditions.into_iter().map(convert).collect()
         });
+
         let status = ReplicationControllerStatus {
             replicas: status.replicas,
             fully_labeled_replicas: status.fully_labeled_replicas,
@@ -209,7 +211,10 @@ fn status<O: Replicating>(
 ) -> (ReplicaSetStatus, Option<Timestamp>) {
     let owner = &*observed.owner;
     let template = owner.template().metadata.and_then(|meta| meta.labels).unwrap_or_default();
-    let (mut labelled, mut ready, mut available) = (0, 0, 0);
+
+    let mut labelled = 0;
+    let mut ready = 0;
+    let mut available = 0;
     let mut wake: Option<Timestamp> = None;
     for pod in active {
         labelled += i32::from(selector::contains(&template, pod.metadata.labels.as_ref()));

@@ -48,6 +48,7 @@ impl Resource {
         } else {
             format!("/apis/{}/{}", self.group, self.version)
         };
+
         if let (true, Some(namespace)) = (self.namespaced, namespace) {
             path.push_str("/namespaces/");
             path.push_str(namespace);

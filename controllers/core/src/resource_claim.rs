@@ -31,6 +31,7 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
     let by_entry: HashMap<_, _> =
         claims.iter().rev().filter_map(|claim| Some((meta::annotation(&**claim, POD_CLAIM_NAME)?, claim))).collect();
     let generated = |entry: &str| by_entry.get(entry).copied();
+
     if reservations::is_done(pod) {
         let live =
             templates_of(pod).filter_map(|(entry, _)| generated(entry)).filter(|claim| !meta::is_deleting(&***claim));
@@ -58,6 +59,7 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
             batch.fill([Action::warning(pod, "FailedResourceClaimCreation", message)]);
         }
     }
+
     let mut actions = batch.finish();
     if statuses != before {
         actions.push(Action::patch_status(pod, json!({ "resourceClaimStatuses": statuses })));
@@ -69,6 +71,7 @@ fn from_template(pod: &Pod, entry: &str, template: &ResourceClaimTemplate) -> Re
     let given = template.spec.metadata.clone().unwrap_or_default();
     let mut annotations = given.annotations.unwrap_or_default();
     annotations.insert(POD_CLAIM_NAME.to_owned(), entry.to_owned());
+
     let metadata = ObjectMeta {
         generate_name: Some(format!("{}-{entry}-", meta::name(pod))),
         namespace: pod.metadata.namespace.clone(),

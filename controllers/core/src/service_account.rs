@@ -21,7 +21,7 @@ const ROOT_CA_DESCRIPTION: &str = "Contains a CA bundle that can be used to veri
 /// What is seen of one namespace.
 #[derive(Debug)]
 pub struct Observed {
-    /// The namespace.
+    /// The namespace to reconcile, as cached.
     pub namespace: Arc<Namespace>,
     /// Its `default` ServiceAccount.
     pub account: Option<Arc<ServiceAccount>>,
@@ -31,7 +31,7 @@ pub struct Observed {
     pub wanted_root_ca: Option<Arc<str>>,
 }
 
-/// Creates what is missing and restores what was changed; a namespace that ends gets nothing.
+/// Creates what is missing and restores what was changed, unless the namespace is terminating.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let namespace = meta::name(&*observed.namespace);
@@ -39,6 +39,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     if !active || meta::is_deleting(&*observed.namespace) {
         return Vec::new();
     }
+
     let mut actions = Vec::new();
     let metadata = |name: &str| ObjectMeta {
         name: Some(name.to_owned()),
@@ -49,6 +50,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         actions
             .push(Action::create(&ServiceAccount { metadata: metadata(DEFAULT_ACCOUNT), ..ServiceAccount::default() }));
     }
+
     let Some(wanted) = &observed.wanted_root_ca else { return actions };
     let data = [(ROOT_CA_KEY.to_owned(), wanted.to_string())];
     match &observed.root_ca {

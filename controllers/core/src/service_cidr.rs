@@ -27,6 +27,7 @@ pub fn reconcile(
     let Some(deleted) = &cidr.metadata.deletion_timestamp else {
         return protection::keep(cidr, FINALIZER, || true).into_iter().collect();
     };
+
     let others: Vec<IpNet> =
         all.iter().filter(|other| !meta::is_deleting(&***other)).flat_map(|other| ranges(other)).collect();
     let own = ranges(cidr);
@@ -35,6 +36,7 @@ pub fn reconcile(
     if addresses.filter_map(|ip| ip.parse().ok()).any(|ip| covers(&own, &ip) && !covers(&others, &ip)) {
         return mark_terminating(cidr, now).into_iter().collect();
     }
+
     match meta::until(now, meta::after_seconds(deleted.0, DELETION_GRACE_SECONDS)) {
         Some(after) => vec![Action::Wake { after }],
         None => protection::keep(cidr, FINALIZER, || false).into_iter().collect(),

@@ -49,6 +49,7 @@ pub fn settle<O: Object>(
         .iter()
         .filter(|revision| template_of(revision).as_ref() == Some(template))
         .max_by_key(|revision| revision.revision);
+
     let mut actions = Vec::new();
     let (name, hash) = match present {
         Some(present) => {

@@ -35,7 +35,7 @@ const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 /// What is seen of one StatefulSet.
 #[derive(Debug)]
 pub struct Observed {
-    /// The StatefulSet.
+    /// The StatefulSet to reconcile, as cached.
     pub set: Arc<StatefulSet>,
     /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
@@ -45,7 +45,7 @@ pub struct Observed {
     pub revisions: Vec<Arc<ControllerRevision>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -268,9 +268,11 @@ impl Plan<'_> {
         if !self.rolls() {
             return actions;
         }
+
         let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
         let given = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
         let limit = given.map_or(1, |value| resolve_percent(value, self.replicas, false)).max(1);
+
         let pods = self.pods.range(self.start..self.end);
         // Without the field, upstream does not wait for unavailable pods of lower ordinals.
         let mut unavailable = count(pods.clone().filter(|(_, pod)| given.is_some() && !self.is_healthy(pod)).count());
@@ -284,6 +286,7 @@ impl Plan<'_> {
             if in_flight >= limit || (is_healthy && unavailable >= limit) {
                 break;
             }
+
             actions.extend(self.delete(pod));
             in_flight += 1;
             unavailable += i32::from(is_healthy);
@@ -300,10 +303,12 @@ impl Plan<'_> {
     fn make(&self, ordinal: i64) -> Pod {
         let set = &*self.observed.set;
         let old = ordinal < self.first_updated() && self.current != self.update && self.rolls();
-        let (revision, template) = match self.template(&self.current).filter(|_| old) {
+        let current = if old { self.template(&self.current) } else { None };
+        let (revision, template) = match current {
             Some(template) => (&self.current, template),
             None => (&self.update, self.spec.template.clone()),
         };
+
         let name = format!("{}-{ordinal}", meta::name(set));
         let mut pod = pods::from_template(&template, set);
         pod.metadata.name = Some(name.clone());
@@ -311,6 +316,7 @@ impl Plan<'_> {
         labels.insert(REVISION_LABEL.to_owned(), revision.clone());
         labels.insert(POD_NAME_LABEL.to_owned(), name.clone());
         labels.insert(POD_INDEX_LABEL.to_owned(), ordinal.to_string());
+
         let spec = pod.spec.get_or_insert_default();
         spec.hostname = Some(name.clone());
         spec.subdomain = self.spec.service_name.clone().filter(|service| !service.is_empty());
@@ -364,7 +370,11 @@ impl Plan<'_> {
             update_revision: Some(self.update.clone()),
             ..StatefulSetStatus::default()
         };
-        let (mut ready, mut available, mut current, mut updated) = (0, 0, 0, 0);
+
+        let mut ready = 0;
+        let mut available = 0;
+        let mut current = 0;
+        let mut updated = 0;
         let mut wake: Option<Timestamp> = None;
         for pod in self.pods.values() {
             if !meta::is_deleting(&**pod) {
@@ -395,6 +405,7 @@ impl Plan<'_> {
         }
         let revision = if complete { &self.update } else { &self.current };
         status.current_revision = Some(revision.clone());
+
         let positive = |n: i32| Some(n).filter(|n| *n > 0);
         status.ready_replicas = positive(ready);
         status.current_replicas = positive(current);

@@ -22,13 +22,13 @@ const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 /// What is seen of one Secret.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Secret.
+    /// The Secret to reconcile, as cached.
     pub secret: Arc<Secret>,
     /// The ServiceAccount it names, if that exists.
     pub account: Option<Arc<ServiceAccount>>,
     /// The cluster's root certificate, PEM.
     pub root_ca: Option<Arc<str>>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 

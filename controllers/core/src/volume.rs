@@ -31,7 +31,7 @@ const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 /// What is seen of one claim.
 #[derive(Debug)]
 pub struct ClaimObserved {
-    /// The claim.
+    /// The claim to reconcile, as cached.
     pub claim: Arc<PersistentVolumeClaim>,
     /// Its StorageClass, if there is one of that name.
     pub class: Option<Arc<StorageClass>>,
@@ -47,6 +47,7 @@ pub fn reconcile_claim(observed: &ClaimObserved) -> Vec<Action> {
     let name = spec.volume_name.as_deref().unwrap_or_default();
     let named = observed.volumes.iter().find(|volume| meta::name(&***volume) == name);
     let completed = meta::annotation(claim, BIND_COMPLETED).is_some();
+
     match named {
         Some(volume) if is_for(volume, claim) => bind(claim, volume),
         // `kubectl replace` or a restore has dropped the reference.
@@ -131,6 +132,7 @@ pub fn assign_default_class(observed: &ClaimObserved, classes: &[Arc<StorageClas
     {
         return None;
     }
+
     let defaults = classes.iter().map(|class| &**class);
     let defaults =
         defaults.filter(|class| IS_DEFAULT_CLASS.iter().any(|key| meta::annotation(*class, key) == Some("true")));
@@ -139,7 +141,8 @@ pub fn assign_default_class(observed: &ClaimObserved, classes: &[Arc<StorageClas
 }
 
 fn find(observed: &ClaimObserved) -> Vec<Action> {
-    let (claim, class) = (&*observed.claim, observed.class.as_deref());
+    let claim = &*observed.claim;
+    let class = observed.class.as_deref();
     if let Some(volume) = observed.volumes.iter().find(|volume| is_reserved_and_fits(volume, claim)) {
         return bind(claim, volume);
     }
@@ -147,6 +150,7 @@ fn find(observed: &ClaimObserved) -> Vec<Action> {
         let message = "waiting for first consumer to be created before binding";
         return wait(claim, "WaitForFirstConsumer", message.to_owned());
     }
+
     // The scheduler reserves what fits the pod's node itself; here only volumes that fit any node are given.
     if !waits_for_consumer(class)
         && let Some(volume) = best_match(observed)
@@ -173,6 +177,7 @@ fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
     if meta::annotation(claim, PROVISIONER) == Some(provisioner) {
         return set_phase(claim, "Pending");
     }
+
     let message = format!(
         "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
          administrator. If volume creation is delayed, please verify that the provisioner is running and correctly registered."
@@ -204,6 +209,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
         let spec = json!({ "volumeName": meta::name(volume) });
         actions.push(Action::patch(claim, json!({ "metadata": { "annotations": annotations }, "spec": spec })));
     }
+
     let has = volume.spec.clone().unwrap_or_default();
     let status = claim.status.clone().unwrap_or_default();
     let mut wanted = status.clone();
@@ -218,6 +224,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
             _ => has.capacity,
         };
     }
+
     if wanted != status {
         let mut body = json!({ "phase": "Bound", "accessModes": wanted.access_modes, "capacity": wanted.capacity });
         // Later it is the resizer's field.
@@ -269,7 +276,7 @@ fn set_phase(claim: &PersistentVolumeClaim, phase: &str) -> Vec<Action> {
 /// What is seen of one volume.
 #[derive(Debug)]
 pub struct VolumeObserved {
-    /// The volume.
+    /// The volume to reconcile, as cached.
     pub volume: Arc<PersistentVolume>,
     /// The claim that it names, whichever its UID.
     pub claim: Option<Arc<PersistentVolumeClaim>>,
@@ -467,7 +474,8 @@ mod tests {
 
     #[test]
     fn both_sides_name_each_other_and_say_so() {
-        let (wanted, mut has) = (claim(json!({})), volume("v", "2Gi"));
+        let wanted = claim(json!({}));
+        let mut has = volume("v", "2Gi");
         let patch = reserve(&has, &wanted);
         assert_eq!(patch["metadata"]["resourceVersion"], "5");
         has.spec.as_mut().unwrap().claim_ref = serde_json::from_value(patch["spec"]["claimRef"].clone()).unwrap();

@@ -86,9 +86,11 @@ pub(super) fn limit(
 ) -> Limited {
     past.forget(now);
     past.recommendations.push((now, wanted));
+
     let behavior = spec.behavior.as_ref();
-    let (up, down) = (behavior.and_then(|b| b.scale_up.as_ref()), behavior.and_then(|b| b.scale_down.as_ref()));
-    // Growth waits for the least that was recommended lately, shrinking for the most.
+    let up = behavior.and_then(|b| b.scale_up.as_ref());
+    let down = behavior.and_then(|b| b.scale_down.as_ref());
+    // Stabilization: scale up to the window's lowest recommendation, and down to its highest.
     let lowest = past.recent(up, 0, now).min().unwrap_or(wanted).min(wanted);
     let highest = past.recent(down, DOWN_WINDOW_SECONDS, now).max().unwrap_or(wanted).max(wanted);
     let stable = if behavior.is_some() { current.max(lowest).min(highest) } else { highest };
@@ -101,29 +103,32 @@ pub(super) fn limit(
         let why = "recent recommendations were higher than current one, applying the highest recent recommendation";
         (true, "ScaleDownStabilized", why)
     };
-    let (least, most) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
+
+    let least = spec.min_replicas.unwrap_or(1);
+    let most = spec.max_replicas;
     let (replicas, scaling_limited) = if stable > current {
         let fastest = match behavior {
             Some(_) => past.limit(up, Way::Up, current, now).max(current),
             None => current.saturating_mul(2).max(FIRST_STEP_REPLICAS),
         };
         let limit = fastest.min(most);
-        let told = if fastest < most {
+        let condition = if fastest < most {
             (true, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")
         } else {
             (true, "TooManyReplicas", "the desired replica count is more than the maximum replica count")
         };
-        (stable.min(limit), Some(told).filter(|_| stable > limit))
+        (stable.min(limit), (stable > limit).then_some(condition))
     } else {
         let fastest = past.limit(down, Way::Down, current, now).min(current);
         let limit = fastest.max(least);
-        let told = if fastest > least {
+        let condition = if fastest > least {
             (true, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")
         } else {
             (true, "TooFewReplicas", "the desired replica count is less than the minimum replica count")
         };
-        (stable.max(limit), Some(told).filter(|_| stable < limit))
+        (stable.max(limit), (stable < limit).then_some(condition))
     };
+
     let within = (false, "DesiredWithinRange", "the desired count is within the acceptable range");
     Limited { replicas, able_to_scale, scaling_limited: scaling_limited.unwrap_or(within) }
 }
@@ -142,6 +147,7 @@ impl ScaleHistory {
             Some(given) => given.iter().map(|p| (&*p.type_, p.value, i64::from(p.period_seconds))).collect(),
             None => if way == Way::Up { UP } else { DOWN }.to_vec(),
         };
+
         let limits = policies.into_iter().map(|(kind, value, seconds)| {
             let recent = self.changes.iter().filter(|(at, _)| meta::after_seconds(*at, seconds) > now);
             let start = recent.map(|(_, by)| *by).fold(current, i32::saturating_sub);
@@ -153,6 +159,7 @@ impl ScaleHistory {
                 (_, Way::Down) => start.saturating_sub(value),
             }
         });
+
         let limit = match (rules.and_then(|rules| rules.select_policy.as_deref()), way) {
             (Some("Disabled"), _) => None,
             (Some("Min"), Way::Up) | (Some("Max") | None, Way::Down) => limits.min(),

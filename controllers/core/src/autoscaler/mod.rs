@@ -37,16 +37,16 @@ const PERIOD: Duration = Duration::from_secs(15);
 /// A workload's `scale` subresource.
 #[derive(Clone, Debug)]
 pub struct Scale {
-    /// The workload.
+    /// The workload that `scaleTargetRef` names.
     pub target: Target,
-    /// The Scale.
+    /// Its `scale` subresource as JSON.
     pub body: Value,
 }
 
 /// What is seen of one autoscaler.
 #[derive(Debug)]
 pub struct Observed {
-    /// The autoscaler.
+    /// The autoscaler to reconcile, as cached.
     pub autoscaler: Arc<HorizontalPodAutoscaler>,
     /// The target's scale, or why it is unavailable.
     pub scale: Result<Scale, String>,
@@ -56,7 +56,7 @@ pub struct Observed {
     pub usage: BTreeMap<String, BTreeMap<String, Usage>>,
     /// What was recommended and done lately.
     pub past: ScaleHistory,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -238,6 +238,7 @@ impl Plan<'_> {
     fn propose(&mut self, current: i32) -> Result<(i32, String), Unavailable> {
         let spec = self.spec;
         let all = spec.metrics.as_deref().unwrap_or_default();
+
         let mut best: Option<(i32, String)> = None;
         let mut failures = Vec::new();
         for (index, metric) in all.iter().enumerate() {

@@ -69,6 +69,7 @@ pub fn reconcile(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
         let message = format!("Deleting node {} because it does not exist in the cloud provider", meta::name(node));
         return vec![Action::normal(node, "DeletingNode", message), Action::delete(node)];
     };
+
     let mut addresses = instance.addresses.clone();
     let provided = provided_ips(node);
     addresses.sort_by_key(|address| !address.address.parse().is_ok_and(|ip| provided.contains(&ip)));
@@ -80,12 +81,14 @@ pub fn reconcile(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
         // First, so that no pod is scheduled to a node without addresses. The change brings the node here again.
         return vec![Action::patch_status(node, json!({ "addresses": addresses }))];
     }
+
     let mut wanted: Vec<_> =
         taints(node).iter().filter(|taint| ![UNINITIALIZED, SHUTDOWN].contains(&&*taint.key)).cloned().collect();
     let is_shut_down = instance.is_stopped && !is_ready;
     if is_shut_down {
         wanted.push(Taint { key: SHUTDOWN.into(), effect: "NoSchedule".into(), ..Taint::default() });
     }
+
     let mut actions = Vec::new();
     if has_taint(node, UNINITIALIZED) || has_taint(node, SHUTDOWN) != is_shut_down {
         // The list of taints is replaced whole, so the version must be the one that was read.
@@ -94,6 +97,7 @@ pub fn reconcile(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
         actions
             .push(Action::patch(node, json!({ "metadata": metadata, "spec": { "taints": wanted, "providerID": id } })));
     }
+
     actions.push(Action::Wake { after: if is_ready { READY_INTERVAL } else { UNREADY_INTERVAL } });
     actions
 }
@@ -126,9 +130,10 @@ mod tests {
 
     #[test]
     fn taints_follow_the_instance() {
-        let (own, waiting) =
-            (json!({"key": "own", "effect": "NoSchedule"}), json!({"key": UNINITIALIZED, "effect": "NoSchedule"}));
-        let (running, stopped) = (Instance::default(), Instance { is_stopped: true, ..Instance::default() });
+        let own = json!({"key": "own", "effect": "NoSchedule"});
+        let waiting = json!({"key": UNINITIALIZED, "effect": "NoSchedule"});
+        let running = Instance::default();
+        let stopped = Instance { is_stopped: true, ..Instance::default() };
         assert_eq!(taints_after(&node(json!({"taints": [own, waiting]}), "True"), &running), Some(json!([own])));
         let shutdown = json!([{"key": SHUTDOWN, "effect": "NoSchedule"}]);
         assert_eq!(taints_after(&node(json!({}), "Unknown"), &stopped), Some(shutdown.clone()));

@@ -22,6 +22,7 @@ impl FromStr for Range {
             let (first, last) = text.split_once('-').unwrap_or((text, text));
             first.trim().parse().ok().zip(last.trim().parse().ok())
         };
+
         match ends {
             Some((first @ IpAddr::V4(a), last @ IpAddr::V4(b))) if a <= b => {
                 Ok(Self(Ipv4AddrRange::new(a, b).into(), first, last))
@@ -53,6 +54,7 @@ pub fn allocate(
     let in_pool = |address: &IpAddr| pool.iter().any(|Range(_, first, last)| (first..=last).contains(&address));
     let families = spec.ip_families.unwrap_or_else(|| vec!["IPv4".into()]);
     let family_of = |address: &IpAddr| if address.is_ipv4() { "IPv4" } else { "IPv6" };
+
     let requested = spec.load_balancer_ip.filter(|text| !text.is_empty()).map(|text| match text.parse::<IpAddr>() {
         Ok(address) if taken.contains(&address) => {
             Err(format!("spec.loadBalancerIP {text} belongs to another Service"))
@@ -63,6 +65,7 @@ pub fn allocate(
         }
     });
     let requested = requested.transpose()?;
+
     let mut addresses = Vec::new();
     for (index, family) in families.iter().enumerate() {
         let kept = requested.iter().chain(has).copied().filter(in_pool);

@@ -22,7 +22,7 @@ pub struct Route {
 /// The cloud's route tables for the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Tables {
-    /// Their IDs.
+    /// The IDs of the route tables.
     pub ids: Vec<String>,
     /// Their routes to instances, or to nowhere.
     pub routes: BTreeSet<Route>,

@@ -15,7 +15,7 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 /// What a Service needs next.
 #[derive(Debug, PartialEq)]
 pub enum Step {
-    /// Nothing.
+    /// The Service needs nothing from this provider.
     None,
     /// This mark, before anything is created that could be left behind.
     Mark(Box<Action>),
@@ -36,8 +36,9 @@ pub fn wants_load_balancer(service: &Service) -> bool {
 
 /// `needs_finalizer`: the provider creates something that outlives the Service.
 pub fn next_step(service: &Service, provider: &str, needs_finalizer: bool) -> Step {
-    let (is_named, has_finalizer) =
-        (meta::annotation(service, ANNOTATION) == Some(provider), meta::has_finalizer(service, FINALIZER));
+    let is_named = meta::annotation(service, ANNOTATION) == Some(provider);
+    let has_finalizer = meta::has_finalizer(service, FINALIZER);
+
     // The AWS Load Balancer Controller takes these Services.
     let is_external = provider == "aws" && matches!(meta::annotation(service, AWS_TYPE), Some("external" | "nlb-ip"));
     if is_external && wants_load_balancer(service) {
@@ -110,7 +111,8 @@ mod tests {
         let step = |metadata: &serde_json::Value, spec: serde_json::Value| {
             next_step(&serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap(), "aws", true)
         };
-        let (new, mut marked) = (json!({}), json!({"annotations": {ANNOTATION: "aws"}, "finalizers": [FINALIZER]}));
+        let new = json!({});
+        let mut marked = json!({"annotations": {ANNOTATION: "aws"}, "finalizers": [FINALIZER]});
         assert!(matches!(step(&new, json!({"type": "LoadBalancer"})), Step::Mark(_)));
         assert_eq!(step(&new, json!({"type": "LoadBalancer", "loadBalancerClass": "other"})), Step::None);
         assert_eq!(step(&marked, json!({"type": "LoadBalancer"})), Step::Ensure);

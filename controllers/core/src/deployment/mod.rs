@@ -25,7 +25,7 @@ use crate::{Failure, action::Action, claim::claim, meta, pods, selector};
 /// What a Deployment's reconciliation sees.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Deployment.
+    /// The Deployment to reconcile, as cached.
     pub deployment: Arc<Deployment>,
     /// ReplicaSets in its namespace that it controls, and orphans.
     pub replica_sets: Vec<Arc<ReplicaSet>>,
@@ -33,7 +33,7 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -45,12 +45,14 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     if selector::is_empty(&spec.selector) {
         return Vec::new();
     }
+
     let claimed = claim(deployment, &spec.selector, observed.replica_sets.iter().cloned());
     let mut rollout = Rollout::new(observed, spec, &claimed.owned);
     rollout.actions = claimed.actions;
     if meta::is_deleting(deployment) {
         return rollout.finish_with_counts_only();
     }
+
     rollout.note_pause();
     if spec.paused == Some(true) || rollout.is_scaling() {
         rollout.settle_revisions(false);
@@ -60,6 +62,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         }
         return rollout.finish_with_counts_only();
     }
+
     let recreate = spec.strategy.as_ref().is_some_and(|strategy| strategy.type_.as_deref() == Some("Recreate"));
     if recreate {
         replace_at_once(&mut rollout, &observed.pods);
@@ -94,12 +97,13 @@ fn replace_gradually(rollout: &mut Rollout<'_>) {
     }
 }
 
-/// `strategy: Recreate`: nothing new before everything old has ended.
+/// `strategy: Recreate`: the new ReplicaSet is scaled up only after all old pods have terminated.
 fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<Pod>]) {
     rollout.settle_revisions(false);
     if rollout.stop_old() {
         return;
     }
+
     let new = rollout.new_uid().map(str::to_owned);
     let old_runs = all.iter().any(|pod| {
         !pods::is_terminated(pod)
@@ -109,6 +113,7 @@ fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<Pod>]) {
     if old_runs || rollout.counts_old_pods() {
         return;
     }
+
     rollout.settle_revisions(true);
     if !rollout.grow_new() && rollout.was_complete() {
         rollout.remove_old_history();

@@ -24,6 +24,7 @@ impl Rollout<'_> {
         if active.is_empty() {
             return;
         }
+
         if self.is_saturated() {
             for index in active {
                 if Some(index) != self.new {
@@ -32,6 +33,7 @@ impl Rollout<'_> {
             }
             return;
         }
+
         let rolling = self.spec.strategy.as_ref().and_then(|s| s.type_.as_deref());
         if rolling != Some("Recreate") {
             self.share_out(active);
@@ -50,11 +52,13 @@ impl Rollout<'_> {
     fn share_out(&mut self, mut active: Vec<usize>) {
         let allowed = if self.replicas() > 0 { self.size_max() } else { 0 };
         let to_add = i64::from(allowed) - self.total();
+
         // Members are sorted by age. Growth prefers the newest of equal size, shrinking the oldest.
         if to_add > 0 {
             active.reverse();
         }
         active.sort_by_key(|index| -self.members[*index].size());
+
         let mut added = 0;
         let mut sizes: Vec<i64> = Vec::with_capacity(active.len());
         for index in &active {
@@ -63,9 +67,12 @@ impl Rollout<'_> {
             added += share;
             sizes.push(i64::from(size) + share);
         }
+
+        // The largest ReplicaSet takes the rounding remainder.
         if let Some(first) = sizes.first_mut() {
             *first = (*first + to_add - added).max(0);
         }
+
         for (index, size) in active.into_iter().zip(sizes) {
             self.scale(index, saturated(size));
         }
@@ -86,11 +93,13 @@ impl Rollout<'_> {
         if self.replicas() == 0 {
             return -member.size();
         }
+
         let status = || self.deployment().status.as_ref().and_then(|status| status.replicas).unwrap_or(0);
         let before = revision::size_annotation(&member.set, MAX_REPLICAS).unwrap_or_else(status);
         if before <= 0 {
             return 0;
         }
+
         let after = i64::from(self.size_max());
         let scaled = i64::from(member.size()) * after;
         let before = i64::from(before);

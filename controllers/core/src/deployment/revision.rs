@@ -73,6 +73,7 @@ pub(super) fn find_new(deployment: &Deployment, sets: &[ReplicaSet]) -> Option<u
         let theirs = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
         theirs.is_some_and(|theirs| comparable(theirs) == bare)
     });
+
     equal.or_else(|| {
         let name = set_name(deployment, &hash_for(deployment, template));
         sets.iter().position(|set| meta::name(set) == name)
@@ -113,12 +114,14 @@ fn comparable(template: &PodTemplateSpec) -> PodTemplateSpec {
 pub(super) fn new_set(deployment: &Deployment, replicas: i32) -> ReplicaSet {
     let spec = deployment.spec.clone().unwrap_or_default();
     let hash = hash_for(deployment, &spec.template);
+
     let mut template = spec.template;
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.insert(POD_TEMPLATE_HASH.to_owned(), hash.clone());
     let labels = labels.clone();
     let mut selector = spec.selector;
     selector.match_labels.get_or_insert_default().insert(POD_TEMPLATE_HASH.to_owned(), hash.clone());
+
     ReplicaSet {
         metadata: ObjectMeta {
             name: Some(set_name(deployment, &hash)),
@@ -145,6 +148,7 @@ pub(super) fn annotate(deployment: &Deployment, set: &mut ReplicaSet, revision: 
             annotations.insert(key.clone(), value.clone());
         }
     }
+
     let before: i64 = annotations.get(REVISION).and_then(|value| value.parse().ok()).unwrap_or(0);
     if before < revision {
         let past = annotations.insert(REVISION.to_owned(), revision.to_string());

@@ -56,6 +56,7 @@ impl<'a> Rollout<'a> {
             owned.iter().map(|set| Member { before: Some(Arc::clone(set)), set: (**set).clone() }).collect();
         members.sort_by_key(|member| (meta::created(&member.set), meta::name(&member.set).to_owned()));
         let sets: Vec<ReplicaSet> = members.iter().map(|member| member.set.clone()).collect();
+
         Self {
             new: revision::find_new(&observed.deployment, &sets),
             conditions: status::Conditions::of(&observed.deployment, observed.now),
@@ -140,6 +141,7 @@ impl<'a> Rollout<'a> {
         let deployment = self.deployment();
         let newest_old = self.old().map(|index| revision::revision_of(&self.members[index].set)).max();
         let next = newest_old.unwrap_or(0).saturating_add(1);
+
         if let Some(index) = self.new {
             let set = &mut self.members[index].set;
             revision::annotate(deployment, set, next);
@@ -155,6 +157,7 @@ impl<'a> Rollout<'a> {
         if !create {
             return;
         }
+
         let size = self.new_size(0);
         let mut set = revision::new_set(deployment, size);
         revision::annotate(deployment, &mut set, next);
@@ -163,6 +166,7 @@ impl<'a> Rollout<'a> {
         if size > 0 {
             self.announce(&set, 0, size);
         }
+
         self.revision = Some(next);
         self.new = Some(self.members.len());
         self.members.push(Member { before: None, set });
@@ -197,6 +201,8 @@ impl<'a> Rollout<'a> {
         if budget <= 0 {
             return false;
         }
+
+        // Removing unhealthy pods costs no availability.
         let mut scaled = false;
         for index in self.old() {
             let member = &self.members[index];
@@ -207,6 +213,8 @@ impl<'a> Rollout<'a> {
                 scaled |= self.scale(index, member.size() - less);
             }
         }
+
+        // Healthy pods are removed only as far as `maxUnavailable` allows.
         let available: i64 = self.members.iter().map(|member| i64::from(member.available())).sum();
         let mut spare = saturated(available - i64::from(least));
         for index in self.old() {
@@ -238,13 +246,15 @@ impl<'a> Rollout<'a> {
 
     /// Sets a ReplicaSet's size. Returns whether that is a change.
     pub(super) fn scale(&mut self, index: usize, size: i32) -> bool {
-        let (desired, most) = (self.replicas(), self.size_max());
+        let desired = self.replicas();
+        let most = self.size_max();
         let member = &mut self.members[index];
         let from = member.size();
         revision::annotate_size(&mut member.set, desired, most);
         if from == size {
             return false;
         }
+
         if let Some(spec) = &mut member.set.spec {
             spec.replicas = Some(size);
         }
@@ -269,10 +279,12 @@ impl<'a> Rollout<'a> {
         let Some(limit) = self.spec.revision_history_limit.filter(|limit| *limit < i32::MAX) else {
             return;
         };
+
         let mut old: Vec<&ReplicaSet> =
             self.old().map(|index| &self.members[index].set).filter(|set| !meta::is_deleting(*set)).collect();
         let surplus = old.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
         old.sort_by_key(|set| revision::revision_of(*set));
+
         for set in old.into_iter().take(surplus) {
             let status = set.status.clone().unwrap_or_default();
             let unseen = set.metadata.generation > status.observed_generation;

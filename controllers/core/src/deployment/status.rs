@@ -129,6 +129,7 @@ impl Conditions {
                 condition.last_transition_time = current.last_transition_time.clone();
             }
         }
+
         self.remove(&condition.type_.clone());
         self.list.push(condition);
     }
@@ -142,6 +143,7 @@ impl Conditions {
         if deadline(spec).is_none() || self.progressing_reason() == Some(TIMED_OUT) {
             return;
         }
+
         let noted = self.progressing_reason() == Some(PAUSED);
         match (spec.paused == Some(true), noted) {
             (true, false) => self.progress("Unknown", PAUSED, "Deployment is paused".to_owned()),
@@ -188,6 +190,7 @@ impl Conditions {
             self.remove(PROGRESSING);
             return None;
         };
+
         let subject = new.map_or_else(
             || format!("Deployment \"{}\"", meta::name(deployment)),
             |name| format!("ReplicaSet \"{name}\""),
@@ -200,6 +203,7 @@ impl Conditions {
             self.progress("True", NEW_AVAILABLE, message);
             return None;
         }
+
         if self.has_moved(status) {
             let mut condition =
                 self.make(PROGRESSING, "True", "ReplicaSetUpdated", format!("{subject} is progressing."));
@@ -209,12 +213,14 @@ impl Conditions {
             self.remove(PROGRESSING);
             self.list.push(condition);
         }
+
         let current = self.get(PROGRESSING)?;
         match current.reason.as_deref() {
             // A rollout that begins now has not been written as one yet; the write's own event comes back here.
             Some(NEW_AVAILABLE) | Some(TIMED_OUT) => return None,
             _ => {}
         }
+
         let since = current.last_update_time.as_ref()?.0;
         let at = meta::after_seconds(since, i64::from(deadline));
         if at < self.now {
@@ -222,6 +228,7 @@ impl Conditions {
             self.progress("False", TIMED_OUT, message);
             return None;
         }
+
         // One second more, since wire times have no fractions.
         meta::until(self.now, meta::after_seconds(at, 1))
     }

@@ -39,8 +39,12 @@ pub(super) fn assign(service: &Service, nodes: &BTreeMap<String, Arc<Node>>, mut
     endpoints.retain(|endpoint| endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(true)));
     if is_topology_aware(service) {
         let zones = allocate(nodes, &endpoints).unwrap_or_default();
-        return endpoints.into_iter().zip(zones).for_each(|(endpoint, zone)| endpoint.hints = hints(Some(zone), None));
+        for (endpoint, zone) in endpoints.into_iter().zip(zones) {
+            endpoint.hints = hints(Some(zone), None);
+        }
+        return;
     }
+
     for endpoint in endpoints {
         endpoint.hints = match service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()) {
             Some("PreferClose" | "PreferSameZone") => hints(endpoint.zone.clone(), None),
@@ -62,19 +66,25 @@ fn hints(zone: Option<String>, node: Option<String>) -> Option<EndpointHints> {
 fn allocate(nodes: &BTreeMap<String, Arc<Node>>, endpoints: &[&mut Endpoint]) -> Option<Vec<String>> {
     let mut cpu: BTreeMap<&str, f64> = BTreeMap::new();
     for (zone, millicores) in nodes.values().filter_map(|node| zone_capacity(node)) {
-        *cpu.entry(zone.filter(|_| millicores > 0)?).or_default() += millicores as f64;
+        if millicores <= 0 {
+            return None;
+        }
+        *cpu.entry(zone?).or_default() += millicores as f64;
     }
+
     let per_millicore = endpoints.len() as f64 / cpu.values().sum::<f64>();
     let minimum = |cpu: &f64| (cpu * per_millicore / (1.0 + OVERLOAD_MAX)).ceil() as usize;
     let minimums: BTreeMap<&str, usize> = cpu.iter().map(|(zone, cpu)| (*zone, minimum(cpu))).collect();
     if minimums.len() < 2 || minimums.values().sum::<usize>() > endpoints.len() {
         return None;
     }
+
     // Each zone keeps its own endpoints up to its minimum. The rest fill other zones' gaps, or else stay at home.
     let mut missing = minimums;
     let mut take = |zone: &str| missing.get_mut(zone).filter(|count| **count > 0).map(|count| *count -= 1).is_some();
     let own: Vec<&str> = endpoints.iter().map(|endpoint| endpoint.zone.as_deref()).collect::<Option<_>>()?;
     let is_needed_at_home: Vec<bool> = own.iter().map(|zone| take(zone)).collect();
+
     let mut gaps = missing.into_iter().flat_map(|(zone, count)| std::iter::repeat_n(zone, count));
     let served =
         own.into_iter().zip(is_needed_at_home).map(|(own, stays)| if stays { own } else { gaps.next().unwrap_or(own) });

@@ -17,7 +17,7 @@ const MANAGER: &str = "endpoint-controller";
 /// What is seen of one Service.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Service.
+    /// The Service to reconcile, as cached.
     pub service: Arc<Service>,
     /// Pods of its namespace that its selector may select.
     pub pods: Vec<Arc<Pod>>,
@@ -37,6 +37,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let wanted = spec.selector.clone().unwrap_or_default();
     let family_is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|f| f == "IPv6");
     let mut groups: BTreeMap<Vec<Port>, (Vec<EndpointAddress>, Vec<EndpointAddress>)> = BTreeMap::new();
+
     let mut chosen: Vec<&Arc<Pod>> = observed
         .pods
         .iter()
@@ -46,6 +47,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     // Ready ones first, so that truncation spares them.
     chosen.sort_by_key(|pod| (!pods::is_ready(pod), meta::name(&***pod).to_owned()));
     let over_capacity = chosen.len() > ADDRESSES_MAX;
+
     for pod in chosen.into_iter().take(ADDRESSES_MAX) {
         let Some(ip) = addresses(pod).into_iter().find(|ip| ip.is_ipv6() == family_is_v6) else {
             continue;
@@ -65,6 +67,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     if spec.ports.as_ref().is_some_and(|ports| !ports.is_empty()) {
         groups.retain(|ports, _| !ports.is_empty());
     }
+
     let subsets: Vec<EndpointSubset> = groups.into_iter().map(subset).collect();
     let subsets = Some(repack(&subsets)).filter(|subsets| !subsets.is_empty());
     let labels = labels(service, spec, &[(MANAGED_BY, MANAGER)]);
@@ -91,6 +94,7 @@ fn write(
             annotations.remove(OVER_CAPACITY);
         }
     };
+
     match &observed.endpoints {
         None => {
             let mut annotations = None;
@@ -124,6 +128,7 @@ fn subset(
 ) -> EndpointSubset {
     ready.sort_by(|a, b| a.ip.cmp(&b.ip));
     not_ready.sort_by(|a, b| a.ip.cmp(&b.ip));
+
     let port = |port: Port| EndpointPort {
         name: Some(port.name).filter(|name| !name.is_empty()),
         port: port.number,

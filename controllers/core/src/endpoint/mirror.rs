@@ -31,7 +31,7 @@ const OWN_ANNOTATIONS: [&str; 2] =
 /// What is seen of one name.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Service.
+    /// The Service to reconcile, as cached.
     pub service: Option<Arc<Service>>,
     /// The Endpoints of its name.
     pub endpoints: Option<Arc<Endpoints>>,
@@ -81,6 +81,7 @@ fn parts(subsets: &[EndpointSubset]) -> Vec<Part<'_>> {
             let Ok(ip) = address.ip.parse::<IpAddr>().map(|ip| ip.to_canonical()) else { continue };
             families.entry(if ip.is_ipv4() { "IPv4" } else { "IPv6" }).or_default().push(endpoint(address, ip, ready));
         }
+
         for (family, endpoints) in families {
             for chunk in endpoints.chunks(ENDPOINTS_PER_SLICE_MAX) {
                 parts.push(Part { family, subset, endpoints: chunk.to_vec(), slice: None });

@@ -41,6 +41,7 @@ fn is_headless(spec: &ServiceSpec) -> bool {
 /// The Service's ports on this pod. A named target port that the pod does not have is left out.
 fn ports(spec: &ServiceSpec, pod: &Pod) -> Vec<Port> {
     use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
     let mut ports: Vec<Port> = spec
         .ports
         .iter()
@@ -60,6 +61,7 @@ fn ports(spec: &ServiceSpec, pod: &Pod) -> Vec<Port> {
             })
         })
         .collect();
+
     ports.sort();
     ports
 }

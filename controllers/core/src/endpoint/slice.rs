@@ -23,7 +23,7 @@ const ENDPOINTS_PER_SLICE_MAX: usize = 100;
 /// What is seen of one Service.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Service.
+    /// The Service to reconcile, as cached.
     pub service: Arc<Service>,
     /// Pods of its namespace that its selector may select.
     pub pods: Vec<Arc<Pod>>,
@@ -68,11 +68,14 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let (mut slices, foreign): (Vec<&Arc<EndpointSlice>>, _) =
         present.partition(|slice| is_owned_by(slice, service) || is_placeholder(slice));
     slices.sort_by_key(|slice| meta::name(&***slice).to_owned());
+
     for ((family, ports), mut endpoints) in wanted {
         let (here, others) =
             slices.into_iter().partition(|slice| slice.address_type == family && ports_of(slice) == ports);
         slices = others;
         let here: Vec<&Arc<EndpointSlice>> = here;
+
+        // Endpoints stay in their slice, and new ones fill the free places.
         let mut kept: Vec<Vec<Endpoint>> = here
             .iter()
             .map(|slice| {
@@ -86,10 +89,11 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             list.extend(new.by_ref().take(room));
         }
         let rest: Vec<Endpoint> = new.collect();
-        let created_none = here.is_empty();
-        let nothing = rest.is_empty() && kept.iter().all(Vec::is_empty);
+
+        let has_no_slice = here.is_empty();
+        let is_group_empty = rest.is_empty() && kept.iter().all(Vec::is_empty);
         for (index, (slice, list)) in here.iter().zip(kept).enumerate() {
-            if list.is_empty() && !(nothing && index == 0) {
+            if list.is_empty() && !(is_group_empty && index == 0) {
                 unneeded.push(*slice);
                 continue;
             }
@@ -100,8 +104,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
                 updates.push(Action::update(&copy));
             }
         }
+
         let chunks: Vec<&[Endpoint]> =
-            if nothing && created_none { vec![&[]] } else { rest.chunks(ENDPOINTS_PER_SLICE_MAX).collect() };
+            if is_group_empty && has_no_slice { vec![&[]] } else { rest.chunks(ENDPOINTS_PER_SLICE_MAX).collect() };
         for chunk in chunks {
             missing.push(make(service, family, &ports, chunk, &labels));
         }
@@ -159,6 +164,7 @@ fn families(spec: &ServiceSpec) -> Vec<&'static str> {
     if !named.is_empty() {
         return named;
     }
+
     let address = spec.cluster_ip.as_ref().and_then(|ip| ip.parse().ok());
     vec![address.as_ref().map_or("IPv4", of_address)]
 }
@@ -168,10 +174,12 @@ fn wanted(observed: &Observed, spec: &ServiceSpec) -> BTreeMap<Group, BTreeMap<(
     let mut groups: BTreeMap<Group, BTreeMap<_, _>> = BTreeMap::new();
     let wanted = spec.selector.clone().unwrap_or_default();
     let families = families(spec);
+
     for pod in &observed.pods {
         if !selector::contains(&wanted, pod.metadata.labels.as_ref()) || !is_endpoint(pod, true) {
             continue;
         }
+
         let ports = ports(spec, pod);
         for family in &families {
             let mine: Vec<String> = addresses(pod)
@@ -186,6 +194,7 @@ fn wanted(observed: &Observed, spec: &ServiceSpec) -> BTreeMap<Group, BTreeMap<(
             groups.entry((*family, ports.clone())).or_default().insert(identity(&endpoint), endpoint);
         }
     }
+
     for family in families {
         let of_family = groups.iter_mut().filter(|((have, _), _)| *have == family);
         hints::assign(
@@ -202,6 +211,7 @@ fn endpoint(observed: &Observed, spec: &ServiceSpec, pod: &Pod, addresses: Vec<S
     let terminating = meta::is_deleting(pod);
     let published = spec.publish_not_ready_addresses == Some(true);
     let node = Some(pods::node_name(pod)).filter(|node| !node.is_empty());
+
     Endpoint {
         addresses,
         conditions: Some(EndpointConditions {

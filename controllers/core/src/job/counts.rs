@@ -86,6 +86,7 @@ impl<'a> PodCounts<'a> {
     fn count_recorded(&mut self, stored: UncountedTerminatedPods) {
         let owned = self.owned;
         let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| meta::uid(&**pod)).collect();
+
         for (uids, counter, still_tracked, uncounted) in [
             (stored.succeeded, &mut self.succeeded, &mut self.tracked_succeeded, &mut self.uncounted.succeeded),
             (stored.failed, &mut self.failed, &mut self.tracked_failed, &mut self.uncounted.failed),

@@ -36,7 +36,7 @@ impl PodCounts<'_> {
         self.decided().or_else(|| self.failure(observed)).or_else(|| self.success(active))
     }
 
-    /// What an earlier look has settled: pods that went since do not change it.
+    /// The outcome that an earlier reconcile recorded. Pods that terminated since then do not change it.
     fn decided(&self) -> Option<End> {
         let conditions = self.job.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.filter(|condition| condition.status == "True").find_map(|condition| {
@@ -58,6 +58,7 @@ impl PodCounts<'_> {
                 return Some(End::new(true, "PodFailurePolicy", message));
             }
         }
+
         let limit = spec.backoff_limit.unwrap_or(BACKOFF_LIMIT);
         if self.all_failed() > limit || self.restarted_too_often(limit) {
             return Some(End::new(true, "BackoffLimitExceeded", "Job has reached the specified backoff limit"));
@@ -65,6 +66,7 @@ impl PodCounts<'_> {
         if self.is_past_deadline(observed) {
             return Some(End::new(true, "DeadlineExceeded", "Job was active longer than specified deadline"));
         }
+
         let failed = self.failed_indexes.count();
         if spec.max_failed_indexes.is_some_and(|most| failed > most) {
             let message = "Job has exceeded the specified maximal number of failed indexes";
@@ -91,6 +93,7 @@ impl PodCounts<'_> {
         if policy != Some("OnFailure") {
             return false;
         }
+
         let running = self.owned.iter().filter(|pod| matches!(pods::phase(pod), "Pending" | "Running"));
         let statuses = running.filter_map(|pod| pod.status.as_ref());
         let containers = statuses.flat_map(|status| {
@@ -120,6 +123,7 @@ impl PodCounts<'_> {
         let before = self.job.status.clone().unwrap_or_default();
         let now = meta::wire_time(observed.now);
         let positive = |n: i32| Some(n).filter(|n| *n > 0);
+
         let mut conditions = before.conditions.unwrap_or_default();
         let mut set = |kind: &str, status: &str, reason: &str, message: &str| {
             if conditions.iter().any(|c| c.type_ == kind && c.status == status) {
@@ -137,8 +141,9 @@ impl PodCounts<'_> {
         };
 
         let going = self.owned.iter().filter(|pod| meta::is_deleting(&***pod) && !pods::is_terminated(pod)).count();
-        // The Job ends for good only when every end is counted and nothing runs.
+        // The terminal condition is set only when every terminated pod is counted and none is running.
         let settled = self.recorded.is_empty() && self.to_untrack.is_empty() && active.is_empty() && going == 0;
+
         let mut completion_time = before.completion_time;
         let mut start_time = before.start_time;
         let is_deleting = meta::is_deleting(self.job);
@@ -193,10 +198,12 @@ pub(super) fn events(job: &Job, next: &JobStatus) -> Option<Action> {
         (true, false) => return Some(Action::normal(job, "Resumed", "Job resumed".to_owned())),
         _ => {}
     }
+
     let last = next.conditions.iter().flatten().find(|c| matches!(c.type_.as_str(), "Complete" | "Failed"))?;
     if last.type_ == "Complete" {
         return Some(Action::normal(job, "Completed", "Job completed".to_owned()));
     }
+
     let reason = match last.reason.as_deref() {
         Some("PodFailurePolicy") => "PodFailurePolicy",
         Some("DeadlineExceeded") => "DeadlineExceeded",

@@ -23,6 +23,8 @@ impl Indexes {
         if start < 0 || start >= end {
             return;
         }
+
+        // Absorb the ranges that overlap or touch the new one.
         while let Some((&other_start, &other_end)) = self.0.range(..=end).next_back()
             && other_end >= start
         {

@@ -38,13 +38,13 @@ const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// What is seen of one Job.
 #[derive(Debug)]
 pub struct Observed {
-    /// The Job.
+    /// The Job to reconcile, as cached.
     pub job: Arc<Job>,
     /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
-    /// The time.
+    /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
@@ -102,6 +102,7 @@ pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action>
 fn track_adopted(mut claimed: Claim<Pod>) -> Vec<Action> {
     let untracked = claimed.owned.iter().filter(|pod| !is_tracked(pod));
     let untracked: BTreeMap<&str, &Arc<Pod>> = untracked.map(|pod| (meta::name(&**pod), pod)).collect();
+
     for action in &mut claimed.actions {
         if let Action::Patch { target, body, .. } = action
             && let Some(pod) = untracked.get(target.name.as_str())
@@ -186,7 +187,8 @@ mod tests {
         }
         let mut job: Job = serde_json::from_value(body).unwrap();
         let mut pods: Vec<Pod> = Vec::new();
-        let (mut made, mut phases) = (0, phases.iter());
+        let mut made = 0;
+        let mut phases = phases.iter();
         let mut now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         for _ in 0..60 {
             now = meta::after_seconds(now, 600);

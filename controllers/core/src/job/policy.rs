@@ -34,9 +34,11 @@ pub(super) fn evaluate(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PolicyAc
     }
 }
 
-/// What of the pod makes a rule apply.
+/// The message for the exit code or condition of the pod that the rule matches, if any.
 fn cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
-    let (namespace, name, status) = (meta::namespace(pod), meta::name(pod), pod.status.as_ref()?);
+    let namespace = meta::namespace(pod);
+    let name = meta::name(pod);
+    let status = pod.status.as_ref()?;
     if let Some(wanted) = &rule.on_exit_codes {
         let lists = [&status.container_statuses, &status.init_container_statuses];
         return lists.into_iter().flatten().flatten().find_map(|container| {
@@ -46,6 +48,7 @@ fn cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
             (code != 0 && named && has_code(wanted, code)).then_some(text)
         });
     }
+
     let conditions = status.conditions.iter().flatten();
     let wanted = |type_: &str, status: &str| {
         rule.on_pod_conditions
@@ -70,6 +73,7 @@ pub(super) fn success(spec: &JobSpec, succeeded: &Indexes) -> Option<String> {
     if succeeded.count() == 0 {
         return None;
     }
+
     let completions = spec.completions.unwrap_or(i32::MAX);
     let met = spec.success_policy.as_ref()?.rules.iter().position(|rule| {
         let wanted = rule.succeeded_indexes.as_deref().map(|text| Indexes::parse(text, completions));

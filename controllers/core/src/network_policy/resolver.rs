@@ -79,17 +79,14 @@ impl<'a> Resolver<'a> {
         self.charge(self.cluster.namespaces.len())?;
         let is_peer = |address: &IpAddr| rule.peers.as_ref().is_none_or(|peers| contains(peers, *address));
         let mut numbered = BTreeMap::<Port, Vec<IpNet>>::new();
-        for pod in self
-            .cluster
-            .namespaces
-            .iter()
-            .flat_map(|namespace| (self.cluster.pods_with)(meta::name(&**namespace), None))
-        {
+        let namespaces = self.cluster.namespaces.iter();
+        for pod in namespaces.flat_map(|namespace| (self.cluster.pods_with)(meta::name(&**namespace), None)) {
             self.charge(1)?;
             let destinations: Vec<IpNet> = addresses(&pod).into_iter().filter(is_peer).map(IpNet::from).collect();
             if destinations.is_empty() {
                 continue;
             }
+
             for ((protocol, name), number) in named_ports(&pod) {
                 self.charge(1)?;
                 let port = Port { protocol: protocol.to_owned(), numbers: Numbers::Named(name.to_owned()) };
@@ -113,6 +110,7 @@ impl<'a> Resolver<'a> {
         let Some(wanted) = &peer.namespace_selector else {
             return Some(Vec::from_iter(peer.pod_selector.is_some().then_some(self.namespace)));
         };
+
         self.charge(self.cluster.namespaces.len() * terms(wanted))?;
         let selected = self
             .cluster

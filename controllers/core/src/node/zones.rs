@@ -90,6 +90,7 @@ impl ZoneStates {
         if !self.zones.is_empty() && self.zones.values().all(|counts| counts.unhealthy == counts.nodes) {
             return 0.0;
         }
+
         let Counts { nodes, unhealthy } = self.zones.get(&zone(node)).copied().unwrap_or_default();
         let is_partial_disruption = (UNHEALTHY_NODES_MIN..nodes).contains(&unhealthy)
             && f64::from(unhealthy) / f64::from(nodes) >= limits.unhealthy_fraction;

@@ -52,6 +52,7 @@ impl Plan<'_> {
         if after.iter().any(|reference| reference.controller == Some(true)) {
             return None;
         }
+
         after.extend(owner.cloned());
         let version = &claim.metadata.resource_version;
         let body = json!({ "metadata": { "resourceVersion": version, "ownerReferences": after } });
