@@ -18,7 +18,7 @@ pub const KEY: &str = "policy.v1.json";
 pub struct Policy {
     /// The namespace of its pods.
     pub namespace: String,
-    /// Its pods.
+    /// Selects the pods that the policy applies to.
     pub pod_selector: LabelSelector,
     /// Absent if the policy does not isolate them for ingress.
     pub ingress: Option<Vec<Rule>>,
@@ -40,11 +40,11 @@ pub struct Rule {
 pub struct Port {
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// Which ones.
+    /// The port numbers, as a range or by name.
     pub numbers: Numbers,
 }
 
-/// See [`Port`].
+/// The numbers that a [`Port`] covers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Numbers {
@@ -58,6 +58,7 @@ pub enum Numbers {
 pub fn merged(ports: impl IntoIterator<Item = Port>) -> Vec<Port> {
     let mut ports: Vec<Port> = ports.into_iter().collect();
     ports.sort();
+
     ports.dedup_by(|next, kept| match (&next.numbers, &mut kept.numbers) {
         _ if next.protocol != kept.protocol => false,
         (Numbers::Range(first, last), Numbers::Range(_, end)) if *first <= end.saturating_add(1) => {
@@ -73,6 +74,7 @@ pub fn merged(ports: impl IntoIterator<Item = Port>) -> Vec<Port> {
 pub fn named_ports(pod: &k8s_openapi::api::core::v1::Pod) -> BTreeMap<(&str, &str), u16> {
     let containers =
         pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+
     let mut named = BTreeMap::new();
     for port in containers.flat_map(|container| container.ports.iter().flatten()) {
         if let (Some(name), Ok(number)) = (port.name.as_deref(), u16::try_from(port.container_port)) {

@@ -64,10 +64,12 @@ pub fn fits(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
 
 /// Why a volume cannot serve a claim, even one that names it (upstream `checkVolumeSatisfyClaim`).
 pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
-    let (has, wants) = (volume.spec.as_ref()?, claim.spec.as_ref()?);
+    let has = volume.spec.as_ref()?;
+    let wants = claim.spec.as_ref()?;
     let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
     let modes: &[String] = has.access_modes.as_deref().unwrap_or_default();
     let beta_class = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_BETA));
+
     if volume.metadata.deletion_timestamp.is_some() {
         Some("the volume is marked for deletion")
     } else if storage(has.capacity.as_ref()) < storage(wants.resources.as_ref().and_then(|r| r.requests.as_ref())) {
@@ -106,6 +108,7 @@ pub fn reserve(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Valu
         resource_version: claim.metadata.resource_version.clone(),
         field_path: None,
     };
+
     let mut patch = json!({
         "metadata": { "resourceVersion": volume.metadata.resource_version },
         "spec": { "claimRef": reference },

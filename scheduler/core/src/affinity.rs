@@ -33,6 +33,8 @@ impl Required {
         let wanted: Vec<_> =
             pod.affinity.iter().map(|term| (term.clone(), domains_of(snapshot, &term.topology_key, &near))).collect();
         let unwanted = pod.anti_affinity.iter().flat_map(domains).collect();
+
+        // Anti-affinity is symmetric: the terms of pods that are already placed keep this one away too.
         let own_namespace = snapshot.namespace_labels(&pod.namespace);
         let mut repelling = HashSet::new();
         let mut repelling_keys = HashSet::new();
@@ -42,6 +44,7 @@ impl Required {
                 repelling_keys.insert(placed.term.topology_key.clone());
             }
         }
+
         let itself = |term: &Arc<Term>| term.matches(&pod.namespace, &own_namespace, &pod.labels);
         let first_of_kind = wanted.iter().all(|(_, near)| near.is_empty()) && pod.affinity.iter().all(itself);
         let unwanted_keys = pod.anti_affinity.iter().map(|term| term.topology_key.clone()).collect();
@@ -53,11 +56,13 @@ impl Required {
         let near = |(term, domains): &(Arc<Term>, HashSet<Domain>)| {
             domain(&term.topology_key).is_some_and(|domain| domains.contains(&domain))
         };
+
         // Even the first of its kind needs the nodes to have the labels (upstream `satisfyPodAffinity`).
         let labelled = self.wanted.iter().all(|(term, _)| node.labels.contains_key(&term.topology_key));
         if !labelled || !(self.wanted.iter().all(near) || self.first_of_kind) {
             return Some(Reason::Affinity);
         }
+
         let within = |keys: &HashSet<String>, domains: &HashSet<Domain>| {
             keys.iter().filter_map(domain).any(|domain| domains.contains(&domain))
         };
@@ -85,9 +90,11 @@ pub(crate) fn preferences(
             }
         }
     };
+
     for term in &pod.preferred {
         add(&term.topology_key, &matching(snapshot, from_ref(term)), term.weight);
     }
+
     let own_namespace = snapshot.namespace_labels(&pod.namespace);
     let mut towards_this = |terms: &PlacedTerms, factor: i64| {
         for placed in terms.values() {
@@ -101,6 +108,7 @@ pub(crate) fn preferences(
     if weights.is_empty() {
         return None;
     }
+
     let score = |node: &&Arc<NodeInfo>| -> i64 {
         let domains = keys.iter().filter_map(|key| Some((key.clone(), node.labels.get(key)?.clone())));
         domains.filter_map(|domain| weights.get(&domain)).sum()
@@ -114,6 +122,7 @@ fn matching(snapshot: &Snapshot, terms: &[Arc<Term>]) -> Placement {
     if terms.is_empty() {
         return found;
     }
+
     let mut namespace: Option<(&String, Arc<crate::selector::Labels>)> = None;
     for (pod_group, placement) in &snapshot.pod_group {
         let labels = match &namespace {
@@ -124,6 +133,7 @@ fn matching(snapshot: &Snapshot, terms: &[Arc<Term>]) -> Placement {
                 labels
             }
         };
+
         if terms.iter().all(|term| term.matches(&pod_group.namespace, &labels, &pod_group.labels)) {
             for (node, count) in placement {
                 let total = found.get(node).copied().unwrap_or(0) + count;

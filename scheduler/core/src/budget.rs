@@ -28,6 +28,7 @@ impl Snapshot {
         let key = (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default());
         let status = budget.status.as_ref();
         let disrupted = status.and_then(|status| status.disrupted_pods.as_ref()).into_iter().flatten();
+
         let budget = Budget {
             selector: Selector::from_labels(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref())),
             allowed: status.map_or(0, |status| status.disruptions_allowed),
@@ -46,6 +47,7 @@ impl Snapshot {
     pub(crate) fn breaking(&self, pods: &[Arc<PodInfo>]) -> BTreeSet<String> {
         let mut left: BTreeMap<&(String, String), i32> = BTreeMap::new();
         let mut breaking = BTreeSet::new();
+
         for pod in pods {
             let own = self.budgets.range((pod.namespace.clone(), String::new())..);
             let own = own.take_while(|((namespace, _), _)| *namespace == pod.namespace);

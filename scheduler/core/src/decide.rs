@@ -22,12 +22,12 @@ const NODE_STRIDE: u64 = 2_654_435_761;
 /// Where a pod goes, or why nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// To this node.
+    /// The pod fits, and is to be bound.
     Bind {
-        /// Its name.
+        /// The name of the chosen node.
         node: String,
     },
-    /// Nowhere for now.
+    /// The pod fits on no node at present.
     Unfit(Unfit),
 }
 
@@ -114,9 +114,12 @@ impl Profile {
         {
             return Decision::Bind { node: node.name.to_string() };
         }
+
         let nodes: Vec<&Arc<NodeInfo>> = snapshot.nodes().collect();
-        let (mut fitting, enough) = (Vec::new(), self.feasible_nodes_max(nodes.len()));
+        let mut fitting = Vec::new();
+        let enough = self.feasible_nodes_max(nodes.len());
         let mut unfit = Unfit { nodes: nodes.len(), ..Unfit::default() };
+
         // Nodes are ordered by name, which often groups them by zone: a stride samples all zones.
         let start = tie_break(&pod.uid)("") >> 1;
         for step in 0..nodes.len() as u64 {
@@ -130,11 +133,13 @@ impl Profile {
                 }
                 continue;
             }
+
             fitting.push(node);
             if fitting.len() == enough {
                 break;
             }
         }
+
         match self.best(snapshot, pod, &fitting) {
             Some(node) => Decision::Bind { node: node.name.to_string() },
             None => Decision::Unfit(unfit),
@@ -145,8 +150,10 @@ impl Profile {
         if fitting.len() < 2 {
             return fitting.first().copied();
         }
+
         let scores = scores(self, snapshot, pod, fitting);
-        let (highest, rank) = (scores.iter().max()?, tie_break(&pod.uid));
+        let highest = scores.iter().max()?;
+        let rank = tie_break(&pod.uid);
         let tied = fitting.iter().zip(&scores).filter(|(_, score)| *score == highest);
         tied.map(|(node, _)| *node).max_by_key(|node| rank(&node.name))
     }
@@ -244,10 +251,12 @@ impl<'a> Pass<'a> {
         if !refusals.is_empty() {
             return refusals;
         }
+
         let refusals = self.volumes.refusals(self.pod, node);
         if !refusals.is_empty() {
             return refusals;
         }
+
         let refusal = self.spread.as_ref().and_then(|spread| spread.refusal(node));
         refusal.or_else(|| self.affinity.as_ref()?.refusal(node)).into_iter().collect()
     }

@@ -21,20 +21,20 @@ pub(crate) const NOT_NAMED: &str = "node(s) didn't satisfy plugin(s) [NodeAffini
 /// Why a node is no place for a pod; its `Display` is upstream's text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// `NodeUnschedulable`.
+    /// The node is cordoned (plugin `NodeUnschedulable`).
     Unschedulable,
-    /// `NodeName`.
+    /// The pod's `nodeName` is another node's (plugin `NodeName`).
     OtherNodeRequested,
     /// `TaintToleration`: the first taint that is not tolerated.
     Tainted {
-        /// Its key.
+        /// The key of the first taint that the pod does not tolerate.
         key: String,
-        /// Its value.
+        /// That taint's value; empty if it has none.
         value: String,
     },
-    /// `NodeAffinity`.
+    /// The pod's node selector or required node affinity does not match (plugin `NodeAffinity`).
     NodeAffinity,
-    /// `NodePorts`.
+    /// Another pod uses one of the pod's host ports (plugin `NodePorts`).
     PortTaken,
     /// `NodeResourcesFit`: what is short, in upstream's words.
     Resource(String),
@@ -46,7 +46,7 @@ pub enum Reason {
     VolumeElsewhere,
     /// `VolumeBinding`: a claim finds no volume on the node.
     NoVolume,
-    /// `PodTopologySpread`.
+    /// The pod would exceed a constraint's `maxSkew` (plugin `PodTopologySpread`).
     Spread,
     /// `PodTopologySpread`, the node lacking the label.
     SpreadLabelMissing,
@@ -138,26 +138,32 @@ impl fmt::Display for Reason {
 pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
     let runs = |plugin: &str| profile.filters.contains(plugin);
     let tolerations = pod.spec.tolerations.as_deref().unwrap_or_default();
+
     if node.unschedulable && !tolerates_unschedulable(tolerations) && runs(NODE_UNSCHEDULABLE) {
         return vec![Reason::Unschedulable];
     }
     if pod.spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && *name != *node.name) && runs(NODE_NAME) {
         return vec![Reason::OtherNodeRequested];
     }
+
     let repels = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
     if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !is_tolerated(taint, tolerations))
         && runs(TAINT_TOLERATION)
     {
         return vec![Reason::Tainted { key: taint.key.clone(), value: taint.value.clone().unwrap_or_default() }];
     }
+
     if !node_affinity_accepts(&pod.spec, node) && runs(NODE_AFFINITY) {
         return vec![Reason::NodeAffinity];
     }
     if pod.ports.iter().any(|port| port.conflicts(&node.ports)) && runs(NODE_PORTS) {
         return vec![Reason::PortTaken];
     }
-    let missing = node.allocatable.shortages(&node.used, &pod.requests);
-    missing.into_iter().filter(|_| runs(RESOURCES_FIT)).map(Reason::Resource).collect()
+
+    if !runs(RESOURCES_FIT) {
+        return Vec::new();
+    }
+    node.allocatable.shortages(&node.used, &pod.requests).into_iter().map(Reason::Resource).collect()
 }
 
 /// The only nodes that a pod's required affinity can allow, if each term names its nodes, as a daemon pod's does.

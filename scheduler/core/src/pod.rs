@@ -113,7 +113,7 @@ pub struct PodInfo {
 }
 
 impl PodInfo {
-    /// Works out what matters.
+    /// Precomputes what the filters and scores read of a pod.
     pub fn new(pod: &Pod) -> Self {
         let spec = Arc::new(pod.spec.clone().unwrap_or_default());
         let labels = Arc::new(pod.metadata.labels.clone().unwrap_or_default());
@@ -177,6 +177,7 @@ fn terms(spec: &PodSpec, namespace: &str) -> (Terms, Terms, Terms) {
     let term = |term: &PodAffinityTerm, weight: i64| Arc::new(Term::new(term, namespace, weight));
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.pod_affinity.as_ref());
     let anti = spec.affinity.as_ref().and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+
     let mut preferred = Vec::new();
     let wanted = affinity.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref());
     for weighted in wanted.into_iter().flatten() {
@@ -186,6 +187,7 @@ fn terms(spec: &PodSpec, namespace: &str) -> (Terms, Terms, Terms) {
     for weighted in unwanted.into_iter().flatten() {
         preferred.push(term(&weighted.pod_affinity_term, -i64::from(weighted.weight)));
     }
+
     let required = affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
     let forbidden = anti.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
     (
@@ -213,6 +215,7 @@ fn ports(spec: &PodSpec) -> Vec<HostPort> {
             })
         })
         .collect();
+
     ports.sort();
     ports.dedup();
     ports

@@ -105,6 +105,7 @@ impl SchedulingQueue {
             self.entries.get(key).map_or((0, None), |entry| (entry.attempts, entry.first_tried));
         self.leave(key);
         self.arrivals += 1;
+
         let entry = Entry {
             priority,
             created,
@@ -182,6 +183,7 @@ impl SchedulingQueue {
         if self.active.contains(&entry.turn(key)) {
             return;
         }
+
         if transient {
             return self.retry(key, now);
         }

@@ -18,7 +18,7 @@ pub struct Resources {
     pub memory: i64,
     /// Ephemeral storage in bytes.
     pub ephemeral_storage: i64,
-    /// Pods.
+    /// Number of pods.
     pub pods: i64,
     /// Everything else, such as huge pages and devices, in whole units.
     pub scalar: BTreeMap<String, i64>,
@@ -75,6 +75,7 @@ impl Resources {
         if used.pods.saturating_add(1) > self.pods {
             missing.push("Too many pods".to_owned());
         }
+
         let mut check = |name: &str, has: i64, used: i64, wants: i64| {
             // A pod that wants none of a resource fits even where it is overcommitted (upstream `fitsRequest`).
             if wants > 0 && wants > has.saturating_sub(used) {
@@ -133,6 +134,7 @@ fn with_pod_level(spec: &PodSpec, mut total: Resources) -> Resources {
         total.memory = if list.contains_key("memory") { level.memory } else { total.memory };
         total.scalar.extend(level.scalar);
     }
+
     if let Some(overhead) = &spec.overhead {
         total.add(&Resources::from_list(overhead));
     }
@@ -162,8 +164,12 @@ pub(crate) fn scored_requests(spec: &PodSpec, status: &PodStatus) -> (i64, i64) 
 
 fn effective(spec: &PodSpec, requests: impl Fn(&Container) -> Resources) -> Resources {
     let mut running = Resources::default();
-    spec.containers.iter().for_each(|container| running.add(&requests(container)));
-    let (mut sidecars, mut initializing) = (Resources::default(), Resources::default());
+    for container in &spec.containers {
+        running.add(&requests(container));
+    }
+
+    let mut sidecars = Resources::default();
+    let mut initializing = Resources::default();
     for container in spec.init_containers.iter().flatten() {
         let mut step = requests(container);
         if container.restart_policy.as_deref() == Some("Always") {
@@ -176,6 +182,7 @@ fn effective(spec: &PodSpec, requests: impl Fn(&Container) -> Resources) -> Reso
         step.add(&Resources { scalar, ..sidecars });
         initializing.raise_to(&step);
     }
+
     running.raise_to(&initializing);
     running
 }

@@ -26,11 +26,14 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
     let mut total = vec![0; nodes.len()];
     let mut add = |plugin: &str, scores: &dyn Fn() -> Vec<i64>| {
         if let Some(weight) = profile.weights.get(plugin) {
-            total.iter_mut().zip(scores()).for_each(|(total, score)| *total += weight * score);
+            for (total, score) in total.iter_mut().zip(scores()) {
+                *total += weight * score;
+            }
         }
     };
     let each = |score: &dyn Fn(&NodeInfo) -> i64| -> Vec<i64> { nodes.iter().map(|node| score(node)).collect() };
     let node_count = if snapshot.image_nodes.is_empty() { 0 } else { snapshot.node_count() };
+
     add(RESOURCES_FIT, &|| each(&|node| allocation(profile, pod, node)));
     add(BALANCED_ALLOCATION, &|| each(&|node| balanced(pod, node)));
     add(IMAGE_LOCALITY, &|| each(&|node| image_locality(snapshot, node_count, pod, node)));
@@ -132,16 +135,19 @@ fn image_locality(snapshot: &Snapshot, node_count: usize, pod: &PodInfo, node: &
     if node.images.is_empty() {
         return 0;
     }
+
     let containers = || pod.spec.containers.iter().chain(pod.spec.init_containers.iter().flatten());
     let present = containers().filter_map(|container| {
         let image = container.image.as_deref()?;
         // A name without tag or digest means `latest`.
         let tagged = image.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
         let normalized = if tagged { image.to_owned() } else { format!("{image}:latest") };
-        let (bytes, nodes) = (node.images.get(&normalized)?, snapshot.image_nodes.get(&normalized)?);
+        let bytes = node.images.get(&normalized)?;
+        let nodes = snapshot.image_nodes.get(&normalized)?;
         bytes.saturating_mul(i64::from(*nodes)).checked_div(i64::try_from(node_count).ok()?)
     });
     let bytes: i64 = present.fold(0, i64::saturating_add);
+
     let containers = i64::try_from(containers().count()).unwrap_or(1).max(1);
     let most = IMAGE_BYTES_MAX.saturating_mul(containers);
     percent(bytes.clamp(IMAGE_BYTES_MIN, most) - IMAGE_BYTES_MIN, most - IMAGE_BYTES_MIN)
@@ -174,7 +180,8 @@ fn reversed(raw: Vec<i64>) -> Vec<i64> {
 
 /// 0 to the maximum, between the smallest and the largest.
 fn ranged(raw: Vec<i64>) -> Vec<i64> {
-    let (least, most) = (raw.iter().copied().min().unwrap_or(0), raw.iter().copied().max().unwrap_or(0));
+    let least = raw.iter().copied().min().unwrap_or(0);
+    let most = raw.iter().copied().max().unwrap_or(0);
     let scaled = |score: i64| if most == least { 0 } else { score_of(fraction(score - least, most - least)) };
     raw.into_iter().map(scaled).collect()
 }
@@ -182,7 +189,8 @@ fn ranged(raw: Vec<i64>) -> Vec<i64> {
 /// The lower the cost the better; nodes without a cost get nothing (upstream's `NormalizeScore` of topology spread).
 fn cheapest(costs: Vec<Option<i64>>) -> Vec<i64> {
     let known = || costs.iter().flatten().copied();
-    let (least, most) = (known().min().unwrap_or(0), known().max().unwrap_or(0));
+    let least = known().min().unwrap_or(0);
+    let most = known().max().unwrap_or(0);
     let score = |cost: i64| if most == 0 { MAX } else { MAX * (most + least - cost) / most };
     costs.iter().map(|cost| cost.map_or(0, score)).collect()
 }

@@ -157,18 +157,21 @@ impl Snapshot {
         let mut info = self.nodes.get(&name).map_or_else(|| NodeInfo::unknown(name.clone()), |info| (**info).clone());
         let spec = node.spec.clone().unwrap_or_default();
         let status = node.status.as_ref();
+
         info.known = true;
         self.set_labels(&mut info, node.metadata.labels.clone().unwrap_or_default());
         info.taints = spec.taints.unwrap_or_default().into();
         info.unschedulable = spec.unschedulable.unwrap_or(false);
         info.allocatable =
             status.and_then(|status| status.allocatable.as_ref()).map(Resources::from_list).unwrap_or_default();
+
         let images = status.and_then(|status| status.images.as_ref()).into_iter().flatten();
         let sized = images.flat_map(|image| {
             let bytes = image.size_bytes.unwrap_or(0);
             image.names.iter().flatten().map(move |name| (name.clone(), bytes))
         });
         self.set_images(&mut info, sized.collect());
+
         self.nodes.insert(name, Arc::new(info));
     }
 
@@ -176,6 +179,7 @@ impl Snapshot {
         if *node.labels == labels {
             return;
         }
+
         for (all, add) in [(&*node.labels, false), (&labels, true)] {
             for (key, value) in all {
                 let values = self.domains.entry(key.clone()).or_default();
@@ -190,8 +194,12 @@ impl Snapshot {
 
     fn set_images(&mut self, node: &mut NodeInfo, images: BTreeMap<String, i64>) {
         if *node.images != images {
-            node.images.keys().for_each(|image| tally(&mut self.image_nodes, image, false));
-            images.keys().for_each(|image| tally(&mut self.image_nodes, image, true));
+            for image in node.images.keys() {
+                tally(&mut self.image_nodes, image, false);
+            }
+            for image in images.keys() {
+                tally(&mut self.image_nodes, image, true);
+            }
             node.images = Arc::new(images);
         }
     }
@@ -298,11 +306,13 @@ impl Snapshot {
         for port in &pod.ports {
             tally(&mut info.ports, port, add);
         }
+
         if !info.known && info.pods.is_empty() {
             self.nodes.remove(node);
         } else {
             self.nodes.insert(node.clone(), Arc::new(info));
         }
+
         let pod_group =
             PodGroup { namespace: pod.namespace.clone(), terminating: pod.terminating, labels: pod.labels.clone() };
         let mut placement = self.pod_group.get(&pod_group).cloned().unwrap_or_default();
@@ -312,9 +322,16 @@ impl Snapshot {
         } else {
             self.pod_group.insert(pod_group, placement);
         }
-        pod.affinity.iter().for_each(|term| tally_term(&mut self.required, term, node, add));
-        pod.anti_affinity.iter().for_each(|term| tally_term(&mut self.forbidden, term, node, add));
-        pod.preferred.iter().for_each(|term| tally_term(&mut self.preferred, term, node, add));
+
+        for term in &pod.affinity {
+            tally_term(&mut self.required, term, node, add);
+        }
+        for term in &pod.anti_affinity {
+            tally_term(&mut self.forbidden, term, node, add);
+        }
+        for term in &pod.preferred {
+            tally_term(&mut self.preferred, term, node, add);
+        }
     }
 }
 
@@ -334,6 +351,7 @@ fn tally_term(terms: &mut PlacedTerms, term: &Arc<Term>, node: &Arc<str>, add: b
         .cloned()
         .unwrap_or_else(|| PlacedTerm { term: term.clone(), placement: Placement::new() });
     tally(&mut placed.placement, node, add);
+
     if placed.placement.is_empty() {
         terms.remove(&term.identity);
     } else {

@@ -59,20 +59,27 @@ impl Constraint {
     /// The matching pods in the domains of the nodes that count and have all of `keys`, and the number of those domains.
     /// Domains without pods may be left out.
     fn domains<'a>(&self, snapshot: &'a Snapshot, pod: &PodInfo, keys: &[String]) -> (HashMap<&'a String, i64>, usize) {
-        let (pods, mut domains) = (matching(snapshot, &pod.namespace, &self.selector), HashMap::new());
+        let pods = matching(snapshot, &pod.namespace, &self.selector);
+        let mut domains = HashMap::new();
         let mut add = |node: &'a Arc<NodeInfo>| {
             if let Some(domain) = node.labels.get(&self.topology_key) {
                 *domains.entry(domain).or_insert(0) += pods.get(&node.name).copied().unwrap_or(0);
             }
         };
+
         // The usual case costs as much as there are matching pods, however many nodes there are.
         if self.counts_on_all(pod) && keys.iter().all(|key| *key == self.topology_key) {
-            pods.keys().filter_map(|name| snapshot.node(name)).for_each(add);
+            for node in pods.keys().filter_map(|name| snapshot.node(name)) {
+                add(node);
+            }
             return (domains, snapshot.domains.get(&self.topology_key).map_or(0, imbl::OrdMap::len));
         }
+
         let counts =
             |node: &&Arc<NodeInfo>| keys.iter().all(|key| node.labels.contains_key(key)) && self.counts_on(pod, node);
-        snapshot.nodes().filter(counts).for_each(&mut add);
+        for node in snapshot.nodes().filter(counts) {
+            add(node);
+        }
         let count = domains.len();
         (domains, count)
     }
@@ -93,10 +100,13 @@ fn constraints(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, when: &str
     if !own_constraints(pod).is_empty() {
         return of_kind(own_constraints(pod));
     }
+
     let mut defaults = of_kind(profile.default_spread.as_deref().unwrap_or(&system_defaults()));
     if !defaults.is_empty() {
         let Some(selector) = default_selector(snapshot, pod) else { return Vec::new() };
-        defaults.iter_mut().for_each(|constraint| constraint.selector = selector.clone());
+        for constraint in &mut defaults {
+            constraint.selector = selector.clone();
+        }
     }
     defaults
 }
@@ -197,6 +207,7 @@ pub(crate) fn soft_costs(
             }
         }
     }
+
     #[expect(clippy::cast_possible_truncation, reason = "costs are sums of pod counts")]
     Some(costs.into_iter().map(|cost| cost.map(|cost| cost.round() as i64)).collect())
 }
@@ -224,9 +235,12 @@ fn default_selector(snapshot: &Snapshot, pod: &PodInfo) -> Option<Selector> {
     for (key, value) in services.iter().flat_map(|labels| labels.iter()) {
         selector.require(key, value);
     }
+
     if pod.is_replica {
         let shared = pod.labels.iter().filter(|(key, _)| !INDIVIDUAL_LABELS.contains(&key.as_str()));
-        shared.for_each(|(key, value)| selector.require(key, value));
+        for (key, value) in shared {
+            selector.require(key, value);
+        }
     }
     (selector != Selector::default()).then_some(selector)
 }

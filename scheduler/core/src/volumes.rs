@@ -122,6 +122,7 @@ impl Storage {
                 let csi = bound.spec.as_ref()?.csi.as_ref()?;
                 return (csi.driver == driver).then(|| csi.volume_handle.clone());
             }
+
             let class = self.classes.get(volume::class_of(claim))?;
             (class.provisioner == driver).then(|| format!("{}/{name}", pod.namespace))
         })
@@ -138,6 +139,7 @@ impl Storage {
             if wanted.is_empty() {
                 return false;
             }
+
             let attached: BTreeSet<String> =
                 node.pods().flat_map(|other| self.csi_volumes(other, &driver.name)).collect();
             !wanted.is_subset(&attached) && wanted.union(&attached).count() > usize::try_from(limit).unwrap_or(0)
@@ -174,6 +176,7 @@ fn is_in_zone(volume: &PersistentVolume, node: &NodeInfo) -> bool {
     let label = |labels: Option<&std::collections::BTreeMap<String, String>>, name: &str| {
         PREFIXES.iter().find_map(|prefix| labels?.get(&format!("{prefix}/{name}")).cloned())
     };
+
     let levels =
         ["zone", "region"].map(|name| (label(volume.metadata.labels.as_ref(), name), label(Some(&node.labels), name)));
     levels.iter().all(|(_, own)| own.is_none())
@@ -199,12 +202,12 @@ pub enum VolumeStep {
     Reserve {
         /// The volume, free or reserved for the claim when it was seen.
         volume: Volume,
-        /// The claim.
+        /// The claim that the volume's `claimRef` is set to.
         claim: Claim,
     },
     /// A volume has to be made where the pod goes.
     Order {
-        /// The claim.
+        /// The claim that a volume is to be provisioned for.
         claim: Claim,
     },
 }
@@ -242,7 +245,8 @@ impl Snapshot {
 
     /// What a pod's claims need before it is bound to `node`.
     pub fn volume_steps(&self, pod: &Pod, node: &str) -> Vec<VolumeStep> {
-        let (claimed, node) = (PodVolumes::new(self, &PodInfo::new(pod)), self.node(node));
+        let claimed = PodVolumes::new(self, &PodInfo::new(pod));
+        let node = self.node(node);
         node.and_then(|node| claimed.plan(node).ok()).unwrap_or_default()
     }
 }
@@ -336,6 +340,7 @@ impl PodVolumes {
             let unheld = self.storage.volumes.iter().filter(|(name, _)| !self.held.contains(*name));
             free.extend(unheld.map(|(_, volume)| volume).filter(|volume| is_accessible_from(volume, node)));
         }
+
         let mut steps = Vec::new();
         for claim in &self.open {
             let is_reserved =
@@ -346,6 +351,7 @@ impl PodVolumes {
                 None if selected_node(claim).is_some() => None,
                 None => volume::smallest(free.iter().copied(), claim).cloned(),
             };
+
             match found {
                 Some(volume) => {
                     free.retain(|other| !Arc::ptr_eq(other, &volume));

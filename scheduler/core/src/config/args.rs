@@ -92,9 +92,11 @@ pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str
     for (index, config) in configs.iter().enumerate() {
         let field = &format!("{field}[{index}]");
         require(configs[..index].iter().all(|other| other.name != config.name), field, "repeats an earlier plugin")?;
+
         let mut args = config.args.clone();
         args.retain(|key, _| key != "apiVersion" && key != "kind");
         let args = Value::Object(args);
+
         match config.name.as_str() {
             RESOURCES_FIT => resources_fit(decode(&args, field)?, profile, field)?,
             TOPOLOGY_SPREAD => spread(decode(&args, field)?, profile, field)?,
@@ -116,11 +118,13 @@ fn resources_fit(args: ResourcesFitArgs, profile: &mut Profile, field: &str) -> 
         field,
         "a resource's weight must be at most 100",
     )?;
+
     if !strategy.resources.is_empty() {
         let weighted =
             strategy.resources.into_iter().map(|resource| (resource.name, i64::from(resource.weight).max(1)));
         profile.scored_resources = weighted.collect();
     }
+
     match (strategy.kind, strategy.requested_to_capacity_ratio) {
         (StrategyType::LeastAllocated, None) => {}
         (StrategyType::MostAllocated, None) => profile.strategy = Strategy::MostAllocated,
@@ -141,6 +145,7 @@ fn spread(args: SpreadArgs, profile: &mut Profile, field: &str) -> Result<(), Co
     if args.defaulting_type != Some(Defaulting::List) {
         return require(args.default_constraints.is_empty(), field, "defaultConstraints require defaultingType: List");
     }
+
     let constraints = profile.default_spread.insert(Vec::new());
     for Constraint { max_skew, topology_key, when_unsatisfiable } in args.default_constraints {
         require(
@@ -150,6 +155,7 @@ fn spread(args: SpreadArgs, profile: &mut Profile, field: &str) -> Result<(), Co
         )?;
         let is_known = matches!(when_unsatisfiable.as_str(), "DoNotSchedule" | "ScheduleAnyway");
         require(is_known, field, "whenUnsatisfiable must be DoNotSchedule or ScheduleAnyway")?;
+
         constraints.push(TopologySpreadConstraint { max_skew, topology_key, when_unsatisfiable, ..Default::default() });
     }
     Ok(())

@@ -114,6 +114,7 @@ impl Config {
         require(file.api_version == API_VERSION, "apiVersion", &format!("must be {API_VERSION}"))?;
         require(file.kind == KIND, "kind", &format!("must be {KIND}"))?;
         require(file.extenders.is_empty(), "extenders", "scheduler extenders are not supported")?;
+
         let seconds =
             |given: Option<u32>, default| given.map_or(default, |seconds| Duration::from_secs(seconds.into()));
         let backoff = (
@@ -122,6 +123,7 @@ impl Config {
         );
         require(!backoff.0.is_zero(), "podInitialBackoffSeconds", "must be greater than 0")?;
         require(backoff.0 <= backoff.1, "podMaxBackoffSeconds", "must be at least podInitialBackoffSeconds")?;
+
         if file.profiles.is_empty() {
             file.profiles.push(Value::Object(serde_json::Map::new()));
         }
@@ -133,6 +135,7 @@ impl Config {
             require(is_unique, &format!("{field}.schedulerName"), "another profile has this name")?;
             profiles.push(profile);
         }
+
         Ok(Self {
             profiles,
             backoff,
@@ -148,9 +151,11 @@ fn profile(entry: ProfileEntry, file: &File, field: &str) -> Result<Profile, Con
     let name = name
         .filter(|name| !name.is_empty())
         .ok_or_else(|| invalid(&format!("{field}.schedulerName"), "is required"))?;
+
     let mut profile = Profile::named(name);
     profile.percentage_of_nodes = entry.percentage_of_nodes_to_score.or(file.percentage_of_nodes_to_score).unwrap_or(0);
     require(profile.percentage_of_nodes <= 100, "percentageOfNodesToScore", "must be between 0 and 100")?;
+
     entry.plugins.apply(&mut profile, &format!("{field}.plugins"))?;
     args::apply(&entry.plugin_config, &mut profile, &format!("{field}.pluginConfig"))?;
     Ok(profile)

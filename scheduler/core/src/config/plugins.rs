@@ -54,6 +54,7 @@ impl PluginSet {
             let names: Vec<_> = known.keys().copied().collect();
             invalid(field, format!("plugin {name:?} is not supported here; supported: {}", names.join(", ")))
         };
+
         let mut enabled = inherited.clone();
         enabled.retain(|name, _| known.contains_key(name));
         for Plugin { name, .. } in &self.disabled {
@@ -62,6 +63,7 @@ impl PluginSet {
             }
             enabled.retain(|other, _| name != "*" && name != other);
         }
+
         for Plugin { name, weight } in &self.enabled {
             let (name, _) = known.get_key_value(name.as_str()).ok_or_else(|| unknown(name))?;
             enabled.insert(name, i64::from(*weight).max(1));
@@ -73,12 +75,15 @@ impl PluginSet {
 impl Plugins {
     pub(super) fn apply(&self, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
         let at = |point: &str| format!("{field}.{point}");
-        let (filters, scores) = (unweighted(FILTERS.into_iter().chain(FIXED_FILTERS)), Enabled::from(SCORES));
+        let filters = unweighted(FILTERS.into_iter().chain(FIXED_FILTERS));
+        let scores = Enabled::from(SCORES);
         let mut all = unweighted(filters.keys().copied().chain(FIXED_OTHERS).chain([PREEMPTION]));
         all.extend(scores.clone());
+
         let everywhere = self.multi_point.resolve(&all, &all, &at("multiPoint"))?;
         let mut filter = self.filter.resolve(&filters, &everywhere, &at("filter"))?;
         let mut score = self.score.resolve(&scores, &everywhere, &at("score"))?;
+
         // A plugin's two stages are one piece of code here, so the first cannot be disabled alone.
         for (set, known, second, point) in
             [(&self.pre_filter, &filters, &mut filter, "preFilter"), (&self.pre_score, &scores, &mut score, "preScore")]
@@ -95,11 +100,13 @@ impl Plugins {
                 ));
             }
         }
+
         for (names, enabled) in [(FIXED_FILTERS, &filter), (FIXED_OTHERS, &everywhere)] {
             for name in names {
                 require(enabled.contains_key(name), field, &format!("plugin {name} cannot be disabled"))?;
             }
         }
+
         profile.preempts =
             !self.post_filter.resolve(&unweighted([PREEMPTION]), &everywhere, &at("postFilter"))?.is_empty();
         profile.filters.retain(|name| filter.contains_key(name));
