@@ -8,7 +8,10 @@ use k8s_openapi::api::{
     storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec},
 };
 use serde_json::json;
-use xebec_api::typed::csi;
+use xebec_api::typed::{
+    csi,
+    enums::{ConditionStatus, NodeConditionType},
+};
 
 use crate::{action::Action, meta, pods};
 
@@ -165,7 +168,9 @@ fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Atta
     let status = node.status.as_ref()?;
 
     let is_ready =
-        status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True");
+        status.conditions.iter().flatten().any(|condition| {
+            NodeConditionType::Ready.is(&condition.type_) && ConditionStatus::True.is(&condition.status)
+        });
     let is_out_of_service =
         node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
     match status.volumes_in_use.as_ref()?.contains(&name) && !is_out_of_service {

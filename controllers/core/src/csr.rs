@@ -13,6 +13,7 @@ use k8s_openapi::api::{
     },
     core::v1::Node,
 };
+use xebec_api::typed::enums::ConditionStatus;
 
 #[allow(deprecated)]
 pub use crate::deprecated::{Order, reconcile_csr as reconcile};
@@ -96,7 +97,7 @@ pub struct Approval {
 
 fn has_condition(request: &CertificateSigningRequest, kind: &str) -> bool {
     let mut conditions = request.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == kind && condition.status == "True")
+    conditions.any(|condition| condition.type_ == kind && ConditionStatus::True.is(&condition.status))
 }
 
 fn is_issued(request: &CertificateSigningRequest) -> bool {
@@ -211,7 +212,7 @@ fn decide(observed: &Observed, subresource: &'static str, kind: &str, reason: &s
     let status: &mut CertificateSigningRequestStatus = copy.status.get_or_insert_default();
     status.conditions.get_or_insert_default().push(CertificateSigningRequestCondition {
         type_: kind.to_owned(),
-        status: "True".to_owned(),
+        status: ConditionStatus::True.to_string(),
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
         last_update_time: Some(now.clone()),

@@ -15,6 +15,7 @@ use k8s_openapi::api::{
     apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus},
     core::v1::{Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration},
 };
+use xebec_api::typed::enums::{PodPhase, TaintEffect};
 
 pub use self::backoff::Backoff;
 use crate::{
@@ -93,7 +94,7 @@ pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action>
     backoff.expire(&observed.set, observed.now);
     let actions = decide(observed, backoff);
 
-    for pod in observed.pods.iter().filter(|pod| pods::phase(pod) == "Failed") {
+    for pod in observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Failed)) {
         if let Some(node) = node_of(pod)
             && actions.contains(&Action::delete(&**pod))
         {
@@ -204,8 +205,8 @@ fn wants(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     let tolerated =
         |taint: &&Taint| own.iter().chain(pod.tolerations.iter().flatten()).any(|t| node::tolerates(t, taint));
     let taints = || node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    let run = taints().filter(|t| t.effect != "PreferNoSchedule").all(|t| tolerated(&t));
-    let stay = taints().filter(|t| t.effect == "NoExecute").all(|t| tolerated(&t));
+    let run = taints().filter(|t| TaintEffect::of(t) != Some(TaintEffect::PreferNoSchedule)).all(|t| tolerated(&t));
+    let stay = taints().filter(|t| TaintEffect::of(t) == Some(TaintEffect::NoExecute)).all(|t| tolerated(&t));
     (selected && run, selected && stay)
 }
 
@@ -335,7 +336,7 @@ impl<'a> Plan<'a> {
 
     fn remove_terminated(&self, pod: &'a Pod, node: &str, changes: &mut Changes<'a>) {
         let now = self.observed.now;
-        let has_failed = pods::phase(pod) == "Failed";
+        let has_failed = PodPhase::of(pod) == Some(PodPhase::Failed);
         if has_failed && let Some(after) = pods::stays_for(pod, now).max(self.backoff.remaining(node, pod, now)) {
             changes.notes.push(Action::Wake { after });
             return;

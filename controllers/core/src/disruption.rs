@@ -15,6 +15,7 @@ use k8s_openapi::{
     },
 };
 use serde_json::json;
+use xebec_api::typed::enums::ConditionStatus;
 
 #[allow(deprecated)]
 pub use crate::deprecated::spare;
@@ -232,9 +233,9 @@ fn set_condition(status: &mut PodDisruptionBudgetStatus, value: &str, reason: &s
 #[must_use]
 pub fn is_target(pod: &Pod) -> bool {
     // The kubelet terminates a pod without deleting it, however long its grace period is.
-    pods::condition(pod, TARGET)
-        .is_some_and(|mark| mark.status == "True" && mark.reason.as_deref() != Some("TerminationByKubelet"))
-        && !meta::is_deleting(pod)
+    pods::condition(pod, TARGET).is_some_and(|mark| {
+        ConditionStatus::True.is(&mark.status) && mark.reason.as_deref() != Some("TerminationByKubelet")
+    }) && !meta::is_deleting(pod)
         && !pods::is_terminated(pod)
 }
 
@@ -250,7 +251,7 @@ pub fn clear_stale_target(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Ac
     }
     let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     for condition in conditions.iter_mut().filter(|condition| condition.type_ == TARGET) {
-        condition.status = "False".to_owned();
+        condition.status = ConditionStatus::False.to_string();
         condition.reason = None;
         condition.message = None;
         condition.observed_generation = pod.metadata.generation;

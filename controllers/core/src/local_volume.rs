@@ -10,6 +10,7 @@ use k8s_openapi::api::{
 use serde_json::{Value, json};
 use xebec_api::typed::{
     csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER},
+    enums::{ReclaimPolicy, VolumePhase},
     volume::SELECTED_NODE,
 };
 
@@ -142,8 +143,8 @@ pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
 #[must_use]
 pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
     let Some(spec) = &volume.spec else { return Vec::new() };
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-    let deletes_data = phase == Some("Released") && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
+    let phase = VolumePhase::of(volume);
+    let deletes_data = phase == Some(VolumePhase::Released) && ReclaimPolicy::of(volume) == Some(ReclaimPolicy::Delete);
     if deletes_data && node.is_none() && !meta::is_deleting(volume) {
         let message = "The volume's node does not exist. Its data is deleted when the node returns; if it never will, delete the volume.";
         return vec![Action::warning(volume, "VolumeFailedDelete", message.to_owned())];
@@ -159,7 +160,7 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
         return if deletes_data { vec![delete] } else { Vec::new() };
     }
 
-    if phase == Some("Bound") {
+    if phase == Some(VolumePhase::Bound) {
         return Vec::new();
     }
 

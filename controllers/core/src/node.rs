@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition, Taint, Toleration};
 use serde_json::{Value, json};
+use xebec_api::typed::enums::{ConditionStatus, NodeConditionType, PodConditionType};
 pub use xebec_api::typed::taint::tolerates;
 
 pub use self::zones::{EvictionLimiter, EvictionLimits, ZoneStates};
@@ -61,13 +62,17 @@ impl Observed {
 
     /// The node's readiness once this reconcile is done; `None` while a new node has time for its first status.
     fn next_readiness(&self) -> Option<&str> {
-        if self.deadline() <= self.now { Some("Unknown") } else { reported_readiness(&self.node) }
+        if self.deadline() <= self.now {
+            Some(ConditionStatus::Unknown.as_str())
+        } else {
+            reported_readiness(&self.node)
+        }
     }
 
     /// Whether the node is not ready, or is about to be marked so.
     #[must_use]
     pub fn is_unhealthy(&self) -> bool {
-        self.next_readiness().is_some_and(|readiness| readiness != "True")
+        self.next_readiness().is_some_and(|readiness| !ConditionStatus::True.is(readiness))
     }
 }
 
@@ -85,14 +90,19 @@ pub enum Eviction {
 /// Value of the node's `Ready` condition, if it has one.
 #[must_use]
 pub fn reported_readiness(node: &Node) -> Option<&str> {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.find(|condition| condition.type_ == "Ready").map(|ready| ready.status.as_str())
+    NodeConditionType::Ready.find(node).map(|ready| ready.status.as_str())
 }
 
 /// Value of the node's `Ready` condition: `True`, `False` or `Unknown`, the last also when it is missing.
 #[must_use]
 pub fn readiness(node: &Node) -> &str {
-    reported_readiness(node).unwrap_or("Unknown")
+    reported_readiness(node).unwrap_or(ConditionStatus::Unknown.as_str())
+}
+
+/// Whether the node reports the condition `Ready` as `True`.
+#[must_use]
+pub fn is_ready(node: &Node) -> bool {
+    NodeConditionType::Ready.holds(node)
 }
 
 /// Whether the node has a `NoExecute` taint for being unreachable or not ready.
@@ -105,8 +115,7 @@ pub fn is_being_evicted(node: &Node) -> bool {
 /// The heartbeat of the node's `Ready` condition, by the kubelet's clock. Other conditions may come from other agents.
 #[must_use]
 pub fn posted(node: &Node) -> Option<Timestamp> {
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.find(|condition| condition.type_ == "Ready")?.last_heartbeat_time.as_ref().map(|time| time.0)
+    NodeConditionType::Ready.find(node)?.last_heartbeat_time.as_ref().map(|time| time.0)
 }
 
 /// [`reconcile_with`] for a caller without zone states.
@@ -124,14 +133,14 @@ pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
         actions.push(Action::Wake { after });
     } else if let Some(action) = mark_unknown(observed) {
         actions.push(action);
-        if readiness(node) == "True" {
+        if is_ready(node) {
             let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
             actions.push(Action::normal(node, "NodeNotReady", message));
         }
     }
     actions.extend(taint(observed, eviction));
 
-    if observed.next_readiness() == Some("Unknown") {
+    if observed.next_readiness() == Some(ConditionStatus::Unknown.as_str()) {
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod)) {
             actions.push(mark_not_ready(pod, observed.now));
             actions.push(Action::warning(&**pod, "NodeNotReady", "Node is not ready".to_owned()));
@@ -154,7 +163,7 @@ fn copy_labels(node: &Node) -> Option<Action> {
 }
 
 fn mark_unknown(observed: &Observed) -> Option<Action> {
-    if reported_readiness(&observed.node) == Some("Unknown") {
+    if reported_readiness(&observed.node) == Some(ConditionStatus::Unknown.as_str()) {
         return None;
     }
 
@@ -163,9 +172,9 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
     let conditions = copy.status.get_or_insert_default().conditions.get_or_insert_default();
     for kind in KUBELET_CONDITIONS {
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
-            Some(condition) if condition.status == "Unknown" => {}
+            Some(condition) if ConditionStatus::Unknown.is(&condition.status) => {}
             Some(condition) => {
-                condition.status = "Unknown".to_owned();
+                condition.status = ConditionStatus::Unknown.to_string();
                 condition.reason = Some("NodeStatusUnknown".to_owned());
                 condition.message = Some("Kubelet stopped posting node status.".to_owned());
                 condition.last_transition_time = Some(now.clone());
@@ -173,7 +182,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
             None => {
                 conditions.push(NodeCondition {
                     type_: kind.to_owned(),
-                    status: "Unknown".to_owned(),
+                    status: ConditionStatus::Unknown.to_string(),
                     reason: Some("NodeStatusNeverUpdated".to_owned()),
                     message: Some("Kubelet never posted node status.".to_owned()),
                     last_heartbeat_time: observed.node.metadata.creation_timestamp.clone(),
@@ -192,13 +201,13 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
     let present = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
     let holds = |kind: &str| {
         let conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
-        conditions.into_iter().any(|c| c.type_ == kind && c.status == "True")
+        conditions.into_iter().any(|c| c.type_ == kind && ConditionStatus::True.is(&c.status))
     };
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let executes = eviction == Eviction::Start || (eviction == Eviction::Hold && is_being_evicted(node));
     let readiness = observed.next_readiness();
-    let lost = readiness == Some("Unknown");
-    let unready = readiness == Some("False");
+    let lost = readiness == Some(ConditionStatus::Unknown.as_str());
+    let unready = readiness == Some(ConditionStatus::False.as_str());
 
     let mut wanted = vec![
         (UNREACHABLE, NO_SCHEDULE, lost),
@@ -241,8 +250,8 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
 fn mark_not_ready(pod: &Pod, now: Timestamp) -> Action {
     let mut conditions: Vec<PodCondition> =
         pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    for condition in conditions.iter_mut().filter(|condition| condition.type_ == "Ready") {
-        condition.status = "False".to_owned();
+    for condition in conditions.iter_mut().filter(|condition| PodConditionType::Ready.is(&condition.type_)) {
+        condition.status = ConditionStatus::False.to_string();
         condition.last_transition_time = Some(meta::wire_time(now));
     }
     patch_pod_status(pod, json!({ "conditions": conditions }))
@@ -290,7 +299,7 @@ pub fn evict_with(observed: &EvictionObserved, timer: Option<Duration>) -> Vec<A
     }
 
     // A kubelet would write its own reason again.
-    let target = pods::condition(pod, "DisruptionTarget").filter(|target| target.status == "True");
+    let target = PodConditionType::DisruptionTarget.find_true(pod);
     let reason = target.and_then(|target| target.reason.as_deref());
     let mut actions = Vec::new();
     if !matches!(reason, Some(EVICTION_REASON | "TerminationByKubelet")) {
@@ -330,7 +339,8 @@ pub fn time_to_eviction(observed: &EvictionObserved, timer: Option<Duration>) ->
 
 /// When the pod came to its node, rounded up: the API stores whole seconds.
 fn bound_at(pod: &Pod) -> Timestamp {
-    let scheduled = pods::condition(pod, "PodScheduled").and_then(|scheduled| scheduled.last_transition_time.as_ref());
+    let scheduled =
+        PodConditionType::PodScheduled.find(pod).and_then(|scheduled| scheduled.last_transition_time.as_ref());
     let created = meta::created(pod);
     meta::after_seconds(scheduled.map_or(created, |time| time.0.max(created)), 1)
 }
@@ -338,8 +348,8 @@ fn bound_at(pod: &Pod) -> Timestamp {
 /// The pod's conditions, with `DisruptionTarget` set.
 pub(crate) fn with_disruption(pod: &Pod, now: Timestamp, reason: &str, message: &str) -> Vec<PodCondition> {
     let new = PodCondition {
-        type_: "DisruptionTarget".to_owned(),
-        status: "True".to_owned(),
+        type_: PodConditionType::DisruptionTarget.to_string(),
+        status: ConditionStatus::True.to_string(),
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
         observed_generation: pod.metadata.generation,

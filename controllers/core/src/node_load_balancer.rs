@@ -21,7 +21,7 @@ use crate::{
     Action,
     cloud_manager::service::{ingress, is_target, wants_load_balancer},
     meta,
-    node::readiness,
+    node::is_ready,
 };
 
 /// The condition whose message lists the addresses that this controller wrote, or says why there are none.
@@ -53,7 +53,7 @@ impl Target {
         let of_type = |type_| listed.iter().filter(move |address| address.type_ == type_);
         let addresses = of_type("ExternalIP").chain(of_type("InternalIP"));
         let addresses = addresses.filter_map(|address| address.address.parse().ok()).collect();
-        Some(Self { name: meta::name(node).to_owned(), is_ready: readiness(node) == "True", addresses })
+        Some(Self { name: meta::name(node).to_owned(), is_ready: is_ready(node), addresses })
     }
 }
 

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
+use xebec_api::typed::enums::PodPhase;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Home;
@@ -64,11 +65,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 
 fn is_out_of_service(home: &Node) -> bool {
     let mut taints = home.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    node::readiness(home) != "True" && taints.any(|taint| taint.key == OUT_OF_SERVICE)
+    !node::is_ready(home) && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 fn is_evicted(pod: &Pod) -> bool {
-    pods::phase(pod) == "Failed" && pod.status.as_ref().and_then(|status| status.reason.as_deref()) == Some("Evicted")
+    PodPhase::of(pod) == Some(PodPhase::Failed)
+        && pod.status.as_ref().and_then(|status| status.reason.as_deref()) == Some("Evicted")
 }
 
 /// Removes terminated pods beyond a threshold, evicted ones first and then the oldest; 0 keeps all.

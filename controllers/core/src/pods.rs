@@ -11,6 +11,7 @@ use k8s_openapi::{
     api::core::v1::{Pod, PodCondition, PodTemplateSpec},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use xebec_api::typed::enums::{PodConditionType, PodPhase, is_sidecar};
 
 use crate::meta::{self, Object};
 
@@ -29,7 +30,7 @@ pub fn phase(pod: &Pod) -> &str {
 /// Whether all containers have ended for good.
 #[must_use]
 pub fn is_terminated(pod: &Pod) -> bool {
-    matches!(phase(pod), "Succeeded" | "Failed")
+    PodPhase::of(pod).is_some_and(PodPhase::is_terminal)
 }
 
 /// Whether the pod counts towards a workload's replicas: neither ended nor being deleted.
@@ -47,7 +48,7 @@ pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
 /// Whether condition `Ready` holds.
 #[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
-    condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+    PodConditionType::Ready.find_true(pod).is_some()
 }
 
 /// The node the pod is bound to, empty when it is not.
@@ -63,7 +64,7 @@ pub fn stays_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
     let status = pod.status.as_ref()?;
     let mut containers = status.container_statuses.iter().flatten();
     let has_run = containers.any(|container| container.container_id.as_ref().is_some_and(|id| !id.is_empty()));
-    if has_run || phase(pod) != "Failed" || status.reason.is_none() {
+    if has_run || PodPhase::of(pod) != Some(PodPhase::Failed) || status.reason.is_none() {
         return None;
     }
     meta::until(now, meta::after_seconds(meta::created(pod), AGE_SECONDS_MIN))
@@ -71,10 +72,7 @@ pub fn stays_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
 
 /// Since when the pod is ready.
 fn ready_since(pod: &Pod) -> Option<Timestamp> {
-    condition(pod, "Ready")
-        .filter(|ready| ready.status == "True")
-        .and_then(|ready| ready.last_transition_time.as_ref())
-        .map(|time| time.0)
+    PodConditionType::Ready.find_true(pod).and_then(|ready| ready.last_transition_time.as_ref()).map(|time| time.0)
 }
 
 /// Whether a pod has been ready for its `minReadySeconds`.
@@ -113,8 +111,7 @@ fn restarts(pod: &Pod) -> (i32, i32) {
     let regular = status.container_statuses.iter().flatten().map(|container| container.restart_count).max();
 
     let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    let sidecars: BTreeSet<&str> =
-        init.filter(|init| init.restart_policy.as_deref() == Some("Always")).map(|init| init.name.as_str()).collect();
+    let sidecars: BTreeSet<&str> = init.filter(|init| is_sidecar(init)).map(|init| init.name.as_str()).collect();
     let statuses = status.init_container_statuses.iter().flatten();
     let sidecar = statuses.filter(|init| sidecars.contains(init.name.as_str())).map(|init| init.restart_count).max();
     (regular.unwrap_or(0), sidecar.unwrap_or(0))
@@ -139,9 +136,9 @@ pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbou
 
     pods.sort_by_cached_key(|pod| {
         let pod = pod.as_ref();
-        let phase = match phase(pod) {
-            "Pending" => 0,
-            "Unknown" => 1,
+        let phase = match PodPhase::of(pod) {
+            Some(PodPhase::Pending) => 0,
+            Some(PodPhase::Unknown) => 1,
             _ => 2,
         };
         let cost: i64 = meta::annotation(pod, "controller.kubernetes.io/pod-deletion-cost")

@@ -8,7 +8,7 @@ use k8s_openapi::api::{
     storage::v1::VolumeAttributesClass,
 };
 use serde_json::json;
-use xebec_api::typed::volume::is_ephemeral_of;
+use xebec_api::typed::{enums::VolumePhase, volume::is_ephemeral_of};
 
 use crate::{
     action::Action,
@@ -55,8 +55,8 @@ pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Ac
 /// Keeps a volume for its claim.
 #[must_use]
 pub fn keep_volume(volume: &PersistentVolume) -> Option<Action> {
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-    keep(volume, VOLUME, || phase == Some("Bound"))
+    let phase = VolumePhase::of(volume);
+    keep(volume, VOLUME, || phase == Some(VolumePhase::Bound))
 }
 
 /// The VolumeAttributesClasses that a claim asks for, has, or is being modified to.

@@ -13,6 +13,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use serde::Serialize;
+use xebec_api::typed::enums::ConditionStatus;
 
 use crate::{
     Failure,
@@ -259,7 +260,7 @@ fn conditions<O: Replicating>(observed: &Observed<O>, active: i32) -> Option<Vec
         let prefix = if failure.reason == "FailedDelete" { "unable to delete pods: " } else { "" };
         conditions.push(ReplicaSetCondition {
             type_: "ReplicaFailure".to_owned(),
-            status: "True".to_owned(),
+            status: ConditionStatus::True.to_string(),
             reason: Some(failure.reason.to_owned()),
             message: Some(format!("{prefix}{}", failure.message)),
             last_transition_time: Some(meta::wire_time(observed.now)),

@@ -15,6 +15,7 @@ use k8s_openapi::api::{
     core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume},
 };
 use serde_json::json;
+use xebec_api::typed::enums::PodPhase;
 
 use crate::{
     Failure,
@@ -136,7 +137,9 @@ impl Plan<'_> {
     }
 
     fn is_healthy(&self, pod: &Pod) -> bool {
-        !meta::is_deleting(pod) && pods::phase(pod) == "Running" && self.availability(pod) == Availability::Available
+        !meta::is_deleting(pod)
+            && PodPhase::of(pod) == Some(PodPhase::Running)
+            && self.availability(pod) == Availability::Available
     }
 
     /// The lowest ordinal that a rolling update replaces. The partition counts from the first ordinal.
@@ -232,7 +235,7 @@ impl Plan<'_> {
 
         // A pod whose claim was deleted before it was scheduled would stay pending for ever.
         let name = meta::name(pod);
-        if pods::phase(pod) == "Pending" {
+        if PodPhase::of(pod) == Some(PodPhase::Pending) {
             batch.fill(self.missing_claims(name));
         }
 
@@ -384,7 +387,7 @@ impl Plan<'_> {
             }
 
             // As upstream, a terminating pod counts for as long as it is ready.
-            if pods::phase(pod) != "Running" || !pods::is_ready(pod) {
+            if PodPhase::of(pod) != Some(PodPhase::Running) || !pods::is_ready(pod) {
                 continue;
             }
             ready += 1;

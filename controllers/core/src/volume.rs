@@ -12,9 +12,12 @@ use k8s_openapi::api::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::json;
-use xebec_api::typed::volume::{BOUND_BY_CONTROLLER, CLASS_BETA, held_by, mismatch};
 pub use xebec_api::typed::volume::{
     SELECTED_NODE, class_of, fits, is_for, provisioner, reserve, smallest, waits_for_consumer,
+};
+use xebec_api::typed::{
+    enums::{ClaimPhase, ReclaimPolicy, VolumePhase},
+    volume::{BOUND_BY_CONTROLLER, CLASS_BETA, held_by, mismatch},
 };
 
 use crate::{action::Action, meta};
@@ -66,7 +69,7 @@ pub fn reconcile_claim(observed: &ClaimObserved) -> Vec<Action> {
             None => vec![Action::patch(&**volume, reserve(volume, claim))],
         },
         Some(_) => warn(claim, "FailedBinding", format!("volume {name:?} already bound to a different claim.")),
-        None if !name.is_empty() => set_phase(claim, "Pending"),
+        None if !name.is_empty() => set_phase(claim, ClaimPhase::Pending),
         None => find(observed),
     }
 }
@@ -109,7 +112,7 @@ pub fn hide_held_volumes(observed: &mut ClaimObserved, claims: &[Arc<PersistentV
 /// Whether a bound volume names no claim. It may become Available only if no claim [`is_bound_to`] it, by a live read.
 #[must_use]
 pub fn has_lost_its_claim_ref(volume: &PersistentVolume) -> bool {
-    is_unreserved(volume) && volume_phase(volume) == Some("Bound")
+    is_unreserved(volume) && VolumePhase::of(volume) == Some(VolumePhase::Bound)
 }
 
 /// Whether the binder has given the claim this volume.
@@ -175,7 +178,7 @@ fn find(observed: &ClaimObserved) -> Vec<Action> {
 /// Hands the claim to its provisioner, which watches for the annotation with its name.
 fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
     if meta::annotation(claim, PROVISIONER) == Some(provisioner) {
-        return set_phase(claim, "Pending");
+        return set_phase(claim, ClaimPhase::Pending);
     }
 
     let message = format!(
@@ -200,7 +203,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
     let named = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(meta::name(volume));
     if !named || meta::annotation(claim, BIND_COMPLETED).is_none() {
         // First, and at the version that was seen: the phase outlives a lost `claimRef`, and keeps other claims away.
-        actions.extend(set_volume_phase(volume, "Bound", None));
+        actions.extend(set_volume_phase(volume, VolumePhase::Bound, None));
 
         let mut annotations = json!({ BIND_COMPLETED: "yes" });
         if !named {
@@ -213,7 +216,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
     let has = volume.spec.clone().unwrap_or_default();
     let status = claim.status.clone().unwrap_or_default();
     let mut wanted = status.clone();
-    wanted.phase = Some("Bound".to_owned());
+    wanted.phase = Some(ClaimPhase::Bound.to_string());
     wanted.access_modes = has.access_modes;
     // Later it follows the file system, which grows after its volume.
     if status.phase != wanted.phase || status.capacity.is_none() {
@@ -228,7 +231,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
     if wanted != status {
         let mut body = json!({ "phase": "Bound", "accessModes": wanted.access_modes, "capacity": wanted.capacity });
         // Later it is the resizer's field.
-        if status.phase.as_deref() == Some("Pending") {
+        if ClaimPhase::of(claim) == Some(ClaimPhase::Pending) {
             body["currentVolumeAttributesClassName"] = json!(has.volume_attributes_class_name);
         }
         actions.push(Action::patch_status(claim, body));
@@ -248,7 +251,7 @@ fn awaits_resizer(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> O
 }
 
 fn lose(claim: &PersistentVolumeClaim, reason: &'static str, message: &str) -> Vec<Action> {
-    let mut actions = set_phase(claim, "Lost");
+    let mut actions = set_phase(claim, ClaimPhase::Lost);
     if !actions.is_empty() {
         actions.insert(0, Action::warning(claim, reason, message.to_owned()));
     }
@@ -256,20 +259,19 @@ fn lose(claim: &PersistentVolumeClaim, reason: &'static str, message: &str) -> V
 }
 
 fn wait(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
-    [Action::normal(claim, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
+    [Action::normal(claim, reason, message)].into_iter().chain(set_phase(claim, ClaimPhase::Pending)).collect()
 }
 
 fn warn(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
-    [Action::warning(claim, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
+    [Action::warning(claim, reason, message)].into_iter().chain(set_phase(claim, ClaimPhase::Pending)).collect()
 }
 
 /// Sets the phase of a claim without a volume, and clears what its status says of one.
-fn set_phase(claim: &PersistentVolumeClaim, phase: &str) -> Vec<Action> {
-    if claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some(phase) {
+fn set_phase(claim: &PersistentVolumeClaim, phase: ClaimPhase) -> Vec<Action> {
+    if ClaimPhase::of(claim) == Some(phase) {
         return Vec::new();
     }
-    let status =
-        json!({ "phase": phase, "accessModes": null, "capacity": null, "currentVolumeAttributesClassName": null });
+    let status = json!({ "phase": phase.as_str(), "accessModes": null, "capacity": null, "currentVolumeAttributesClassName": null });
     vec![Action::patch_status(claim, status)]
 }
 
@@ -288,35 +290,31 @@ pub fn reconcile_volume(observed: &VolumeObserved) -> Vec<Action> {
     let volume = &*observed.volume;
     let spec = volume.spec.clone().unwrap_or_default();
     if spec.claim_ref.as_ref().and_then(|reference| reference.uid.as_deref()).is_none_or(str::is_empty) {
-        return set_volume_phase(volume, "Available", None);
+        return set_volume_phase(volume, VolumePhase::Available, None);
     }
     let Some(claim) = observed.claim.as_deref().filter(|claim| is_for(volume, claim)) else {
         return release(volume, &spec);
     };
 
-    let is_disposable = meta::annotation(volume, PROVISIONED_BY).is_some()
-        && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
+    let is_disposable =
+        meta::annotation(volume, PROVISIONED_BY).is_some() && ReclaimPolicy::of(volume) == Some(ReclaimPolicy::Delete);
     match claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default() {
         "" => Vec::new(),
-        name if name == meta::name(volume) => set_volume_phase(volume, "Bound", None),
+        name if name == meta::name(volume) => set_volume_phase(volume, VolumePhase::Bound, None),
         // The claim has another volume, and its `volumeName` is immutable.
         _ if is_disposable => release(volume, &spec),
         _ => vec![unbind(volume)],
     }
 }
 
-fn volume_phase(volume: &PersistentVolume) -> Option<&str> {
-    volume.status.as_ref()?.phase.as_deref()
-}
-
 /// Writes at the version that was seen: a volume that got a new claim meanwhile must not become Released.
-fn set_volume_phase(volume: &PersistentVolume, phase: &str, message: Option<String>) -> Vec<Action> {
-    if volume_phase(volume) == Some(phase) {
+fn set_volume_phase(volume: &PersistentVolume, phase: VolumePhase, message: Option<String>) -> Vec<Action> {
+    if VolumePhase::of(volume) == Some(phase) {
         return Vec::new();
     }
     let mut updated = volume.clone();
     let status = updated.status.get_or_insert_default();
-    status.phase = Some(phase.to_owned());
+    status.phase = Some(phase.to_string());
     status.message = message;
     status.reason = None;
     vec![Action::update_status(&updated)]
@@ -332,13 +330,13 @@ fn unbind(volume: &PersistentVolume) -> Action {
 }
 
 fn release(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Vec<Action> {
-    if volume_phase(volume) == Some("Failed") {
+    if VolumePhase::of(volume) == Some(VolumePhase::Failed) {
         return Vec::new();
     }
     let Some((reason, message)) = cannot_reclaim(volume, spec) else {
-        return set_volume_phase(volume, "Released", None);
+        return set_volume_phase(volume, VolumePhase::Released, None);
     };
-    let mut actions = set_volume_phase(volume, "Failed", Some(message.clone()));
+    let mut actions = set_volume_phase(volume, VolumePhase::Failed, Some(message.clone()));
     actions.push(Action::warning(volume, reason, message));
     actions
 }
@@ -346,9 +344,13 @@ fn release(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Vec<Action
 /// Why the reclaim policy cannot be carried out: an Event's reason and message.
 fn cannot_reclaim(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Option<(&'static str, String)> {
     let has_deleter = meta::annotation(volume, PROVISIONED_BY).is_some() || spec.csi.is_some();
-    match spec.persistent_volume_reclaim_policy.as_deref() {
-        Some("Delete") if !has_deleter => Some(("VolumeFailedDelete", no_deleter_message(meta::name(volume), spec))),
-        Some("Recycle") => Some(("VolumeFailedRecycle", "No recycler plugin found for the volume!".to_owned())),
+    match ReclaimPolicy::of(volume) {
+        Some(ReclaimPolicy::Delete) if !has_deleter => {
+            Some(("VolumeFailedDelete", no_deleter_message(meta::name(volume), spec)))
+        }
+        Some(ReclaimPolicy::Recycle) => {
+            Some(("VolumeFailedRecycle", "No recycler plugin found for the volume!".to_owned()))
+        }
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PodSpec, Taint, Toleration};
 use std::collections::BTreeSet;
 use std::fmt;
-use xebec_api::typed::{selector, taint::is_tolerated};
+use xebec_api::typed::{enums::TaintEffect, selector, taint::is_tolerated};
 
 use crate::devices::{is_device_error, is_device_reason};
 use crate::pod::PodInfo;
@@ -146,7 +146,8 @@ pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec
         return vec![Reason::OtherNodeRequested];
     }
 
-    let repels = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
+    let repels =
+        |taint: &&Taint| matches!(TaintEffect::of(taint), Some(TaintEffect::NoSchedule | TaintEffect::NoExecute));
     if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !is_tolerated(taint, tolerations))
         && runs(TAINT_TOLERATION)
     {
@@ -186,10 +187,14 @@ pub(crate) fn node_affinity_accepts(spec: &PodSpec, node: &NodeInfo) -> bool {
 /// Whether no `NoSchedule` or `NoExecute` taint of the node repels the pod.
 pub(crate) fn taints_tolerated(spec: &PodSpec, node: &NodeInfo) -> bool {
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
-    node.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule").all(|taint| is_tolerated(taint, tolerations))
+    node.taints
+        .iter()
+        .filter(|taint| TaintEffect::of(taint) != Some(TaintEffect::PreferNoSchedule))
+        .all(|taint| is_tolerated(taint, tolerations))
 }
 
 fn tolerates_unschedulable(tolerations: &[Toleration]) -> bool {
-    let taint = Taint { key: UNSCHEDULABLE_TAINT.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
+    let taint =
+        Taint { key: UNSCHEDULABLE_TAINT.to_owned(), effect: TaintEffect::NoSchedule.to_string(), ..Taint::default() };
     is_tolerated(&taint, tolerations)
 }

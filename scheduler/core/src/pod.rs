@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, is_sidecar};
 
 use crate::resources::{Resources, held_requests, pod_requests, scored_requests};
 use crate::selector::{Labels, Selector};
@@ -148,8 +149,8 @@ impl PodInfo {
 
 fn is_preempted(status: &PodStatus) -> bool {
     status.conditions.iter().flatten().any(|condition| {
-        condition.type_ == "DisruptionTarget"
-            && condition.status == "True"
+        PodConditionType::DisruptionTarget.is(&condition.type_)
+            && ConditionStatus::True.is(&condition.status)
             && condition.reason.as_deref() == Some("PreemptionByScheduler")
     })
 }
@@ -199,7 +200,7 @@ fn terms(spec: &PodSpec, namespace: &str) -> (Terms, Terms, Terms) {
 
 fn ports(spec: &PodSpec) -> Vec<HostPort> {
     let sidecars = spec.init_containers.iter().flatten();
-    let sidecars = sidecars.filter(|container| container.restart_policy.as_deref() == Some("Always"));
+    let sidecars = sidecars.filter(|container| is_sidecar(container));
     let mut ports: Vec<_> = spec
         .containers
         .iter()

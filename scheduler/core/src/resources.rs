@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
+use xebec_api::typed::enums::is_sidecar;
 
 /// CPU a container without a request counts as when nodes are scored, in thousandths (upstream `DefaultMilliCPURequest`).
 const DEFAULT_MILLI_CPU: i64 = 100;
@@ -172,7 +173,7 @@ fn effective(spec: &PodSpec, requests: impl Fn(&Container) -> Resources) -> Reso
     let mut initializing = Resources::default();
     for container in spec.init_containers.iter().flatten() {
         let mut step = requests(container);
-        if container.restart_policy.as_deref() == Some("Always") {
+        if is_sidecar(container) {
             running.add(&step);
             sidecars.add(&step);
             continue;

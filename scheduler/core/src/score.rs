@@ -1,7 +1,7 @@
 //! The score plugins: which of the feasible nodes suits a pod best.
 
 use std::sync::Arc;
-use xebec_api::typed::taint::is_tolerated;
+use xebec_api::typed::{enums::TaintEffect, taint::is_tolerated};
 
 use crate::affinity::preferences;
 use crate::devices::PodClaims;
@@ -156,7 +156,7 @@ fn image_locality(snapshot: &Snapshot, node_count: usize, pod: &PodInfo, node: &
 /// How many `PreferNoSchedule` taints the pod does not tolerate.
 fn untolerated(pod: &PodInfo, node: &NodeInfo) -> i64 {
     let tolerations = pod.spec.tolerations.as_deref().unwrap_or_default();
-    let soft = node.taints.iter().filter(|taint| taint.effect == "PreferNoSchedule");
+    let soft = node.taints.iter().filter(|taint| TaintEffect::of(taint) == Some(TaintEffect::PreferNoSchedule));
     i64::try_from(soft.filter(|taint| !is_tolerated(taint, tolerations)).count()).unwrap_or(i64::MAX)
 }
 

@@ -4,6 +4,7 @@ use imbl::{HashMap, OrdMap};
 use k8s_openapi::api::core::v1::{Node, Pod, Service, Taint};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use xebec_api::typed::enums::PodPhase;
 
 use crate::budget::Budgets;
 use crate::devices::DeviceInventory;
@@ -220,10 +221,10 @@ impl Snapshot {
     /// Puts a pod on the node it is bound to (or takes it off, if it is finished or bound to none).
     pub fn set_pod(&mut self, pod: &Pod) {
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).filter(|node| !node.is_empty());
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        let is_finished = PodPhase::of(pod).is_some_and(PodPhase::is_terminal);
         match node {
             // A finished pod holds nothing (upstream's informer selects by phase).
-            Some(node) if !matches!(phase, Some("Succeeded" | "Failed")) => self.place(PodInfo::new(pod).into(), node),
+            Some(node) if !is_finished => self.place(PodInfo::new(pod).into(), node),
             _ => {
                 if let Some(uid) = &pod.metadata.uid {
                     self.remove_pod(uid);

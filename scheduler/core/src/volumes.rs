@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use xebec_api::typed::volume;
+use xebec_api::typed::{enums::ClaimPhase, volume};
 
 use crate::filter::Reason;
 use crate::pod::PodInfo;
@@ -87,7 +87,7 @@ impl Storage {
         for name in claim_names(pod) {
             let problem = match get(&name) {
                 None => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
-                Some(claim) if claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost")) => {
+                Some(claim) if ClaimPhase::of(claim) == Some(ClaimPhase::Lost) => {
                     let lost = volume_name(claim);
                     format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {lost:?}")
                 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec, MetricStatus, MetricTarget};
 use serde_json::{Value, json};
-use xebec_api::{Quantity, meta, quantity::Format};
+use xebec_api::{Quantity, meta, quantity::Format, typed::enums::PodPhase};
 
 use super::{Observed, number, ratio};
 use crate::pods;
@@ -141,6 +141,7 @@ fn of_total(observed: &Observed, target: &MetricTarget, total: f64, current: i32
     }
     let ratio =
         total / target.value.as_ref().and_then(|value| ratio::milli(&value.0)).ok_or("the target has no value")?;
-    let ready = observed.pods.iter().filter(|pod| pods::phase(pod) == "Running" && pods::is_ready(pod)).count();
+    let ready =
+        observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Running) && pods::is_ready(pod)).count();
     Ok((replicas(ratio, ratio * ready as f64), json!({ "value": printed(total) })))
 }

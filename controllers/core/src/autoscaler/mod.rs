@@ -18,7 +18,7 @@ use k8s_openapi::api::{
     core::v1::Pod,
 };
 use serde_json::{Value, json};
-use xebec_api::selector::LabelSelector;
+use xebec_api::{selector::LabelSelector, typed::enums::ConditionStatus};
 
 #[allow(deprecated)]
 pub use crate::deprecated::Past;
@@ -278,7 +278,7 @@ impl Plan<'_> {
 
     /// Sets a condition in place. Its time changes only if its value differs from the stored one.
     fn set(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
-        let value = if holds { "True" } else { "False" };
+        let value = ConditionStatus::from(holds).as_str();
         let stored = self.observed.autoscaler.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let since = stored
             .filter(|condition| condition.type_ == kind && condition.status == value)

@@ -7,10 +7,13 @@ use k8s_openapi::api::{
     autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler, MetricTarget},
     core::v1::{Container, Pod, ResourceRequirements},
 };
-use xebec_api::Quantity;
+use xebec_api::{
+    Quantity,
+    typed::enums::{ConditionStatus, PodConditionType, PodPhase, is_sidecar},
+};
 
 use super::{Observed, Unavailable};
-use crate::{meta, pods};
+use crate::meta;
 
 /// Fraction by which usage may differ from the target without scaling, unless `behavior` sets a `tolerance`.
 const TOLERANCE: f64 = 0.1;
@@ -62,7 +65,7 @@ pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str
         }
 
         match observed.usage.get(meta::uid(pod)).and_then(|containers| used(containers, resource, container)) {
-            _ if pods::phase(pod) == "Pending" => sample.starting.push(name),
+            _ if PodPhase::of(pod) == Some(PodPhase::Pending) => sample.starting.push(name),
             None => sample.missing.push(name),
             Some(_) if is_starting(pod, resource, observed.now) => sample.starting.push(name),
             Some(used) => {
@@ -79,7 +82,7 @@ pub(super) fn custom_sample(observed: &Observed, values: &BTreeMap<&str, f64>) -
     for pod in counted_pods(observed) {
         let name = meta::name(pod);
         match values.get(name) {
-            _ if pods::phase(pod) == "Pending" => sample.starting.push(name.to_owned()),
+            _ if PodPhase::of(pod) == Some(PodPhase::Pending) => sample.starting.push(name.to_owned()),
             Some(value) => drop(sample.ready.insert(name.to_owned(), *value)),
             None => sample.missing.push(name.to_owned()),
         }
@@ -88,7 +91,11 @@ pub(super) fn custom_sample(observed: &Observed, values: &BTreeMap<&str, f64>) -
 }
 
 fn counted_pods(observed: &Observed) -> impl Iterator<Item = &Pod> {
-    observed.pods.iter().map(AsRef::as_ref).filter(|pod| !meta::is_deleting(*pod) && pods::phase(pod) != "Failed")
+    observed
+        .pods
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|pod| !meta::is_deleting(*pod) && PodPhase::of(pod) != Some(PodPhase::Failed))
 }
 
 /// Whether the pod's usage may be that of its start.
@@ -97,10 +104,10 @@ fn is_starting(pod: &Pod, resource: &str, now: Timestamp) -> bool {
         return false;
     }
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-    let (Some(started), Some(ready)) = (started, pods::condition(pod, "Ready")) else { return true };
+    let (Some(started), Some(ready)) = (started, PodConditionType::Ready.find(pod)) else { return true };
 
     let changed = ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-    let is_unready = ready.status == "False";
+    let is_unready = ConditionStatus::False.is(&ready.status);
     if meta::after_seconds(started.0, CPU_SETTLES_SECONDS) > now {
         is_unready || meta::after_seconds(changed, SAMPLE_SECONDS) > now
     } else {
@@ -130,8 +137,7 @@ fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, Un
     };
 
     let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
-    let sidecars =
-        spec.init_containers.iter().flatten().filter(|init| init.restart_policy.as_deref() == Some("Always"));
+    let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
     let mut running = spec.containers.iter().chain(sidecars);
     match (container, of(&spec.resources)) {
         (Some(name), _) => {

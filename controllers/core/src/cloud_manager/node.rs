@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, NodeAddress, Taint};
 use serde_json::json;
+use xebec_api::typed::enums::TaintEffect;
 
-use crate::{Action, meta, node::readiness};
+use crate::{Action, meta, node::is_ready};
 
 /// Taint of a node that waits for its provider.
 pub const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
@@ -59,7 +60,7 @@ pub fn is_managed(node: &Node, provider: &str) -> bool {
 
 /// Brings a managed node in line with its instance, or with the lack of one.
 pub fn reconcile(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
-    let is_ready = readiness(node) == "True";
+    let is_ready = is_ready(node);
     let Some(instance) = instance else {
         // A node that still reports contradicts the cloud, and one without an ID may only be misnamed.
         if is_ready || provider_id(node).is_empty() {
@@ -86,7 +87,7 @@ pub fn reconcile(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
         taints(node).iter().filter(|taint| ![UNINITIALIZED, SHUTDOWN].contains(&&*taint.key)).cloned().collect();
     let is_shut_down = instance.is_stopped && !is_ready;
     if is_shut_down {
-        wanted.push(Taint { key: SHUTDOWN.into(), effect: "NoSchedule".into(), ..Taint::default() });
+        wanted.push(Taint { key: SHUTDOWN.into(), effect: TaintEffect::NoSchedule.to_string(), ..Taint::default() });
     }
 
     let mut actions = Vec::new();

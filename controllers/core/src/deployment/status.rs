@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentSpec, DeploymentStatus, ReplicaSet};
+use xebec_api::typed::enums::ConditionStatus;
 
 use super::{
     Observed,
@@ -207,7 +208,7 @@ impl Conditions {
         if self.has_moved(status) {
             let mut condition =
                 self.make(PROGRESSING, "True", "ReplicaSetUpdated", format!("{subject} is progressing."));
-            if let Some(current) = self.get(PROGRESSING).filter(|c| c.status == "True") {
+            if let Some(current) = self.get(PROGRESSING).filter(|c| ConditionStatus::True.is(&c.status)) {
                 condition.last_transition_time = current.last_transition_time.clone();
             }
             self.remove(PROGRESSING);
@@ -247,7 +248,7 @@ impl Conditions {
         let failure = sets
             .filter_map(|set| set.status.as_ref()?.conditions.as_ref())
             .flatten()
-            .find(|condition| condition.type_ == "ReplicaFailure" && condition.status == "True");
+            .find(|condition| condition.type_ == "ReplicaFailure" && ConditionStatus::True.is(&condition.status));
         match failure {
             None => self.remove("ReplicaFailure"),
             Some(failure) => self.set(DeploymentCondition {

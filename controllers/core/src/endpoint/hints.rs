@@ -30,8 +30,7 @@ pub fn is_topology_aware(service: &Service) -> bool {
 pub fn zone_capacity(node: &Node) -> Option<(Option<&str>, i64)> {
     let is_worker = CONTROL_PLANE_LABELS.iter().all(|key| meta::label(node, key).is_none());
     let cpu = node.status.as_ref().and_then(|status| status.allocatable.as_ref()?.get("cpu")?.0.parse().ok());
-    (is_worker && node::readiness(node) == "True")
-        .then(|| (meta::label(node, ZONE), cpu.map_or(0, Quantity::milli_value)))
+    (is_worker && node::is_ready(node)).then(|| (meta::label(node, ZONE), cpu.map_or(0, Quantity::milli_value)))
 }
 
 /// Sets the hints of a Service's endpoints of one address family. Only ready endpoints get any.

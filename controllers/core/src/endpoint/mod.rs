@@ -9,6 +9,7 @@ mod slice;
 use std::{collections::BTreeMap, net::IpAddr};
 
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServiceSpec};
+use xebec_api::typed::enums::is_sidecar;
 
 pub use hints::{ZONE, is_topology_aware, zone_capacity};
 pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_legacy};
@@ -69,8 +70,7 @@ fn ports(spec: &ServiceSpec, pod: &Pod) -> Vec<Port> {
 fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
     let spec = pod.spec.as_ref()?;
     // Restartable init containers serve too (KEP-753).
-    let sidecars =
-        spec.init_containers.iter().flatten().filter(|container| container.restart_policy.as_deref() == Some("Always"));
+    let sidecars = spec.init_containers.iter().flatten().filter(|container| is_sidecar(container));
     spec.containers
         .iter()
         .chain(sidecars)

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
 
 use super::{counts::PodCounts, is_tracked};
-use crate::{meta, pods};
+use crate::meta;
 
 /// The delay after the first failure; it doubles with each further one.
 const DELAY_SECONDS_MIN: i64 = 10;
@@ -32,7 +33,7 @@ impl Backoff {
         let mut failures: BTreeMap<String, Timestamp> = self.failures.drain(..).collect();
         // An excess pod loses its finalizer before it is deleted, and is no failure.
         for pod in counts.owned.iter().filter(|pod| is_tracked(pod) || !meta::is_deleting(&***pod)) {
-            if pods::phase(pod) == "Succeeded" {
+            if PodPhase::of(pod) == Some(PodPhase::Succeeded) {
                 self.last_success = self.last_success.max(Some(ended_at(pod)));
             } else if counts.has_failed(pod) {
                 failures.entry(meta::uid(&**pod).to_owned()).or_insert_with(|| ended_at(pod));
@@ -59,7 +60,7 @@ pub(super) fn delay(now: Timestamp, failed_at: Timestamp, earlier: usize) -> Opt
 /// When the pod's last container exited. Failing that: when it became unready, was deleted, or was created.
 pub(super) fn ended_at(pod: &Pod) -> Timestamp {
     let unready = || {
-        let ready = pods::condition(pod, "Ready").filter(|ready| ready.status == "False")?;
+        let ready = PodConditionType::Ready.find(pod).filter(|ready| ConditionStatus::False.is(&ready.status))?;
         Some(ready.last_transition_time.as_ref()?.0)
     };
     let deleted = || {

@@ -9,6 +9,7 @@ use k8s_openapi::api::{
     batch::v1::{Job, JobSpec, UncountedTerminatedPods},
     core::v1::Pod,
 };
+use xebec_api::typed::enums::PodPhase;
 
 use super::{
     INDEX,
@@ -110,7 +111,7 @@ impl<'a> PodCounts<'a> {
 
         // The API rejects an index that is in both sets.
         let index = self.index_of(pod).filter(|index| !self.is_finished(*index));
-        if pods::phase(pod) == "Succeeded" {
+        if PodPhase::of(pod) == Some(PodPhase::Succeeded) {
             self.tracked_succeeded += 1;
             self.completed.extend(index);
         } else if self.has_failed(pod) && self.verdict(pod) != PolicyAction::Ignore {
@@ -148,7 +149,7 @@ impl<'a> PodCounts<'a> {
         let releases_all = end.is_some() || meta::is_deleting(self.job);
         let owned = self.owned;
         for pod in owned.iter().filter(|pod| is_tracked(pod)) {
-            let succeeded = pods::phase(pod) == "Succeeded";
+            let succeeded = PodPhase::of(pod) == Some(PodPhase::Succeeded);
             let failed = !succeeded && (self.has_failed(pod) || end.is_some_and(|end| end.failed));
             let unreplaced = self.index_of(pod).and_then(|index| self.unreplaced.get(&index));
             let is_kept = unreplaced.is_some_and(|last| last.metadata.uid == pod.metadata.uid);
@@ -199,7 +200,7 @@ impl<'a> PodCounts<'a> {
     /// A deleted pod counts at once where it is replaced at once: it may never get to report its end.
     pub(super) fn has_failed(&self, pod: &Pod) -> bool {
         let gone = meta::is_deleting(pod) && !self.waits_for_ends();
-        pods::phase(pod) == "Failed" || gone && pods::phase(pod) != "Succeeded"
+        PodPhase::of(pod) == Some(PodPhase::Failed) || gone && PodPhase::of(pod) != Some(PodPhase::Succeeded)
     }
 
     pub(super) fn verdict(&self, pod: &Pod) -> PolicyAction {

@@ -6,6 +6,7 @@ use k8s_openapi::api::{
     batch::v1::{Job, JobCondition, JobStatus},
     core::v1::Pod,
 };
+use xebec_api::typed::enums::{ConditionStatus, PodPhase, RestartPolicy};
 
 use super::{
     Observed,
@@ -39,7 +40,7 @@ impl PodCounts<'_> {
     /// The outcome that an earlier reconcile recorded. Pods that terminated since then do not change it.
     fn decided(&self) -> Option<End> {
         let conditions = self.job.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        conditions.filter(|condition| condition.status == "True").find_map(|condition| {
+        conditions.filter(|condition| ConditionStatus::True.is(&condition.status)).find_map(|condition| {
             let failed = match condition.type_.as_str() {
                 "FailureTarget" => true,
                 "SuccessCriteriaMet" => false,
@@ -90,11 +91,12 @@ impl PodCounts<'_> {
     /// Containers that restart in place fail without their pod failing.
     fn restarted_too_often(&self, limit: i32) -> bool {
         let policy = self.spec.template.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
-        if policy != Some("OnFailure") {
+        if policy.and_then(RestartPolicy::parse) != Some(RestartPolicy::OnFailure) {
             return false;
         }
 
-        let running = self.owned.iter().filter(|pod| matches!(pods::phase(pod), "Pending" | "Running"));
+        let running =
+            self.owned.iter().filter(|pod| matches!(PodPhase::of(pod), Some(PodPhase::Pending | PodPhase::Running)));
         let statuses = running.filter_map(|pod| pod.status.as_ref());
         let containers = statuses.flat_map(|status| {
             status.container_statuses.iter().flatten().chain(status.init_container_statuses.iter().flatten())
@@ -188,7 +190,7 @@ impl PodCounts<'_> {
 
 fn is_suspended(status: Option<&JobStatus>) -> bool {
     let conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.into_iter().any(|condition| condition.type_ == SUSPENDED && condition.status == "True")
+    conditions.into_iter().any(|condition| condition.type_ == SUSPENDED && ConditionStatus::True.is(&condition.status))
 }
 
 /// The Events for the change from the current status to the next.

@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
 use super::{counts::PodCounts, delete, untrack};
 use crate::{action::Action, batch::Batch, meta, pods};
@@ -32,12 +33,12 @@ impl PodCounts<'_> {
 
 /// Upstream's `ActivePods` order. Unlike a ReplicaSet's, it compares exact times and ignores the deletion cost.
 fn progress(pod: &Pod) -> impl Ord + use<> {
-    let phase: u8 = match pods::phase(pod) {
-        "Running" => 2,
-        "Unknown" => 1,
+    let phase: u8 = match PodPhase::of(pod) {
+        Some(PodPhase::Running) => 2,
+        Some(PodPhase::Unknown) => 1,
         _ => 0,
     };
-    let ready = pods::condition(pod, "Ready").filter(|ready| ready.status == "True");
+    let ready = PodConditionType::Ready.find_true(pod);
     let ready_since = ready.map(|ready| ready.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0));
     let most =
         |list: &Option<Vec<ContainerStatus>>| list.iter().flatten().map(|one| one.restart_count).fold(0, i32::max);

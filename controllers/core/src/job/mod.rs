@@ -21,6 +21,7 @@ use k8s_openapi::api::{
     core::v1::Pod,
 };
 use serde_json::json;
+use xebec_api::typed::enums::ConditionStatus;
 
 pub(crate) use self::counts::INDEX_FAILURES;
 use crate::{
@@ -119,7 +120,9 @@ fn track_adopted(mut claimed: Claim<Pod>) -> Vec<Action> {
 #[must_use]
 pub fn ended(job: &Job) -> Option<&JobCondition> {
     let conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.into_iter().find(|c| matches!(c.type_.as_str(), "Complete" | "Failed") && c.status == "True")
+    conditions
+        .into_iter()
+        .find(|c| matches!(c.type_.as_str(), "Complete" | "Failed") && ConditionStatus::True.is(&c.status))
 }
 
 fn is_managed_elsewhere(job: &Job) -> bool {

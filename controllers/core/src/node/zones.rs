@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
-use super::readiness;
+use super::is_ready;
 use crate::meta;
 
 /// Fewer unhealthy nodes than this never count as a partial disruption, as upstream.
@@ -68,7 +68,7 @@ impl ZoneStates {
     pub fn new(nodes: &[(Arc<Node>, Timestamp)], grace: Duration, now: Timestamp) -> Self {
         let mut states = Self::default();
         for (node, heartbeat) in nodes.iter().filter(|(node, _)| meta::label(&**node, EXCLUDE_DISRUPTION).is_none()) {
-            let is_ready = readiness(node) == "True";
+            let is_ready = is_ready(node);
             let is_healthy = is_ready && now.duration_since(*heartbeat).unsigned_abs() < grace / 2;
             states.any_ready |= is_ready;
             let counts = states.zones.entry(zone(node)).or_default();

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Api, api::ObjectMeta};
 use tokio::time::Instant;
+use xebec_api::typed::enums::ConditionStatus;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, meta,
@@ -42,7 +43,7 @@ pub(crate) static LIFECYCLE: Controller = Controller {
             let lost = informers
                 .upgrade()
                 .and_then(|informers| informers.nodes.get(&key))
-                .is_some_and(|node| node::readiness(&node) == "Unknown");
+                .is_some_and(|node| ConditionStatus::Unknown.is(node::readiness(&node)));
             lost.then_some(key).into_iter().collect()
         });
     },

@@ -33,7 +33,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
             let relevant = |node: &Option<Arc<k8s_openapi::api::core::v1::Node>>| {
                 node.as_ref().map(|node| {
                     let taints = node.spec.as_ref().and_then(|spec| spec.taints.clone());
-                    (node.metadata.labels.clone(), taints, node::readiness(node) == "True")
+                    (node.metadata.labels.clone(), taints, node::is_ready(node))
                 })
             };
             let (Some(informers), true) = (informers.upgrade(), relevant(&change.old) != relevant(&change.new)) else {

@@ -2,7 +2,10 @@ use std::{sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
-use xebec_api::typed::volume::held_by;
+use xebec_api::typed::{
+    enums::{ClaimPhase, VolumePhase},
+    volume::held_by,
+};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, ephemeral_volume, meta, protection,
@@ -77,7 +80,7 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
 
         let named = claim_of(&volume);
         let mut claim = named.as_ref().and_then(|claim| informers.claims.get(claim));
-        let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
+        let is_released = VolumePhase::of(&volume) == Some(VolumePhase::Released);
         let is_cached = claim.as_ref().is_some_and(|claim| volume::is_for(&volume, claim));
         // A released volume's data may be deleted, so the API server must confirm that the claim is gone.
         if let Some(named) = named
@@ -111,9 +114,7 @@ pub(super) fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
 }
 
 fn pending(claims: &[Arc<PersistentVolumeClaim>]) -> Vec<ObjectKey> {
-    let unbound = |claim: &&Arc<PersistentVolumeClaim>| {
-        claim.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Bound")
-    };
+    let unbound = |claim: &&Arc<PersistentVolumeClaim>| ClaimPhase::of(claim) != Some(ClaimPhase::Bound);
     claims.iter().filter(unbound).map(|claim| ObjectKey::of(&**claim)).collect()
 }
 
