@@ -63,11 +63,13 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
     synced: synced!(deployments, replica_sets, pods),
     wake: |context, queue| {
         context.informers.deployments.feed(queue);
+
         let informers = Arc::downgrade(&context.informers);
         context.informers.replica_sets.feed_with(queue, move |set| {
             if let Some(owner) = owner_key(set, "Deployment") {
                 return vec![owner];
             }
+
             let Some(informers) = informers.upgrade() else { return Vec::new() };
             let here = informers.deployments.namespace(meta::namespace(set));
             let selects = |deployment: &Arc<k8s_openapi::api::apps::v1::Deployment>| {
@@ -76,6 +78,7 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
             };
             here.iter().filter(|d| selects(d)).map(|d| ObjectKey::of(&**d)).collect()
         });
+
         // `Recreate` waits for pods to end.
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
@@ -84,6 +87,7 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
             let (Some(set), Some(informers)) = (owner_key(&**pod, "ReplicaSet"), informers.upgrade()) else {
                 return;
             };
+
             let owner = informers.replica_sets.get(&set).and_then(|set| owner_key(&*set, "Deployment"));
             if let Some(owner) = owner {
                 queue.add(owner);
@@ -96,6 +100,7 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
         let Some(deployment) = informers.deployments.get(key) else { return Vec::new() };
         let replica_sets = informers.replica_sets.claimable_by(&*deployment);
         let pods = replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect();
+
         let observed = deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() };
         deployment::reconcile_among(&observed, |name| {
             let set = informers.replica_sets.get(&ObjectKey::new(&key.namespace, name));

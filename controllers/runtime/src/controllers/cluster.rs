@@ -111,8 +111,10 @@ pub(crate) static AGGREGATION: Controller = Controller {
         context.informers.cluster_roles.on_change(move |_| {
             let Some(informers) = informers.upgrade() else { return };
             let all = informers.cluster_roles.list();
-            let made = all.iter().filter(|role| role.aggregation_rule.is_some());
-            made.for_each(|role| queue.add(ObjectKey::of(&**role)));
+            let aggregated = all.iter().filter(|role| role.aggregation_rule.is_some());
+            for role in aggregated {
+                queue.add(ObjectKey::of(&**role));
+            }
         });
     },
     keys: |context| context.informers.cluster_roles.keys(),

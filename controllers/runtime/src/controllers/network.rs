@@ -40,18 +40,21 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(service) = informers.services.get(key) else { return Vec::new() };
+
         let mut pods = selected(informers, &service);
         // The pods of a deleted Node still say that they are ready.
         if service.spec.as_ref().is_none_or(|spec| spec.publish_not_ready_addresses != Some(true)) {
             let exists = |node: &str| informers.nodes.get(&ObjectKey::cluster(node)).is_some();
             pods.retain(|pod| exists(pods::node_name(pod)));
         }
+
         let nodes = if endpoint::is_topology_aware(&service) {
             informers.nodes.list()
         } else {
             pods.iter().filter_map(|pod| informers.nodes.get(&ObjectKey::cluster(pods::node_name(pod)))).collect()
         };
         let nodes = nodes.into_iter().map(|node| (meta::name(&*node).to_owned(), node)).collect();
+
         let slices = informers.slices_by(key, endpoint::MANAGER);
         endpoint::reconcile(&endpoint::Observed { service, pods, slices, nodes })
     }),

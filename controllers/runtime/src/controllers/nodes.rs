@@ -271,6 +271,7 @@ pub(crate) static TTL: Controller = Controller {
     synced: synced!(nodes),
     wake: |context, queue| {
         context.informers.nodes.feed(queue);
+
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
@@ -278,7 +279,9 @@ pub(crate) static TTL: Controller = Controller {
             let after = informers.nodes.len();
             let before = (after + usize::from(change.old.is_some())).saturating_sub(usize::from(change.new.is_some()));
             if node_ttl::crosses_boundary(before, after) {
-                informers.nodes.keys().into_iter().for_each(|key| queue.add(key));
+                for key in informers.nodes.keys() {
+                    queue.add(key);
+                }
             }
         });
     },

@@ -45,27 +45,34 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         let informers = &context.informers;
         informers.network_policies.feed(queue);
         informers.resolved_policies.feed_with(queue, source);
+
         let weak = Arc::downgrade(informers);
         informers
             .namespaces
             .feed_with(queue, move |_| weak.upgrade().map(|informers| concerned(&informers, "")).unwrap_or_default());
+
         let weak = Arc::downgrade(informers);
         informers.services.feed_with(queue, move |service| {
-            weak.upgrade()
-                .filter(|_| ObjectKey::of(service) == dns_key())
-                .map(|informers| informers.network_policies.keys())
-                .unwrap_or_default()
+            if ObjectKey::of(service) != dns_key() {
+                return Vec::new();
+            }
+            weak.upgrade().map(|informers| informers.network_policies.keys()).unwrap_or_default()
         });
-        let (weak, queue) = (Arc::downgrade(informers), queue.clone());
+
+        let weak = Arc::downgrade(informers);
+        let queue = queue.clone();
         informers.pods.on_change(move |change| {
             let Some(informers) = weak.upgrade().filter(|informers| !informers.network_policies.is_empty()) else {
                 return;
             };
+
             let as_peer = |pod: &Option<Arc<Pod>>| {
                 pod.as_ref().map(|pod| (addresses(pod), pod.metadata.labels.clone())).filter(|(ips, _)| !ips.is_empty())
             };
             if as_peer(&change.old) != as_peer(&change.new) {
-                concerned(&informers, &change.key.namespace).into_iter().for_each(|key| queue.add(key));
+                for key in concerned(&informers, &change.key.namespace) {
+                    queue.add(key);
+                }
             }
         });
     },
@@ -85,6 +92,7 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         if informers.namespaces.get(&ObjectKey::cluster(xebec_api::typed::network_policy::NAMESPACE)).is_none() {
             return Vec::new();
         }
+
         let pods_with = |namespace: &str, labels: Option<&_>| informers.pods_with(namespace, labels);
         let cluster = Cluster {
             namespaces: informers.namespaces.list(),
@@ -107,8 +115,10 @@ pub(crate) static DNS_SERVICE: Controller = Controller {
     },
     keys: |_| vec![dns_key()],
     decide: Decide::Cached(|context, key, _| {
-        let missing = context.settings.cluster_dns.filter(|_| context.informers.services.get(key).is_none());
-        missing.map(dns_service::create).into_iter().collect()
+        if context.informers.services.get(key).is_some() {
+            return Vec::new();
+        }
+        context.settings.cluster_dns.map(dns_service::create).into_iter().collect()
     }),
     concurrent: false,
 };

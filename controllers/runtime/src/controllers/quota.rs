@@ -34,21 +34,25 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
             .informers
             .quotas
             .feed_with(queue, |quota| if quota::is_outdated(quota) { vec![ObjectKey::of(quota)] } else { Vec::new() });
+
         // Admission only increases usage, so whatever decreases it must enqueue the quota.
         let informers = Arc::downgrade(&context.informers);
         let quotas = queue.clone();
         context.garbage.on_gone(move |namespace| {
-            informers.upgrade().iter().for_each(|informers| wake_namespace(informers, &quotas, namespace));
+            if let Some(informers) = informers.upgrade() {
+                wake_namespace(&informers, &quotas, namespace);
+            }
         });
+
         let informers = Arc::downgrade(&context.informers);
         let quotas = queue.clone();
         context.garbage.on_listed(move || {
-            informers
-                .upgrade()
-                .iter()
-                .flat_map(|informers| informers.quotas.keys())
-                .for_each(|quota| quotas.add(quota));
+            let Some(informers) = informers.upgrade() else { return };
+            for quota in informers.quotas.keys() {
+                quotas.add(quota);
+            }
         });
+
         wake_by(context, queue, |informers| &informers.pods, quota::may_use_less);
         wake_by(context, queue, |informers| &informers.services, |old, new| old.spec != new.spec);
         wake_by(

@@ -26,6 +26,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
             |informers| &informers.daemon_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
+
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
@@ -36,10 +37,14 @@ pub(crate) static DAEMON_SET: Controller = Controller {
                     (node.metadata.labels.clone(), taints, node::is_ready(node))
                 })
             };
-            let (Some(informers), true) = (informers.upgrade(), relevant(&change.old) != relevant(&change.new)) else {
+            if relevant(&change.old) == relevant(&change.new) {
                 return;
-            };
-            informers.daemon_sets.keys().into_iter().for_each(|key| queue.add(key));
+            }
+
+            let Some(informers) = informers.upgrade() else { return };
+            for key in informers.daemon_sets.keys() {
+                queue.add(key);
+            }
         });
     },
     keys: |context| context.informers.daemon_sets.keys(),
@@ -80,6 +85,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
             |informers| &informers.stateful_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
+
         // A deleted claim is created again, and a missing pod may wait for a claim to go or to lose its owner.
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
@@ -164,12 +170,15 @@ pub(crate) static JOB_TRACKING: Controller = Controller {
             .informers
             .pods
             .feed_with(queue, |pod| job::is_tracked(pod).then(|| ObjectKey::of(pod)).into_iter().collect());
+
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.jobs.on_change(move |change| {
             let (Some(old), Some(informers)) = (&change.old, informers.upgrade()) else { return };
             if change.new.as_ref().is_none_or(|new| meta::uid(&**new) != meta::uid(&**old)) {
-                informers.pods.controlled_by(&**old).iter().for_each(|pod| queue.add(ObjectKey::of(&**pod)));
+                for pod in informers.pods.controlled_by(&**old) {
+                    queue.add(ObjectKey::of(&*pod));
+                }
             }
         });
     },

@@ -36,15 +36,18 @@ pub(crate) static ATTACH_DETACH: Controller = Controller {
         informers.nodes.feed_with(queue, |node| {
             if attach_detach::is_managed(node) || has_volumes(node) { vec![ObjectKey::of(node)] } else { Vec::new() }
         });
+
         let weak = Arc::downgrade(informers);
         informers.volumes.feed_with(queue, move |volume| {
             weak.upgrade().map(|informers| users_of(&informers, volume)).unwrap_or_default()
         });
+
         let weak = Arc::downgrade(informers);
         informers.claims.feed_with(queue, move |claim| {
             let pods = weak.upgrade().map(|informers| informers.pods.indexed(CLAIM, &ObjectKey::of(claim).to_string()));
             pods.iter().flatten().flat_map(|pod| node_key(pod)).collect()
         });
+
         let weak = Arc::downgrade(informers);
         // Also the nodes that wait for the volume to be detached elsewhere.
         informers.attachments.feed_with(queue, move |attachment| {
@@ -56,6 +59,7 @@ pub(crate) static ATTACH_DETACH: Controller = Controller {
             });
             users.into_iter().flatten().chain([ObjectKey::cluster(&attachment.spec.node_name)]).collect()
         });
+
         let weak = Arc::downgrade(informers);
         informers
             .csi_drivers

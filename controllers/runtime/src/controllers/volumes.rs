@@ -42,6 +42,7 @@ pub(crate) static BINDER: Controller = Controller {
             }
             keys
         });
+
         let informers = Arc::downgrade(&context.informers);
         context.informers.volumes.feed_with(queue, move |volume| {
             let mut keys = vec![ObjectKey::of(volume)];
@@ -56,6 +57,7 @@ pub(crate) static BINDER: Controller = Controller {
             }
             keys
         });
+
         let informers = Arc::downgrade(&context.informers);
         context.informers.classes.feed_with(queue, move |_| {
             informers.upgrade().iter().flat_map(|informers| pending(&informers.claims.list())).collect()
