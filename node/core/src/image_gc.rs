@@ -20,7 +20,7 @@ pub struct Policy {
 pub struct Unused {
     /// Its identity in the runtime.
     pub id: String,
-    /// Its size.
+    /// The space that removing it is assumed to free.
     pub size_bytes: u64,
     /// When the agent first saw it.
     pub since: Timestamp,

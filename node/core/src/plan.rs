@@ -1,4 +1,4 @@
-//! What to do next for one pod: `plan(desired, actual, knowledge) -> actions`.
+//! What to do next for one pod: `plan(desired, actual, worker_state) -> actions`.
 //!
 //! A plan holds only what can be done now, in order; after it is done the pod is observed again and planned again. The
 //! same function serves a new pod, a running one, an agent that restarted, and a pod on its way out, so there is one
@@ -52,7 +52,7 @@ pub struct Desired<'a> {
     pub pod: &'a Pod,
     /// Where it is headed; see [`intent`].
     pub intent: Intent,
-    /// The time.
+    /// Passed in, so that planning reads no clock.
     pub now: Timestamp,
 }
 
@@ -278,18 +278,23 @@ fn has_lost_its_only_sandbox(pod: &Pod, actual: &Actual) -> bool {
 }
 
 /// [`plan_after`] a history in which each sandbox that is not ready was stopped.
-pub fn plan(desired: &Desired<'_>, actual: &Actual, knowledge: &WorkerState) -> Vec<Action> {
+pub fn plan(desired: &Desired<'_>, actual: &Actual, worker_state: &WorkerState) -> Vec<Action> {
     let stopped_sandboxes = actual.sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
-    plan_after(&History { stopped_sandboxes, ..History::default() }, desired, actual, knowledge)
+    plan_after(&History { stopped_sandboxes, ..History::default() }, desired, actual, worker_state)
 }
 
 /// What to do next; empty when the pod is as desired.
-pub fn plan_after(history: &History, desired: &Desired<'_>, actual: &Actual, knowledge: &WorkerState) -> Vec<Action> {
+pub fn plan_after(
+    history: &History,
+    desired: &Desired<'_>,
+    actual: &Actual,
+    worker_state: &WorkerState,
+) -> Vec<Action> {
     if let Intent::Terminate { grace_seconds, cause } = desired.intent {
         return terminate(history, desired.pod, actual, grace_seconds, cause);
     }
     let mut actions = match usable_sandbox(desired.pod, actual) {
-        Some(sandbox) => Run { history, desired, actual, knowledge, sandbox, actions: Vec::new() }.plan(),
+        Some(sandbox) => Run { history, desired, actual, worker_state, sandbox, actions: Vec::new() }.plan(),
         None => renew_sandbox(history, desired.pod, actual),
     };
     actions.extend(deadline(desired.pod).map(Action::WakeAt));
@@ -355,7 +360,7 @@ struct Run<'a> {
     history: &'a History,
     desired: &'a Desired<'a>,
     actual: &'a Actual,
-    knowledge: &'a WorkerState,
+    worker_state: &'a WorkerState,
     sandbox: &'a Sandbox,
     actions: Vec<Action>,
 }
@@ -419,7 +424,7 @@ impl Run<'_> {
         self.keep_running(spec);
         let started = self
             .current(&spec.name)
-            .is_some_and(|found| found.state == State::Running && self.knowledge.started(spec, &found.id));
+            .is_some_and(|found| found.state == State::Running && self.worker_state.started(spec, &found.id));
         if started { Gate::Open } else { Gate::Closed }
     }
 
@@ -444,7 +449,9 @@ impl Run<'_> {
                 let id = newest.id.clone();
                 let count = newest.restart_count;
                 // Some runtimes leave a container whose start failed in this state.
-                if let Some((until, _)) = self.knowledge.backoff.wait(&spec.name, newest.created_at, self.desired.now) {
+                if let Some((until, _)) =
+                    self.worker_state.backoff.wait(&spec.name, newest.created_at, self.desired.now)
+                {
                     return self.actions.push(Action::WakeAt(until));
                 }
 
@@ -456,7 +463,7 @@ impl Run<'_> {
                 // A new sandbox is initialized again.
                 if self.history.restarts(pod, spec, newest) || (!here && pod::runs_to_completion(pod, spec)) {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
-                    let backs_off = !self.knowledge.is_outdated(spec, newest);
+                    let backs_off = !self.worker_state.is_outdated(spec, newest);
                     self.start(spec, newest.restart_count.saturating_add(1), backs_off.then_some(ended_at));
                 }
             }
@@ -465,13 +472,13 @@ impl Run<'_> {
 
     fn check_running(&mut self, spec: &Spec, found: &Container) {
         let pod = self.desired.pod;
-        if let Some(kind) = self.knowledge.failed_probe(&found.id) {
+        if let Some(kind) = self.worker_state.failed_probe(&found.id) {
             let own = kind.of(spec).and_then(|probe| probe.termination_grace_period_seconds);
             self.actions.push(kill(found, own.unwrap_or_else(|| pod::grace_seconds(pod)), KillReason::Probe(kind)));
         } else if !found.hash.is_empty() && found.hash != container_hash(spec) {
             self.actions.push(kill(found, pod::grace_seconds(pod), KillReason::SpecChanged));
-        } else if self.knowledge.resize_refused.is_none() {
-            match resize::step(spec, found, self.knowledge) {
+        } else if self.worker_state.resize_refused.is_none() {
+            match resize::step(spec, found, self.worker_state) {
                 resize::Step::Keep => {}
                 resize::Step::Update => {
                     self.actions.push(Action::ResizeContainer { id: found.id.clone(), name: found.name.clone() });
@@ -485,7 +492,7 @@ impl Run<'_> {
 
     fn start(&mut self, spec: &Spec, restart_count: u32, ended_at: Option<Timestamp>) {
         if let Some(ended_at) = ended_at
-            && let Some((until, _)) = self.knowledge.backoff.wait(&spec.name, ended_at, self.desired.now)
+            && let Some((until, _)) = self.worker_state.backoff.wait(&spec.name, ended_at, self.desired.now)
         {
             return self.actions.push(Action::WakeAt(until));
         }

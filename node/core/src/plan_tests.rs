@@ -67,13 +67,13 @@ fn check_knowing(
     pod: &Pod,
     sandboxes: &[Sandbox],
     containers: &[Container],
-    knowledge: &WorkerState,
+    worker_state: &WorkerState,
     expected: &[&str],
 ) {
     let actual = Actual::new(sandboxes.to_vec(), containers.to_vec());
     let now = at(NOW);
     let desired = Desired { pod, intent: intent(pod, &actual, now), now };
-    let found: Vec<String> = plan(&desired, &actual, knowledge).iter().map(short).collect();
+    let found: Vec<String> = plan(&desired, &actual, worker_state).iter().map(short).collect();
     assert_eq!(found, expected);
 }
 
@@ -119,10 +119,10 @@ fn restart_policies_decide_about_ended_containers() {
 #[test]
 fn a_crashing_container_waits_for_its_back_off() {
     let pod = two_containers("Always");
-    let mut knowledge = WorkerState::default();
-    knowledge.backoff.next("a", at(NOW - 5));
+    let mut worker_state = WorkerState::default();
+    worker_state.backoff.next("a", at(NOW - 5));
     let found = [container("a", 0, 1, State::Exited, 1), container("b", 0, 0, State::Running, 0)];
-    check_knowing(&pod, &[sandbox(0, true)], &found, &knowledge, &["wake 1009"]);
+    check_knowing(&pod, &[sandbox(0, true)], &found, &worker_state, &["wake 1009"]);
 }
 
 #[test]
@@ -144,11 +144,11 @@ fn init_containers_run_one_after_the_other_and_sidecars_gate_by_their_startup() 
     check(&pod, &boxes, &found, &["start s0"]);
     found.push(container("s", 0, 0, State::Running, 0));
     check(&pod, &boxes, &found, &[]);
-    let mut knowledge = WorkerState::default();
-    knowledge.verdicts.insert(("s0".into(), Kind::Startup), true);
-    check_knowing(&pod, &boxes, &found, &knowledge, &["start j0"]);
+    let mut worker_state = WorkerState::default();
+    worker_state.verdicts.insert(("s0".into(), Kind::Startup), true);
+    check_knowing(&pod, &boxes, &found, &worker_state, &["start j0"]);
     found.push(container("j", 0, 0, State::Exited, 0));
-    check_knowing(&pod, &boxes, &found, &knowledge, &["start m0"]);
+    check_knowing(&pod, &boxes, &found, &worker_state, &["start m0"]);
     // Once a main container exists, init containers are over, and a dead sidecar comes back by itself.
     let later = [container("m", 0, 0, State::Running, 0), container("s", 0, 0, State::Exited, 1)];
     check(&pod, &boxes, &later, &["start s1 again"]);
@@ -165,11 +165,11 @@ fn a_failed_init_container_ends_a_pod_that_never_restarts() {
 
 #[test]
 fn probes_and_changed_images_kill() {
-    let mut knowledge = WorkerState::default();
-    knowledge.verdicts.insert(("a0".into(), Kind::Liveness), false);
+    let mut worker_state = WorkerState::default();
+    worker_state.verdicts.insert(("a0".into(), Kind::Liveness), false);
     let found = [container("a", 0, 0, State::Running, 0), container("b", 0, 0, State::Running, 0)];
     let pod = two_containers("Always");
-    check_knowing(&pod, &[sandbox(0, true)], &found, &knowledge, &["kill a0 30s Probe(Liveness)"]);
+    check_knowing(&pod, &[sandbox(0, true)], &found, &worker_state, &["kill a0 30s Probe(Liveness)"]);
     let mut changed = pod.clone();
     changed.spec.as_mut().unwrap().containers[1].image = Some("j".into());
     check(&changed, &[sandbox(0, true)], &found, &["kill b0 30s SpecChanged"]);
@@ -274,10 +274,10 @@ fn a_regular_container_that_always_restarts_is_no_sidecar() {
 #[test]
 fn new_resources_end_the_back_off() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "i", "resources": {"limits": {"memory": "1Gi"}}}]}));
-    let mut knowledge = WorkerState::default();
-    knowledge.backoff.next("a", at(NOW - 5));
+    let mut worker_state = WorkerState::default();
+    worker_state.backoff.next("a", at(NOW - 5));
     let killed = Container { resources: "{}".into(), ..container("a", 0, 1, State::Exited, 137) };
-    check_knowing(&pod, &[sandbox(0, true)], &[killed], &knowledge, &["start a2"]);
+    check_knowing(&pod, &[sandbox(0, true)], &[killed], &worker_state, &["start a2"]);
 }
 
 #[test]

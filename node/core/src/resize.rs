@@ -20,8 +20,8 @@ pub fn text(spec: &Spec) -> String {
 }
 
 /// The resources that a container runs with; `None` if its annotation is missing.
-pub fn current(found: &Container, knowledge: &WorkerState) -> Option<ResourceRequirements> {
-    let text = knowledge.resized.get(&found.id).unwrap_or(&found.resources);
+pub fn current(found: &Container, worker_state: &WorkerState) -> Option<ResourceRequirements> {
+    let text = worker_state.resized.get(&found.id).unwrap_or(&found.resources);
     serde_json::from_str(text).ok()
 }
 
@@ -37,8 +37,8 @@ pub enum Step {
 }
 
 /// The step for one container.
-pub fn step(spec: &Spec, found: &Container, knowledge: &WorkerState) -> Step {
-    let Some(has) = current(found, knowledge) else { return Step::Keep };
+pub fn step(spec: &Spec, found: &Container, worker_state: &WorkerState) -> Step {
+    let Some(has) = current(found, worker_state) else { return Step::Keep };
     let wanted = spec.resources.clone().unwrap_or_default();
 
     let amounts = |resources: &ResourceRequirements, name: &str| {
@@ -59,18 +59,18 @@ pub fn step(spec: &Spec, found: &Container, knowledge: &WorkerState) -> Step {
 }
 
 /// Whether any running container of a pod is to get other resources.
-pub fn is_due(pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> bool {
+pub fn is_due(pod: &Pod, actual: &Actual, worker_state: &WorkerState) -> bool {
     let specs = pod::long_running_containers(pod);
     let mut running = specs.filter_map(|spec| Some((spec, actual.newest(&spec.name)?)));
-    running.any(|(spec, found)| found.state == State::Running && step(spec, found, knowledge) != Step::Keep)
+    running.any(|(spec, found)| found.state == State::Running && step(spec, found, worker_state) != Step::Keep)
 }
 
 /// The pod with the resources that its running containers have now, where its spec may ask for others.
-pub fn as_running(pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> Pod {
+pub fn as_running(pod: &Pod, actual: &Actual, worker_state: &WorkerState) -> Pod {
     let mut spec = pod::spec(pod).clone();
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
         let running = actual.newest(&container.name).filter(|found| found.state == State::Running);
-        if let Some(resources) = running.and_then(|found| current(found, knowledge)) {
+        if let Some(resources) = running.and_then(|found| current(found, worker_state)) {
             container.resources = Some(resources);
         }
     }
@@ -204,17 +204,17 @@ mod tests {
             image_id: String::new(),
         };
         let careful = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
-        let mut knowledge = WorkerState::default();
+        let mut worker_state = WorkerState::default();
         let check = |cpu: &str, memory: &str, expected: Step| {
-            assert_eq!(step(&spec(cpu, memory, careful.clone()), &made, &knowledge), expected, "{cpu} {memory}");
+            assert_eq!(step(&spec(cpu, memory, careful.clone()), &made, &worker_state), expected, "{cpu} {memory}");
         };
         check("1", "1Gi", Step::Keep);
         check("2", "1Gi", Step::Update);
         check("2", "2Gi", Step::Restart);
-        knowledge.resized.insert("1".into(), text(&spec("2", "1Gi", json!([]))));
-        assert_eq!(step(&spec("2", "1Gi", json!([])), &made, &knowledge), Step::Keep);
+        worker_state.resized.insert("1".into(), text(&spec("2", "1Gi", json!([]))));
+        assert_eq!(step(&spec("2", "1Gi", json!([])), &made, &worker_state), Step::Keep);
         let unknown = Container { id: "2".into(), resources: String::new(), ..made };
-        assert_eq!(step(&spec("2", "1Gi", json!([])), &unknown, &knowledge), Step::Keep);
+        assert_eq!(step(&spec("2", "1Gi", json!([])), &unknown, &worker_state), Step::Keep);
     }
 
     #[test]

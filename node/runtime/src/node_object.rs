@@ -54,17 +54,17 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized=true
 /// What a Node is registered with.
 #[derive(Clone)]
 pub struct NodeConfig {
-    /// Its name.
+    /// Also the name of its Lease.
     pub name: String,
-    /// Its address.
+    /// The primary `InternalIP`.
     pub ip: IpAddr,
     /// Its address of the other family.
     pub secondary_ip: Option<IpAddr>,
-    /// Its labels.
+    /// Applied at every start of the agent.
     pub labels: Vec<(String, String)>,
-    /// Its taints.
+    /// Applied only when the Node is created.
     pub taints: Vec<Taint>,
-    /// Its resources.
+    /// Capacity and allocatable resources.
     pub machine: Machine,
     /// Where the kubelet listens.
     pub port: u16,

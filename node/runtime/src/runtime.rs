@@ -52,7 +52,7 @@ pub struct Fingerprint {
 /// An image in the runtime.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageInfo {
-    /// Its identity.
+    /// The runtime's image ID, which all names of the image share.
     pub id: String,
     /// Names and digests it goes by.
     pub names: Vec<String>,
@@ -213,7 +213,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError>;
     /// Removes a sandbox.
     async fn remove_sandbox(&self, id: &str) -> Result<(), RuntimeError>;
-    /// Makes a container.
+    /// Creates a container without starting it, and returns its ID.
     async fn create_container(
         &self,
         sandbox_id: &str,
@@ -222,7 +222,7 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> Result<String, RuntimeError>;
     /// Starts a container.
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError>;
-    /// Stops a container.
+    /// Sends the stop signal, and SIGKILL after `grace`.
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), RuntimeError>;
     /// Gives a running container other resources.
     async fn update_container(&self, id: &str, resources: cri::LinuxContainerResources) -> Result<(), RuntimeError>;
@@ -244,7 +244,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn remove_image(&self, id: &str) -> Result<(), RuntimeError>;
     /// A directory of the file system that images lie on, if they lie on any.
     async fn image_dir(&self) -> Result<Option<PathBuf>, RuntimeError>;
-    /// What containers use.
+    /// The CPU time and memory of running containers.
     async fn usage(&self) -> Result<Vec<Usage>, RuntimeError>;
     /// The detailed usage of running containers: at least those of the pod with this UID, or all.
     async fn container_stats(&self, _pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {

@@ -34,9 +34,9 @@ pub struct Availability {
 /// A threshold that calls for an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    /// Its signal.
+    /// The signal that is under its threshold.
     pub signal: Signal,
-    /// Its amount.
+    /// In bytes, inodes or processes, also if it was configured as a percentage.
     pub threshold: u64,
     /// What is free.
     pub available: u64,

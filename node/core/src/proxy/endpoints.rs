@@ -23,9 +23,9 @@ const UNPROXIED_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name",
 /// An address and port to send to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint<A = Ipv4Addr> {
-    /// The address.
+    /// The endpoint's first address; any others are ignored, as upstream.
     pub address: A,
-    /// The port.
+    /// The target port, not the Service's.
     pub port: u16,
 }
 

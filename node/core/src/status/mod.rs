@@ -45,11 +45,11 @@ pub struct Inputs<'a> {
     pub intent: Intent,
     /// The actual state.
     pub actual: &'a Actual,
-    /// What the agent knows.
+    /// Probe results, back-offs and waiting reasons, which the runtime does not have.
     pub knowledge: &'a WorkerState,
-    /// The host.
+    /// The node's address and its runtime's name.
     pub host: &'a Host,
-    /// The time.
+    /// The transition time of conditions that change.
     pub now: Timestamp,
 }
 
@@ -174,12 +174,12 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
     if let Intent::Terminate { cause, .. } = inputs.intent
         && inputs.actual.is_stopped()
     {
-        let good = cause != Cause::Deadline
+        let has_succeeded = cause != Cause::Deadline
             && inputs.pod.status.as_ref().and_then(|status| status.reason.as_deref()) != Some(DEADLINE_EXCEEDED)
             && !termination::is_recorded(inputs.pod)
             && succeeded == mains.len()
             && ended == mains.len();
-        return if good { "Succeeded" } else { "Failed" };
+        return if has_succeeded { "Succeeded" } else { "Failed" };
     }
 
     let specs = pod::init_containers(inputs.pod);

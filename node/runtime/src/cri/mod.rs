@@ -100,7 +100,7 @@ pub(crate) async fn bounded<T>(
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, RuntimeError> {
     match tokio::time::timeout(limit, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(convert::error(&status)),
         Err(_) => Err(RuntimeError::TimedOut(limit)),
     }
@@ -167,15 +167,15 @@ impl Runtime for CriRuntime {
     }
 
     async fn version(&self) -> Result<String, RuntimeError> {
-        let answer =
+        let response =
             operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
         Ok(format!("{}://{}", answer.runtime_name, answer.runtime_version.trim_start_matches('v')))
     }
 
     async fn not_ready(&self) -> Result<Option<String>, RuntimeError> {
-        let answer =
+        let response =
             operation("status", CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest::default())).await?;
-        Ok(convert::not_ready(&answer.status.unwrap_or_default().conditions))
+        Ok(convert::not_ready(&response.status.unwrap_or_default().conditions))
     }
 
     async fn relist(&self) -> Result<Vec<Fingerprint>, RuntimeError> {
@@ -199,7 +199,7 @@ impl Runtime for CriRuntime {
         for sandbox in listed_sandboxes {
             let request = cri::PodSandboxStatusRequest { pod_sandbox_id: sandbox.id, verbose: false };
             match operation("podsandbox_status", CALL_TIMEOUT, self.runtime.clone().pod_sandbox_status(request)).await {
-                Ok(answer) => sandboxes.extend(answer.status.map(convert::sandbox)),
+                Ok(response) => sandboxes.extend(response.status.map(convert::sandbox)),
                 Err(RuntimeError::NotFound(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -209,9 +209,9 @@ impl Runtime for CriRuntime {
         for container in listed {
             let request = cri::ContainerStatusRequest { container_id: container.id, verbose: false };
             match operation("container_status", CALL_TIMEOUT, self.runtime.clone().container_status(request)).await {
-                Ok(answer) => {
+                Ok(response) => {
                     containers
-                        .extend(answer.status.map(|status| convert::container(status, &container.pod_sandbox_id)));
+                        .extend(response.status.map(|status| convert::container(status, &container.pod_sandbox_id)));
                 }
                 Err(RuntimeError::NotFound(_)) => {}
                 Err(error) => return Err(error),
@@ -325,10 +325,10 @@ impl Runtime for CriRuntime {
             }
         };
 
-        let answer =
+        let response =
             operation("exec_sync", timeout + EXEC_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
-        let output = [answer.stdout, answer.stderr].concat();
-        Ok(ExecOutput { output, exit_code: answer.exit_code })
+        let output = [response.stdout, response.stderr].concat();
+        Ok(ExecOutput { output, exit_code: response.exit_code })
     }
 
     async fn stream_url(&self, request: StreamRequest) -> Result<String, RuntimeError> {
@@ -383,10 +383,10 @@ impl Runtime for CriRuntime {
     }
 
     async fn images(&self) -> Result<Vec<ImageInfo>, RuntimeError> {
-        let answer =
+        let response =
             operation("list_images", CALL_TIMEOUT, self.images.clone().list_images(cri::ListImagesRequest::default()))
                 .await?;
-        Ok(answer.images.into_iter().map(convert::image).collect())
+        Ok(response.images.into_iter().map(convert::image).collect())
     }
 
     async fn remove_image(&self, id: &str) -> Result<(), RuntimeError> {
@@ -402,10 +402,10 @@ impl Runtime for CriRuntime {
     }
 
     async fn image_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
-        let answer =
+        let response =
             operation("image_fs_info", CALL_TIMEOUT, self.images.clone().image_fs_info(cri::ImageFsInfoRequest {}))
                 .await?;
-        let mountpoint = answer.image_filesystems.into_iter().find_map(|found| found.fs_id).map(|id| id.mountpoint);
+        let mountpoint = response.image_filesystems.into_iter().find_map(|found| found.fs_id).map(|id| id.mountpoint);
         Ok(mountpoint.map(PathBuf::from))
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use xebec_client::EventType;
 use xebec_node_core::{labels, plan::Action, pod, runtime_features::HandlerFeatures, security};
 
 use super::{
@@ -79,7 +80,7 @@ impl Worker {
             Action::StartContainer { name, restart_count, after_failure } => {
                 if !self.is_isolated(step).await {
                     let message = "the pod's NetworkPolicy rules are not applied yet";
-                    self.kubelet.event(&step.pod, None, true, "NetworkNotReady", message.into());
+                    self.kubelet.event(&step.pod, None, EventType::Warning, "NetworkNotReady", message.into());
                     return Ok(Outcome::RetryAt(step.now));
                 }
 
@@ -127,7 +128,7 @@ impl Worker {
             kubelet.event(
                 pod,
                 None,
-                false,
+                EventType::Normal,
                 "SandboxChanged",
                 "Pod sandbox changed, it will be killed and re-created.".into(),
             );
@@ -137,7 +138,7 @@ impl Worker {
             kubelet.import_images().await;
             std::fs::create_dir_all(kubelet.pod_logs_dir(pod))?;
             for (reason, message) in config::resolver(kubelet, pod).1 {
-                kubelet.event(pod, None, true, reason, message);
+                kubelet.event(pod, None, EventType::Warning, reason, message);
             }
         }
 

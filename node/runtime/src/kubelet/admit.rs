@@ -4,6 +4,7 @@ use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
     admit, eviction, pod,
@@ -75,7 +76,13 @@ impl Worker {
                 self.restore_allocation(pod, actual)
             }
             Err(Denial { reason, message }) => {
-                self.kubelet.event(pod, None, true, &reason, message.trim_start_matches(PREFIX).to_owned());
+                self.kubelet.event(
+                    pod,
+                    None,
+                    EventType::Warning,
+                    &reason,
+                    message.trim_start_matches(PREFIX).to_owned(),
+                );
 
                 let old = pod.status.take().unwrap_or_default();
                 let failed =

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
+use xebec_client::EventType;
 use xebec_node_core::pod;
 
 use super::{
@@ -71,7 +72,7 @@ impl Hook {
     }
 
     fn warn(&self, reason: &str, message: String) {
-        self.kubelet.event(&self.pod, Some(&self.spec.name), true, reason, message);
+        self.kubelet.event(&self.pod, Some(&self.spec.name), EventType::Warning, reason, message);
     }
 
     async fn attempt(&self, limit: Duration) -> Result<(), HookError> {

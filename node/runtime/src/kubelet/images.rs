@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use xebec_client::EventType;
 use xebec_node_core::image_reference;
 
 use super::{
@@ -58,7 +59,7 @@ impl Worker {
             && (kubelet.puller.allows(&found, &credentials) || is_ours && found.names.contains(&image))
         {
             let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
-            kubelet.event(&step.pod, Some(container), false, "Pulled", message);
+            kubelet.event(&step.pod, Some(container), EventType::Normal, "Pulled", message);
             return Ok(found);
         }
 
@@ -98,7 +99,8 @@ impl Worker {
             });
         }
 
-        let event = |reason, message| self.kubelet.event(&step.pod, Some(container), false, reason, message);
+        let event =
+            |reason, message| self.kubelet.event(&step.pod, Some(container), EventType::Normal, reason, message);
         event("Pulling", format!("Pulling image {name:?}"));
 
         let began = Instant::now();

@@ -46,7 +46,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, ObjectKey, Recorder};
+use xebec_client::{Cache, EventType, ObjectKey, Recorder};
 use xebec_node_core::{
     env::DownwardValues, labels, pod, resolv::Resolv, security::HostSecurity, static_pod, validate::path_component,
 };
@@ -158,7 +158,7 @@ pub struct Parts {
     pub settings: Settings,
     /// The container runtime.
     pub runtime: Arc<dyn Runtime>,
-    /// The volumes.
+    /// Sets up and tears down pods' volumes.
     pub volumes: Arc<dyn Volumes>,
     /// ConfigMaps, Secrets and tokens.
     pub objects: Arc<dyn ObjectSource>,
@@ -170,7 +170,7 @@ pub struct Parts {
     pub client: Option<kube::Client>,
     /// To write events with.
     pub recorder: Option<Recorder>,
-    /// The time.
+    /// The time source of probes, back-offs and statuses.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -362,13 +362,12 @@ impl Kubelet {
         }
     }
 
-    pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &str, message: String) {
+    pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, kind: EventType, reason: &str, message: String) {
         let Some(recorder) = &self.parts.recorder else { return };
         if pod.metadata.name.is_none() {
             return;
         }
 
-        let kind = if warning { xebec_client::EventType::Warning } else { xebec_client::EventType::Normal };
         let mut regarding = kube::Resource::object_ref(pod, &());
         regarding.field_path = container.map(|name| {
             let list = match pod::container(pod, name) {
@@ -384,12 +383,7 @@ impl Kubelet {
 
     fn node_warning(&self, reason: &str, message: String) {
         if let Some((recorder, node)) = self.parts.recorder.as_ref().zip(self.node()) {
-            recorder.event_on(
-                kube::Resource::object_ref(&*node, &()),
-                xebec_client::EventType::Warning,
-                reason,
-                message,
-            );
+            recorder.event_on(kube::Resource::object_ref(&*node, &()), EventType::Warning, reason, message);
         }
     }
 }

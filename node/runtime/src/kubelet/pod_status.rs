@@ -7,6 +7,7 @@ use k8s_openapi::{
     api::core::v1::{ContainerStatus, Pod, PodStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
     labels,
@@ -119,7 +120,7 @@ impl Worker {
     pub(super) fn begin_termination(&self, termination: &Termination) {
         let pod = self.current_pod();
         if !pod::has_ended(&pod) && !termination::is_recorded(&pod) {
-            self.kubelet.event(&pod, None, true, termination.reason, termination.message.clone());
+            self.kubelet.event(&pod, None, EventType::Warning, termination.reason, termination.message.clone());
             let mut status = pod.status.unwrap_or_default();
             termination.record(&mut status, self.now());
             self.published.store(Some(Arc::new(status)));
@@ -138,7 +139,7 @@ impl Worker {
                 self.kubelet.event(
                     pod,
                     Some(&container.name),
-                    true,
+                    EventType::Warning,
                     "BackOff",
                     status::back_off_event(pod, &container.name),
                 );
@@ -147,7 +148,13 @@ impl Worker {
 
         let Some(old) = &pod.status else { return };
         if new.reason != old.reason && new.reason.as_deref() == Some(DEADLINE_EXCEEDED) {
-            self.kubelet.event(pod, None, false, DEADLINE_EXCEEDED, new.message.clone().unwrap_or_default());
+            self.kubelet.event(
+                pod,
+                None,
+                EventType::Normal,
+                DEADLINE_EXCEEDED,
+                new.message.clone().unwrap_or_default(),
+            );
         }
 
         let is_resizing =

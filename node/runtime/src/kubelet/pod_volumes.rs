@@ -206,7 +206,7 @@ impl VolumeTask {
         let request = Arc::new(request);
         let mounted = metrics::storage_operation("volume_mount", kubelet.parts.volumes.set_up(request.clone())).await;
         for (kind, reason, message) in request.events.lock().drain(..) {
-            kubelet.event(pod, None, matches!(kind, EventType::Warning), reason, message);
+            kubelet.event(pod, None, kind, reason, message);
         }
         let mounted = mounted?;
         if is_new {
@@ -219,7 +219,7 @@ impl VolumeTask {
 impl Shared {
     fn report(&self, pod: &Pod, error: &VolumeError) {
         tracing::warn!(pod = pod::name(pod), namespace = pod::namespace(pod), %error, "failed to set up a volume; retrying");
-        self.kubelet.event(pod, None, true, "FailedMount", error.to_string());
+        self.kubelet.event(pod, None, EventType::Warning, "FailedMount", error.to_string());
     }
 
     fn mark_ready(&self, request: &VolumeRequest, mounted: Option<Mounted>) {

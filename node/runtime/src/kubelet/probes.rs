@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
-use xebec_client::panics;
+use xebec_client::{EventType, panics};
 use xebec_node_core::{
     actual::{Actual, State},
     env::expand_command,
@@ -145,14 +145,14 @@ impl ProbeTask {
                 Ok(result) => result,
                 Err(error) => {
                     let message = format!("{} probe errored: {error}", self.kind.name());
-                    self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
+                    self.kubelet.event(&self.pod, Some(&self.spec.name), EventType::Warning, "Unhealthy", message);
                     self.machine.skip(self.kubelet.parts.clock.now());
                     continue;
                 }
             };
             if let Err(reason) = &result {
                 let message = format!("{} probe failed: {reason}", self.kind.name());
-                self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
+                self.kubelet.event(&self.pod, Some(&self.spec.name), EventType::Warning, "Unhealthy", message);
             }
 
             if let Some(verdict) = self.machine.observe(result.is_ok(), began) {
@@ -180,7 +180,7 @@ impl ProbeTask {
 
     /// The outer error means that the runtime could not run the probe, which says nothing about the container.
     async fn attempt(&self, limit: Duration) -> Result<Result<(), String>, RuntimeError> {
-        let Some(exec) = &self.probe.exec else { return Ok(self.ask(limit).await) };
+        let Some(exec) = &self.probe.exec else { return Ok(self.probe_network(limit).await) };
 
         let variables = self.spec.env.iter().flatten();
         let known = variables.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?))).collect();
@@ -188,20 +188,20 @@ impl ProbeTask {
             expand_command(exec.command.as_deref(), &known).map_err(|error| RuntimeError::Failed(error.to_string()))?;
 
         match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
-            Ok(answer) if answer.exit_code == 0 => Ok(Ok(())),
-            Ok(answer) => Ok(Err(String::from_utf8_lossy(&answer.output).trim().to_owned())),
+            Ok(response) if response.exit_code == 0 => Ok(Ok(())),
+            Ok(response) => Ok(Err(String::from_utf8_lossy(&response.output).trim().to_owned())),
             Err(RuntimeError::TimedOut(_)) => Ok(Err(format!("command timed out after {limit:?}"))),
             Err(error) => Err(error),
         }
     }
 
-    async fn ask(&self, limit: Duration) -> Result<(), String> {
+    async fn probe_network(&self, limit: Duration) -> Result<(), String> {
         if let Some(get) = &self.probe.http_get {
             if let Some(warning) =
                 http_get::http_get(get, http_get::Purpose::Probe, &self.spec, &self.pod_ip, limit).await?
             {
                 let message = format!("{} probe warning: {warning}", self.kind.name());
-                self.kubelet.event(&self.pod, Some(&self.spec.name), true, "ProbeWarning", message);
+                self.kubelet.event(&self.pod, Some(&self.spec.name), EventType::Warning, "ProbeWarning", message);
             }
             return Ok(());
         }
@@ -219,7 +219,7 @@ impl ProbeTask {
 
         if let Some(grpc) = &self.probe.grpc {
             let service = grpc.service.clone().unwrap_or_default();
-            let call = ask_grpc(&self.pod_ip, grpc.port, service);
+            let call = probe_grpc(&self.pod_ip, grpc.port, service);
             return tokio::time::timeout(limit, call)
                 .await
                 .unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
@@ -228,16 +228,16 @@ impl ProbeTask {
     }
 }
 
-async fn ask_grpc(ip: &str, port: i32, service: String) -> Result<(), String> {
+async fn probe_grpc(ip: &str, port: i32, service: String) -> Result<(), String> {
     let ip = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{ip}:{port}")).map_err(|e| e.to_string())?;
     let channel = endpoint.connect().await.map_err(|error| error.to_string())?;
     let mut client = health::health_client::HealthClient::new(channel);
 
-    let answer =
+    let response =
         client.check(health::HealthCheckRequest { service }).await.map_err(|error| error.message().to_owned())?;
 
-    let status = answer.into_inner().status;
+    let status = response.into_inner().status;
     if status == health::health_check_response::ServingStatus::Serving as i32 {
         Ok(())
     } else {

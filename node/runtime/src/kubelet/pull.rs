@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
+use xebec_client::EventType;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     credentials::{self, Credential},
@@ -105,7 +106,7 @@ impl Kubelet {
                 }
                 Err(reason) => {
                     let message = format!("Unable to use image pull secret {name}: {reason}");
-                    self.event(pod, None, true, "FailedToRetrieveImagePullSecret", message);
+                    self.event(pod, None, EventType::Warning, "FailedToRetrieveImagePullSecret", message);
                 }
             }
         }

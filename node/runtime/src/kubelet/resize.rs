@@ -5,6 +5,7 @@ use std::{collections::HashMap, io, sync::Arc};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use xebec_client::EventType;
 use xebec_node_core::{
     actual::{Actual, State},
     cgroup::Limits,
@@ -146,7 +147,8 @@ impl Worker {
             summary["error"] = error.into();
         }
         let message = format!("Pod resize {}: {summary}", stage.to_lowercase());
-        self.kubelet.event(pod, None, error.is_some(), &format!("Resize{stage}"), message);
+        let kind = if error.is_some() { EventType::Warning } else { EventType::Normal };
+        self.kubelet.event(pod, None, kind, &format!("Resize{stage}"), message);
     }
 
     /// Brings the pod's CPUs and its cgroup in line with its allocation.

@@ -8,6 +8,7 @@ use std::{
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container;
 use tokio::time::Instant;
+use xebec_client::EventType;
 use xebec_node_core::{actual::Sandbox, plan, pod, validate};
 use xebec_proto::runtime::v1::CdiDevice;
 
@@ -106,7 +107,8 @@ impl Worker {
         if is_new || starts.recorded.get(name).is_none_or(|time| time.elapsed() >= RESYNC_PERIOD) {
             starts.recorded.insert(name.to_owned(), Instant::now());
             for (reason, message) in &failure.events {
-                self.kubelet.event(&step.pod, Some(name), *reason != "BackOff", reason, message.clone());
+                let kind = if *reason == "BackOff" { EventType::Normal } else { EventType::Warning };
+                self.kubelet.event(&step.pod, Some(name), kind, reason, message.clone());
             }
         }
     }
@@ -142,14 +144,14 @@ impl Worker {
         let created = runtime.create_container_from(&sandbox.id, container, sandbox_spec).await;
         let id = created.map_err(|error| NotStarted::new("CreateContainerError", error))?;
         kubelet.link_log(pod, &spec.name, restart_count, &id);
-        kubelet.event(pod, Some(&spec.name), false, "Created", "Container created".into());
+        kubelet.event(pod, Some(&spec.name), EventType::Normal, "Created", "Container created".into());
         if let Some(warning) = kubelet.options.security.warning(pod, spec) {
-            kubelet.event(pod, Some(&spec.name), true, "SecurityContextNotEnforced", warning.to_owned());
+            kubelet.event(pod, Some(&spec.name), EventType::Warning, "SecurityContextNotEnforced", warning.to_owned());
         }
 
         // A container that fails to start is an exited one to the runtime, and is planned as such.
         runtime.start_container(&id).await.map_err(|error| NotStarted::new(RUN_ERROR, error))?;
-        kubelet.event(pod, Some(&spec.name), false, "Started", "Container started".into());
+        kubelet.event(pod, Some(&spec.name), EventType::Normal, "Started", "Container started".into());
         if !runtime.is_real() && pod::runs_to_completion(pod, spec) {
             return runtime
                 .stop_container(&id, Duration::ZERO)

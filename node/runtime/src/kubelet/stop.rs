@@ -8,6 +8,7 @@ use futures::{
 };
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use xebec_client::EventType;
 use xebec_node_core::{
     actual::State,
     plan::{Action, KillReason},
@@ -130,7 +131,7 @@ impl Worker {
     /// Records the Event and starts the hook, once for each container.
     fn begin_pre_stop(&self, step: &Step, name: &str, id: &str, deadline: Instant, message: String) -> RunningHook {
         let begin = || {
-            self.kubelet.event(&step.pod, Some(name), false, "Killing", message);
+            self.kubelet.event(&step.pod, Some(name), EventType::Normal, "Killing", message);
             let Some(hook) = Hook::pre_stop(&self.kubelet, step, name, id) else { return async {}.boxed().shared() };
             // The hook reports its own failure, and the container is stopped all the same.
             let task = tokio::spawn(async move { hook.run(whole_seconds_until(deadline)).await.ok() });

@@ -12,7 +12,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
-use xebec_client::panics::{self, Panic};
+use xebec_client::{
+    EventType,
+    panics::{self, Panic},
+};
 use xebec_node_core::{
     actual::Actual,
     labels, lost_containers,
@@ -212,7 +215,7 @@ impl Worker {
             StepError::Files(_) => "Failed",
             StepError::Panic(_) => Panic::REASON,
         };
-        self.kubelet.event(&pod, None, true, reason, error.to_string());
+        self.kubelet.event(&pod, None, EventType::Warning, reason, error.to_string());
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -267,7 +270,7 @@ impl Worker {
                 Err(error) if step.actual.sandboxes.is_empty() => return Err(StepError::Sandbox(error)),
                 // A running pod is not held up: its memory limit may be below its usage for now.
                 Err(error) => {
-                    self.kubelet.event(&step.pod, None, true, "FailedUpdatePodCgroup", error.to_string());
+                    self.kubelet.event(&step.pod, None, EventType::Warning, "FailedUpdatePodCgroup", error.to_string());
                     actions.extend(step.now.checked_add(CGROUP_RETRY).ok().map(Action::WakeAt));
                 }
             }

@@ -149,9 +149,9 @@ pub(super) async fn serve(
         return log_socket::serve(&key, request, receiver);
     }
     let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let mut answer = Response::new(BodyExt::boxed(StreamBody::new(stream)));
-    answer.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("text/plain"));
-    answer
+    let mut response = Response::new(BodyExt::boxed(StreamBody::new(stream)));
+    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("text/plain"));
+    response
 }
 
 /// Why a container has no log, in the words that clients match.

@@ -47,7 +47,7 @@ pub(super) async fn serve(
         Err(Refusal(status, reason)) => return plain(status, reason),
     };
     match connect(opened, kind, request).await {
-        Ok(answer) => answer,
+        Ok(response) => response,
         Err(error) => plain(StatusCode::BAD_GATEWAY, format!("container runtime's streaming server: {error}")),
     }
 }
@@ -145,9 +145,9 @@ async fn pass_through(url: Uri, mut request: Request<Incoming>) -> Result<Respon
     }
     let (head, backend) = upgrade(&url, request.method().clone(), headers).await?;
 
-    let mut answer = Response::new(full(Bytes::new()));
-    *answer.status_mut() = head.status();
-    *answer.headers_mut() = head.headers().clone();
+    let mut response = Response::new(full(Bytes::new()));
+    *response.status_mut() = head.status();
+    *response.headers_mut() = head.headers().clone();
 
     if let Some(mut backend) = backend {
         let client = hyper::upgrade::on(&mut request);
@@ -159,7 +159,7 @@ async fn pass_through(url: Uri, mut request: Request<Incoming>) -> Result<Respon
             }
         });
     }
-    Ok(answer)
+    Ok(response)
 }
 
 type Backend = TokioIo<Upgraded>;
@@ -182,14 +182,14 @@ async fn upgrade(url: &Uri, method: Method, headers: HeaderMap) -> Result<(Respo
     request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority.as_str())?);
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
 
-    let mut answer = sender.send_request(request).await?;
+    let mut response = sender.send_request(request).await?;
     let mut head = Response::new(());
-    *head.status_mut() = answer.status();
-    *head.headers_mut() = answer.headers().clone();
+    *head.status_mut() = response.status();
+    *head.headers_mut() = response.headers().clone();
 
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Ok((head, None));
     }
-    let upgraded = hyper::upgrade::on(&mut answer).await?;
+    let upgraded = hyper::upgrade::on(&mut response).await?;
     Ok((head, Some(TokioIo::new(upgraded))))
 }

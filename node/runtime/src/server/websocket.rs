@@ -43,10 +43,10 @@ pub(super) fn offered(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 
 /// The response that upgrades the connection to a WebSocket; `protocol` is empty if the client offered none.
 pub(super) fn accept(key: &HeaderValue, protocol: &'static str) -> Response<Body> {
-    let mut answer = Response::new(full(Bytes::new()));
-    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let mut response = Response::new(full(Bytes::new()));
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
 
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     if !protocol.is_empty() {
@@ -55,7 +55,7 @@ pub(super) fn accept(key: &HeaderValue, protocol: &'static str) -> Response<Body
     if let Ok(accepted) = HeaderValue::from_str(&derive_accept_key(key.as_bytes())) {
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, accepted);
     }
-    answer
+    response
 }
 
 /// kubectl counts a stream as complete only if it was closed with this code (client-go

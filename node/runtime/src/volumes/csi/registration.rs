@@ -52,7 +52,8 @@ impl Csi {
                 tracing::error!(dir = %dir.display(), %error, "failed to create a directory for CSI drivers");
             }
         }
-        let (mut plugins, mut is_published) = (HashMap::<Socket, Plugin>::new(), false);
+        let mut plugins = HashMap::<Socket, Plugin>::new();
+        let mut is_published = false;
         loop {
             let present = sockets(&dir);
             plugins.retain(|socket, _| present.contains(socket));
