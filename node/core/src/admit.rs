@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use xebec_api::typed::enums::TaintEffect;
 use xebec_api::typed::{selector, taint};
 
 use crate::{pod, resources, security::Rejection};
@@ -97,7 +98,8 @@ pub fn misfit(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<Rejection> {
 
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
-    let found = taints.find(|each| each.effect == "NoExecute" && !taint::is_tolerated(each, tolerations))?;
+    let found =
+        taints.find(|each| TaintEffect::NoExecute.is(&each.effect) && !taint::is_tolerated(each, tolerations))?;
     reject(
         "TaintToleration",
         format!("Predicate TaintToleration failed: the pod does not tolerate the taint {}", found.key),

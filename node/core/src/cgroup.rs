@@ -4,6 +4,7 @@
 use std::str::FromStr;
 
 use k8s_openapi::api::core::v1::Pod;
+use xebec_api::typed::enums::QosClass;
 
 use crate::{
     pod,
@@ -66,7 +67,7 @@ impl Name {
 
     /// The parent of the pods of a QoS class, below this root. Guaranteed pods are children of the root itself.
     pub fn class(&self, qos_class: &str) -> Self {
-        if qos_class == "Guaranteed" { self.clone() } else { self.child(qos_class.to_lowercase()) }
+        if QosClass::Guaranteed.is(qos_class) { self.clone() } else { self.child(qos_class.to_lowercase()) }
     }
 
     /// A pod's cgroup below this root.
@@ -114,7 +115,7 @@ impl Limits {
 
     /// The settings of a pod's cgroup, its overhead included.
     pub fn of_pod(pod: &Pod, pids: Option<i64>) -> Self {
-        if pod::qos_class(pod) == "BestEffort" {
+        if QosClass::BestEffort.is(pod::qos_class(pod)) {
             return Self { pids, ..Self::weighted(0) };
         }
         Self {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use xebec_api::typed::enums::QosClass;
 
 use crate::{cpu_set::CpuSet, pod, resources};
 
@@ -52,7 +53,7 @@ impl StaticPolicy {
     /// The exclusive CPUs of a pod, by container name.
     pub(crate) fn assign(&self, pod: &Pod, taken: &CpuSet) -> Result<BTreeMap<String, CpuSet>, NotEnoughCpus> {
         let mut assigned = BTreeMap::new();
-        if pod::qos_class(pod) != "Guaranteed" || pod::spec(pod).resources.is_some() {
+        if !QosClass::Guaranteed.is(pod::qos_class(pod)) || pod::spec(pod).resources.is_some() {
             return Ok(assigned);
         }
 

@@ -231,7 +231,7 @@ pub fn intent_after(history: &History, pod: &Pod, actual: &Actual, now: Timestam
     }
 
     let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
-    if matches!(pod::phase(pod), "Succeeded" | "Failed") {
+    if pod::has_ended(pod) {
         let cause = if reason == Some("DeadlineExceeded") { Cause::Deadline } else { Cause::Finished };
         return Intent::Terminate { cause, grace_seconds: grace };
     }

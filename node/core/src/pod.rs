@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, Volume};
+use xebec_api::typed::enums::PodPhase;
 
 #[allow(deprecated)]
 pub use crate::deprecated::debugged;
@@ -163,7 +164,7 @@ pub fn is_node_critical(pod: &Pod) -> bool {
 
 /// Whether the pod's phase is `Succeeded` or `Failed`.
 pub fn has_ended(pod: &Pod) -> bool {
-    matches!(phase(pod), "Succeeded" | "Failed")
+    PodPhase::of(pod).is_some_and(PodPhase::is_terminal)
 }
 
 /// The regular containers and sidecars: those that run for as long as the pod does.

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
+use xebec_api::typed::enums::QosClass;
 
 use crate::{
     actual::{Actual, Container, State},
@@ -133,7 +134,7 @@ pub fn refusal_in_turn(
 /// Upstream's order of pending resizes: by priority, then Guaranteed pods, then the longest wait.
 fn rank(pod: &Pod) -> (Reverse<i32>, bool, Timestamp) {
     let priority = pod::spec(pod).priority.unwrap_or(0);
-    (Reverse(priority), pod::qos_class(pod) != "Guaranteed", deferred_since(pod).unwrap_or(Timestamp::MAX))
+    (Reverse(priority), !QosClass::Guaranteed.is(pod::qos_class(pod)), deferred_since(pod).unwrap_or(Timestamp::MAX))
 }
 
 fn deferred_since(pod: &Pod) -> Option<Timestamp> {

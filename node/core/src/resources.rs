@@ -133,7 +133,7 @@ pub fn pod_limits(pod: &Pod) -> Amounts {
 pub fn pod_limit(pod: &Pod, name: &str) -> Option<i64> {
     // Upstream adds the earlier sidecars' limits to an init container's, so none after the first sidecar counts as unlimited.
     let init_containers = pod::spec(pod).init_containers.as_deref().unwrap_or_default();
-    let mut groups = init_containers.split_inclusive(|container| container.restart_policy.as_deref() == Some("Always"));
+    let mut groups = init_containers.split_inclusive(pod::is_sidecar);
     let mut containers = pod::spec(pod).containers.iter().chain(groups.next().unwrap_or_default());
 
     let is_limited = containers.all(|container| container_limit(pod, container, name).is_some());

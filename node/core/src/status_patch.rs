@@ -3,6 +3,7 @@
 
 use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use serde_json::{Map, Value, json};
+use xebec_api::typed::enums::PodPhase;
 
 use crate::{
     status::{RESIZE_IN_PROGRESS, RESIZE_PENDING},
@@ -37,7 +38,8 @@ pub fn with_foreign_parts(mut own: PodStatus, stored: &PodStatus) -> PodStatus {
         stored.conditions.iter().flatten().filter(|each| !is_own(each) && !own_types.contains(&each.type_)).cloned(),
     );
 
-    if matches!(stored.phase.as_deref(), Some("Succeeded" | "Failed")) && own.phase != stored.phase {
+    if stored.phase.as_deref().and_then(PodPhase::parse).is_some_and(PodPhase::is_terminal) && own.phase != stored.phase
+    {
         own = PodStatus {
             phase: stored.phase.clone(),
             reason: stored.reason.clone(),

@@ -1,6 +1,7 @@
 //! How much swap a container may use (KEP-2400).
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use xebec_api::typed::enums::QosClass;
 
 use crate::{pod, resources};
 
@@ -9,7 +10,11 @@ use crate::{pod, resources};
 pub fn limit_bytes(pod: &Pod, container: &Container, swap_bytes: i64, memory_bytes: i64) -> i64 {
     let request = resources::memory_request(container);
     let limit = resources::own_limit(&container.resources, "memory").map_or(0, resources::whole_value);
-    if request == limit || request > memory_bytes || pod::is_critical(pod) || pod::qos_class(pod) != "Burstable" {
+    if request == limit
+        || request > memory_bytes
+        || pod::is_critical(pod)
+        || !QosClass::Burstable.is(pod::qos_class(pod))
+    {
         return 0;
     }
     i64::try_from(i128::from(swap_bytes) * i128::from(request) / i128::from(memory_bytes.max(1))).unwrap_or(0)

@@ -7,6 +7,7 @@ use k8s_openapi::{
     api::core::v1::{Pod, PodCondition, PodStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, QosClass};
 
 use crate::{pod, resources, security::Rejection};
 
@@ -62,10 +63,10 @@ impl Termination {
 
         if self.is_disruption {
             let conditions = status.conditions.get_or_insert_default();
-            conditions.retain(|condition| condition.type_ != "DisruptionTarget");
+            conditions.retain(|condition| !PodConditionType::DisruptionTarget.is(&condition.type_));
             conditions.push(PodCondition {
-                type_: "DisruptionTarget".into(),
-                status: "True".into(),
+                type_: PodConditionType::DisruptionTarget.to_string(),
+                status: ConditionStatus::True.to_string(),
                 reason: Some(DISRUPTION_REASON.into()),
                 message: Some(self.message.clone()),
                 last_transition_time: Timestamp::from_second(now.as_second()).ok().map(Time),
@@ -108,7 +109,7 @@ pub fn preemption_victims_for<'a>(
     }
 
     candidates.sort_by_cached_key(|pod| {
-        let class = ["Guaranteed", "Burstable"].iter().position(|class| *class == pod::qos_class(pod));
+        let class = [QosClass::Guaranteed, QosClass::Burstable].iter().position(|class| class.is(pod::qos_class(pod)));
         let requests = resources::pod_requests(pod);
         (class.unwrap_or(2), requests.get("memory").copied(), requests.get("cpu").copied())
     });

@@ -8,6 +8,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::Mutex;
+use xebec_api::typed::enums::QosClass;
 use xebec_node_core::{
     cgroup::{Driver, Limits, Name, QOS_CLASSES, Version},
     huge_pages::{self, PageSize},
@@ -111,9 +112,9 @@ impl Cgroups {
         let _timer = crate::metrics::CGROUP_MANAGER.start(&[("operation_type", "update")]);
         self.set(self.root.clone(), self.options.all_pods).await?;
 
-        match pod.qos_class {
-            "BestEffort" => self.set(self.root.class(pod.qos_class), Limits::weighted(0)).await?,
-            "Burstable" => {
+        match QosClass::parse(pod.qos_class) {
+            Some(QosClass::BestEffort) => self.set(self.root.class(pod.qos_class), Limits::weighted(0)).await?,
+            Some(QosClass::Burstable) => {
                 self.burstable.lock().insert(pod.uid.to_owned(), pod.limits.cpu_shares);
                 self.weigh_burstable().await?;
             }

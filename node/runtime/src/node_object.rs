@@ -20,6 +20,7 @@ use kube::api::{Api, GetParams, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use xebec_api::typed::enums::{ConditionStatus, NodeConditionType, TaintEffect};
 use xebec_client::{Cache, ObjectKey, failure, jitter};
 use xebec_node_core::{eviction::Pressure, runtime_features::RuntimeFeatures};
 
@@ -81,7 +82,7 @@ pub struct NodeConfig {
 /// Parses `key=value:effect`.
 pub fn parse_taint(text: &str) -> Result<Taint, String> {
     let (rest, effect) = text.rsplit_once(':').ok_or_else(|| format!("{text:?} is not key=value:effect"))?;
-    if !["NoSchedule", "PreferNoSchedule", "NoExecute"].contains(&effect) {
+    if TaintEffect::parse(effect).is_none() {
         return Err(format!("invalid taint effect {effect:?}; use NoSchedule, PreferNoSchedule or NoExecute"));
     }
     let (key, value) = rest.split_once('=').map_or((rest, None), |(key, value)| (key, Some(value.to_owned())));
@@ -188,8 +189,11 @@ impl NodeUpdater {
             }
 
             let status = self.status(&written).await;
-            let ready =
-                status.conditions.iter().flatten().any(|found| found.type_ == "Ready" && found.status == "True");
+            let ready = status
+                .conditions
+                .iter()
+                .flatten()
+                .any(|found| NodeConditionType::Ready.is(&found.type_) && ConditionStatus::True.is(&found.status));
             let due = reported.is_none_or(|at: tokio::time::Instant| at.elapsed() >= STATUS_REPORT_PERIOD);
             if due || without_heartbeats(&status) != without_heartbeats(&written) {
                 let mut patch = json!({"status": status});
@@ -238,7 +242,9 @@ impl NodeUpdater {
             }
 
             let status = change.new.as_ref().and_then(|node| node.status.as_ref());
-            if status.is_some_and(|status| status.conditions.iter().flatten().any(|found| found.status == "Unknown")) {
+            if status.is_some_and(|status| {
+                status.conditions.iter().flatten().any(|found| ConditionStatus::Unknown.is(&found.status))
+            }) {
                 wake.notify_one();
             }
         });
@@ -418,7 +424,7 @@ fn spec(taints: &[Taint], provider_id: Option<String>, external_cloud: bool) -> 
 }
 
 fn condition(old: &NodeStatus, type_: &str, holds: bool, reason: &str, message: String, now: &Time) -> NodeCondition {
-    let status = if holds { "True" } else { "False" };
+    let status = ConditionStatus::from(holds).as_str();
     let before = old.conditions.iter().flatten().find(|found| found.type_ == type_ && found.status == status);
     NodeCondition {
         type_: type_.to_owned(),

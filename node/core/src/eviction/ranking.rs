@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, Taint};
+use xebec_api::typed::enums::QosClass;
 use xebec_api::typed::taint;
 
 use super::{Policy, Pressure, Shortage, Signal, Threshold};
@@ -54,7 +55,7 @@ pub fn rejection(pod: &Pod, conditions: &BTreeSet<Pressure>) -> Option<Rejection
     let tolerations = pod::spec(pod).tolerations.as_deref().unwrap_or_default();
     let is_affected = |pressure: &Pressure| {
         *pressure != Pressure::Memory
-            || pod::qos_class(pod) == "BestEffort" && !taint::is_tolerated(&memory_taint, tolerations)
+            || QosClass::BestEffort.is(pod::qos_class(pod)) && !taint::is_tolerated(&memory_taint, tolerations)
     };
 
     let names: Vec<&str> = conditions.iter().map(|pressure| pressure.condition()).collect();

@@ -4,24 +4,28 @@ use k8s_openapi::{
     api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
 
-use super::{Details, Inputs, RESIZE_IN_PROGRESS, RESIZE_PENDING};
+use super::{Details, Inputs};
 use crate::{pod, resize};
+
+const RESIZE_CONDITIONS: [PodConditionType; 2] =
+    [PodConditionType::PodResizePending, PodConditionType::PodResizeInProgress];
 
 #[derive(Clone)]
 struct Condition {
-    name: &'static str,
+    name: PodConditionType,
     holds: bool,
     reason: Option<&'static str>,
     message: Option<String>,
 }
 
 impl Condition {
-    fn plain(name: &'static str, holds: bool) -> Self {
+    fn plain(name: PodConditionType, holds: bool) -> Self {
         Self { name, holds, reason: None, message: None }
     }
 
-    fn unmet(name: &'static str, reason: &'static str, message: Option<String>) -> Self {
+    fn unmet(name: PodConditionType, reason: &'static str, message: Option<String>) -> Self {
         Self { name, holds: false, reason: Some(reason), message }
     }
 }
@@ -30,19 +34,19 @@ impl Condition {
 pub(super) fn all(
     inputs: &Inputs<'_>,
     details: &Details,
-    phase: &str,
+    phase: PodPhase,
     mains: &[ContainerStatus],
     inits: &[ContainerStatus],
     old: &PodStatus,
 ) -> Vec<PodCondition> {
     let containers = containers_ready(inputs.pod, phase, mains, inits);
-    let mut wanted = if matches!(phase, "Succeeded" | "Failed") { Vec::new() } else { resizes(inputs, details) };
+    let mut wanted = if phase.is_terminal() { Vec::new() } else { resizes(inputs, details) };
     wanted.extend([
-        Condition::plain("PodReadyToStartContainers", inputs.actual.sandbox().is_some()),
+        Condition::plain(PodConditionType::PodReadyToStartContainers, inputs.actual.sandbox().is_some()),
         initialized(inputs.pod, phase, mains, inits),
         pod_ready(inputs.pod, old, &containers),
         containers,
-        Condition::plain("PodScheduled", true),
+        Condition::plain(PodConditionType::PodScheduled, true),
     ]);
     merge(&wanted, old, inputs, details)
 }
@@ -51,13 +55,18 @@ pub(super) fn all(
 fn resizes(inputs: &Inputs<'_>, details: &Details) -> Vec<Condition> {
     let mut conditions = Vec::new();
     if let Some(resize::Refusal { reason, message }) = details.resize_pending.clone() {
-        conditions.push(Condition { name: RESIZE_PENDING, holds: true, reason: Some(reason), message: Some(message) });
+        conditions.push(Condition {
+            name: PodConditionType::PodResizePending,
+            holds: true,
+            reason: Some(reason),
+            message: Some(message),
+        });
     }
 
     if inputs.knowledge.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.knowledge) {
         let message = details.resize_error.clone();
         conditions.push(Condition {
-            name: RESIZE_IN_PROGRESS,
+            name: PodConditionType::PodResizeInProgress,
             holds: true,
             reason: message.is_some().then_some("Error"),
             message,
@@ -66,8 +75,8 @@ fn resizes(inputs: &Inputs<'_>, details: &Details) -> Vec<Condition> {
     conditions
 }
 
-fn initialized(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
-    const NAME: &str = "Initialized";
+fn initialized(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
+    const NAME: PodConditionType = PodConditionType::Initialized;
     let incomplete: Vec<&str> = pod::init_containers(pod)
         .iter()
         .zip(inits)
@@ -75,7 +84,7 @@ fn initialized(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[Conta
         .map(|(spec, _)| spec.name.as_str())
         .collect();
 
-    if phase == "Succeeded" {
+    if phase == PodPhase::Succeeded {
         Condition { reason: Some("PodCompleted"), ..Condition::plain(NAME, true) }
     } else if incomplete.is_empty() || mains.iter().any(|status| status.container_id.is_some()) {
         Condition::plain(NAME, true)
@@ -88,8 +97,8 @@ fn initialized(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[Conta
     }
 }
 
-fn containers_ready(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
-    const NAME: &str = "ContainersReady";
+fn containers_ready(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
+    const NAME: PodConditionType = PodConditionType::ContainersReady;
     let sidecars =
         pod::init_containers(pod).iter().zip(inits).filter(|(spec, _)| pod::is_sidecar(spec)).map(|(_, status)| status);
     let unready: Vec<&str> =
@@ -99,8 +108,8 @@ fn containers_ready(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[
     let was_pending =
         pod.metadata.deletion_timestamp.is_some() && mains.iter().any(|status| status.container_id.is_none());
     match phase {
-        "Succeeded" => Condition::unmet(NAME, "PodCompleted", None),
-        "Failed" if !was_pending => Condition::unmet(NAME, "PodFailed", None),
+        PodPhase::Succeeded => Condition::unmet(NAME, "PodCompleted", None),
+        PodPhase::Failed if !was_pending => Condition::unmet(NAME, "PodFailed", None),
         _ if unready.is_empty() => Condition::plain(NAME, true),
         _ => Condition::unmet(
             NAME,
@@ -114,16 +123,16 @@ fn containers_ready(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[
 fn pod_ready(pod: &Pod, old: &PodStatus, containers: &Condition) -> Condition {
     let objection = |gate: &str| match old.conditions.iter().flatten().find(|found| found.type_ == gate) {
         None => Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist.")),
-        Some(found) if found.status == "True" => None,
+        Some(found) if ConditionStatus::True.is(&found.status) => None,
         Some(found) => Some(format!("the status of pod readiness gate {gate:?} is not \"True\", but {}", found.status)),
     };
     let objections: Vec<_> =
         pod::spec(pod).readiness_gates.iter().flatten().filter_map(|gate| objection(&gate.condition_type)).collect();
 
     if containers.holds && !objections.is_empty() {
-        return Condition::unmet("Ready", "ReadinessGatesNotReady", Some(objections.join(", ")));
+        return Condition::unmet(PodConditionType::Ready, "ReadinessGatesNotReady", Some(objections.join(", ")));
     }
-    Condition { name: "Ready", ..containers.clone() }
+    Condition { name: PodConditionType::Ready, ..containers.clone() }
 }
 
 fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>, details: &Details) -> Vec<PodCondition> {
@@ -131,26 +140,27 @@ fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>, details: &D
     let mut merged: Vec<PodCondition> = wanted
         .iter()
         .map(|condition| {
-            let before = old.iter().find(|found| found.type_ == condition.name);
-            let status = if condition.holds { "True" } else { "False" };
+            let before = old.iter().find(|found| condition.name.is(&found.type_));
+            let status = ConditionStatus::from(condition.holds);
             let since =
-                before.filter(|found| found.status == status).and_then(|found| found.last_transition_time.clone());
+                before.filter(|found| status.is(&found.status)).and_then(|found| found.last_transition_time.clone());
             let since = since.unwrap_or(Time(inputs.now));
-            let asked_in = if condition.name == RESIZE_PENDING { details.resize_generation } else { None };
+            let asked_in =
+                if condition.name == PodConditionType::PodResizePending { details.resize_generation } else { None };
 
             PodCondition {
-                type_: condition.name.to_owned(),
-                status: status.to_owned(),
+                type_: condition.name.to_string(),
+                status: status.to_string(),
                 reason: condition.reason.map(str::to_owned),
                 message: condition.message.clone(),
-                last_probe_time: [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&condition.name).then(|| since.clone()),
+                last_probe_time: RESIZE_CONDITIONS.contains(&condition.name).then(|| since.clone()),
                 last_transition_time: Some(since),
                 observed_generation: asked_in.or(inputs.pod.metadata.generation),
             }
         })
         .collect();
 
-    let computed: Vec<&str> = wanted.iter().map(|own| own.name).chain([RESIZE_PENDING, RESIZE_IN_PROGRESS]).collect();
-    merged.extend(old.iter().filter(|found| !computed.contains(&found.type_.as_str())).cloned());
+    let computed: Vec<_> = wanted.iter().map(|own| own.name).chain(RESIZE_CONDITIONS).collect();
+    merged.extend(old.iter().filter(|found| !computed.iter().any(|name| name.is(&found.type_))).cloned());
     merged
 }

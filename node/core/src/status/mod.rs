@@ -11,6 +11,7 @@ use k8s_openapi::{
     api::core::v1::{Container as Spec, ContainerState, ContainerStatus, ContainerUser, HostIP, Pod, PodIP, PodStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
+use xebec_api::typed::enums::PodPhase;
 
 use crate::{
     actual::Actual,
@@ -100,7 +101,7 @@ pub fn pod_status_with(inputs: &Inputs<'_>, details: &Details) -> PodStatus {
 
     let host_ips: Vec<String> = [&inputs.host.ip].into_iter().chain(&details.secondary_host_ip).cloned().collect();
     let mut status = PodStatus {
-        phase: Some(phase.to_owned()),
+        phase: Some(phase.to_string()),
         conditions: Some(conditions),
         container_statuses: Some(mains),
         init_container_statuses: (!inits.is_empty()).then_some(inits),
@@ -154,11 +155,11 @@ fn exit_code(status: &ContainerStatus) -> Option<i32> {
     of(&status.state).or(if waits { of(&status.last_state) } else { None })
 }
 
-fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> &'static str {
-    match pod::phase(inputs.pod) {
-        "Succeeded" => return "Succeeded",
-        "Failed" => return "Failed",
-        _ => {}
+fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> PodPhase {
+    if let Some(stored) = PodPhase::of(inputs.pod)
+        && stored.is_terminal()
+    {
+        return stored;
     }
 
     let is_running = |status: &ContainerStatus| status.state.as_ref().is_some_and(|state| state.running.is_some());
@@ -179,15 +180,15 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
             && !termination::is_recorded(inputs.pod)
             && succeeded == mains.len()
             && ended == mains.len();
-        return if has_succeeded { "Succeeded" } else { "Failed" };
+        return if has_succeeded { PodPhase::Succeeded } else { PodPhase::Failed };
     }
 
     let specs = pod::init_containers(inputs.pod);
     let initializing = specs.iter().zip(inits).filter(|(spec, _)| !pod::is_sidecar(spec)).any(|(_, s)| !s.ready);
     if (initializing && running == 0 && ended == 0) || running + ended < mains.len() {
-        return "Pending";
+        return PodPhase::Pending;
     }
-    "Running"
+    PodPhase::Running
 }
 
 #[cfg(test)]

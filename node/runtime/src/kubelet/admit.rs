@@ -4,6 +4,7 @@ use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_api::typed::enums::PodPhase;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
@@ -85,8 +86,12 @@ impl Worker {
                 );
 
                 let old = pod.status.take().unwrap_or_default();
-                let failed =
-                    PodStatus { phase: Some("Failed".into()), reason: Some(reason), message: Some(message), ..old };
+                let failed = PodStatus {
+                    phase: Some(PodPhase::Failed.to_string()),
+                    reason: Some(reason),
+                    message: Some(message),
+                    ..old
+                };
                 self.publish(pod.status.insert(failed).clone());
                 Ok(())
             }

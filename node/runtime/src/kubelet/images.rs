@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use xebec_api::typed::enums::PullPolicy;
 use xebec_client::EventType;
 use xebec_node_core::image_reference;
 
@@ -45,7 +46,11 @@ impl Worker {
             _ if !kubelet.parts.runtime.is_real() => name.to_owned(),
             tagged => tagged.map_err(|error| failure("InvalidImageName", "InspectFailed", error.to_string()))?,
         };
-        let policy = policy.unwrap_or(if image.ends_with(":latest") { "Always" } else { "IfNotPresent" });
+        let policy = match policy {
+            Some(text) => PullPolicy::parse(text).unwrap_or(PullPolicy::IfNotPresent),
+            None if image.ends_with(":latest") => PullPolicy::Always,
+            None => PullPolicy::IfNotPresent,
+        };
 
         let present = kubelet.present_or_import(&image).await;
         let present = present.map_err(|error| {
@@ -55,7 +60,7 @@ impl Worker {
         let credentials = kubelet.pod_credentials(&step.pod, &image).await;
         let is_ours = kubelet.is_ours(&image);
         if let Some(found) = present
-            && (policy != "Always" || is_ours)
+            && (policy != PullPolicy::Always || is_ours)
             && (kubelet.puller.allows(&found, &credentials) || is_ours && found.names.contains(&image))
         {
             let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
@@ -63,7 +68,7 @@ impl Worker {
             return Ok(found);
         }
 
-        if policy == "Never" {
+        if policy == PullPolicy::Never {
             let message = format!("Container image {name:?} is not present with pull policy of Never");
             return Err(failure("ErrImageNeverPull", "ErrImageNeverPull", message));
         }

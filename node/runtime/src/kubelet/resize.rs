@@ -5,6 +5,7 @@ use std::{collections::HashMap, io, sync::Arc};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use xebec_api::typed::enums::QosClass;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::{Actual, State},
@@ -67,7 +68,7 @@ impl Kubelet {
     /// Grants the resources of the `desired` pod, or says why it keeps the `allocated` ones.
     fn resize(&self, desired: &Pod, allocated: &Pod) -> io::Result<Option<Refusal>> {
         let cpu_limits = |pod| pod::containers(pod).map(|each| resources::own_limit(&each.resources, "cpu"));
-        let is_pinned = self.host.cpu_policy.is_some() && pod::qos_class(desired) == "Guaranteed";
+        let is_pinned = self.host.cpu_policy.is_some() && QosClass::Guaranteed.is(pod::qos_class(desired));
 
         // Admission must not hand out the same resources meanwhile.
         let admitted = self.admitted.lock();

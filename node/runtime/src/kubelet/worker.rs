@@ -12,6 +12,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
+use xebec_api::typed::enums::PodPhase;
 use xebec_client::{
     EventType,
     panics::{self, Panic},
@@ -161,7 +162,8 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
 impl Worker {
     async fn run(mut self) {
         self.probes.lock().resume(&self.updates.borrow().pod);
-        let mut pending_since = (pod::phase(&self.updates.borrow().pod) != "Running").then(Instant::now);
+        let mut pending_since =
+            (PodPhase::of(&self.updates.borrow().pod) != Some(PodPhase::Running)).then(Instant::now);
 
         loop {
             let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
@@ -170,8 +172,11 @@ impl Worker {
             let stepped = caught.unwrap_or_else(|panic| Err(panic.into()));
             drop(timer);
 
-            let is_running =
-                self.published.load().as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
+            let is_running = self
+                .published
+                .load()
+                .as_ref()
+                .is_some_and(|status| status.phase.as_deref() == Some(PodPhase::Running.as_str()));
             if let Some(since) = pending_since.take_if(|_| is_running) {
                 metrics::POD_START.observe(&[], since.elapsed().as_secs_f64());
             }
