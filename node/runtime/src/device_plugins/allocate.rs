@@ -17,6 +17,24 @@ use super::{DevicePlugins, Plugin};
 /// Time for a plugin to respond (upstream's `KubeletPreStartContainerRPCTimeoutInSecs`).
 const RPC_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A container did not get its devices; its start is retried.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AllocateError {
+    #[error("the device plugin of {0} has not registered")]
+    NotRegistered(String),
+    /// Too few healthy devices are free.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("failed to save device assignments: {0}")]
+    Save(#[source] std::io::Error),
+    #[error("the device plugin of {resource} failed: {message}")]
+    Rpc { resource: String, message: String },
+    #[error("the device plugin of {resource} did not respond within {limit:?}")]
+    TimedOut { resource: String, limit: Duration },
+    #[error("the device plugin of {0} returned no allocation")]
+    EmptyResponse(String),
+}
+
 impl DevicePlugins {
     /// Assigns the devices that a container asks for, and adds what their plugins return to its configuration. A restarted
     /// container gets the same devices.
@@ -25,17 +43,17 @@ impl DevicePlugins {
         pod: &Pod,
         spec: &Container,
         config: &mut cri::ContainerConfig,
-    ) -> Result<(), String> {
+    ) -> Result<(), AllocateError> {
         let requests = self.inventory.lock().requests(spec);
         for (resource, count) in requests {
             let plugin = self.plugins.lock().get(&resource).cloned();
-            let mut plugin = plugin.ok_or_else(|| format!("the device plugin of {resource} has not registered"))?;
+            let mut plugin = plugin.ok_or_else(|| AllocateError::NotRegistered(resource.clone()))?;
             let devices_ids = self.assign(&mut plugin, pod, &spec.name, &resource, count).await?;
 
             let container_requests = vec![ContainerAllocateRequest { devices_ids: devices_ids.clone() }];
             let response = call(&resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
             let response = response.container_responses.into_iter().next();
-            extend(config, response.ok_or_else(|| format!("the device plugin of {resource} returned no allocation"))?);
+            extend(config, response.ok_or_else(|| AllocateError::EmptyResponse(resource.clone()))?);
 
             if plugin.options.pre_start_required {
                 call(&resource, plugin.client.pre_start_container(PreStartContainerRequest { devices_ids })).await?;
@@ -51,19 +69,20 @@ impl DevicePlugins {
         container: &str,
         resource: &str,
         count: usize,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<String>, AllocateError> {
         let _exclusive = self.allocation.lock().await;
-        let choice = self.inventory.lock().choice(pod, container, resource, count)?;
+        let choice =
+            self.inventory.lock().choice(pod, container, resource, count).map_err(AllocateError::Unavailable)?;
         let picked = choice.pick(&preferred(plugin, resource, &choice).await?);
 
         let mut inventory = self.inventory.lock();
         inventory.assign(pod::uid(pod), container, resource, picked.clone());
-        self.save(&inventory).map_err(|error| format!("failed to save device assignments: {error}"))?;
+        self.save(&inventory).map_err(AllocateError::Save)?;
         Ok(picked.into_iter().collect())
     }
 }
 
-async fn preferred(plugin: &mut Plugin, resource: &str, choice: &Choice) -> Result<Vec<String>, String> {
+async fn preferred(plugin: &mut Plugin, resource: &str, choice: &Choice) -> Result<Vec<String>, AllocateError> {
     if !plugin.options.get_preferred_allocation_available || choice.required.len() >= choice.count {
         return Ok(Vec::new());
     }
@@ -78,11 +97,16 @@ async fn preferred(plugin: &mut Plugin, resource: &str, choice: &Choice) -> Resu
     Ok(response.await?.container_responses.into_iter().flat_map(|each| each.device_ids).collect())
 }
 
-async fn call<T>(resource: &str, rpc: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
+async fn call<T>(
+    resource: &str,
+    rpc: impl Future<Output = tonic::Result<tonic::Response<T>>>,
+) -> Result<T, AllocateError> {
     match tokio::time::timeout(RPC_TIMEOUT, rpc).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(format!("the device plugin of {resource} failed: {}", status.message())),
-        Err(_) => Err(format!("the device plugin of {resource} did not respond within {RPC_TIMEOUT:?}")),
+        Ok(Err(status)) => {
+            Err(AllocateError::Rpc { resource: resource.to_owned(), message: status.message().to_owned() })
+        }
+        Err(_) => Err(AllocateError::TimedOut { resource: resource.to_owned(), limit: RPC_TIMEOUT }),
     }
 }
 

@@ -95,8 +95,9 @@ impl Hook {
             && runtime.is_real()
         {
             let ip = self.pod_ip.as_deref().ok_or_else(|| HookError("the pod has no address".into()))?;
-            if let Some(warning) =
-                http_get::http_get(get, Purpose::Hook, &self.spec, ip, limit).await.map_err(HookError)?
+            if let Some(warning) = http_get::http_get(get, Purpose::Hook, &self.spec, ip, limit)
+                .await
+                .map_err(|error| HookError(error.to_string()))?
             {
                 self.warn("LifecycleHTTPFallback", warning);
             }

@@ -24,8 +24,23 @@ const REDIRECTS_MAX: usize = 10;
 /// The most of a response that is read (upstream's `maxRespBodyLength`).
 const BODY_BYTES_MAX: usize = 10 << 10;
 
+/// A request to a container failed. The texts appear in Events.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error("no port {0:?}")]
+    Port(IntOrString),
+    #[error("Get \"{target}\": {source}")]
+    Transport { target: String, source: BoxError },
+    #[error("HTTP probe failed with statuscode: {0}")]
+    Status(u16),
+    #[error("stopped after {} redirects", REDIRECTS_MAX)]
+    Redirects,
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+}
+
 /// The number of a port, named or not.
-pub(super) fn port(port: &IntOrString, spec: &Container) -> Result<u16, String> {
+pub(super) fn port(port: &IntOrString, spec: &Container) -> Result<u16, RequestError> {
     let number = match port {
         IntOrString::Int(number) => Some(*number),
         IntOrString::String(name) => spec
@@ -36,7 +51,7 @@ pub(super) fn port(port: &IntOrString, spec: &Container) -> Result<u16, String> 
             .map(|port| port.container_port)
             .or_else(|| name.parse().ok()),
     };
-    number.and_then(|number| u16::try_from(number).ok()).ok_or_else(|| format!("no port {port:?}"))
+    number.and_then(|number| u16::try_from(number).ok()).ok_or_else(|| RequestError::Port(port.clone()))
 }
 
 /// What a request is for.
@@ -55,7 +70,7 @@ pub(super) async fn http_get(
     spec: &Container,
     pod_ip: &str,
     limit: Duration,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, RequestError> {
     let mut target = Target {
         purpose,
         is_tls: get.scheme.as_deref() == Some("HTTPS"),
@@ -81,7 +96,10 @@ pub(super) async fn http_get(
                     ));
                     continue;
                 }
-                Err(error) => return Err(format!("Get \"{}{}\": {error}", target.authority(), target.path)),
+                Err(source) => {
+                    let target = format!("{}{}", target.authority(), target.path);
+                    return Err(RequestError::Transport { target, source });
+                }
             };
 
             let status = response.status;
@@ -96,13 +114,13 @@ pub(super) async fn http_get(
                         String::from_utf8_lossy(&body)
                     )));
                 }
-                None => return Err(format!("HTTP probe failed with statuscode: {}", status.as_u16())),
+                None => return Err(RequestError::Status(status.as_u16())),
             }
         }
-        Err(format!("stopped after {REDIRECTS_MAX} redirects"))
+        Err(RequestError::Redirects)
     };
 
-    tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
+    tokio::time::timeout(limit, attempt).await.map_err(|_| RequestError::TimedOut(limit))?
 }
 
 fn is_not_tls(error: &BoxError) -> bool {
@@ -251,7 +269,9 @@ mod tests {
             let action =
                 HTTPGetAction { path: Some(path.into()), port: IntOrString::Int(port.into()), ..Default::default() };
             assert_eq!(
-                http_get(&action, Purpose::Probe, &Container::default(), "127.0.0.1", Duration::from_secs(60)).await,
+                http_get(&action, Purpose::Probe, &Container::default(), "127.0.0.1", Duration::from_secs(60))
+                    .await
+                    .map_err(|error| error.to_string()),
                 expected
             );
         }

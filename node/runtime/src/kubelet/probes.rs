@@ -15,8 +15,33 @@ use xebec_node_core::{
 };
 use xebec_proto::grpc::health::v1 as health;
 
-use super::{Kubelet, http_get};
+use super::{
+    Kubelet,
+    http_get::{self, RequestError},
+};
 use crate::{restart::COMPONENT, runtime::RuntimeError};
+
+/// A result that counts towards the probe's `failureThreshold`. The texts appear in Events.
+#[derive(Debug, thiserror::Error)]
+enum ProbeFailure {
+    /// The output of a command that exited with an error.
+    #[error("{0}")]
+    Command(String),
+    #[error("command timed out after {0:?}")]
+    CommandTimedOut(Duration),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("dial tcp {host}:{port}: {source}")]
+    Dial { host: String, port: u16, source: std::io::Error },
+    #[error("dial tcp {host}:{port}: no response within {limit:?}")]
+    DialTimedOut { host: String, port: u16, limit: Duration },
+    #[error(transparent)]
+    GrpcTransport(#[from] tonic::transport::Error),
+    #[error("{0}")]
+    Rpc(String),
+    #[error("service unhealthy (responded with status {0})")]
+    NotServing(i32),
+}
 
 struct Task(JoinHandle<()>);
 
@@ -179,7 +204,7 @@ impl ProbeTask {
     }
 
     /// The outer error means that the runtime could not run the probe, which says nothing about the container.
-    async fn attempt(&self, limit: Duration) -> Result<Result<(), String>, RuntimeError> {
+    async fn attempt(&self, limit: Duration) -> Result<Result<(), ProbeFailure>, RuntimeError> {
         let Some(exec) = &self.probe.exec else { return Ok(self.probe_network(limit).await) };
 
         let variables = self.spec.env.iter().flatten();
@@ -189,13 +214,13 @@ impl ProbeTask {
 
         match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
             Ok(response) if response.exit_code == 0 => Ok(Ok(())),
-            Ok(response) => Ok(Err(String::from_utf8_lossy(&response.output).trim().to_owned())),
-            Err(RuntimeError::TimedOut(_)) => Ok(Err(format!("command timed out after {limit:?}"))),
+            Ok(response) => Ok(Err(ProbeFailure::Command(String::from_utf8_lossy(&response.output).trim().to_owned()))),
+            Err(RuntimeError::TimedOut(_)) => Ok(Err(ProbeFailure::CommandTimedOut(limit))),
             Err(error) => Err(error),
         }
     }
 
-    async fn probe_network(&self, limit: Duration) -> Result<(), String> {
+    async fn probe_network(&self, limit: Duration) -> Result<(), ProbeFailure> {
         if let Some(get) = &self.probe.http_get {
             if let Some(warning) =
                 http_get::http_get(get, http_get::Purpose::Probe, &self.spec, &self.pod_ip, limit).await?
@@ -212,35 +237,35 @@ impl ProbeTask {
             let dial = TcpStream::connect((host, port));
             return match tokio::time::timeout(limit, dial).await {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(error)) => Err(format!("dial tcp {host}:{port}: {error}")),
-                Err(_) => Err(format!("dial tcp {host}:{port}: no response within {limit:?}")),
+                Ok(Err(source)) => Err(ProbeFailure::Dial { host: host.to_owned(), port, source }),
+                Err(_) => Err(ProbeFailure::DialTimedOut { host: host.to_owned(), port, limit }),
             };
         }
 
         if let Some(grpc) = &self.probe.grpc {
             let service = grpc.service.clone().unwrap_or_default();
             let call = probe_grpc(&self.pod_ip, grpc.port, service);
-            return tokio::time::timeout(limit, call)
-                .await
-                .unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
+            return tokio::time::timeout(limit, call).await.map_err(|_| RequestError::TimedOut(limit))?;
         }
         Ok(())
     }
 }
 
-async fn probe_grpc(ip: &str, port: i32, service: String) -> Result<(), String> {
+async fn probe_grpc(ip: &str, port: i32, service: String) -> Result<(), ProbeFailure> {
     let ip = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{ip}:{port}")).map_err(|e| e.to_string())?;
-    let channel = endpoint.connect().await.map_err(|error| error.to_string())?;
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{ip}:{port}"))?;
+    let channel = endpoint.connect().await?;
     let mut client = health::health_client::HealthClient::new(channel);
 
-    let response =
-        client.check(health::HealthCheckRequest { service }).await.map_err(|error| error.message().to_owned())?;
+    let response = client
+        .check(health::HealthCheckRequest { service })
+        .await
+        .map_err(|error| ProbeFailure::Rpc(error.message().to_owned()))?;
 
     let status = response.into_inner().status;
     if status == health::health_check_response::ServingStatus::Serving as i32 {
         Ok(())
     } else {
-        Err(format!("service unhealthy (responded with status {status})"))
+        Err(ProbeFailure::NotServing(status))
     }
 }
