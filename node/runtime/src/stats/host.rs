@@ -9,25 +9,6 @@ pub(crate) struct DiskUsage {
     pub(crate) inodes: u64,
 }
 
-impl DiskUsage {
-    /// What is under a directory, without following symlinks or entering other file systems.
-    pub(crate) fn under(root: &Path) -> Self {
-        let device = fs::metadata(root).map(|metadata| metadata.dev()).ok();
-        let mut dirs = vec![root.to_owned()];
-        let mut usage = Self::default();
-        while let Some(dir) = dirs.pop() {
-            for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-                let Some(metadata) = entry.metadata().ok().filter(|metadata| Some(metadata.dev()) == device) else {
-                    continue;
-                };
-                usage = Self { bytes: usage.bytes + metadata.blocks() * 512, inodes: usage.inodes + 1 };
-                dirs.extend(metadata.is_dir().then(|| entry.path()));
-            }
-        }
-        usage
-    }
-}
-
 /// The size and usage of a file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FileSystem {
@@ -147,15 +128,5 @@ mod tests {
         let text = "Inter-| Receive\n face |bytes packets\n    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n  eth0:900 9 1 2 0 0 0 0 500 5 3 4 0 0 0 0\n";
         let expected = Interface { name: "eth0".into(), received: [900, 9, 1, 2], transmitted: [500, 5, 3, 4] };
         assert_eq!(parse_interfaces(text), [expected]);
-    }
-
-    #[test]
-    fn disk_usage_follows_no_symlink() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("d")).unwrap();
-        fs::write(dir.path().join("d/file"), [1; 1 << 16]).unwrap();
-        std::os::unix::fs::symlink("/usr", dir.path().join("link")).unwrap();
-        let usage = DiskUsage::under(dir.path());
-        assert!(usage.inodes == 3 && (1 << 16..1 << 17).contains(&usage.bytes), "{usage:?}");
     }
 }

@@ -1,5 +1,6 @@
 //! Measures what pods and the node use, for eviction, `/stats/summary` and `/metrics/cadvisor`.
 
+mod disk_usage;
 pub(crate) mod host;
 mod volumes;
 
