@@ -2,6 +2,7 @@
 //! file descriptors, of which it holds a bounded number.
 
 use std::{
+    collections::HashSet,
     ffi::OsString,
     fs::{self, File},
     os::{
@@ -22,7 +23,7 @@ impl DiskUsage {
     /// What is under a directory, without following symlinks or entering other file systems.
     pub(crate) fn under(root: &Path) -> Self {
         let Ok(metadata) = fs::metadata(root) else { return Self::default() };
-        let mut walk = Walk { device: metadata.dev(), usage: Self::default() };
+        let mut walk = Walk { device: metadata.dev(), usage: Self::default(), linked: HashSet::new() };
 
         // With the dot, the root itself may be a symlink.
         let mut levels: Vec<Level> = walk.enter(&root.join(".")).into_iter().collect();
@@ -59,6 +60,8 @@ struct Level {
 struct Walk {
     device: u64,
     usage: DiskUsage,
+    /// The inodes of the counted files that have several hard links.
+    linked: HashSet<u64>,
 }
 
 impl Walk {
@@ -83,6 +86,8 @@ impl Walk {
 
             if metadata.is_dir() {
                 subdirs.push(entry.file_name());
+            } else if metadata.nlink() > 1 && !self.linked.insert(metadata.ino()) {
+                continue;
             }
             self.usage.bytes += metadata.blocks() * 512;
             self.usage.inodes += 1;
@@ -98,6 +103,15 @@ fn path_of(dir: &File) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hard_link_adds_no_usage() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("file"), "data").unwrap();
+        fs::hard_link(dir.path().join("file"), dir.path().join("link")).unwrap();
+
+        assert_eq!(DiskUsage::under(dir.path()).inodes, 1);
+    }
 
     #[test]
     fn files_beyond_path_max_are_counted() {
