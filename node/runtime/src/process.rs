@@ -13,12 +13,17 @@ pub(crate) async fn output(command: &mut Command, input: &[u8], timeout: Duratio
     let run = async {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn()?;
-        if let Some(mut stdin) = child.stdin.take() {
-            // A program may exit without reading; its exit status decides.
-            stdin.write_all(input).await.ok();
-        }
+        let stdin = child.stdin.take();
+        let feed = async move {
+            if let Some(mut stdin) = stdin {
+                // A program may exit without reading; its exit status decides.
+                stdin.write_all(input).await.ok();
+            }
+        };
 
-        let output = child.wait_with_output().await?;
+        // Both at once: a program whose output pipe is full reads no more input.
+        let ((), output) = tokio::join!(feed, child.wait_with_output());
+        let output = output?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
             return Err(io::Error::other(format!("{}: {}", output.status, stderr.trim())));
@@ -39,4 +44,16 @@ pub(crate) fn script(dir: &std::path::Path, name: &str, body: &str) -> std::path
     writer.args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod +x "$0""#]).arg(&path).arg(body);
     assert!(writer.status().expect("sh runs").success());
     path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn output_is_read_while_input_is_written() {
+        let input = vec![b'x'; 4 << 20];
+        let echoed = output(&mut Command::new("cat"), &input, Duration::from_secs(120)).await.unwrap();
+        assert_eq!(echoed.len(), input.len());
+    }
 }
