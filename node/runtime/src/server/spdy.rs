@@ -68,7 +68,8 @@ pub(super) struct Writer<S> {
 pub(super) struct Reader<S> {
     framer: Framer<Sink, ReadHalf<S>>,
     channels: HashMap<u32, Channel>,
-    open: usize,
+    /// The output streams that the runtime has neither closed nor reset.
+    open: Vec<u32>,
 }
 
 fn failed(error: spdystream_rs::Error) -> io::Error {
@@ -97,7 +98,7 @@ where
 
     let by_id = ids.iter().map(|(channel, id)| (*id, *channel)).collect();
     let outputs = [Channel::Stdout, Channel::Stderr, Channel::Error];
-    let open = channels.iter().filter(|channel| outputs.contains(channel)).count();
+    let open = outputs.iter().filter_map(|channel| ids.get(channel).copied()).collect();
     let reader = Reader { framer: Framer::new(tokio::io::sink(), read), channels: by_id, open };
     Ok((Writer { framer: Mutex::new(framer), ids }, reader))
 }
@@ -126,7 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> Writer<S> {
 impl<S: AsyncRead + AsyncWrite + Send + 'static> Reader<S> {
     /// The runtime's next frame; `None` at the end of the stream.
     pub(super) async fn next(&mut self, writer: &Writer<S>) -> io::Result<Option<Received>> {
-        if self.open == 0 {
+        if self.open.is_empty() {
             return Ok(None);
         }
 
@@ -140,7 +141,9 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> Reader<S> {
         let received = match frame {
             Frame::Data(data) => match self.channels.get(&data.stream_id) {
                 Some(channel) => {
-                    self.open -= usize::from(data.flags & DATA_FLAG_FIN != 0);
+                    if data.flags & DATA_FLAG_FIN != 0 {
+                        self.open.retain(|id| *id != data.stream_id);
+                    }
                     Received::Data(*channel, data.data)
                 }
                 None => Received::Nothing,
@@ -152,12 +155,34 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> Reader<S> {
                 Received::Nothing
             }
             Frame::RstStream(reset) => {
-                self.open -= usize::from(self.channels.remove(&reset.stream_id).is_some());
+                self.channels.remove(&reset.stream_id);
+                self.open.retain(|id| *id != reset.stream_id);
                 Received::Nothing
             }
             Frame::GoAway(_) => return Ok(None),
             _ => Received::Nothing,
         };
         Ok(Some(received))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_exit_status_arrives_after_the_runtime_has_closed_stdin() {
+        let (ours, theirs) = tokio::io::duplex(1 << 16);
+        let (writer, mut reader) = open(ours, &[Channel::Error, Channel::Stdin, Channel::Stdout]).await.unwrap();
+        let mut runtime = Framer::new(theirs, tokio::io::empty());
+
+        for channel in [Channel::Stdin, Channel::Stdout, Channel::Error] {
+            let last = DataFrame { stream_id: writer.ids[&channel], flags: DATA_FLAG_FIN, data: Bytes::new() };
+            runtime.write_frame(&Frame::Data(last)).await.unwrap();
+
+            let received = reader.next(&writer).await.unwrap();
+            assert!(matches!(received, Some(Received::Data(from, _)) if from == channel), "{received:?}");
+        }
+        assert!(reader.next(&writer).await.unwrap().is_none());
     }
 }
