@@ -63,12 +63,20 @@ pub(crate) struct Identity {
     pub(crate) own_certificate: bool,
 }
 
+/// The cluster of the current context; without such a context, the first.
+fn current_cluster(mut config: kube::config::Kubeconfig) -> Option<kube::config::Cluster> {
+    let current = config.contexts.iter().find(|named| Some(&named.name) == config.current_context.as_ref());
+    if let Some(context) = current.and_then(|named| named.context.as_ref()) {
+        config.clusters.retain(|named| named.name == context.cluster);
+    }
+    config.clusters.into_iter().find_map(|named| named.cluster)
+}
+
 /// Takes the CA out of a kubeconfig: the kubelet's clients are checked against it.
 pub(crate) fn save_kubeconfig_ca(path: &Path, identities: &Identities) -> Result<(), Error> {
     let wrong = |reason: String| Error::flag("kubeconfig", reason);
     let config = xebec_client::read_kubeconfig(path).map_err(|error| wrong(error.to_string()))?;
-    let cluster = config.clusters.into_iter().find_map(|named| named.cluster);
-    let cluster = cluster.ok_or_else(|| wrong("the file defines no cluster".into()))?;
+    let cluster = current_cluster(config).ok_or_else(|| wrong("the file defines no cluster".into()))?;
 
     let pem = match (cluster.certificate_authority_data, cluster.certificate_authority) {
         (Some(data), _) => base64::Engine::decode(&base64::engine::general_purpose::STANDARD, data)
@@ -432,4 +440,25 @@ fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealPart
     let importer =
         flags.image_dir.as_ref().map(|dir| Arc::new(CtrImporter::new(dir, endpoint)) as Arc<dyn ImageImporter>);
     Ok((Arc::new(runtime), volumes, importer))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::current_cluster;
+
+    #[test]
+    fn the_client_ca_is_that_of_the_current_context() {
+        let cluster = |name: &str| json!({"name": name, "cluster": {"certificate-authority": name}});
+        let config = json!({
+            "clusters": [cluster("other"), cluster("own")],
+            "contexts": [{"name": "node", "context": {"cluster": "own"}}],
+            "current-context": "node",
+            "users": [],
+        });
+
+        let found = current_cluster(serde_json::from_value(config).unwrap()).unwrap();
+        assert_eq!(found.certificate_authority.as_deref(), Some("own"));
+    }
 }
