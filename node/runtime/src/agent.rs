@@ -111,7 +111,11 @@ pub(crate) async fn run(
     let listener = server::listen(&flags).await?;
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
 
-    let without_images = |node: &mut Node| node.status.iter_mut().for_each(|status| status.images = None);
+    let without_images = |node: &mut Node| {
+        if let Some(status) = &mut node.status {
+            status.images = None;
+        }
+    };
     let nodes = Cache::builder(Api::<Node>::all(client.clone())).transform(without_images);
     let nodes = nodes.fields(&format!("metadata.name={name}")).start(stop.clone());
     let pods =
@@ -122,7 +126,9 @@ pub(crate) async fn run(
         let hollow_runtime = runtime.clone();
         nodes.on_change(move |change| {
             let cidrs = change.new.as_deref().map(|node| Peer::of(node).ranges).unwrap_or_default();
-            cidrs.into_iter().take(1).for_each(|cidr| hollow_runtime.set_pod_cidr(cidr));
+            if let Some(cidr) = cidrs.first() {
+                hollow_runtime.set_pod_cidr(*cidr);
+            }
         });
         (runtime as Arc<dyn Runtime>, Arc::new(HollowVolumes) as Arc<dyn Volumes>, None)
     } else {

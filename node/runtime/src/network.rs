@@ -187,8 +187,12 @@ impl Network {
 
     /// The first of each family.
     fn dns_addresses(&self) -> Vec<IpAddr> {
+        if self.flags.disable_dns {
+            return Vec::new();
+        }
+
         let first = |is_ipv4| self.flags.cluster_dns.iter().copied().find(|address| address.is_ipv4() == is_ipv4);
-        [true, false].into_iter().filter_map(first).filter(|_| !self.flags.disable_dns).collect()
+        [true, false].into_iter().filter_map(first).collect()
     }
 
     fn proxy_options<A: Family>(&self) -> Options<A> {
@@ -208,8 +212,11 @@ impl Network {
                 settings.filter(|entry| entry.file_name() != "default").map(|entry| entry.path().join("accept_ra"));
             let accepting = interfaces.filter(|path| fs::read_to_string(path).is_ok_and(|value| value.trim() == "1"));
             if fs::read_to_string("/proc/sys/net/ipv6/conf/all/forwarding").is_ok_and(|value| value.trim() == "0") {
-                accepting.for_each(|path| set_sysctl(&path, "2"));
+                for path in accepting {
+                    set_sysctl(&path, "2");
+                }
             }
+
             set_sysctl(Path::new("/proc/sys/net/ipv6/conf/all/forwarding"), "1");
         }
     }
