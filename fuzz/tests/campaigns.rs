@@ -8,7 +8,7 @@ use tempfile::TempDir;
 const API_SERVER_TARGETS: &str =
     "router,selector,json,yaml,protobuf,json-patch,merge-patch,strategic,apply,cel,crd-schema";
 
-const EXTREME_TARGETS: &str = "controllers,scheduler,node";
+const EXTREME_TARGETS: &str = "controllers,scheduler,node,devices";
 
 fn fuzz(arguments: &[&str], planted: Option<&str>) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xebec-store-fuzz"));

@@ -5,16 +5,21 @@
 
 mod cluster;
 mod controllers;
+mod devices;
 mod node;
 mod scheduler;
 
 use anyhow::Result;
+use serde_json::Value;
+use xebec_extreme_objects::{ordinary, with_devices};
 
 use self::cluster::Cluster;
 use super::{Row, Target};
 use crate::input::Input;
 
 struct Extreme {
+    /// The cluster before any edit.
+    objects: &'static [Value],
     /// The kinds whose objects are edited; empty for all.
     kinds: &'static [&'static str],
     feed: fn(&Cluster),
@@ -22,11 +27,14 @@ struct Extreme {
 
 impl Target for Extreme {
     fn seeds(&self) -> Result<Vec<Input>> {
-        Ok((0..).take(cluster::editable(self.kinds).len()).map(|kind| Input::one(kind, *b"seed")).collect())
+        Ok((0..)
+            .take(cluster::editable(self.objects, self.kinds).len())
+            .map(|kind| Input::one(kind, *b"seed"))
+            .collect())
     }
 
     fn run(&mut self, input: &Input) -> u64 {
-        let cluster = Cluster::generate(input, self.kinds);
+        let cluster = Cluster::generate(self.objects, input, self.kinds);
         (self.feed)(&cluster);
         // Without coverage counters, a cluster of a new size is worth keeping.
         cluster.bytes() as u64 >> 12
@@ -42,13 +50,16 @@ pub(super) fn rows() -> Vec<Row> {
     let row = |name, about, make| Row { name, about, is_usual: true, make };
     vec![
         row("controllers", "valid, extreme objects for every reconciler", || {
-            Ok(Box::new(Extreme { kinds: &[], feed: controllers::feed }))
+            Ok(Box::new(Extreme { objects: ordinary(), kinds: &[], feed: controllers::feed }))
         }),
         row("scheduler", "the same for scheduling and preemption", || {
-            Ok(Box::new(Extreme { kinds: scheduler::KINDS, feed: scheduler::feed }))
+            Ok(Box::new(Extreme { objects: ordinary(), kinds: scheduler::KINDS, feed: scheduler::feed }))
         }),
         row("node", "the same for a node's pods, Services, DNS, routes and policies", || {
-            Ok(Box::new(Extreme { kinds: node::KINDS, feed: node::feed }))
+            Ok(Box::new(Extreme { objects: ordinary(), kinds: node::KINDS, feed: node::feed }))
+        }),
+        row("devices", "the same for the scheduler's device allocator", || {
+            Ok(Box::new(Extreme { objects: with_devices(), kinds: devices::KINDS, feed: devices::feed }))
         }),
     ]
 }

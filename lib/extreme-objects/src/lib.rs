@@ -29,11 +29,19 @@ const OBJECT_BYTES_MAX: usize = 200_000;
 
 /// A small cluster as it is stored, with statuses. Its objects refer to each other, and are in the namespace `default`.
 pub fn ordinary() -> &'static [Value] {
-    static OBJECTS: LazyLock<Vec<Value>> = LazyLock::new(|| {
-        let objects: Vec<Value> = serde_json::from_str(include_str!("ordinary.json")).expect("the file is JSON");
-        objects.iter().map(|object| admit(object, None).expect("an ordinary object is valid")).collect()
-    });
+    static OBJECTS: LazyLock<Vec<Value>> = LazyLock::new(|| admit_all(include_str!("ordinary.json")));
     &OBJECTS
+}
+
+/// A second cluster: one node with four devices, and a pending pod whose claim is satisfied only after backtracking.
+pub fn with_devices() -> &'static [Value] {
+    static OBJECTS: LazyLock<Vec<Value>> = LazyLock::new(|| admit_all(include_str!("devices.json")));
+    &OBJECTS
+}
+
+fn admit_all(json: &str) -> Vec<Value> {
+    let objects: Vec<Value> = serde_json::from_str(json).expect("the file is JSON");
+    objects.iter().map(|object| admit(object, None).expect("an ordinary object is valid")).collect()
 }
 
 /// A valid `object` of a built-in kind with some fields set to extremes. Its name and UID stay.

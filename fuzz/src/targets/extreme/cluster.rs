@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use xebec_api::meta;
 use xebec_apiserver_core::limits::Extent;
-use xebec_extreme_objects::{extreme, ordinary};
+use xebec_extreme_objects::extreme;
 
 use crate::{allocation, input::Input};
 
@@ -21,8 +21,8 @@ const MEMORY_BYTES: (usize, usize) = (32 << 20, 512);
 const ALLOCATIONS: (usize, usize) = (500_000, 16);
 
 /// The positions of the objects of these kinds, or of all.
-pub(super) fn editable(kinds: &[&str]) -> Vec<usize> {
-    (0..ordinary().len()).filter(|index| kinds.is_empty() || kinds.contains(&meta::kind(&ordinary()[*index]))).collect()
+pub(super) fn editable(objects: &[Value], kinds: &[&str]) -> Vec<usize> {
+    (0..objects.len()).filter(|index| kinds.is_empty() || kinds.contains(&meta::kind(&objects[*index]))).collect()
 }
 
 pub(super) struct Cluster {
@@ -32,9 +32,9 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// The ordinary cluster with the input's edits.
-    pub(super) fn generate(input: &Input, kinds: &[&str]) -> Self {
-        let mut objects = ordinary().to_vec();
-        let editable = editable(kinds);
+    pub(super) fn generate(ordinary: &[Value], input: &Input, kinds: &[&str]) -> Self {
+        let mut objects = ordinary.to_vec();
+        let editable = editable(ordinary, kinds);
 
         for part in input.parts.iter().take(PARTS_MAX) {
             let object = &mut objects[editable[usize::from(part.kind) % editable.len()]];
@@ -67,7 +67,7 @@ impl Cluster {
         self.check_with_output(name, 0, decide)
     }
 
-    /// The same for code whose output has a limit of its own, which counts like `output_bytes` of objects.
+    /// The same for code whose output or search has a limit of its own, which counts like `output_bytes` of objects.
     pub(super) fn check_with_output<T>(&self, name: &str, output_bytes: usize, decide: impl FnOnce() -> T) -> T {
         let before = allocation::count();
         let (decision, peak) = allocation::peak_of(decide);

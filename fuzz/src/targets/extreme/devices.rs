@@ -1,0 +1,66 @@
+//! The scheduler's device allocator: one pod's ResourceClaim against one node's ResourceSlice.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use xebec_scheduler_core::{Decision, Snapshot, schedule};
+
+use super::cluster::Cluster;
+
+pub(super) const KINDS: &[&str] = &["DeviceClass", "ResourceSlice", "ResourceClaim"];
+
+/// The allocator's own limit on one node. The search backtracks, so the objects' size does not bound it.
+const SEARCH_STEPS_MAX: usize = 2_000_000;
+/// The API server rejects a larger allocation.
+const DEVICES_PER_CLAIM_MAX: usize = 32;
+
+pub(super) fn feed(cluster: &Cluster) {
+    let devices = allocate(cluster).unwrap_or_default();
+    let distinct: BTreeSet<&String> = devices.iter().collect();
+
+    assert!(devices.len() <= DEVICES_PER_CLAIM_MAX, "one claim got {} devices", devices.len());
+    assert_eq!(distinct.len(), devices.len(), "a device was allocated twice: {devices:?}");
+}
+
+/// The names of the devices that the claim gets; `None` if the pod does not fit, or its claim is allocated already.
+fn allocate(cluster: &Cluster) -> Option<Vec<String>> {
+    let snapshot = cluster.check("device inventory", || snapshot(cluster));
+    let pod = cluster.first::<Pod>();
+
+    let node = match cluster.check_with_output("device filter", SEARCH_STEPS_MAX, || schedule(&snapshot, &pod)) {
+        Decision::Bind { node } => node,
+        Decision::Unfit(unfit) => {
+            cluster.check("deallocation", || drop((unfit.to_string(), snapshot.claim_to_deallocate(&pod, &unfit))));
+            return None;
+        }
+    };
+
+    let steps = cluster.check_with_output("device allocation", SEARCH_STEPS_MAX, || snapshot.claim_steps(&pod, &node));
+    let step = steps.expect("a node that passed the filter has the devices").pop()?;
+    let results = step.allocation?.devices?.results?;
+    Some(results.into_iter().map(|result| result.device).collect())
+}
+
+fn snapshot(cluster: &Cluster) -> Snapshot {
+    let mut snapshot = Snapshot::new();
+    snapshot.set_node(&cluster.first::<Node>());
+
+    let inventory = snapshot.devices_mut();
+    inventory.set_class("gpu", Some(cluster.first()));
+    inventory.set_slice("gpu", Some(cluster.first()));
+    inventory.set_claim("default", "gpu", Some(cluster.first()));
+    inventory.mark_synced();
+    snapshot
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::input::Input;
+
+    #[test]
+    fn the_unedited_cluster_reaches_the_allocator() {
+        let cluster = Cluster::generate(xebec_extreme_objects::with_devices(), &Input { parts: Vec::new() }, KINDS);
+        assert_eq!(allocate(&cluster).unwrap(), ["d2", "d4"]);
+    }
+}
