@@ -32,7 +32,7 @@ pub enum Provider {
         algorithm: Algorithm,
         /// The key's name, which stored values carry.
         name: String,
-        /// The key.
+        /// Key material, decoded from base64.
         secret: Vec<u8>,
     },
     /// Envelope encryption through a KMS v2 plugin.

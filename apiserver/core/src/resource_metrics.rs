@@ -74,7 +74,7 @@ impl Stats {
 
 /// A NodeMetrics or PodMetrics object, and its row in a Table.
 pub struct Metrics {
-    /// The object.
+    /// The NodeMetrics or PodMetrics object to serve.
     pub object: Value,
     /// Name, CPU, memory and window; a pod's usage is the sum over its containers.
     pub cells: Value,

@@ -15,7 +15,7 @@ pub struct Permission {
     pub verb: &'static str,
     /// The API group.
     pub api_group: &'static str,
-    /// The resource.
+    /// Plural resource name, such as `signers`.
     pub resource: &'static str,
     /// Names of which one must be allowed.
     pub names: Vec<String>,

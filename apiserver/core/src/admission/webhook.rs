@@ -29,7 +29,7 @@ const REASONS: [&str; 12] = [
 /// One item of a MutatingWebhookConfiguration's or ValidatingWebhookConfiguration's `webhooks`.
 #[derive(Clone, Debug)]
 pub struct Webhook {
-    /// Its name.
+    /// Name shown in denials, and the prefix of audit annotations.
     pub name: String,
     /// Whether its response may carry a patch.
     pub is_mutating: bool,

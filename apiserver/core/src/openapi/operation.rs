@@ -46,7 +46,7 @@ pub(super) enum Body {
     },
 }
 
-/// An operation.
+/// One HTTP method of an OpenAPI path.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) method: &'static str,

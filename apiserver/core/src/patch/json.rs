@@ -105,7 +105,7 @@ pub fn merge_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
 /// [`merge_patch`] without a copy of the object.
 ///
 /// # Errors
-/// The same.
+/// As [`merge_patch`].
 pub fn merge_patch_owned(mut object: Value, patch: &Value) -> Result<Value, PatchError> {
     if !patch.is_object() {
         return Err(PatchError::Malformed("error decoding patch: a merge patch must be an object".into()));

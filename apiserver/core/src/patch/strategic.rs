@@ -28,7 +28,7 @@ pub fn strategic_merge_patch(gvk: &GroupVersionKind, object: &Value, patch: &Val
 /// [`strategic_merge_patch`] without a copy of the object.
 ///
 /// # Errors
-/// The same.
+/// As [`strategic_merge_patch`].
 pub fn strategic_merge_patch_owned(gvk: &GroupVersionKind, object: Value, patch: &Value) -> Result<Value, PatchError> {
     let (Value::Object(object), Some(patch)) = (object, patch.as_object()) else {
         return Err(PatchError::Malformed("error decoding patch: a strategic merge patch must be an object".into()));

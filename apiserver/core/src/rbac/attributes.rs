@@ -16,7 +16,7 @@ pub struct Attributes<'a> {
     pub namespace: &'a str,
     /// The API group.
     pub api_group: &'a str,
-    /// The resource.
+    /// Plural resource name, without the subresource.
     pub resource: &'a str,
     /// The subresource, empty for none.
     pub subresource: &'a str,

@@ -77,7 +77,7 @@ impl ResourceDescriptor {
     /// [`Self::decode`] without a copy of the value.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Self::decode`].
     pub fn decode_owned(&self, value: Value) -> Result<Decoded, String> {
         match &self.custom {
             Some(kind) => kind.decode(value).map(|(value, strict)| Decoded { value, strict }),

@@ -59,7 +59,7 @@ pub enum Transform {
 /// The response's media type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Wanted {
-    /// The encoding.
+    /// Media type of the response body.
     pub media: MediaType,
     /// The kind of response.
     pub transform: Transform,

@@ -15,7 +15,7 @@ const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 pub enum Verb {
     /// One object.
     Get,
-    /// A collection.
+    /// GET of a collection.
     List,
     /// A collection's changes.
     Watch,

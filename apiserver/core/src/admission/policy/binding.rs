@@ -58,7 +58,7 @@ impl MatchResources {
 /// A ValidatingAdmissionPolicyBinding or a MutatingAdmissionPolicyBinding.
 #[derive(Debug)]
 pub struct Binding {
-    /// Its name.
+    /// Name shown in denials and warnings.
     pub name: String,
     /// The name of its policy.
     pub policy_name: String,

@@ -12,7 +12,7 @@ use crate::cel::{Environment, Type, Variables};
 /// A ValidatingAdmissionPolicy or a MutatingAdmissionPolicy.
 #[derive(Debug)]
 pub struct Policy {
-    /// Its name.
+    /// Name shown in denials, and the prefix of audit annotations.
     pub name: String,
     /// `failurePolicy: Ignore`.
     pub fails_open: bool,
