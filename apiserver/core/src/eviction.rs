@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use xebec_api::selector::LabelSelector;
 use xebec_api::status::Cause;
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
 use xebec_api::{GroupResource, Status, meta};
 
 use crate::context::RequestContext;
@@ -30,10 +31,10 @@ pub enum Permit {
 /// # Errors
 /// 429 when the budget is used up or not counted yet, 500 when several budgets select the pod.
 pub fn permit(pod: &Value, budgets: &[Value], ctx: &RequestContext) -> Result<Permit, Status> {
-    match meta::str_at(pod, &["status", "phase"]) {
-        "Succeeded" | "Failed" => return Ok(Permit::Free),
+    match PodPhase::parse(meta::str_at(pod, &["status", "phase"])) {
+        Some(PodPhase::Succeeded | PodPhase::Failed) => return Ok(Permit::Free),
         _ if meta::deletion_timestamp(pod).is_some() => return Ok(Permit::Free),
-        "Pending" => return Ok(Permit::WhileUnchanged),
+        Some(PodPhase::Pending) => return Ok(Permit::WhileUnchanged),
         _ => {}
     }
 
@@ -52,9 +53,9 @@ pub fn permit(pod: &Value, budgets: &[Value], ctx: &RequestContext) -> Result<Pe
         }
     };
 
-    let ready = meta::list_at(pod, &["status", "conditions"])
-        .iter()
-        .any(|c| meta::str_at(c, &["type"]) == "Ready" && meta::str_at(c, &["status"]) == "True");
+    let ready = meta::list_at(pod, &["status", "conditions"]).iter().any(|c| {
+        PodConditionType::Ready.is(meta::str_at(c, &["type"])) && ConditionStatus::True.is(meta::str_at(c, &["status"]))
+    });
     let number = |field: &str| meta::i64_at(budget, &["status", field]).unwrap_or(0);
     let always = meta::str_at(budget, &["spec", "unhealthyPodEvictionPolicy"]) == "AlwaysAllow";
     let healthy_enough = number("currentHealthy") >= number("desiredHealthy") && number("desiredHealthy") > 0;

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
+use xebec_api::typed::enums::PullPolicy;
 use xebec_api::{Status, meta};
 
 use super::{Operation, Request};
@@ -20,7 +21,10 @@ pub(super) fn admit(request: &Request<'_>, pod: &mut Value) {
 
 /// A webhook may have added a container since.
 pub(super) fn validate(request: &Request<'_>, pod: &Value) -> Result<(), Status> {
-    match policies(request, pod).iter().find(|pointer| pod.pointer(pointer).is_none_or(|policy| policy != "Always")) {
+    match policies(request, pod)
+        .iter()
+        .find(|pointer| pod.pointer(pointer).is_none_or(|policy| policy != PullPolicy::Always.as_str()))
+    {
         Some(pointer) => Err(request.forbidden(format!(r#"{pointer}: Unsupported value: supported values: "Always""#))),
         None => Ok(()),
     }

@@ -1,6 +1,7 @@
 //! Priority, DefaultTolerationSeconds and PodTopologyLabels.
 
 use serde_json::{Value, json};
+use xebec_api::typed::enums::TaintEffect;
 use xebec_api::{Status, meta};
 
 use super::{Operation, Request, Snapshot};
@@ -96,7 +97,7 @@ pub(super) fn toleration_seconds(request: &Request<'_>, pod: &mut Value) {
         let tolerated = meta::list_at(pod, &["spec", "tolerations"]).iter().any(|toleration| {
             let own = meta::str_at(toleration, &["key"]);
             let effect = meta::str_at(toleration, &["effect"]);
-            (own == key || own.is_empty()) && matches!(effect, "NoExecute" | "")
+            (own == key || own.is_empty()) && (effect.is_empty() || TaintEffect::NoExecute.is(effect))
         });
         if !tolerated {
             let toleration = json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS});

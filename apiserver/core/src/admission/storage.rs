@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 
 use serde_json::Value;
 use xebec_api::pod_resources::amounts;
+use xebec_api::typed::enums::ClaimPhase;
 use xebec_api::{Status, meta};
 
 use super::{Operation, Request, Snapshot};
@@ -65,7 +66,7 @@ pub(super) fn check_resize(snapshot: &dyn Snapshot, request: &Request<'_>, claim
     if size(claim) <= size(old) {
         return Ok(());
     }
-    if old["status"]["phase"] != "Bound" {
+    if !ClaimPhase::Bound.is(meta::str_at(old, &["status", "phase"])) {
         return Err(request.forbidden("Only bound persistent volume claims can be expanded"));
     }
 

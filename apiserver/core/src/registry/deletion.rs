@@ -3,6 +3,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
+use xebec_api::typed::enums::PodPhase;
 use xebec_api::{Status, meta, time};
 
 use super::descriptor::ResourceDescriptor;
@@ -123,7 +124,7 @@ pub fn completes_deletion(descriptor: &ResourceDescriptor, updated: &Value) -> b
 fn pod_grace_seconds(pod: &Value, options: &DeleteOptions) -> i64 {
     let own = meta::i64_at(pod, &["spec", "terminationGracePeriodSeconds"]).unwrap_or(POD_GRACE_SECONDS);
     let wanted = options.grace_period_seconds.unwrap_or(own);
-    let ended = matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed");
+    let ended = PodPhase::parse(meta::str_at(pod, &["status", "phase"])).is_some_and(PodPhase::is_terminal);
     if meta::str_at(pod, &["spec", "nodeName"]).is_empty() || ended {
         return 0;
     }

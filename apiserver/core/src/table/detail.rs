@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_api::{meta, time};
 
 use super::cells::{NONE, UNSET, number, or_none, or_unset, plain, strings, text};
@@ -48,7 +49,9 @@ pub(super) fn service_ports(spec: &Value) -> Value {
 }
 
 pub(super) fn node(o: &Value, name: Value, age: Value) -> Vec<Value> {
-    let ready = meta::list_at(o, &["status", "conditions"]).iter().find(|c| meta::str_at(c, &["type"]) == "Ready");
+    let ready = meta::list_at(o, &["status", "conditions"])
+        .iter()
+        .find(|c| NodeConditionType::Ready.is(meta::str_at(c, &["type"])));
     let mut status = match ready.map(|c| meta::str_at(c, &["status"])) {
         Some("True") => "Ready".to_owned(),
         Some(_) => "NotReady".to_owned(),
@@ -257,7 +260,9 @@ pub(super) fn job(o: &Value, now: Timestamp) -> (String, String, String) {
 
     let holds = |kind: &str| {
         let conditions = meta::list_at(o, &["status", "conditions"]).iter();
-        conditions.into_iter().any(|c| meta::str_at(c, &["type"]) == kind && meta::str_at(c, &["status"]) == "True")
+        conditions
+            .into_iter()
+            .any(|c| meta::str_at(c, &["type"]) == kind && ConditionStatus::True.is(meta::str_at(c, &["status"])))
     };
     let state = if holds("Complete") {
         "Complete"

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_api::meta;
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase, RestartPolicy};
 
 use crate::age::{human_duration, since};
 
@@ -33,7 +34,7 @@ impl Restarts {
 fn restartable(pod: &Value, name: &str) -> bool {
     meta::list_at(pod, &["spec", "initContainers"])
         .iter()
-        .any(|c| meta::str_at(c, &["name"]) == name && meta::str_at(c, &["restartPolicy"]) == "Always")
+        .any(|c| meta::str_at(c, &["name"]) == name && RestartPolicy::Always.is(meta::str_at(c, &["restartPolicy"])))
 }
 
 /// The READY, STATUS and RESTARTS columns of `kubectl get pods`.
@@ -42,8 +43,9 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
         "" => meta::str_at(pod, &["status", "phase"]).to_owned(),
         reason => reason.to_owned(),
     };
-    let scheduled =
-        meta::list_at(pod, &["status", "conditions"]).iter().find(|c| meta::str_at(c, &["type"]) == "PodScheduled");
+    let scheduled = meta::list_at(pod, &["status", "conditions"])
+        .iter()
+        .find(|c| PodConditionType::PodScheduled.is(meta::str_at(c, &["type"])));
     if scheduled.is_some_and(|c| meta::str_at(c, &["reason"]) == "SchedulingGated") {
         status = "SchedulingGated".into();
     }
@@ -53,9 +55,10 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
     let mut restarts = Restarts::default();
     let mut sidecar_restarts = Restarts::default();
     let initializing = initialization(pod, &mut status, &mut restarts, &mut sidecar_restarts, &mut total, &mut ready);
-    let initialized = meta::list_at(pod, &["status", "conditions"])
-        .iter()
-        .any(|c| meta::str_at(c, &["type"]) == "Initialized" && meta::str_at(c, &["status"]) == "True");
+    let initialized = meta::list_at(pod, &["status", "conditions"]).iter().any(|c| {
+        PodConditionType::Initialized.is(meta::str_at(c, &["type"]))
+            && ConditionStatus::True.is(meta::str_at(c, &["status"]))
+    });
     if !initializing || initialized {
         restarts = sidecar_restarts;
         containers(pod, &mut status, &mut restarts, &mut ready);
@@ -63,7 +66,7 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
 
     if meta::deletion_timestamp(pod).is_some() {
         let lost = meta::str_at(pod, &["status", "reason"]) == "NodeLost";
-        let ended = matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed");
+        let ended = PodPhase::parse(meta::str_at(pod, &["status", "phase"])).is_some_and(PodPhase::is_terminal);
         if lost {
             status = "Unknown".into();
         } else if !ended {
@@ -92,7 +95,7 @@ fn initialization(
     let count = meta::list_at(pod, &["spec", "initContainers"]).len();
     *total += meta::list_at(pod, &["spec", "initContainers"])
         .iter()
-        .filter(|c| meta::str_at(c, &["restartPolicy"]) == "Always")
+        .filter(|c| RestartPolicy::Always.is(meta::str_at(c, &["restartPolicy"])))
         .count();
 
     for (i, container) in meta::list_at(pod, &["status", "initContainerStatuses"]).iter().enumerate() {
@@ -154,9 +157,10 @@ fn containers(pod: &Value, status: &mut String, restarts: &mut Restarts, ready: 
 
     // One finished container does not finish a pod whose others run or have failed.
     if status == "Completed" {
-        let is_ready = meta::list_at(pod, &["status", "conditions"])
-            .iter()
-            .any(|c| meta::str_at(c, &["type"]) == "Ready" && meta::str_at(c, &["status"]) == "True");
+        let is_ready = meta::list_at(pod, &["status", "conditions"]).iter().any(|c| {
+            PodConditionType::Ready.is(meta::str_at(c, &["type"]))
+                && ConditionStatus::True.is(meta::str_at(c, &["status"]))
+        });
         match failure {
             _ if running && is_ready => *status = "Running".into(),
             Some(failure) => *status = failure,
@@ -194,7 +198,9 @@ fn gates(pod: &Value) -> String {
     let conditions = meta::list_at(pod, &["status", "conditions"]);
     let met = gates.iter().filter(|gate| {
         let kind = meta::str_at(gate, &["conditionType"]);
-        conditions.iter().any(|c| meta::str_at(c, &["type"]) == kind && meta::str_at(c, &["status"]) == "True")
+        conditions
+            .iter()
+            .any(|c| meta::str_at(c, &["type"]) == kind && ConditionStatus::True.is(meta::str_at(c, &["status"])))
     });
     format!("{}/{}", met.count(), gates.len())
 }
@@ -202,10 +208,10 @@ fn gates(pod: &Value) -> String {
 /// Finished pods are marked so that `kubectl get` can leave them out.
 pub(super) fn row_conditions(pod: &Value) -> Vec<Value> {
     let phase = meta::str_at(pod, &["status", "phase"]);
-    if !matches!(phase, "Succeeded" | "Failed") {
+    if !PodPhase::parse(phase).is_some_and(PodPhase::is_terminal) {
         return Vec::new();
     }
-    let message = if phase == "Succeeded" { "The pod has completed successfully." } else { "The pod failed." };
+    let message = if PodPhase::Succeeded.is(phase) { "The pod has completed successfully." } else { "The pod failed." };
     vec![json!({"type": "Completed", "status": "True", "reason": phase, "message": message})]
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
+use xebec_api::typed::enums::RestartPolicy;
 
 use super::cursor::{Cursor, lookup, text};
 use super::{downward_api, formats, resources, volume};
@@ -41,7 +42,7 @@ pub(super) fn validate(container: &Cursor<'_>, role: Role, pod: &PodContext<'_>)
 
     match role {
         Role::Ephemeral => ephemeral(container),
-        Role::Init if container.text("restartPolicy") != "Always" => {
+        Role::Init if !RestartPolicy::Always.is(container.text("restartPolicy")) => {
             for field in PROBES.into_iter().chain(["lifecycle"]).filter_map(|name| container.get(name)) {
                 field.forbidden("may not be set for init containers without restartPolicy=Always");
             }
@@ -263,7 +264,7 @@ fn resize_policy(container: &Cursor<'_>, pod_restart_policy: &str) {
         let field = |name: &str| policy.with(&policy.value[name], policies.path.clone());
         field("resourceName").require(|name| name.one_of(&["cpu", "memory"]));
         field("restartPolicy").require(|restart| restart.one_of(&["NotRequired", "RestartContainer"]));
-        if pod_restart_policy == "Never" && policy.text("restartPolicy") != "NotRequired" {
+        if RestartPolicy::Never.is(pod_restart_policy) && policy.text("restartPolicy") != "NotRequired" {
             field("restartPolicy").invalid("must be 'NotRequired' when `restartPolicy` is 'Never'");
         }
     }

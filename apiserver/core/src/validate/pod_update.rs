@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Value;
 use xebec_api::meta;
 use xebec_api::pod_resources::qos_class;
+use xebec_api::typed::enums::RestartPolicy;
 
 use super::cursor::{Cursor, list, lookup, text};
 use super::formats;
@@ -223,7 +224,7 @@ fn pod_resize(pod: &Cursor<'_>) {
 
     for name in ["containers", "initContainers"] {
         for (container, before) in spec.each(name).zip(list(&pod.old["spec"], name)) {
-            let runs_once = name == "initContainers" && container.text("restartPolicy") != "Always";
+            let runs_once = name == "initContainers" && !RestartPolicy::Always.is(container.text("restartPolicy"));
             if runs_once && container.value["resources"] != before["resources"] {
                 spec.forbidden("resources for non-sidecar init containers are immutable");
             } else {

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 use xebec_api::name_rules;
+use xebec_api::typed::enums::TaintEffect;
 
 use super::cursor::{Cursor, text};
 use super::formats;
@@ -19,7 +20,7 @@ fn toleration(toleration: &Cursor<'_>) {
         let why = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
         toleration.at("operator").invalid_as(operator, why);
     }
-    if toleration.has("tolerationSeconds") && effect != "NoExecute" {
+    if toleration.has("tolerationSeconds") && !TaintEffect::NoExecute.is(effect) {
         toleration.at("effect").invalid_as(effect, "effect must be 'NoExecute' when `tolerationSeconds` is set");
     }
 

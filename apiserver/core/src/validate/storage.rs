@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
 use xebec_api::schema::built_in_schema;
+use xebec_api::typed::enums::{ClaimPhase, ReclaimPolicy};
 use xebec_api::{meta, name_rules};
 
 use super::cursor::{Cursor, list, lookup, quantity, text};
@@ -87,7 +88,7 @@ fn claim_update(claim: &Cursor<'_>) {
         annotation.invalid_as(now_annotated.unwrap_or(""), "field is immutable");
     }
 
-    let is_bound = claim.text("status.phase") == "Bound";
+    let is_bound = ClaimPhase::Bound.is(claim.text("status.phase"));
     let fixed = |claim: &Value| {
         let mut spec = claim["spec"].clone();
         for (is_mutable, path) in [
@@ -156,7 +157,7 @@ fn persistent_volume(volume: &Cursor<'_>) {
         spec.at("nodeAffinity").required("Local volume requires node affinity");
     }
     let is_root = spec.has("hostPath") && spec.text("hostPath.path").split('/').all(|part| matches!(part, "" | "."));
-    if is_root && spec.text("persistentVolumeReclaimPolicy") == "Recycle" {
+    if is_root && ReclaimPolicy::Recycle.is(spec.text("persistentVolumeReclaimPolicy")) {
         spec.at("persistentVolumeReclaimPolicy").forbidden("may not be 'recycle' for a hostPath mount of '/'");
     }
 

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use ipnet::IpNet;
 use serde_json::Value;
 use xebec_api::field::Path;
+use xebec_api::typed::enums::ReclaimPolicy;
 use xebec_api::{Quantity, meta, name_rules};
 
 /// Warnings collected for one object; a response has room for fewer.
@@ -190,7 +191,7 @@ fn storage_class_annotation(object: &Value, warnings: &mut Warnings) {
 fn persistent_volume(volume: &Value, warnings: &mut Warnings) {
     storage_class_annotation(volume, warnings);
     pod::removed_plugins(&volume["spec"], &Path::new("spec"), warnings);
-    if volume["spec"]["persistentVolumeReclaimPolicy"] == "Recycle" {
+    if ReclaimPolicy::Recycle.is(meta::str_at(volume, &["spec", "persistentVolumeReclaimPolicy"])) {
         warnings.add(
             "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. Instead, the recommended \
              approach is to use dynamic provisioning.",
