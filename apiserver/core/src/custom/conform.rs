@@ -240,7 +240,9 @@ impl Checker<'_> {
         {
             errors.push(self.junction("Checked value must be of type integer with format int32".into()));
         }
-        if let Some(factor) = limits.multiple_of.map(bound).filter(|factor| *factor > 0.0 && value % factor != 0.0) {
+        if let Some(factor) =
+            limits.multiple_of.map(bound).filter(|factor| *factor > 0.0 && !is_multiple(number, *factor))
+        {
             errors.push(self.invalid(path, number.clone(), &format!("be a multiple of {}", shown(factor))));
         }
 
@@ -360,6 +362,17 @@ impl Checker<'_> {
     }
 }
 
+/// Integers must divide exactly. Floats may be off by rounding: neither 0.3 nor 0.1 is exact in binary.
+fn is_multiple(number: &Number, factor: f64) -> bool {
+    let value = number.as_f64().unwrap_or(f64::NAN);
+    if value % factor == 0.0 {
+        return true;
+    }
+
+    let quotient = value / factor;
+    number.is_f64() && (quotient - quotient.round()).abs() < 2.0 * f64::EPSILON * quotient.abs()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -463,5 +476,14 @@ mod tests {
         assert!(check(&schema, &json!({"a": "x", "b": 2}), Some(&old), "").is_empty());
         let errors = check(&schema, &json!({"a": "y", "b": 2}), Some(&old), "status");
         assert_eq!(errors[0].field.as_str(), "status.a");
+    }
+
+    #[test]
+    fn a_decimal_multiple_is_accepted_despite_rounding() {
+        for (value, factor, is_valid) in [(0.3, 0.1, true), (-0.5, 0.1, true), (19.99, 0.01, true), (0.35, 0.1, false)]
+        {
+            let found = errors(json!({"multipleOf": factor}), json!(value));
+            assert_eq!(found.is_empty(), is_valid, "{value}: {found:?}");
+        }
     }
 }
