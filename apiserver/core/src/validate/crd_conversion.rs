@@ -6,6 +6,9 @@ use xebec_api::{meta, name_rules};
 
 use crate::custom::REVIEW_VERSIONS;
 
+/// Errors after which the rest of a service path is not checked. Each one quotes the whole path.
+const SERVICE_ERRORS_MAX: usize = 10;
+
 fn problems(path: &Path, value: &str, problems: Vec<String>) -> Vec<Error> {
     problems.into_iter().map(|problem| Error::invalid(path, value, problem)).collect()
 }
@@ -86,6 +89,9 @@ fn service(service: &Value, path: &Path) -> Vec<Error> {
             _ => name_rules::dns_subdomain(segment).iter().map(|why| format!("segment[{index}]: {why}")).collect(),
         };
         errors.extend(problems(&at, given, found));
+        if errors.len() >= SERVICE_ERRORS_MAX {
+            break;
+        }
     }
     errors
 }
@@ -147,5 +153,11 @@ mod tests {
             let errors = conversion(&given, &Path::new("c"));
             assert_eq!(errors.iter().map(|error| error.field.as_str()).collect::<Vec<_>>(), expected, "{given}");
         }
+    }
+
+    #[test]
+    fn the_errors_of_a_service_path_are_bounded() {
+        let given = json!({"namespace": "n", "name": "s", "path": "/".repeat(100)});
+        assert_eq!(service(&given, &Path::new("c")).len(), SERVICE_ERRORS_MAX);
     }
 }

@@ -1,6 +1,8 @@
 //! The schema of a defined version (apiextensions-apiserver `pkg/apis/apiextensions/validation/validation.go`, from
 //! `validateCustomResourceDefinitionValidation` on).
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::meta;
@@ -192,31 +194,48 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
         return;
     }
 
-    for (index, key) in keys.iter().enumerate() {
+    list_map_keys(keys, items, path, errors);
+}
+
+/// Errors that quote all `keys` are reported once: one for each key would take quadratic memory.
+fn list_map_keys(keys: &[Value], items: &Value, path: &Path, errors: &mut Vec<Error>) {
+    let invalid = |why: &str| Error::invalid(&path.child("x-kubernetes-list-map-keys"), keys.to_vec(), why);
+    let required: HashSet<&Value> = meta::list_at(items, &["required"]).iter().collect();
+    let mut seen = HashSet::new();
+    let mut has_unknown = false;
+
+    for key in keys {
+        if !seen.insert(key) {
+            continue;
+        }
         let name = key.as_str().unwrap_or_default();
+        let Some(property) = meta::get(items, &["properties", name]) else {
+            has_unknown = true;
+            continue;
+        };
+
         let place = path.child("items").child("properties").key(name);
-        let all = || Value::Array(keys.to_vec());
-        match meta::get(items, &["properties", name]) {
-            None => errors.push(Error::invalid(&at, all(), "entries must all be names of item properties")),
-            Some(property) => {
-                let kind = meta::str_at(property, &["type"]);
-                if matches!(kind, "array" | "object") {
-                    let why = "must be a scalar type if parent array's x-kubernetes-list-type is map";
-                    errors.push(Error::invalid(&place.child("type"), kind, why));
-                }
-                if !meta::list_at(items, &["required"]).contains(key) && property.get("default").is_none() {
-                    let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
-                    errors.push(Error::required(&place.child("default"), why));
-                }
-                if meta::bool_at(property, &["nullable"]) {
-                    let why = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
-                    errors.push(Error::forbidden(&place.child("nullable"), why));
-                }
-            }
+        let kind = meta::str_at(property, &["type"]);
+        if matches!(kind, "array" | "object") {
+            let why = "must be a scalar type if parent array's x-kubernetes-list-type is map";
+            errors.push(Error::invalid(&place.child("type"), kind, why));
         }
-        if keys[..index].contains(key) {
-            errors.push(Error::invalid(&at, all(), "must not contain duplicate entries"));
+        if !required.contains(key) && property.get("default").is_none() {
+            let why =
+                "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
+            errors.push(Error::required(&place.child("default"), why));
         }
+        if meta::bool_at(property, &["nullable"]) {
+            let why = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
+            errors.push(Error::forbidden(&place.child("nullable"), why));
+        }
+    }
+
+    if has_unknown {
+        errors.push(invalid("entries must all be names of item properties"));
+    }
+    if seen.len() < keys.len() {
+        errors.push(invalid("must not contain duplicate entries"));
     }
 }
 
@@ -349,6 +368,7 @@ mod tests {
         check(list(json!(["n"])), &[]);
         check(list(json!(["m"])), &["items.properties[m].default"]);
         check(list(json!(["x"])), &["x-kubernetes-list-map-keys"]);
+        check(list(json!(["x", "y", "x", "y"])), &["x-kubernetes-list-map-keys"; 2]);
         check(json!({"type": "null"}), &["type"]);
         check(json!({"type": "array", "items": {"type": "string"}, "uniqueItems": true}), &["uniqueItems"]);
         check(json!({"type": "string", "x-kubernetes-list-type": "set"}), &["type"]);
