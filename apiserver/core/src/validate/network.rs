@@ -153,9 +153,12 @@ fn service_update(service: &Cursor<'_>) {
     if types.contains(&"ExternalName") {
         return;
     }
-    let Some(before) = list(service.old, "spec.clusterIPs").first() else { return };
-    if addresses.value[0] != *before {
-        addresses.index(0).invalid_as(addresses.value.clone(), "may not change once set");
+    for (index, before) in list(service.old, "spec.clusterIPs").iter().enumerate() {
+        // Going back to a single stack releases the secondary address.
+        let is_released = index > 0 && addresses.value[index].is_null();
+        if !is_released && addresses.value[index] != *before {
+            addresses.index(index).invalid_as(addresses.value.clone(), "may not change once set");
+        }
     }
 }
 

@@ -313,3 +313,16 @@ fn a_claims_status_follows_its_allocation() {
     allocated["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     assert_eq!(fields(status(&allocated, reservation)), ["status.reservedFor"]);
 }
+
+#[test]
+fn a_secondary_cluster_ip_may_be_added_or_released_but_not_changed() {
+    let service = |addresses: Value| object("v1", "Service", json!({"clusterIPs": addresses}));
+    let single = service(json!(["10.0.0.5"]));
+    let dual = service(json!(["10.0.0.5", "fd00::5"]));
+    assert!(super::update(&dual, &single).is_empty());
+    assert!(super::update(&single, &dual).is_empty());
+
+    let errors = super::update(&service(json!(["10.0.0.5", "fd00::6"])), &dual);
+    let rejected: Vec<&str> = errors.iter().map(|error| error.field.as_str()).collect();
+    assert_eq!(rejected, ["spec.clusterIPs[1]"]);
+}
