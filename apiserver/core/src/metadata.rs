@@ -122,7 +122,7 @@ pub(crate) fn validate_annotations(annotations: &serde_json::Map<String, Value>,
 
 fn validate_owners(object: &Value, path: &Path) -> Vec<Error> {
     let mut errors = Vec::new();
-    let mut controller: Option<&str> = None;
+    let mut controller: Option<String> = None;
     for owner in meta::owner_references(object) {
         let (group, version) = owner.api_version.rsplit_once('/').unwrap_or(("", owner.api_version));
         for (field, value, name) in [
@@ -141,14 +141,14 @@ fn validate_owners(object: &Value, path: &Path) -> Vec<Error> {
         }
 
         if owner.controller {
-            if let Some(first) = controller {
+            if let Some(first) = &controller {
                 let detail = format!(
                     "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {}",
                     owner.kind.to_owned() + "/" + owner.name
                 );
                 errors.push(Error::invalid(path, Value::Null, detail));
             } else {
-                controller = Some(owner.name);
+                controller = Some(format!("{}/{}", owner.kind, owner.name));
             }
         }
     }
@@ -226,5 +226,14 @@ mod tests {
         assert_eq!(validate_metadata_update(&new, &old).len(), 1);
         new["metadata"]["finalizers"] = json!([]);
         assert!(validate_metadata_update(&new, &old).is_empty());
+    }
+
+    #[test]
+    fn two_controllers_are_both_named_with_their_kind() {
+        let owner =
+            |name: &str| json!({"apiVersion": "v1", "kind": "K", "name": name, "uid": name, "controller": true});
+        let object = json!({"metadata": {"ownerReferences": [owner("a"), owner("b")]}});
+        let errors = validate_owners(&object, &Path::root());
+        assert!(errors[0].detail.ends_with("K/a and K/b"), "{errors:?}");
     }
 }
