@@ -19,7 +19,7 @@ const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 #[error("{0}")]
 pub struct Error(String);
 
-/// When something is due.
+/// A parsed `spec.schedule`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Schedule {
     /// At every minute whose local time is in all sets.
@@ -65,6 +65,7 @@ impl Bounds {
         if let Some(index) = self.names.iter().position(|name| *name == lower) {
             return Ok(self.min + index as u32);
         }
+
         match text.parse::<i64>() {
             Ok(number) if number < 0 => error(format!("negative number ({number}) not allowed: {text}")),
             Ok(number) => Ok(u32::try_from(number).unwrap_or(u32::MAX)),
@@ -79,6 +80,7 @@ impl Bounds {
             [span, step] => (span, Some(self.plain(step)?)),
             _ => return error(format!("too many slashes: {text}")),
         };
+
         let all = matches!(span, "*" | "?");
         let (first, last) = match span.split('-').collect::<Vec<_>>()[..] {
             _ if all => (self.min, self.max),
@@ -90,6 +92,7 @@ impl Bounds {
             [first, last] => (self.number(first)?, self.number(last)?),
             _ => return error(format!("too many hyphens: {text}")),
         };
+
         if first < self.min {
             return error(format!("beginning of range ({first}) below minimum ({}): {text}", self.min));
         }
@@ -99,6 +102,7 @@ impl Bounds {
         if first > last {
             return error(format!("beginning of range ({first}) beyond end of range ({last}): {text}"));
         }
+
         let step = step.unwrap_or(1);
         if step == 0 {
             return error(format!("step of range should be a positive number: {text}"));
@@ -112,12 +116,14 @@ impl Bounds {
     }
 
     fn field(&self, text: &str) -> Result<(u64, bool), Error> {
-        let mut field = (0, false);
+        let mut set = 0;
+        let mut is_unrestricted = false;
         for part in text.split(',').filter(|part| !part.is_empty()) {
-            let (set, all) = self.range(part)?;
-            field = (field.0 | set, field.1 | all);
+            let (part_set, is_wildcard) = self.range(part)?;
+            set |= part_set;
+            is_unrestricted |= is_wildcard;
         }
-        Ok(field)
+        Ok((set, is_unrestricted))
     }
 }
 
@@ -128,6 +134,7 @@ impl std::str::FromStr for Schedule {
         if text.is_empty() {
             return error("empty spec string");
         }
+
         let fields = match text {
             "@yearly" | "@annually" => "0 0 1 1 *",
             "@monthly" => "0 0 1 * *",
@@ -136,6 +143,7 @@ impl std::str::FromStr for Schedule {
             "@hourly" => "0 * * * *",
             _ => text,
         };
+
         if let Some(duration) = fields.strip_prefix("@every ") {
             let parsed =
                 parse_duration(duration).map_err(|why| Error(format!("failed to parse duration {text}: {why}")))?;
@@ -145,10 +153,12 @@ impl std::str::FromStr for Schedule {
         if fields.starts_with('@') {
             return error(format!("unrecognized descriptor: {text}"));
         }
+
         let parts: Vec<&str> = fields.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = parts[..] else {
             return error(format!("expected exactly 5 fields, found {}: [{}]", parts.len(), parts.join(" ")));
         };
+
         let [minutes, hours, days, months, weekdays] = &FIELDS;
         let (days, every_day) = days.field(day)?;
         let (weekdays, every_weekday) = weekdays.field(weekday)?;
@@ -174,6 +184,7 @@ impl Calendar {
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let mut second = after.as_second().div_euclid(MINUTE_SECONDS) * MINUTE_SECONDS + MINUTE_SECONDS;
         let last_year = zone.to_datetime(after).year().saturating_add(YEARS_MAX);
+
         loop {
             let time = Timestamp::from_second(second).ok()?;
             let local = zone.to_datetime(time);
@@ -199,7 +210,7 @@ impl Calendar {
 }
 
 impl Schedule {
-    /// The first time behind `after`; `None` if none is near.
+    /// The first scheduled time after `after`; `None` if there is none within five years.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match self {
             Self::At(calendar) => calendar.next(after, zone),
@@ -207,20 +218,27 @@ impl Schedule {
         }
     }
 
-    /// The last time behind `after` and not behind `until`.
+    /// The last scheduled time after `after`, up to and including `until`.
     pub fn latest(&self, after: Timestamp, until: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let due = |after| self.next(after, zone).filter(|time| *time <= until);
         let first = due(after)?;
+
         if let Self::Every(distance) = self {
             let passed = until.duration_since(first).as_secs() / distance.as_secs();
             return first.checked_add(SignedDuration::from_secs(passed * distance.as_secs())).ok();
         }
-        // Something is due behind `early`, nothing behind `late`.
-        let (mut early, mut late) = (first.as_second() - 1, until.as_second());
+
+        // Binary search: a time is due after `early`, and none after `late`.
+        let mut early = first.as_second() - 1;
+        let mut late = until.as_second();
         while early + 1 < late {
             let middle = early + (late - early) / 2;
             let is_due = Timestamp::from_second(middle).ok().and_then(due).is_some();
-            *(if is_due { &mut early } else { &mut late }) = middle;
+            if is_due {
+                early = middle;
+            } else {
+                late = middle;
+            }
         }
         Timestamp::from_second(early).ok().and_then(due)
     }
@@ -229,7 +247,7 @@ impl Schedule {
 /// A time zone by its IANA name, UTC where there is none. The database is the binary's own, so that all masters agree.
 ///
 /// # Errors
-/// Go's words for a name that is none.
+/// The name is unknown; the message is Go's.
 pub fn zone(name: Option<&str>) -> Result<TimeZone, Error> {
     let Some(name) = name.filter(|name| !matches!(*name, "" | "UTC")) else { return Ok(TimeZone::UTC) };
     let unknown = || Error(format!("unknown time zone {name}"));

@@ -13,6 +13,7 @@ pub(crate) fn abbreviate(text: &str) -> Cow<'_, str> {
     if text.len() <= QUOTED_BYTES_MAX {
         return text.into();
     }
+
     let head = &text[..text.floor_char_boundary(QUOTED_BYTES_MAX / 2)];
     let tail = &text[text.ceil_char_boundary(text.len() - QUOTED_BYTES_MAX / 2)..];
     format!("{head}...{tail}").into()
@@ -125,11 +126,11 @@ impl fmt::Display for ErrorType {
 pub struct Error {
     /// The kind of error.
     pub error_type: ErrorType,
-    /// Where.
+    /// The path from the object's root.
     pub field: Path,
     /// The offending value, where it is worth printing.
     pub bad_value: Option<Value>,
-    /// More words.
+    /// The explanation that follows the value; may be empty.
     pub detail: String,
 }
 
@@ -204,6 +205,7 @@ impl Error {
                 other => text.push_str(&other.to_string()),
             }
         }
+
         if !self.detail.is_empty() {
             text.push_str(": ");
             text.push_str(&self.detail);

@@ -44,6 +44,7 @@ impl IntOrString {
         if let Self::Int(number) = self {
             return Some(*number);
         }
+
         let product = i64::from(self.percent()?) * i64::from(total);
         let scaled = if round_up {
             product.div_euclid(100) + i64::from(product.rem_euclid(100) != 0)

@@ -98,6 +98,7 @@ pub fn qualified_name(text: &str) -> Vec<String> {
         }
         Some(_) => return vec![QUALIFIED_NAME_PARTS.to_owned()],
     };
+
     if name.is_empty() {
         problems.push("name part must be non-empty".to_owned());
     } else if name.len() > LABEL_VALUE_BYTES_MAX {

@@ -9,7 +9,7 @@ use crate::{Quantity, meta};
 /// Amounts by the name of a resource.
 pub type Amounts = BTreeMap<String, Quantity>;
 
-/// A `ResourceList`; what is no quantity is left out.
+/// Parses a `ResourceList`, and skips values that are not quantities.
 pub fn amounts(list: Option<&Value>) -> Amounts {
     let parse = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned).parse().ok();
     let pairs = list.and_then(Value::as_object).into_iter().flatten();
@@ -24,6 +24,7 @@ pub fn add(sum: &mut Amounts, other: &Amounts) {
     }
 }
 
+/// Raises each amount to at least that in `other`.
 pub(crate) fn raise(most: &mut Amounts, other: &Amounts) {
     for (name, amount) in other {
         let entry = most.entry(name.clone()).or_insert(*amount);
@@ -32,8 +33,8 @@ pub(crate) fn raise(most: &mut Amounts, other: &Amounts) {
 }
 
 /// Sum of `requests` or `limits` over a pod (component-helpers `resource/helpers.go`): containers run together, init
-/// containers one after the other beside those that restart always. What the pod says of itself as a whole counts
-/// instead; its overhead is added, to limits only where there is one.
+/// containers one after the other, alongside the sidecars. Pod-level resources replace the sum. The overhead is added
+/// to all requests, and to the limits that are set.
 pub fn of_pod(pod: &Value, list: &str) -> Amounts {
     total(pod, list, |container| amounts(meta::get(container, &["resources", list])))
 }
@@ -71,21 +72,25 @@ fn total(pod: &Value, list: &str, own: impl Fn(&Value) -> Amounts) -> Amounts {
     for container in meta::list_at(pod, &["spec", "containers"]) {
         add(&mut sum, &own(container));
     }
-    let (mut beside, mut starting) = (Amounts::new(), Amounts::new());
+
+    let mut sidecars = Amounts::new();
+    let mut init_peak = Amounts::new();
     for container in meta::list_at(pod, &["spec", "initContainers"]) {
         let mut now = own(container);
         if meta::str_at(container, &["restartPolicy"]) == "Always" {
             add(&mut sum, &now);
-            add(&mut beside, &now);
+            add(&mut sidecars, &now);
             continue;
         }
+
         // Only its own resources: for the others, the sum with all sidecars is at least as large.
         for (name, amount) in &mut now {
-            *amount = *amount + beside.get(name).copied().unwrap_or_default();
+            *amount = *amount + sidecars.get(name).copied().unwrap_or_default();
         }
-        raise(&mut starting, &now);
+        raise(&mut init_peak, &now);
     }
-    raise(&mut sum, &starting);
+    raise(&mut sum, &init_peak);
+
     sum.extend(amounts(meta::get(pod, &["spec", "resources", list])));
     let mut overhead = amounts(meta::get(pod, &["spec", "overhead"]));
     overhead.retain(|name, _| list == "requests" || sum.get(name).is_some_and(|limit| !limit.is_zero()));
@@ -95,23 +100,30 @@ fn total(pod: &Value, list: &str, own: impl Fn(&Value) -> Amounts) -> Amounts {
 
 /// `Guaranteed`, `Burstable` or `BestEffort`, by cpu and memory (kubernetes `pkg/apis/core/v1/helper/qos`).
 pub fn qos_class(pod: &Value) -> &'static str {
-    let (mut any, mut guaranteed) = (false, true);
-    let lists = ["initContainers", "containers"];
-    let containers = lists.iter().flat_map(|list| meta::list_at(pod, &["spec", list]));
-    // What a pod says of itself as a whole counts instead (KEP-2837).
+    // Pod-level resources replace those of the containers (KEP-2837).
     let is_pod_level = pod["spec"]["resources"].as_object().is_some_and(|resources| !resources.is_empty());
-    for container in containers.filter(|_| !is_pod_level).chain(is_pod_level.then_some(&pod["spec"])) {
+    let lists: [&[Value]; 2] = if is_pod_level {
+        [std::slice::from_ref(&pod["spec"]), &[]]
+    } else {
+        [meta::list_at(pod, &["spec", "initContainers"]), meta::list_at(pod, &["spec", "containers"])]
+    };
+
+    let mut any = false;
+    let mut guaranteed = true;
+    for container in lists.into_iter().flatten() {
         let [requests, limits] = ["requests", "limits"].map(|list| {
             let mut amounts = amounts(meta::get(container, &["resources", list]));
             amounts.retain(|_, amount| amount.sign() > 0);
             amounts
         });
         for resource in ["cpu", "memory"] {
-            let (request, limit) = (requests.get(resource), limits.get(resource));
+            let request = requests.get(resource);
+            let limit = limits.get(resource);
             any |= request.is_some() || limit.is_some();
             guaranteed &= limit.is_some() && (request.is_none() || request == limit);
         }
     }
+
     match (any, guaranteed) {
         (false, _) => "BestEffort",
         (true, true) => "Guaranteed",

@@ -43,16 +43,16 @@ pub struct Quantity {
     format: Format,
 }
 
-/// Why a text is no quantity, in upstream's words.
+/// Why a text is not a quantity, with upstream's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
-    /// Not of the form.
+    /// The text does not have a quantity's syntax.
     #[error("quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'")]
     Format,
-    /// The suffix is none.
+    /// The suffix is unknown.
     #[error("unable to parse quantity's suffix")]
     Suffix,
-    /// The number is none.
+    /// The numeric part is malformed.
     #[error("unable to parse numeric part of quantity")]
     Numeric,
 }
@@ -177,6 +177,7 @@ fn suffix(text: &str) -> Option<(Scale, Format)> {
     if let Some(exponent) = decimal_suffix(text) {
         return Some((Scale::Ten(exponent), Format::DecimalSi));
     }
+
     let digits = text.strip_prefix(['e', 'E'])?;
     let exponent: i64 = digits.parse().ok()?;
     Some((Scale::Ten(exponent.clamp(-EXPONENT_MAX, EXPONENT_MAX)), Format::DecimalExponent))
@@ -194,11 +195,13 @@ impl FromStr for Quantity {
         if text.is_empty() || text.len() > TEXT_BYTES_MAX {
             return Err(ParseError::Format);
         }
+
         let (negative, rest) = match text.as_bytes()[0] {
             b'-' => (true, &text[1..]),
             b'+' => (false, &text[1..]),
             _ => (false, text),
         };
+
         let whole_end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
         let (whole, rest) = rest.split_at(whole_end);
         let (fraction, tail) = match rest.strip_prefix('.') {
@@ -208,12 +211,14 @@ impl FromStr for Quantity {
         if whole.is_empty() && fraction.is_empty() || !tail.bytes().all(|b| b"eEinumkKMGTP+-0123456789".contains(&b)) {
             return Err(ParseError::Format);
         }
+
         let (scale, mut format) = suffix(tail).ok_or(ParseError::Suffix)?;
         let magnitude = match scale {
             Scale::Ten(exponent) => decimal(whole, fraction, exponent, 1),
             Scale::Kibi(power) => decimal(whole, fraction, 0, 1024_i128.pow(power)).min(BINARY_NANOS_MAX),
         };
-        // Fractions of a byte are no bytes.
+
+        // An amount below 1 has no binary form.
         if format == Format::BinarySi && magnitude > 0 && magnitude < NANOS {
             format = Format::DecimalSi;
         }
@@ -229,11 +234,13 @@ fn decimal(whole: &str, fraction: &str, exponent: i64, factor: i128) -> i128 {
     if digits.is_empty() {
         return 0;
     }
+
     // The position of the decimal point in `digits`; it may be outside.
     let point = whole.len() as i64 - zeros as i64 + exponent;
     if point > WHOLE_DIGITS_MAX.into() {
         return NANOS_MAX;
     }
+
     let digit = |index: i64| {
         usize::try_from(index).ok().and_then(|index| digits.as_bytes().get(index)).map_or(0, |b| i128::from(b - b'0'))
     };
@@ -244,6 +251,7 @@ fn decimal(whole: &str, fraction: &str, exponent: i64, factor: i128) -> i128 {
         below = below * 10 + digit(index);
     }
     let more = usize::try_from(fraction_end.max(0)).is_ok_and(|end| digits.bytes().skip(end).any(|b| b != b'0'));
+
     let Some(integer) = integer.checked_mul(NANOS).and_then(|nanos| nanos.checked_mul(factor)) else {
         return NANOS_MAX;
     };
@@ -257,6 +265,7 @@ impl fmt::Display for Quantity {
         if self.nanos == 0 {
             return f.write_str("0");
         }
+
         let small = self.nanos.abs() < 1024 * NANOS;
         if self.format == Format::BinarySi && self.is_whole() && !small {
             let mut value = self.nanos / NANOS;
@@ -267,12 +276,14 @@ impl fmt::Display for Quantity {
             }
             return write!(f, "{value}{}", ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"][power]);
         }
+
         let mut value = self.nanos;
         let mut exponent = -9;
         while value % 1000 == 0 && (exponent < 18 || self.format == Format::DecimalExponent) {
             value /= 1000;
             exponent += 3;
         }
+
         if self.format == Format::DecimalExponent {
             return if exponent == 0 { write!(f, "{value}") } else { write!(f, "{value}e{exponent}") };
         }

@@ -39,10 +39,12 @@ pub fn limits(name: &str, resource: &GroupResource) -> bool {
     if name == count_name(resource) {
         return true;
     }
+
     let plural = resource.resource.as_str();
     if !resource.group.is_empty() {
         return is_resource_claims(resource) && name.ends_with(DEVICES);
     }
+
     let special = match plural {
         "pods" => {
             OF_PODS.contains(&name)
@@ -88,6 +90,7 @@ fn holds(scope: &str, operator: &str, values: &[Value], resource: &GroupResource
             _ => false,
         }
     };
+
     let terminating = || meta::i64_at(object, &["spec", "activeDeadlineSeconds"]).is_some_and(|seconds| seconds >= 0);
     match (resource.group.as_str(), resource.resource.as_str(), scope) {
         ("", "pods", "Terminating") => terminating(),
@@ -95,7 +98,7 @@ fn holds(scope: &str, operator: &str, values: &[Value], resource: &GroupResource
         ("", "pods", "BestEffort") => qos_class(object) == "BestEffort",
         ("", "pods", "NotBestEffort") => qos_class(object) != "BestEffort",
         ("", "pods", "PriorityClass") => by_value(meta::str_at(object, &["spec", "priorityClassName"])),
-        ("", "pods", "CrossNamespacePodAffinity") => looks_into_other_namespaces(object),
+        ("", "pods", "CrossNamespacePodAffinity") => has_cross_namespace_affinity(object),
         ("", "persistentvolumeclaims", "VolumeAttributesClass") => {
             // While its volume is modified, a claim counts for the old class and the new one.
             let mut classes = vec![
@@ -110,15 +113,15 @@ fn holds(scope: &str, operator: &str, values: &[Value], resource: &GroupResource
     }
 }
 
-fn looks_into_other_namespaces(pod: &Value) -> bool {
-    let far = |term: &Value| {
+fn has_cross_namespace_affinity(pod: &Value) -> bool {
+    let is_cross_namespace = |term: &Value| {
         !meta::list_at(term, &["namespaces"]).is_empty() || term.get("namespaceSelector").is_some_and(|s| !s.is_null())
     };
     ["podAffinity", "podAntiAffinity"].iter().filter_map(|kind| meta::get(pod, &["spec", "affinity", kind])).any(
         |affinity| {
             let required = meta::list_at(affinity, &["requiredDuringSchedulingIgnoredDuringExecution"]).iter();
             let preferred = meta::list_at(affinity, &["preferredDuringSchedulingIgnoredDuringExecution"]).iter();
-            required.chain(preferred.filter_map(|weighted| weighted.get("podAffinityTerm"))).any(far)
+            required.chain(preferred.filter_map(|weighted| weighted.get("podAffinityTerm"))).any(is_cross_namespace)
         },
     )
 }
@@ -133,17 +136,19 @@ pub fn usage(resource: &GroupResource, object: &Value, now: Timestamp) -> Amount
     if is_resource_claims(resource) {
         used.extend(of_resource_claim(object));
     }
+
     let plural = resource.resource.as_str();
     if !resource.group.is_empty() || !COUNTED_BARE.contains(&plural) {
         return used;
     }
     if plural == "pods" {
-        // An ended pod is still an object, but uses nothing any more.
+        // A terminated pod still counts as an object, but uses no resources.
         if ends_using(object).is_some_and(|end| end <= now) {
             return used;
         }
         used.extend(of_containers(&held_by_pod(object, "requests"), &held_by_pod(object, "limits")));
     }
+
     used.insert(plural.to_owned(), number(1));
     match plural {
         "services" => used.extend(of_service(object)),
@@ -153,11 +158,12 @@ pub fn usage(resource: &GroupResource, object: &Value, now: Timestamp) -> Amount
     used
 }
 
-/// Since or from when a pod uses nothing: it has ended, or outlived its own deletion. `None`: it is not known to end.
+/// The time from which a pod uses no quota: it has terminated, or its grace period is over. `None` if neither applies.
 pub fn ends_using(pod: &Value) -> Option<Timestamp> {
     if matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed") {
         return Some(Timestamp::MIN);
     }
+
     let deleted = time::parse_time(meta::deletion_timestamp(pod)?).ok()?;
     let grace = SignedDuration::from_secs(meta::deletion_grace_period_seconds(pod)?);
     deleted.checked_add(grace).ok()
@@ -167,8 +173,8 @@ pub fn ends_using(pod: &Value) -> Option<Timestamp> {
 fn of_containers(requests: &Amounts, limits: &Amounts) -> Amounts {
     let mut used = Amounts::new();
     for (name, amount) in requests {
-        let (own, huge) =
-            (matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage"), name.starts_with("hugepages-"));
+        let own = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage");
+        let huge = name.starts_with("hugepages-");
         let requested = format!("requests.{name}");
         if own || huge || is_extended(&requested) {
             used.insert(requested, *amount);
@@ -177,8 +183,11 @@ fn of_containers(requests: &Amounts, limits: &Amounts) -> Amounts {
             used.insert(name.clone(), *amount);
         }
     }
+
     for name in ["cpu", "memory", "ephemeral-storage"] {
-        used.extend(limits.get(name).map(|amount| (format!("limits.{name}"), *amount)));
+        if let Some(amount) = limits.get(name) {
+            used.insert(format!("limits.{name}"), *amount);
+        }
     }
     used
 }
@@ -194,6 +203,7 @@ fn of_service(service: &Value) -> Amounts {
         "LoadBalancer" => ports.len(),
         _ => 0,
     };
+
     Amounts::from([
         ("services.nodeports".to_owned(), number(given)),
         ("services.loadbalancers".to_owned(), number(usize::from(balanced))),
@@ -222,8 +232,9 @@ fn of_claim(claim: &Value) -> Amounts {
     let class = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class")
         .unwrap_or_else(|| meta::str_at(claim, &["spec", "storageClassName"]));
     let storage = |path: &[&str]| amounts(meta::get(claim, path)).get("storage").copied();
-    // While a volume grows, the larger of what is asked for and what is being made counts.
+    // During an expansion, the larger of the requested and the allocated size counts.
     let size = storage(&["spec", "resources", "requests"]).max(storage(&["status", "allocatedResources"]));
+
     let mut used = Amounts::new();
     if !class.is_empty() {
         used.insert(format!("{class}{OF_CLASS}persistentvolumeclaims"), number(1));
@@ -248,6 +259,7 @@ pub fn sum<'a>(
     let hard = amounts(meta::get(quota, &["spec", "hard"]));
     let mut used: Amounts =
         hard.into_keys().filter(|name| limits(name, resource)).map(|name| (name, Quantity::default())).collect();
+
     for object in objects {
         if in_scope(quota, resource, object) {
             let mut one = usage(resource, object, now);

@@ -50,7 +50,7 @@ pub enum Operator {
 pub struct Requirement {
     /// The label's key.
     pub key: String,
-    /// The condition.
+    /// How the label's value is compared with `values`.
     pub operator: Operator,
     /// Its values, sorted.
     pub values: Vec<String>,
@@ -77,6 +77,7 @@ impl Requirement {
         if let Some(problem) = name_rules::qualified_name(key).first() {
             return error(format!("key: Invalid value: {key:?}: {problem}"));
         }
+
         match operator {
             Operator::In | Operator::NotIn if values.is_empty() => {
                 return error(
@@ -96,18 +97,21 @@ impl Requirement {
             }
             _ => {}
         }
+
         for (index, value) in values.iter().enumerate() {
             if let Some(problem) = name_rules::label_value(value).first() {
                 return error(format!("values[{index}][{key}]: Invalid value: {value:?}: {problem}"));
             }
         }
+
         values.sort();
         values.dedup();
         Ok(Self { key: key.to_owned(), operator, values })
     }
 
     fn text(&self, as_set: bool) -> String {
-        let (key, joined) = (&self.key, self.values.join(","));
+        let key = &self.key;
+        let joined = self.values.join(",");
         let is_single = !as_set && self.values.len() == 1;
         match self.operator {
             Operator::In if is_single => format!("{key}={joined}"),
@@ -173,11 +177,13 @@ impl LabelSelector {
         if text.len() > SELECTOR_BYTES_MAX {
             return Err(Error::TooLong(text.len()));
         }
+
         let mut parser = Parser { rest: text };
         let mut requirements = Vec::new();
         if parser.peek() == Token::End {
             return Ok(Self::everything());
         }
+
         loop {
             requirements.push(parser.requirement()?);
             match parser.next() {
@@ -190,6 +196,7 @@ impl LabelSelector {
                 other => return Err(expected(other, "',' or 'end of string'")),
             }
         }
+
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(Self { requirements, nothing: false })
     }
@@ -199,12 +206,14 @@ impl LabelSelector {
         if selector.is_null() {
             return Ok(Self::nothing());
         }
+
         let mut requirements = Vec::new();
         if let Some(labels) = selector.get("matchLabels").and_then(Value::as_object) {
             for (key, value) in labels {
                 requirements.push(Requirement::new(key, Operator::In, vec![value.as_str().unwrap_or("").to_owned()])?);
             }
         }
+
         for expression in meta::list_at(selector, &["matchExpressions"]) {
             let operator = match meta::str_at(expression, &["operator"]) {
                 "In" => Operator::In,
@@ -217,6 +226,7 @@ impl LabelSelector {
                 meta::list_at(expression, &["values"]).iter().filter_map(Value::as_str).map(str::to_owned).collect();
             requirements.push(Requirement::new(meta::str_at(expression, &["key"]), operator, values)?);
         }
+
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(Self { requirements, nothing: false })
     }
@@ -240,6 +250,7 @@ impl LabelSelector {
         let labels = part("matchLabels")?.requirements.into_iter().map(|one| (one, false));
         let mut all: Vec<_> =
             labels.chain(part("matchExpressions")?.requirements.into_iter().map(|one| (one, true))).collect();
+
         all.sort_by(|(a, _), (b, _)| a.key.cmp(&b.key));
         Ok(all.iter().map(|(requirement, as_set)| requirement.text(*as_set)).collect::<Vec<_>>().join(","))
     }
@@ -320,6 +331,7 @@ impl<'a> Parser<'a> {
         if absent {
             self.next();
         }
+
         let key = match self.next() {
             Token::Word(key) => key,
             other => return Err(expected(other, "identifier")),
@@ -327,6 +339,7 @@ impl<'a> Parser<'a> {
         if absent || matches!(self.peek(), Token::End | Token::Symbol(",")) {
             return Requirement::new(key, if absent { Operator::DoesNotExist } else { Operator::Exists }, Vec::new());
         }
+
         let takes_set = matches!(self.peek(), Token::Word(_));
         let operator = match self.next() {
             Token::Symbol("=" | "==") | Token::Word("in") => Operator::In,
@@ -360,6 +373,7 @@ impl<'a> Parser<'a> {
                 return Err(Error::Requirement(format!("found '{text}' expected: '('")));
             }
         }
+
         let mut values = vec![String::new()];
         loop {
             match self.next() {
@@ -398,6 +412,7 @@ impl FieldSelector {
         if text.len() > SELECTOR_BYTES_MAX {
             return Err(Error::TooLong(text.len()));
         }
+
         let mut requirements = Vec::new();
         for part in split_unescaped(text) {
             if part.is_empty() {
@@ -451,7 +466,9 @@ impl fmt::Display for FieldSelector {
 }
 
 fn split_unescaped(text: &str) -> Vec<&str> {
-    let (mut parts, mut start, mut escaped) = (Vec::new(), 0, false);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut escaped = false;
     for (index, byte) in text.bytes().enumerate() {
         match byte {
             _ if escaped => escaped = false,

@@ -16,7 +16,7 @@ pub struct Status {
     pub reason: &'static str,
     /// For humans.
     pub message: String,
-    /// About what.
+    /// The object concerned, the causes and the retry hint.
     pub details: Option<Details>,
 }
 
@@ -131,7 +131,7 @@ impl Status {
         status
     }
 
-    /// 410: was there, is no more.
+    /// 410: the resource is no longer available.
     pub fn gone(message: impl Into<String>) -> Self {
         Self::new(410, "Gone", message)
     }
@@ -147,6 +147,7 @@ impl Status {
         if !errors.is_empty() {
             message = format!("{message}: {}", field::aggregate(errors));
         }
+
         let causes = errors
             .iter()
             .map(|error| Cause {
@@ -273,6 +274,7 @@ impl Status {
             "kind": "Status", "apiVersion": "v1", "metadata": {},
             "status": if self.is_success() { "Success" } else { "Failure" },
         });
+
         if let Value::Object(map) = &mut status {
             put(map, "message", &self.message);
             put(map, "reason", self.reason);

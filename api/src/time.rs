@@ -31,6 +31,7 @@ fn mismatch(text: &str, layout: &str) -> String {
     let fraction = layout.contains('.').then_some(".000000");
     let elements = ["2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05"].into_iter().chain(fraction);
     let fits = |(is, wanted): (u8, u8)| if wanted.is_ascii_digit() { is.is_ascii_digit() } else { is == wanted };
+
     let mut rest = text;
     for element in elements {
         match rest.split_at_checked(element.len()).filter(|(head, _)| head.bytes().zip(element.bytes()).all(fits)) {
@@ -103,6 +104,7 @@ pub fn format_duration(nanos: i64) -> String {
     if nanos == 0 {
         return "0s".to_owned();
     }
+
     let sign = if nanos < 0 { "-" } else { "" };
     let magnitude = nanos.unsigned_abs();
     if magnitude < 1_000_000_000 {
@@ -113,8 +115,11 @@ pub fn format_duration(nanos: i64) -> String {
         };
         return format!("{sign}{}{}{unit}", magnitude / scale, fraction(magnitude % scale, scale));
     }
+
     let seconds_total = magnitude / 1_000_000_000;
-    let (hours, minutes, seconds) = (seconds_total / 3600, seconds_total / 60 % 60, seconds_total % 60);
+    let hours = seconds_total / 3600;
+    let minutes = seconds_total / 60 % 60;
+    let seconds = seconds_total % 60;
     let tail = format!("{seconds}{}s", fraction(magnitude % 1_000_000_000, 1_000_000_000));
     match (hours, minutes) {
         (0, 0) => format!("{sign}{tail}"),

@@ -73,7 +73,7 @@ pub struct Subresource {
     pub version: &'static str,
     /// Kind of what is exchanged.
     pub kind: &'static str,
-    /// What can be done.
+    /// The supported verbs.
     pub verbs: Box<[Verb]>,
 }
 
@@ -98,7 +98,7 @@ pub struct Resource {
     pub categories: Box<[&'static str]>,
     /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// What can be done, sorted.
+    /// The supported verbs, sorted.
     pub verbs: Box<[Verb]>,
     /// Its subresources, sorted by name.
     pub subresources: Box<[Subresource]>,
@@ -137,12 +137,10 @@ pub fn find_kind(gvk: &GroupVersionKind) -> Option<&'static Resource> {
 pub fn find_any_version(group: &str, plural: &str) -> Option<&'static Resource> {
     let mut versions = resources().iter().filter(|resource| resource.plural == plural && resource.group == group);
     let first = versions.next()?;
-    Some(
-        versions
-            .find(|other| other.version == first.storage_version)
-            .filter(|_| first.version != first.storage_version)
-            .unwrap_or(first),
-    )
+    if first.version == first.storage_version {
+        return Some(first);
+    }
+    Some(versions.find(|other| other.version == first.storage_version).unwrap_or(first))
 }
 
 /// All group versions, the core group first, the preferred version of a group first.
@@ -154,6 +152,7 @@ pub fn group_versions() -> Vec<GroupVersion> {
             all.push(version);
         }
     }
+
     all.sort_by(|a, b| a.group.cmp(&b.group).then_with(|| preference(&a.version, &b.version)));
     all
 }
@@ -171,7 +170,7 @@ pub fn preference(a: &str, b: &str) -> Ordering {
 fn stability(version: &str) -> Option<(u8, u32, u32)> {
     let number = |text: &str| {
         let plain = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
-        text.parse::<u32>().ok().filter(|_| plain)
+        if plain { text.parse::<u32>().ok() } else { None }
     };
     let text = version.strip_prefix('v')?;
     for (word, rank) in [("beta", 1), ("alpha", 0)] {

@@ -26,6 +26,7 @@ pub(super) fn parse(text: &'static str) -> Result<Vec<Resource>, Error> {
             _ => return Err(error("an unknown tag")),
         }
     }
+
     let finish = |(resource, subresources): (Resource, Vec<Subresource>)| Resource {
         subresources: subresources.into_boxed_slice(),
         ..resource
@@ -45,6 +46,7 @@ fn resource(mut words: Words) -> Result<Resource, &'static str> {
         _ => return Err("a scope is missing"),
     };
     let verbs = verbs(words.next().ok_or("verbs are missing")?)?;
+
     let mut resource = Resource {
         group,
         version,
@@ -61,6 +63,7 @@ fn resource(mut words: Words) -> Result<Resource, &'static str> {
         storage_group: group,
         storage_version: version,
     };
+
     for word in words {
         match word.split_once('=') {
             Some(("short", names)) => resource.short_names = names.split(',').collect(),
