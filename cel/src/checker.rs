@@ -119,7 +119,9 @@ impl Checker<'_> {
     }
 
     fn index(&mut self, expr: &Expr, [operand, key]: &[Expr; 2], is_optional: bool) -> Type {
-        let ((operand, is_chained), key) = (unwrapped(self.check(operand)), self.check(key));
+        let (operand, is_chained) = unwrapped(self.check(operand));
+        let key = self.check(key);
+
         let found = match &operand {
             Type::List(item) if key.is_number() || key == Type::Dyn => Type::clone(item),
             Type::Map(declared, value) if declared.join(&key).is_some() => Type::clone(value),
@@ -136,6 +138,7 @@ impl Checker<'_> {
         for arg in &call.args {
             args.push(self.check(arg));
         }
+
         let Some(function) = call.function else { return self.undeclared(expr, &call.name) };
         self.check_literal_argument(call);
         function.result_type(&args).unwrap_or_else(|| self.no_overload(expr, &call.name, call.has_receiver, &args))
@@ -147,6 +150,7 @@ impl Checker<'_> {
         let Some(arg @ Expr { kind: Kind::Literal(Literal::String(text)), .. }) = call.args.get(position) else {
             return;
         };
+
         let is_valid = match &*call.name {
             "duration" => library::time::parse_duration(text).is_some(),
             "timestamp" => library::time::parse_timestamp(text).is_some(),
@@ -166,8 +170,10 @@ impl Checker<'_> {
 
     fn conditional(&mut self, expr: &Expr, [condition, then, otherwise]: &[Expr; 3]) -> Type {
         let args = [self.check(condition), self.check(then), self.check(otherwise)];
-        let joined = args[1].join(&args[2]).filter(|_| Type::Bool.accepts(&args[0]));
-        joined.unwrap_or_else(|| self.no_overload(expr, "_?_:_", false, &args))
+        match args[1].join(&args[2]) {
+            Some(joined) if Type::Bool.accepts(&args[0]) => joined,
+            _ => self.no_overload(expr, "_?_:_", false, &args),
+        }
     }
 
     fn element(&mut self, element: &Element) -> Type {
@@ -188,7 +194,8 @@ impl Checker<'_> {
     }
 
     fn map(&mut self, entries: &[(Expr, Element)]) -> Type {
-        let (mut keys, mut values) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut values = Vec::new();
         for (key, value) in entries {
             keys.push(self.check(key));
             values.push(self.element(value));
@@ -200,7 +207,8 @@ impl Checker<'_> {
         let object = self.environment.constructible(name).unwrap_or_else(|| self.undeclared(expr, name));
         for (key, value) in entries {
             let Kind::Literal(Literal::String(field)) = &key.kind else { continue };
-            let (declared, actual) = (self.field(key, &object, field), self.element(value));
+            let declared = self.field(key, &object, field);
+            let actual = self.element(value);
             if !declared.accepts(&actual) {
                 let provided = format_args!("but provided type is '{actual}'");
                 self.report(key, format_args!("expected type of field '{field}' is '{declared}' {provided}"));
@@ -225,9 +233,11 @@ impl Checker<'_> {
         let outer = self.locals.len();
         let range = self.check(&comprehension.range);
         self.bind(comprehension, &range);
+
         if let Some(filter) = &comprehension.filter {
             self.condition(filter);
         }
+
         let body = self.check(&comprehension.body);
         let first = self.locals[outer].clone();
         self.locals.truncate(outer);
@@ -248,6 +258,7 @@ impl Checker<'_> {
                 (self.report(&comprehension.range, format_args!("expression of type '{range}' {problem}")), Type::Dyn)
             }
         };
+
         match range {
             _ if comprehension.has_two_variables => self.locals.extend([key, value]),
             Type::List(_) | Type::Optional(_) => self.locals.push(value),

@@ -35,6 +35,7 @@ fn lists_equal<'a>(left: &List<'a>, right: &List<'a>, budget: &Budget) -> Result
     if left.len() != right.len() {
         return Ok(false);
     }
+
     // The order of a list with `x-kubernetes-list-type` set or map has no meaning, and its items are distinct.
     let is_unordered = matches!(left, List::Json(_, Some(schema)) if schema.is_unordered());
     for index in 0..left.len() {
@@ -50,6 +51,7 @@ fn maps_equal<'a>(left: &Map<'a>, right: &Map<'a>, budget: &Budget) -> Result<bo
     if left.len() != right.len() {
         return Ok(false);
     }
+
     for entry in left.iter(budget) {
         let (key, value) = entry?;
         budget.charge(MINOR_STEP)?;
@@ -118,6 +120,7 @@ pub(super) fn sorted<'a>(mut pairs: Vec<(Value<'a>, Value<'a>)>, budget: &Budget
         }
         budget.charge((MINOR_STEP + length(key)) * rounds)?;
     }
+
     pairs.sort_by(|(left, _), (right, _)| order(left, right).unwrap_or(Ordering::Equal));
     Value::list(pairs.into_iter().map(|(_, item)| Ok(item)), budget)
 }

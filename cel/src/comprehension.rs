@@ -30,9 +30,11 @@ impl<'a> Interpreter<'_, 'a> {
     }
 
     fn iterate(&mut self, comprehension: &'a Comprehension, range: &Value<'a>) -> Outcome<'a> {
-        let (budget, outer) = (self.budget, self.locals.len());
+        let budget = self.budget;
+        let outer = self.locals.len();
         let mut accumulator = Accumulator::new(comprehension.form);
         let mut entries = entries(comprehension.form, range, budget)?;
+
         while self.bind_next(&mut entries, comprehension, range)? {
             if comprehension.filter.as_ref().map_or(Ok(true), |filter| self.condition(filter))? {
                 let body = self.evaluate(&comprehension.body);
@@ -95,8 +97,10 @@ impl<'a> Accumulator<'a> {
             Self::Count(count) => *count += usize::from(truth(body)?),
             Self::List(items) => {
                 let item = if form == Form::Map { Some(body?) } else { truth(body)?.then(|| first.clone()) };
-                budget.charge(if item.is_some() { ITEM_TICKS } else { 0 })?;
-                items.extend(item);
+                if let Some(item) = item {
+                    budget.charge(ITEM_TICKS)?;
+                    items.push(item);
+                }
             }
             Self::Map(entries) if form == Form::TransformMap => {
                 Key::insert(entries, first, body?, budget)?;

@@ -45,13 +45,18 @@ impl CompileError {
         for Issue { offset, message } in issues {
             let (before, after) = source.split_at_checked(*offset).unwrap_or((source, ""));
             let line = before.matches('\n').count() + 1;
-            let (head, tail) = (before.rsplit('\n').next().unwrap_or(""), after.split('\n').next().unwrap_or(""));
+            let head = before.rsplit('\n').next().unwrap_or("");
+            let tail = after.split('\n').next().unwrap_or("");
             let column = head.chars().count();
+
             let mut issue = format!("ERROR: <input>:{line}:{}: {message}", column + 1);
             if head.len() + tail.len() <= SNIPPET_BYTES_MAX {
                 write!(issue, "\n | {head}{tail}\n | {}^", ".".repeat(column)).expect("a String takes any write");
             }
-            text.extend([if text.is_empty() { "" } else { "\n" }, &issue]);
+            if !text.is_empty() {
+                text.push('\n');
+            }
+            text.push_str(&issue);
         }
         Self::Invalid(text)
     }

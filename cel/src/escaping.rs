@@ -33,10 +33,12 @@ pub(crate) fn unescape(field: &str) -> Option<String> {
     if !field.contains("__") {
         return None;
     }
+
     let word = field.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
     if let Some(word) = word.filter(|word| RESERVED.contains(word)) {
         return Some(word.to_owned());
     }
+
     let mut name = String::new();
     let mut rest = field;
     while let Some(next) = rest.chars().next() {

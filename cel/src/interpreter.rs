@@ -91,6 +91,7 @@ impl<'a> Interpreter<'_, 'a> {
             }
             _ => UNIT,
         })?;
+
         if self.depth >= EVALUATION_DEPTH_MAX {
             return Err(Error::new(format!("evaluation depth exceeds the limit of {EVALUATION_DEPTH_MAX}")));
         }
@@ -154,7 +155,10 @@ impl<'a> Interpreter<'_, 'a> {
     /// The key for a field name. In JSON without a schema, an escaped name finds its property too.
     fn field_key(&self, operand: &Value<'a>, field: &'a str) -> Outcome<'a> {
         let name = match operand {
-            Value::Map(Map::Json(map, None)) => unescape(field).filter(|_| !map.contains_key(field)),
+            Value::Map(Map::Json(map, None)) => match unescape(field) {
+                Some(name) if !map.contains_key(field) => Some(name),
+                _ => None,
+            },
             _ => None,
         };
         name.map_or_else(|| Ok(field.into()), |name| Value::string(&name, self.budget))
@@ -171,11 +175,13 @@ impl<'a> Interpreter<'_, 'a> {
         let is_chained = matches!(operand, Value::Optional(_));
         let selection = if is_chained && selection == Selection::Required { Selection::Optional } else { selection };
         let operand = if is_chained { operand.into_option()? } else { Some(operand) };
+
         let found = match &operand {
             Some(Value::Variables) => self.variable(key)?,
             Some(operand) => self.lookup(operand, key, selection)?,
             None => None,
         };
+
         match selection {
             Selection::Presence => Ok(Value::Bool(found.is_some())),
             Selection::Optional => Value::optional(found),
@@ -217,6 +223,7 @@ impl<'a> Interpreter<'_, 'a> {
         let Some((index, _, program)) = self.activation.variables.and_then(|all| all.get_full(name)) else {
             return Ok(None);
         };
+
         if !self.activation.evaluated.borrow().contains_key(&index) {
             let result = match program {
                 Ok(program) => evaluate(&program.root, self.activation, self.budget, self.depth + VARIABLE_DEPTH),
@@ -248,12 +255,14 @@ impl<'a> Interpreter<'_, 'a> {
                 return self.is_among(item, items);
             }
         }
+
         let mut args = Vec::with_capacity(call.args.len());
         for arg in &call.args {
             // `or` and `orValue` do not evaluate the alternative to a value that is present.
             let is_decided = matches!(args[..], [Value::Optional(Some(_))]) && matches!(&*call.name, "or" | "orValue");
             args.push(if is_decided { Value::Optional(None) } else { self.evaluate(arg)? });
         }
+
         match call.function {
             Some(function) => function.call(&args, self.budget),
             None => Err(Error::NoSuchOverload),

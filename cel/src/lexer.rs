@@ -43,6 +43,7 @@ pub(super) fn tokenize(source: &str) -> Result<Vec<Lexeme<'_>>, Issue> {
             rest = rest.split_once('\n').map_or("", |(_, next)| next);
             continue;
         }
+
         let Some((token, length)) = token(rest) else {
             let word = excerpt(rest.split_whitespace().next().unwrap_or(rest));
             return Err(Issue::syntax(offset, format_args!("token recognition error at: '{word}'")));
@@ -58,6 +59,7 @@ fn token(rest: &str) -> Option<(Token<'_>, usize)> {
     if bytes[0].is_ascii_digit() || bytes[0] == b'.' && bytes.get(1).is_some_and(u8::is_ascii_digit) {
         return number(rest);
     }
+
     let word = &rest[..span(rest, |byte| byte.is_ascii_alphanumeric() || byte == b'_')];
     let is_prefix = ["", "r", "b", "br", "rb"].iter().any(|prefix| word.eq_ignore_ascii_case(prefix));
     if is_prefix && rest[word.len()..].starts_with(['"', '\'']) {
@@ -66,6 +68,7 @@ fn token(rest: &str) -> Option<(Token<'_>, usize)> {
         let token = if is_bytes { Token::Bytes(content) } else { Token::String(String::from_utf8(content).ok()?) };
         return Some((token, word.len() + length));
     }
+
     if !word.is_empty() {
         return Some((Token::Word(word), word.len()));
     }
@@ -80,10 +83,12 @@ fn number(rest: &str) -> Option<(Token<'_>, usize)> {
     let integer = |value: u64, end: usize| {
         if rest[end..].starts_with(['u', 'U']) { (Token::Uint(value), end + 1) } else { (Token::Int(value), end) }
     };
+
     if let Some(hex) = rest.strip_prefix("0x") {
         let length = span(hex, |byte| byte.is_ascii_hexdigit());
         return Some(integer(u64::from_str_radix(&hex[..length], 16).ok()?, 2 + length));
     }
+
     let digits = |from: usize| span(&rest[from..], |byte| byte.is_ascii_digit());
     let whole = digits(0);
     let mut end = whole;
@@ -96,6 +101,7 @@ fn number(rest: &str) -> Option<(Token<'_>, usize)> {
             end = exponent + digits(exponent);
         }
     }
+
     if end == whole {
         return Some(integer(rest[..end].parse().ok()?, end));
     }
@@ -106,17 +112,22 @@ fn number(rest: &str) -> Option<(Token<'_>, usize)> {
 fn quoted(text: &str, is_raw: bool, is_bytes: bool) -> Option<(Vec<u8>, usize)> {
     let is_triple = text.starts_with("'''") || text.starts_with(r#"""""#);
     let (quote, mut rest) = text.split_at(if is_triple { 3 } else { 1 });
+
     let mut content = Vec::new();
     while !rest.starts_with(quote) {
         let next = rest.chars().next().filter(|next| is_triple || !matches!(next, '\n' | '\r'))?;
         rest = &rest[next.len_utf8()..];
+
         let mut character = next;
         if next == '\\' && !is_raw {
             let (code, length) = escape(rest)?;
             let is_unicode = rest.starts_with(['u', 'U']);
             rest = &rest[length..];
             if is_bytes {
-                content.push(u8::try_from(code).ok().filter(|_| !is_unicode)?);
+                if is_unicode {
+                    return None;
+                }
+                content.push(u8::try_from(code).ok()?);
                 continue;
             }
             character = char::from_u32(code)?;
@@ -132,6 +143,7 @@ fn escape(rest: &str) -> Option<(u32, usize)> {
         let digits = rest.get(from..to).filter(|digits| !digits.starts_with('+'))?;
         Some((u32::from_str_radix(digits, radix).ok()?, to))
     };
+
     let code = match rest.chars().next()? {
         'x' | 'X' => return numeric(1, 3, 16),
         'u' => return numeric(1, 5, 16),

@@ -32,6 +32,7 @@ pub(super) fn parse(source: &str) -> Parsed {
         let message = format!("expression code point size exceeds limit: size: {length}, limit {EXPRESSION_CHARS_MAX}");
         return Err(Issue { offset: 0, message });
     }
+
     let mut parser = Parser { lexemes: tokenize(source)?, position: 0, nesting: 0, locals: Vec::new() };
     let expr = parser.expression()?;
     if *parser.peek(0) == Token::End { Ok(expr) } else { Err(parser.unexpected("<EOF>")) }
@@ -132,6 +133,7 @@ impl<'s> Parser<'s> {
         if self.nesting > NESTING_MAX {
             return Err(too_deep(self.offset(), NESTING_MAX));
         }
+
         let mut expr = self.logical(true)?;
         if self.is_at(0, "?") {
             expr = self.conditional(expr)?;
@@ -184,6 +186,7 @@ impl<'s> Parser<'s> {
         while !self.is_at_negative_number() && self.accept(symbol) {
             is_negated = !is_negated;
         }
+
         let mut expr = self.primary()?;
         while self.is_at(0, ".") || self.is_at(0, "[") {
             expr = if self.is_at(0, ".") { self.member(expr) } else { self.index(expr) }?;
@@ -212,6 +215,7 @@ impl<'s> Parser<'s> {
         if selection == Selection::Optional || !self.is_at(0, "(") {
             return node(offset, Kind::Select(Box::new(operand), name.into(), selection));
         }
+
         match macro_named(name) {
             Some(shape) => self.comprehension(operand, shape),
             None if name == "bind" && matches!(&operand.kind, Kind::Global(name) if &**name == "cel") => self.bind(),
@@ -239,12 +243,14 @@ impl<'s> Parser<'s> {
     fn method_call(&mut self, receiver: Expr, name: &str) -> Parsed {
         let offset = self.offset();
         let mut args = self.arguments()?;
+
         if let Kind::Global(namespace) = &receiver.kind {
             let qualified = format!("{namespace}.{name}");
             if library::find(&qualified).is_some() {
                 return call(offset, &qualified, false, args);
             }
         }
+
         args.insert(0, receiver);
         call(offset, name, true, args)
     }
@@ -264,8 +270,10 @@ impl<'s> Parser<'s> {
     fn comprehension(&mut self, range: Expr, (form, counts, takes_filter): (Form, &[usize], bool)) -> Parsed {
         let offset = self.offset();
         self.position += 1;
+
         let outer = self.locals.len();
         let count = self.bind_variables(counts)?;
+
         let mut body = self.expression()?;
         let mut filter = None;
         if takes_filter && self.accept(",") {
@@ -273,6 +281,7 @@ impl<'s> Parser<'s> {
         }
         self.expect(")")?;
         self.locals.truncate(outer);
+
         let comprehension = Comprehension { form, range, has_two_variables: count == 2, filter, body };
         node(offset, Kind::Comprehension(Box::new(comprehension)))
     }
@@ -286,6 +295,7 @@ impl<'s> Parser<'s> {
             self.position += 1;
             count += 1;
         }
+
         let issue = || Issue { offset: self.offset(), message: "argument must be a simple name".into() };
         if counts.contains(&count) { Ok(count) } else { Err(issue()) }
     }
@@ -333,6 +343,7 @@ impl<'s> Parser<'s> {
         if let Some(qualified) = self.type_name(name) {
             return if self.is_at(0, "{") { self.map(Some(qualified)) } else { node(start, Kind::Global(qualified)) };
         }
+
         if RESERVED.contains(&name) {
             return Err(Issue { offset: start, message: format!("reserved identifier: {name}") });
         }
@@ -340,6 +351,7 @@ impl<'s> Parser<'s> {
             let local = self.locals.iter().rposition(|local| *local == name && !is_absolute);
             return node(start, local.map_or_else(|| Kind::Global(name.into()), Kind::Local));
         }
+
         let offset = self.offset();
         let mut args = self.arguments()?;
         if name == "has" && args.len() == 1 {
@@ -357,9 +369,13 @@ impl<'s> Parser<'s> {
             name.extend([".", part]);
             ahead += 2;
         }
+
         let is_type = self.is_at(ahead, "{") || ahead > 0 && super::types::named(&name).is_some();
-        self.position += if is_type { ahead } else { 0 };
-        is_type.then(|| name.into())
+        if !is_type {
+            return None;
+        }
+        self.position += ahead;
+        Some(name.into())
     }
 
     /// Whether another element follows in a literal that ends with `close`; a trailing comma is allowed.
@@ -370,6 +386,7 @@ impl<'s> Parser<'s> {
     fn list(&mut self) -> Parsed {
         let offset = self.offset();
         self.position += 1;
+
         let mut items = Vec::new();
         while self.has_element(items.is_empty(), "]")? {
             let is_optional = self.accept("?");
@@ -381,6 +398,7 @@ impl<'s> Parser<'s> {
     fn map(&mut self, type_name: Option<Box<str>>) -> Parsed {
         let offset = self.offset();
         self.position += 1;
+
         let mut entries = Vec::new();
         while self.has_element(entries.is_empty(), "}")? {
             let is_optional = self.accept("?");

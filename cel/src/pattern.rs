@@ -69,8 +69,10 @@ impl Pattern {
         if let Some(known) = CACHE.lock().patterns.get(text) {
             return Ok(Arc::clone(known));
         }
+
         let pattern = Arc::new(Self::compile(text)?);
         let bytes = text.len() + pattern.regex.memory_usage() + DFA_BYTES_TYPICAL;
+
         let mut cache = CACHE.lock();
         if cache.bytes + bytes > CACHE_BYTES_MAX {
             *cache = Cache::default();
@@ -87,10 +89,12 @@ impl Pattern {
 
     fn compile(text: &str) -> Result<Self, PatternError> {
         let (translated, ast) = parse(text)?;
+
         // With flags such as `(?i)`, any range may have to be case-folded.
         let has_flags = text.split("(?").skip(1).any(|group| !group.starts_with([':', 'P', '<']));
         let ranges = if has_flags { text.matches('-').count() } else { 0 };
         let work = (text.matches(r"\p").count() + text.matches(r"\P").count() + ranges) * UNICODE_CLASS_TICKS;
+
         let hir =
             Translator::new().translate(&translated, &ast).map_err(|error| PatternError::new(error.kind(), work))?;
         let config = Config::new()
@@ -101,6 +105,7 @@ impl Pattern {
             let problem = format!("expression too large: exceeds {PATTERN_COMPILED_BYTES_MAX} bytes when compiled");
             PatternError::new(problem, work + PATTERN_COMPILED_BYTES_MAX)
         })?;
+
         let ticks_per_byte = positions(&hir).div_ceil(POSITIONS_PER_TICK);
         Ok(Self { work: work + regex.memory_usage(), regex, ticks_per_byte })
     }
@@ -116,7 +121,8 @@ impl Pattern {
 
     /// Whether the pattern matches anywhere in `text`. The search is charged to `budget` before it runs.
     pub fn is_match(&self, text: &str, budget: &Budget) -> Result<bool, Error> {
-        budget.charge(self.scan_ticks(text.len())).map(|()| self.regex.is_match(text))
+        budget.charge(self.scan_ticks(text.len()))?;
+        Ok(self.regex.is_match(text))
     }
 
     /// The first `limit` matches.
@@ -135,6 +141,7 @@ fn parse(text: &str) -> Result<(String, Ast), PatternError> {
     if text.len() > PATTERN_BYTES_MAX {
         return Err(PatternError::new(format_args!("expression too large: exceeds {PATTERN_BYTES_MAX} bytes"), 0));
     }
+
     let translated = translated(text);
     let parsed = ast::parse::ParserBuilder::new().nest_limit(PATTERN_NESTING_MAX).build().parse(&translated);
     parsed.map(|ast| (translated, ast)).map_err(|error| PatternError::new(error.kind(), 0))
@@ -231,6 +238,7 @@ fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     if rest.next_if_eq(&'^').is_some() {
         out.push('^');
     }
+
     let mut is_first = true;
     // Whether the next member ends a range.
     let mut is_range = false;
@@ -263,7 +271,8 @@ fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
             }
             c => out.push_str(&literal(c)),
         }
-        (is_first, is_range) = (false, false);
+        is_first = false;
+        is_range = false;
     }
 }
 

@@ -59,6 +59,7 @@ impl Environment {
         if results.is_empty() || results.iter().any(|expected| expected.accepts(&result)) {
             return Ok(Program { root, result });
         }
+
         let names: Vec<String> = results.iter().map(Type::to_string).collect();
         let expected = if let [only] = &names[..] { only.clone() } else { format!("one of [{}]", names.join(" ")) };
         Err(CompileError::ResultType { expected, actual: result.to_string() })
@@ -114,8 +115,10 @@ impl Program {
     /// As [`Program::evaluate`].
     pub fn evaluate_json(&self, variables: &[(&str, &Json)]) -> Result<Json, Error> {
         let budget = Budget::default();
-        let activation =
-            variables.iter().fold(Activation::default(), |bound, (name, value)| bound.with(name, Value::from(*value)));
+        let mut activation = Activation::default();
+        for (name, value) in variables {
+            activation = activation.with(name, Value::from(*value));
+        }
         self.evaluate(&activation, &budget)?.to_json(&budget)
     }
 }

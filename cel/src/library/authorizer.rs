@@ -37,15 +37,15 @@ const CHECK_TICKS: usize = 350_000 * UNIT;
 pub struct AccessCheck {
     /// The namespace and name of the ServiceAccount that is checked; `None` for the user of the request.
     pub service_account: Option<(String, String)>,
-    /// The verb.
+    /// The argument of `check`: an API verb, or an HTTP method for a path.
     pub verb: String,
     /// The URL path of a non-resource check; empty for a resource check.
     pub path: String,
-    /// The API group.
+    /// The API group; empty for the core group.
     pub group: String,
-    /// The resource.
+    /// The resource's plural name.
     pub resource: String,
-    /// The subresource.
+    /// Empty for the resource itself.
     pub subresource: String,
     /// The namespace; empty for all, or for a cluster-scoped resource.
     pub namespace: String,
@@ -62,7 +62,7 @@ pub struct AccessCheck {
 pub struct AccessDecision {
     /// Whether access is allowed.
     pub allowed: bool,
-    /// Why.
+    /// The authorizer's explanation; may be empty.
     pub reason: String,
     /// Why the authorizer failed; empty if it did not.
     pub error: String,
@@ -115,9 +115,12 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
     if matches!(name, "path" | "resource") && text.trim().is_empty() {
         return Err(Error::new(format!("{name} must not be empty")));
     }
+
     let bytes = builder.bytes + args.iter().map(length).sum::<usize>();
     budget.charge(size_of::<Builder<'_>>() + bytes)?;
-    let (mut check, text) = (builder.check.clone(), text.to_string());
+
+    let mut check = builder.check.clone();
+    let text = text.to_string();
     let (field, type_name) = match (name, rest) {
         ("serviceAccount", [Value::String(account)]) => {
             (&mut check.service_account.insert((String::new(), account.to_string())).0, AUTHORIZER)

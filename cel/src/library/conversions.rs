@@ -47,6 +47,7 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
     if name == "dyn" || name == value.type_name() {
         return Ok(value.clone());
     }
+
     budget.charge(length(value))?;
     let converted = match (name, value) {
         ("bool", String(text)) => match &**text {

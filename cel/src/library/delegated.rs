@@ -72,7 +72,8 @@ pub struct Foreign {
 
 impl Foreign {
     pub(crate) fn equals(&self, other: &Self, budget: &Budget) -> Result<bool, Error> {
-        budget.charge(self.bytes.min(other.bytes)).map(|()| self.value == other.value)
+        budget.charge(self.bytes.min(other.bytes))?;
+        Ok(self.value == other.value)
     }
 }
 
@@ -80,6 +81,7 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
     let size = |arg: &Value<'_>| if let Value::Foreign(foreign) = arg { foreign.bytes } else { length(arg) };
     let bytes: usize = args.iter().map(size).sum();
     budget.charge(bytes * if name == "getQuery" { QUERY_BYTE_TICKS } else { BYTE_TICKS })?;
+
     let mut scope = FUNCTIONS.new_inner_scope();
     let mut names = Vec::new();
     for (index, arg) in args.iter().enumerate() {
@@ -87,6 +89,7 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
         scope.add_variable_from_value(variable.as_str(), export(arg, budget)?);
         names.push(IdedExpr { id: 0, expr: Expr::Ident(variable) });
     }
+
     // The crate's functions take a receiver where the first argument is one of its types; `semver` and `isSemver`
     // read the first argument as a receiver too.
     let has_receiver = matches!(args.first(), Some(Value::Foreign(_))) || name.ends_with("emver");

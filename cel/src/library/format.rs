@@ -15,6 +15,7 @@ const PRECISION_DEFAULT: usize = 6;
 
 pub(super) fn call<'a>(_: &str, args: &[Value<'a>], budget: &Budget) -> Outcome<'a> {
     let [Value::String(template), Value::List(values)] = args else { return Err(Error::NoSuchOverload) };
+
     let mut output = Output { text: String::new(), budget };
     let mut values = values.iter(budget);
     let mut rest: &str = template;
@@ -30,6 +31,7 @@ pub(super) fn call<'a>(_: &str, args: &[Value<'a>], budget: &Budget) -> Outcome<
             output.clause(verb, precision, &value)?;
         }
     }
+
     output.push(rest)?;
     Ok(Value::prepaid_string(output.text))
 }
@@ -44,6 +46,7 @@ fn parse_clause(clause: &str) -> Result<(usize, char, &str), Error> {
         }
         None => (PRECISION_DEFAULT, clause),
     };
+
     let verb = rest.chars().next().ok_or_else(|| Error::new("format: unexpected end of string"))?;
     Ok((precision, verb, &rest[verb.len_utf8()..]))
 }
@@ -69,6 +72,7 @@ impl Output<'_> {
             Value::Bool(flag) if verb == 'b' => (Some(i128::from(*flag)), None),
             _ => (None, None),
         };
+
         let sign = if integer.is_some_and(i128::is_negative) { "-" } else { "" };
         let hex = |bytes: &[u8]| data_encoding::HEXLOWER.encode(bytes);
         let text = match (verb, integer.map(i128::unsigned_abs), double, value) {
@@ -78,9 +82,13 @@ impl Output<'_> {
             ('o', Some(magnitude), ..) => format!("{sign}{magnitude:o}"),
             ('x' | 'X', Some(magnitude), ..) => format!("{sign}{magnitude:x}"),
             ('x' | 'X', .., Value::String(text)) => {
-                self.budget.charge(text.len() * UNIT).map(|()| hex(text.as_bytes()))?
+                self.budget.charge(text.len() * UNIT)?;
+                hex(text.as_bytes())
             }
-            ('x' | 'X', .., Value::Bytes(bytes)) => self.budget.charge(bytes.len() * UNIT).map(|()| hex(bytes))?,
+            ('x' | 'X', .., Value::Bytes(bytes)) => {
+                self.budget.charge(bytes.len() * UNIT)?;
+                hex(bytes)
+            }
             ('f', _, Some(number), _) => format!("{number:.precision$}"),
             ('e', _, Some(number), _) => scientific(number, precision),
             _ => return Err(Error::new(format!("format: %{verb} does not take a {}", value.type_name()))),

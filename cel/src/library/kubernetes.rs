@@ -83,6 +83,7 @@ fn format_problems(format: &str, text: &str) -> Vec<String> {
         (Some(format), Some(stem)) if !stem.is_empty() => (format, format!("{stem}a")),
         (stripped, _) => (stripped.unwrap_or(format), text.to_owned()),
     };
+
     match format {
         "dns1123Label" => name_rules::dns_label(&text),
         "dns1123Subdomain" => name_rules::dns_subdomain(&text),

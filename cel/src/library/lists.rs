@@ -34,6 +34,7 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
         (_, [Value::List(list), rest @ ..]) => (list, rest),
         _ => return Err(Error::NoSuchOverload),
     };
+
     let item = |index: Option<usize>| index.filter(|index| *index < list.len()).map(|index| list.get(index, budget));
     match (name, rest) {
         ("isSorted", []) => is_sorted(list, budget).map(Bool),
@@ -95,6 +96,7 @@ fn sum<'a>(list: &List<'a>, budget: &Budget) -> Outcome<'a> {
         }
         (None, _) => Value::Int(0),
     };
+
     if !matches!(first, Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::Duration(_)) {
         return Err(Error::NoSuchOverload);
     }
@@ -125,7 +127,8 @@ fn position<'a>(
 }
 
 fn distinct<'a>(list: &List<'a>, budget: &Budget) -> Outcome<'a> {
-    let (mut kept, mut strings) = (Vec::new(), BTreeMap::new());
+    let mut kept = Vec::new();
+    let mut strings = BTreeMap::new();
     'items: for item in list.iter(budget) {
         let item = item?;
         if matches!(item, Value::String(_)) {
@@ -139,6 +142,7 @@ fn distinct<'a>(list: &List<'a>, budget: &Budget) -> Outcome<'a> {
                 }
             }
         }
+
         budget.charge(ITEM_TICKS)?;
         kept.push(item);
     }

@@ -83,7 +83,8 @@ fn declared_type(text: &'static str) -> Option<Type> {
         Some(("list", item)) => Type::list(declared_type(item)?),
         Some(("optional", value)) => Type::optional(declared_type(value)?),
         Some((_, both)) => {
-            both.split_once(',').and_then(|(k, v)| Some(Type::map(declared_type(k)?, declared_type(v)?)))?
+            let (key, value) = both.split_once(',')?;
+            Type::map(declared_type(key)?, declared_type(value)?)
         }
         None => match text {
             "A" => Type::Parameter(0),

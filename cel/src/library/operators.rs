@@ -66,7 +66,8 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
         ("@in", [item, List(list)]) | ("contains", [List(list), item]) => contains(list, item, budget).map(Bool),
         ("@in", [key, Map(map)]) | ("contains", [Map(map), key]) => Ok(Bool(map.get(key, budget)?.is_some())),
         ("size", [String(text)]) => {
-            budget.charge(text.len() / COUNTED_BYTES_PER_TICK).map(|()| Int(text.chars().count() as i64))
+            budget.charge(text.len() / COUNTED_BYTES_PER_TICK)?;
+            Ok(Int(text.chars().count() as i64))
         }
         ("size", [Bytes(bytes)]) => Ok(Int(bytes.len() as i64)),
         ("size", [List(list)]) => Ok(Int(list.len() as i64)),
@@ -96,10 +97,12 @@ pub(super) fn arithmetic<'a>(name: &str, left: &Value<'a>, right: &Value<'a>, bu
         ("_*_", Double(left), Double(right)) => Ok(Double(left * right)),
         ("_/_", Double(left), Double(right)) => Ok(Double(left / right)),
         ("_+_", String(left), String(right)) => {
-            budget.charge(left.len() + right.len()).map(|()| Value::prepaid_string([&**left, &**right].concat()))
+            budget.charge(left.len() + right.len())?;
+            Ok(Value::prepaid_string([&**left, &**right].concat()))
         }
         ("_+_", Bytes(left), Bytes(right)) => {
-            budget.charge(left.len() + right.len()).map(|()| Bytes([&**left, &**right].concat().into()))
+            budget.charge(left.len() + right.len())?;
+            Ok(Bytes([&**left, &**right].concat().into()))
         }
         ("_+_", List(left), List(right)) => Value::list(left.iter(budget).chain(right.iter(budget)), budget),
         ("_+_", Duration(left), Duration(right)) => time::duration(*left + *right),
@@ -113,7 +116,8 @@ pub(super) fn arithmetic<'a>(name: &str, left: &Value<'a>, right: &Value<'a>, bu
 }
 
 fn integer<T: Into<i128> + TryFrom<i128>>(name: &str, left: T, right: T) -> Result<T, Error> {
-    let (left, right): (i128, i128) = (left.into(), right.into());
+    let left: i128 = left.into();
+    let right: i128 = right.into();
     let result = match name {
         "_+_" => left + right,
         "_-_" => left - right,

@@ -27,6 +27,7 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
     if !matches!(name, "matches" | "find" | "findAll") {
         budget.charge(read.iter().map(length).sum())?;
     }
+
     // A negative or missing count is no limit.
     let limit = match rest.last() {
         Some(Int(count)) => usize::try_from(*count).unwrap_or(usize::MAX),
@@ -83,6 +84,7 @@ fn index_of(name: &str, text: &str, part: &str, from: &[Value<'_>]) -> Result<i6
         [Value::Int(index)] => Some(byte_offset(text, (*index).min(text.chars().count() as i64))?),
         _ => None,
     };
+
     let found = if name == "indexOf" {
         let start = from.unwrap_or(0);
         text[start..].find(part).map(|offset| start + offset)
@@ -103,6 +105,7 @@ fn characters(text: &str, limit: usize) -> impl Iterator<Item = &str> {
 pub(super) fn quote(text: &str) -> String {
     const ESCAPED: &str = "\x07\x08\x0c\n\r\t\x0b\\\"";
     const LETTERS: &[u8] = b"abfnrtv\\\"";
+
     let mut quoted = String::from('"');
     for character in text.chars() {
         match ESCAPED.find(character) {

@@ -36,6 +36,7 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
         }
         _ => return Err(Error::NoSuchOverload),
     };
+
     let local = civil(local).ok_or_else(|| Error::new("timestamp overflow"))?;
     Ok(Value::Int(match name {
         "getFullYear" => local.year().into(),
@@ -58,7 +59,8 @@ fn civil(since_epoch: SignedDuration) -> Option<DateTime> {
 /// `+02:00`, `-08:00` or `02:00`.
 fn fixed_offset(text: &str) -> Option<SignedDuration> {
     let (hours, minutes) = text.get(..text.len().min(7))?.split_once(':')?;
-    let (hours, minutes) = (hours.parse::<i8>().ok()?.unsigned_abs(), minutes.parse::<u8>().ok()?);
+    let hours = hours.parse::<i8>().ok()?.unsigned_abs();
+    let minutes = minutes.parse::<u8>().ok()?;
     let offset = SignedDuration::from_mins(i64::from(hours) * 60 + i64::from(minutes));
     (text.len() <= 6 && hours < 24 && minutes < 60).then(|| if text.starts_with('-') { -offset } else { offset })
 }
@@ -96,13 +98,21 @@ pub(crate) fn parse_timestamp(text: &str) -> Option<SignedDuration> {
         Some(local) => (local, SignedDuration::ZERO),
         None => {
             let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
-            (local, fixed_offset(offset).filter(|_| offset.starts_with(['+', '-']))?)
+            if !offset.starts_with(['+', '-']) {
+                return None;
+            }
+            (local, fixed_offset(offset)?)
         }
     };
+
     // jiff also takes a date alone and annotations; and no more than nine digits of a fraction.
     let has_seconds = local.as_bytes().get(16) == Some(&b':');
     let is_plain = local.get(19..)?.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit());
-    let local: DateTime = local.get(..local.len().min(29)).filter(|_| has_seconds && is_plain)?.parse().ok()?;
+    if !has_seconds || !is_plain {
+        return None;
+    }
+
+    let local: DateTime = local.get(..local.len().min(29))?.parse().ok()?;
     Some(local.duration_since(EPOCH) - offset).filter(|since_epoch| is_in_range(*since_epoch))
 }
 
