@@ -22,7 +22,7 @@ use crate::socket;
 /// How long connecting to a backend may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for a backend to respond to a TLS ClientHello before another is tried.
-const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long a backend that failed is tried last.
 const PENALTY: Duration = Duration::from_secs(2);
 /// Concurrent connections; beyond it new ones wait in the listener's backlog.
@@ -52,15 +52,15 @@ pub struct BalancerFlags {
 /// Why the balancer cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum BalancerError {
-    /// It was given nothing to balance over.
+    /// The list of backends is empty.
     #[error("no backend addresses given")]
     NoBackends,
     /// The address cannot be listened on.
     #[error("failed to listen on {listen}: {source}")]
     Listen {
-        /// The address.
+        /// The value of `--listen`.
         listen: SocketAddr,
-        /// Why.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -81,9 +81,11 @@ pub async fn serve(
     if backends.is_empty() {
         return Err(BalancerError::NoBackends);
     }
+
     let pool = Arc::new(Pool::new(backends));
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
+
     loop {
         while connections.try_join_next().is_some() {}
         let accepted = async {
@@ -94,6 +96,7 @@ pub async fn serve(
             () = stop.cancelled() => break,
             accepted = accepted => accepted,
         };
+
         match accepted {
             Ok((client, _)) => {
                 let pool = pool.clone();
@@ -110,11 +113,12 @@ pub async fn serve(
             }
         }
     }
+
     connections.shutdown().await;
     Ok(())
 }
 
-/// The backends and what is remembered of them.
+/// The backends, with their recent failures.
 struct Pool {
     backends: Vec<Backend>,
     next: AtomicUsize,
@@ -134,15 +138,16 @@ impl Pool {
 
     /// All backends in the order in which to try them: round robin, those that failed lately last.
     fn order(&self) -> Vec<&Backend> {
-        let (count, first) = (self.backends.len(), self.next.fetch_add(1, Ordering::Relaxed));
+        let count = self.backends.len();
+        let first = self.next.fetch_add(1, Ordering::Relaxed);
         let mut order: Vec<_> = (0..count).map(|offset| &self.backends[first.wrapping_add(offset) % count]).collect();
-        order.sort_by_key(|backend| backend.suspect());
+        order.sort_by_key(|backend| backend.has_failed_recently());
         order
     }
 }
 
 impl Backend {
-    fn suspect(&self) -> bool {
+    fn has_failed_recently(&self) -> bool {
         self.failed.lock().is_some_and(|at| at.elapsed() < PENALTY)
     }
 
@@ -170,9 +175,11 @@ async fn relay(mut client: TcpStream, pool: &Pool) -> std::io::Result<()> {
     if read == 0 {
         return Ok(());
     }
-    let (mut server, answer) = establish(&flight, pool).await?;
-    client.write_all(&answer).await?;
-    drop((flight, answer));
+
+    let (mut server, response) = establish(&flight, pool).await?;
+    client.write_all(&response).await?;
+    drop((flight, response));
+
     // Half closes are passed on: each direction is shut down when its source ends.
     tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, COPY_BYTES, COPY_BYTES).await?;
     Ok(())
@@ -200,18 +207,19 @@ async fn establish(flight: &[u8], pool: &Pool) -> std::io::Result<(TcpStream, Ve
 
 async fn attempt(flight: &[u8], backend: &Backend) -> std::io::Result<(TcpStream, Vec<u8>)> {
     let mut server = backend.connect().await?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let exchange = async {
         server.write_all(flight).await?;
         if flight.first() == Some(&TLS_HANDSHAKE) {
-            answer.reserve(COPY_BYTES);
-            if server.read_buf(&mut answer).await? == 0 {
+            response.reserve(COPY_BYTES);
+            if server.read_buf(&mut response).await? == 0 {
                 return Err(std::io::ErrorKind::UnexpectedEof.into());
             }
         }
         Ok::<(), std::io::Error>(())
     };
-    let exchanged = tokio::time::timeout(FIRST_ANSWER_TIMEOUT, exchange).await;
+
+    let exchanged = tokio::time::timeout(FIRST_RESPONSE_TIMEOUT, exchange).await;
     exchanged.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())).inspect_err(|_| backend.mark(false))?;
-    Ok((server, answer))
+    Ok((server, response))
 }

@@ -69,7 +69,7 @@ pub enum ConnectError {
     /// The kubeconfig is unreadable or inconsistent.
     #[error("invalid kubeconfig: {0}")]
     Kubeconfig(#[from] kube::config::KubeconfigError),
-    /// A server URL is none.
+    /// A server URL is malformed.
     #[error("invalid server URL {url:?}: {reason}")]
     Server {
         /// The URL as given.
@@ -115,6 +115,7 @@ impl Connection {
         let servers =
             urls.iter().map(|url| server(url, config.tls_server_name.as_deref())).collect::<Result<Vec<_>, _>>()?;
         let dial = Dial::new(servers, tls);
+
         let user_agent = HeaderValue::from_str(&format!("xebec-{}/{}", options.component, env!("CARGO_PKG_VERSION")))
             .map_err(|_| ConnectError::Header("the component's name"))?;
         Ok(Self {
@@ -156,6 +157,7 @@ impl Connection {
             // A resumed session would keep the identity that it began with.
             tls.resumption = rustls::client::Resumption::default();
         });
+
         let mut config = self.config.clone();
         config.auth_info = AuthInfo::default();
         Self { http: http_client(dial.clone(), self.ping_timeout), config, dial, ..self.clone() }
@@ -186,6 +188,7 @@ impl Connection {
             user_agent: self.user_agent.clone(),
             head_timeout: self.head_timeout,
         };
+
         let service = ServiceBuilder::new()
             .layer(self.config.base_uri_layer())
             .option_layer(self.config.auth_layer().map_err(settings)?)
@@ -206,6 +209,7 @@ async fn kube_config(options: &ConnectOptions) -> Result<kube::Config, ConnectEr
             kube::Config::new(parse_url(&url)?)
         }
     };
+
     if let Some(url) = options.servers.first() {
         config.cluster_url = parse_url(url)?;
     }
@@ -227,13 +231,12 @@ fn tls_config(options: &ConnectOptions, config: &kube::Config) -> Result<ClientC
         Some(tls) => ClientConfig::clone(tls),
         None => config.rustls_client_config().map_err(|error| ConnectError::Settings(Box::new(error)))?,
     };
+
     if let (Some(cert), Some(key)) = (&options.cert_file, &options.key_file) {
         tls.client_auth_cert_resolver = Arc::new(FileIdentity::open(cert.clone(), key.clone())?);
     }
-    tls.alpn_protocols = match options.http1_only {
-        true => vec![b"http/1.1".to_vec()],
-        false => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-    };
+    tls.alpn_protocols =
+        if options.http1_only { vec![b"http/1.1".to_vec()] } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
     Ok(tls)
 }
 
@@ -242,19 +245,18 @@ fn parse_url(url: &str) -> Result<Uri, ConnectError> {
 }
 
 fn server(url: &str, tls_server_name: Option<&str>) -> Result<Server, ConnectError> {
-    let refuse = |reason: &str| ConnectError::Server { url: url.to_owned(), reason: reason.to_owned() };
+    let invalid = |reason: &str| ConnectError::Server { url: url.to_owned(), reason: reason.to_owned() };
     let uri = parse_url(url)?;
-    let host = uri.host().ok_or_else(|| refuse("no host"))?.trim_matches(['[', ']']).to_owned();
+    let host = uri.host().ok_or_else(|| invalid("no host"))?.trim_matches(['[', ']']).to_owned();
     let (default_port, secure) = match uri.scheme_str() {
         Some("https") => (443, true),
         Some("http") => (80, false),
-        _ => return Err(refuse("the scheme must be https")),
+        _ => return Err(invalid("the scheme must be https")),
     };
+
     let name = tls_server_name.unwrap_or(&host).to_owned();
-    let tls_name = match secure {
-        true => Some(ServerName::try_from(name).map_err(|_| refuse("no valid host name"))?),
-        false => None,
-    };
+    let tls_name =
+        if secure { Some(ServerName::try_from(name).map_err(|_| invalid("no valid host name"))?) } else { None };
     Ok(Server { port: uri.port_u16().unwrap_or(default_port), host, tls_name })
 }
 
@@ -330,7 +332,7 @@ impl Transport {
     fn send(&self, mut request: Request<Body>) -> <Self as tower::Service<Request<Body>>>::Future {
         request.headers_mut().insert(http::header::USER_AGENT, self.user_agent.clone());
         let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-        if let (false, Some(fence)) = (reads, &self.fence) {
+        if !reads && let Some(fence) = &self.fence {
             match fence.decide() {
                 FenceDecision::Tagged(token) => {
                     request.headers_mut().insert(FENCE_HEADER, token);
@@ -339,15 +341,20 @@ impl Transport {
                 FenceDecision::Refused => return Box::pin(async { Err(BoxError::from(leadership_lost())) }),
             }
         }
-        let (method, host) = (request.method().clone(), request.uri().authority().cloned());
-        let (answer, head_timeout) = (self.http.request(request), self.head_timeout);
+
+        let method = request.method().clone();
+        let host = request.uri().authority().cloned();
+        let response = self.http.request(request);
+        let head_timeout = self.head_timeout;
         Box::pin(async move {
-            let (method, host) = (method.as_str(), host.as_ref().map_or("", |host| host.as_str()));
+            let method = method.as_str();
+            let host = host.as_ref().map_or("", |host| host.as_str());
             let _timer = REQUEST_DURATION.start(&[("host", host), ("verb", method)]);
-            let result = match tokio::time::timeout(head_timeout, answer).await {
-                Ok(answer) => answer.map_err(BoxError::from),
+            let result = match tokio::time::timeout(head_timeout, response).await {
+                Ok(response) => response.map_err(BoxError::from),
                 Err(_) => Err(NoAnswer(head_timeout).into()),
             };
+
             let code = result.as_ref().ok().map(Response::status);
             REQUESTS.inc(&[
                 ("code", code.as_ref().map_or("<error>", |code| code.as_str())),

@@ -45,10 +45,12 @@ impl Reviewer {
         let Some((_, token)) = value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
             return Ok(None);
         };
+
         let key = Sha256::digest(token).to_vec();
         if let Some((user, _)) = self.tokens.lock().get(&key).filter(|(_, expiry)| Instant::now() < *expiry) {
             return Ok(Some(user.clone()));
         }
+
         let spec = TokenReviewSpec { token: Some(token.to_owned()), audiences: None };
         let review = TokenReview { spec, ..Default::default() };
         let status = Api::all(self.client.clone()).create(&PostParams::default(), &review).await?.status;
@@ -56,8 +58,10 @@ impl Reviewer {
         else {
             return Ok(None);
         };
-        let (common_name, organizations) = (user.username.unwrap_or_default(), user.groups.unwrap_or_default());
+        let common_name = user.username.unwrap_or_default();
+        let organizations = user.groups.unwrap_or_default();
         let user = Identity { common_name, organizations, not_after_unix_seconds: i64::MAX };
+
         let mut tokens = self.tokens.lock();
         if tokens.len() >= CACHE_ENTRIES_MAX {
             tokens.clear();
@@ -82,6 +86,7 @@ impl Reviewer {
         if user.organizations.iter().any(|group| group == "system:masters") {
             return Ok(true);
         }
+
         spec.user = Some(user.common_name.clone());
         spec.groups = Some(user.organizations.iter().cloned().chain(["system:authenticated".to_owned()]).collect());
         let key = serde_json::to_string(&spec).map_err(kube::Error::SerdeError)?;
@@ -89,7 +94,9 @@ impl Reviewer {
         if let Some((is_allowed, _)) = cached {
             return Ok(is_allowed);
         }
-        let (review, mut attempts) = (SubjectAccessReview { spec, ..Default::default() }, 1);
+
+        let review = SubjectAccessReview { spec, ..Default::default() };
+        let mut attempts = 1;
         let status = loop {
             match Api::all(self.client.clone()).create(&PostParams::default(), &review).await {
                 Err(_) if attempts < REVIEW_ATTEMPTS_MAX => tokio::time::sleep(REVIEW_RETRY).await,
@@ -98,6 +105,7 @@ impl Reviewer {
             attempts += 1;
         };
         let is_allowed = status.is_some_and(|status| status.allowed && status.denied != Some(true));
+
         let mut decisions = self.decisions.lock();
         if decisions.len() >= CACHE_ENTRIES_MAX {
             decisions.clear();

@@ -45,7 +45,7 @@ pub enum DialError {
     Io {
         /// Host and port.
         server: String,
-        /// Why.
+        /// The error of the socket or of TLS.
         #[source]
         source: std::io::Error,
     },
@@ -73,7 +73,7 @@ pub(crate) struct Dial {
 
 impl Dial {
     pub(crate) fn new(servers: Vec<Server>, tls: Arc<ClientConfig>) -> Self {
-        // Clients begin anywhere, or they would all be at the first server, and be cut off with it.
+        // Each client starts at a random server, or all would use the first one and fail with it.
         let next = RandomState::new().hash_one(()) as usize % servers.len().max(1);
         Self {
             servers: servers.into(),
@@ -108,6 +108,7 @@ impl Dial {
         if let Some(dialed) = self.flight.run(self.dial(), is_shared).await {
             return dialed;
         }
+
         // The pool gives the request that other connection, unless this dial fails first.
         tokio::time::sleep(self.handshake_timeout).await;
         Err(DialError::Timeout { server: "the API server".to_owned() })
@@ -132,6 +133,7 @@ impl Dial {
                 }
             }
         }
+
         self.next.store(first.wrapping_add(1), Ordering::Relaxed);
         Err(failure)
     }
@@ -139,17 +141,19 @@ impl Dial {
     async fn dial_one(&self, server: &Server) -> Result<Link, DialError> {
         let name = || format!("{}:{}", server.host, server.port);
         let io = |source| DialError::Io { server: name(), source };
+
         let connecting = TcpStream::connect((server.host.as_str(), server.port));
         let tcp = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
             .await
             .map_err(|_| DialError::Timeout { server: name() })?
             .map_err(io)?;
         socket::notice_vanished_peer(&tcp).map_err(io)?;
+
         let Some(tls_name) = server.tls_name.clone() else {
             return Ok(Link { io: TokioIo::new(Box::new(tcp)), h2: false });
         };
-        let shaking = TlsConnector::from(self.tls.clone()).connect(tls_name, tcp);
-        let stream = tokio::time::timeout(self.handshake_timeout, shaking)
+        let handshake = TlsConnector::from(self.tls.clone()).connect(tls_name, tcp);
+        let stream = tokio::time::timeout(self.handshake_timeout, handshake)
             .await
             .map_err(|_| DialError::Timeout { server: name() })?
             .map_err(io)?;

@@ -20,7 +20,7 @@ pub const PENDING_EVENTS_MAX: usize = 1_000;
 /// Events remembered for counting repetitions (client-go `maxLruCacheEntries`).
 const REMEMBERED_EVENTS_MAX: usize = 4_096;
 /// A repetition after this long is a new event (client-go `defaultAggregateIntervalInSeconds`).
-const REMEMBER: Duration = Duration::from_secs(600);
+const AGGREGATION_WINDOW: Duration = Duration::from_secs(600);
 /// Events of one type about one object: a burst, then one for each interval (client-go `EventSourceObjectSpamFilter`).
 const SPAM_BURST: u32 = 25;
 const SPAM_INTERVAL: Duration = Duration::from_secs(300);
@@ -92,6 +92,7 @@ impl SpamFilter {
                 self.0.clear();
             }
         }
+
         let full_at = self.0.entry(key).or_insert(now);
         let after = now.max(*full_at) + SPAM_INTERVAL;
         let is_allowed = after <= now + SPAM_INTERVAL * SPAM_BURST;
@@ -131,6 +132,7 @@ impl Recorder {
         if message.len() > MESSAGE_BYTES_MAX {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         }
+
         let note = PendingEvent { regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() };
         {
             let mut pending = self.0.pending.lock();
@@ -160,9 +162,11 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
                 () = shared.wake.notified() => continue,
             }
         };
+
         if !spam_filter.allows(&note, Instant::now()) {
             continue;
         }
+
         let writing = write(&shared, &client, &note, &mut written);
         let result = tokio::select! {
             () = shared.stop.cancelled() => return,
@@ -189,8 +193,9 @@ async fn write(
         note.reason.clone(),
         note.message.clone(),
     );
+
     if let Some(earlier) = written.get_mut(&event_key)
-        && earlier.last.elapsed() < REMEMBER
+        && earlier.last.elapsed() < AGGREGATION_WINDOW
     {
         earlier.count = earlier.count.saturating_add(1);
         earlier.last = Instant::now();
@@ -203,13 +208,15 @@ async fn write(
             Err(error) => return Err(error),
         }
     }
+
     let event = build(shared, note);
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
     let events: Api<Event> = Api::namespaced(client.clone(), &namespace);
     events.create(&PostParams::default(), &event).await?;
+
     if written.len() >= REMEMBERED_EVENTS_MAX {
-        written.retain(|_, earlier| earlier.last.elapsed() < REMEMBER / 10);
+        written.retain(|_, earlier| earlier.last.elapsed() < AGGREGATION_WINDOW / 10);
         if written.len() >= REMEMBERED_EVENTS_MAX {
             written.clear();
         }
@@ -223,6 +230,7 @@ fn build(shared: &Shared, note: &PendingEvent) -> Event {
     let namespace = note.regarding.namespace.clone().filter(|namespace| !namespace.is_empty());
     let namespace = namespace.unwrap_or_else(|| "default".to_owned());
     let object = note.regarding.name.clone().unwrap_or_default();
+
     Event {
         metadata: ObjectMeta {
             name: Some(format!("{object}.{:x}", note.at.as_nanosecond())),

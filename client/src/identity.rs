@@ -15,7 +15,7 @@ pub enum IdentityError {
     /// A file cannot be read or is not PEM.
     #[error("failed to load {path}: {source}")]
     Load {
-        /// The file.
+        /// The certificate's file or the key's.
         path: PathBuf,
         /// What is wrong with it.
         #[source]
@@ -27,7 +27,7 @@ pub enum IdentityError {
     /// The key is of no supported kind.
     #[error("unsupported private key in {path}: {source}")]
     Key {
-        /// The file.
+        /// The key's file.
         path: PathBuf,
         /// What is wrong with it.
         #[source]
@@ -101,6 +101,7 @@ fn load(cert: &PathBuf, key: &PathBuf) -> Result<CertifiedKey, IdentityError> {
     if chain.is_empty() {
         return Err(IdentityError::Empty(cert.clone()));
     }
+
     let der = PrivateKeyDer::from_pem_file(key).map_err(|source| IdentityError::Load { path: key.clone(), source })?;
     let signer = any_supported_type(&der).map_err(|source| IdentityError::Key { path: key.clone(), source })?;
     Ok(CertifiedKey::new(chain, signer))

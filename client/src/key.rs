@@ -10,7 +10,7 @@ use std::fmt;
 pub struct ObjectKey {
     /// The namespace; empty for objects of the cluster's scope.
     pub namespace: String,
-    /// The name.
+    /// `metadata.name`, unique within the namespace.
     pub name: String,
 }
 

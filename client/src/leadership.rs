@@ -14,7 +14,7 @@ use crate::failure;
 use crate::fence::Fence;
 use crate::lease;
 
-/// Time without a heartbeat after which a leader steps down. The server sends one every 500 ms, and its lease lasts 2 s.
+/// Time without a heartbeat after which a leader steps down. The server sends one every 400 ms, and its lease lasts 2 s.
 pub const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 /// Time without a heartbeat after which a candidate reconnects.
 const CANDIDATE_SILENCE_MAX: Duration = Duration::from_millis(3_000);
@@ -96,6 +96,7 @@ where
             CampaignEnd::Finished if stop.is_cancelled() => return,
             ended => tracing::info!(leadership = campaign.name, reason = %ended, "not the leader"),
         }
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(CAMPAIGN_PAUSE) => {}
@@ -139,6 +140,7 @@ where
         Ok(lines) => lines,
         Err(ended) => return ended,
     };
+
     let token = loop {
         let line = tokio::select! {
             () = stop.cancelled() => return CampaignEnd::Finished,
@@ -151,6 +153,7 @@ where
             Err(ended) => return ended,
         }
     };
+
     tracing::info!(leadership = campaign.name, identity = campaign.identity, "became the leader");
     let fence = Fence::leading(Some(&token));
     let watch = async {
@@ -179,8 +182,9 @@ where
     Fut: Future<Output = ()>,
 {
     let cancel = stop.child_token();
-    // Whatever happens, also if this future is dropped, the fence falls and the token is cancelled.
+    // Whatever happens, also if this future is dropped, the fence is lost and the token is cancelled.
     let _guard = Term { fence: fence.clone(), cancel: cancel.clone() };
+
     let mut working = std::pin::pin!(work(fence.clone(), cancel.clone()));
     let mut mirror = std::pin::pin!(mirror);
     let mut lost = std::pin::pin!(lost);
@@ -193,6 +197,8 @@ where
             () = &mut mirror => {}
         }
     };
+
+    // At a shutdown this process still leads, so the work's last writes may pass.
     if !stop.is_cancelled() {
         fence.lose();
     }
@@ -226,6 +232,7 @@ async fn open(campaign: &Campaign) -> Result<Lines, CampaignEnd> {
         .uri(path)
         .body(Vec::new())
         .map_err(|error| CampaignEnd::Request(kube::Error::HttpError(error)))?;
+
     let reader = match client.request_stream(request).await {
         Ok(reader) => reader,
         Err(error) if is_unsupported(&error) => return Err(CampaignEnd::Unsupported),
@@ -251,6 +258,7 @@ async fn next_line((lines, heard): &mut Lines, silence_max: Duration) -> Result<
         return Err(CampaignEnd::Silent);
     }
     *heard = now;
+
     match line {
         Err(_) => Err(CampaignEnd::Silent),
         Ok(None) => Err(CampaignEnd::Lost),

@@ -31,6 +31,7 @@ pub(crate) async fn mirror(campaign: &Campaign, fence: Fence) {
         Ok(client) => client,
         Err(error) => return tracing::warn!(%error, "failed to create the client that mirrors the leader in a Lease"),
     };
+
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
     while fence.stands() {
         if let Err(error) = hold(&leases, campaign, true).await {
@@ -60,11 +61,13 @@ async fn hold(leases: &Api<Lease>, campaign: &Campaign, force: bool) -> Result<A
         leases.create(&PostParams::default(), &Lease { metadata, spec }).await?;
         return Ok(Attempt::Held);
     };
+
     let spec = lease.spec.take().unwrap_or_default();
     let holder = spec.holder_identity.as_deref().unwrap_or_default();
     if !force && !holder.is_empty() && holder != campaign.identity {
         return Ok(Attempt::Other(format!("{holder} {:?}", spec.renew_time)));
     }
+
     lease.spec = Some(record(spec, campaign, now));
     leases.replace(&campaign.name, &PostParams::default(), &lease).await?;
     Ok(Attempt::Held)
@@ -92,10 +95,12 @@ where
         Err(error) => return error.into(),
     };
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
+
     tokio::select! {
         () = stop.cancelled() => return CampaignEnd::Finished,
         () = acquire(&leases, campaign) => {}
     }
+
     tracing::info!(
         leadership = campaign.name,
         identity = campaign.identity,
@@ -148,10 +153,12 @@ async fn release(leases: &Api<Lease>, campaign: &Campaign) {
         if spec.holder_identity.as_deref() != Some(campaign.identity.as_str()) {
             return Ok(());
         }
+
         spec.holder_identity = Some(String::new());
         spec.lease_duration_seconds = Some(1);
         leases.replace(&campaign.name, &PostParams::default(), &lease).await.map(drop)
     };
+
     match tokio::time::timeout(RETRY_PERIOD, vacated).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, lease = campaign.name, "failed to release the leader Lease"),

@@ -141,6 +141,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
         if delay.is_zero() {
             return self.add(key);
         }
+
         let at = Instant::now() + delay.min(DELAY_MAX);
         {
             let mut state = self.0.state.lock();
@@ -204,6 +205,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
             if self.0.closed.is_cancelled() {
                 return None;
             }
+
             let (item, more, due) = self.take();
             if more {
                 self.0.wake.notify_one();
@@ -211,6 +213,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
             if item.is_some() {
                 return item;
             }
+
             let deadline = async {
                 match due {
                     Some(at) => tokio::time::sleep_until(at).await,
@@ -233,6 +236,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
             state.processing.insert(key.clone());
             Item { key, queue: self.clone() }
         });
+
         // The worker that takes an item wakes another, since it may have been the only one waiting for the next deadline.
         let more = item.is_some() && (!state.ready.is_empty() || due.is_some());
         (item, more, due)

@@ -47,9 +47,11 @@ impl ServiceAccountToken {
         if let Some((header, _)) = cached.as_ref().filter(|(_, issued)| issued.elapsed() < RENEW_AFTER) {
             return Ok(header.clone());
         }
+
         let failed = |reason: String| TokenError { account: self.name.clone(), reason };
         let response = self.request().await.map_err(|error| failed(error.to_string()))?;
         let token = response.status.ok_or_else(|| failed("the response has no token".to_owned()))?.token;
+
         let mut header = HeaderValue::try_from(format!("Bearer {token}")).map_err(|error| failed(error.to_string()))?;
         header.set_sensitive(true);
         *cached = Some((header.clone(), Instant::now()));
@@ -63,11 +65,13 @@ impl ServiceAccountToken {
 
     async fn request(&self) -> Result<TokenRequest, kube::Error> {
         let spec = TokenRequestSpec { expiration_seconds: Some(LIFETIME_SECONDS), ..TokenRequestSpec::default() };
-        let (request, params) = (TokenRequest { spec, ..TokenRequest::default() }, PostParams::default());
+        let request = TokenRequest { spec, ..TokenRequest::default() };
+        let params = PostParams::default();
         match self.accounts.create_token_request(&self.name, &params, &request).await {
             Err(error) if failure::is_not_found(&error) => {}
             response => return response,
         }
+
         let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
         match self.accounts.create(&params, &ServiceAccount { metadata, ..ServiceAccount::default() }).await {
             Err(error) if !failure::is_already_exists(&error) => Err(error),

@@ -17,6 +17,7 @@ impl SingleFlight {
         if self.shared_results.load(Ordering::Relaxed) != before {
             return None;
         }
+
         let result = attempt.await;
         self.shared_results.fetch_add(is_shared(&result).into(), Ordering::Relaxed);
         Some(result)

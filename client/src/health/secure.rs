@@ -108,13 +108,16 @@ impl SecureServingFlags {
                 (address.into(), Some(self.security(connection).await?))
             }
         };
+
         server::listen(address, security, health, stop).await?;
         Ok(())
     }
 
     async fn security(&self, connection: &Connection) -> Result<Security, SecureServingError> {
         let load = |file: &Option<PathBuf>| file.as_deref().map(ClientCa::load).transpose();
-        let (client_ca, front_proxy_ca) = (load(&self.client_ca_file)?, load(&self.requestheader_client_ca_file)?);
+        let client_ca = load(&self.client_ca_file)?;
+        let front_proxy_ca = load(&self.requestheader_client_ca_file)?;
+
         let alpn = vec![b"http/1.1".to_vec()];
         let mut tls = match self.tls_cert_file.clone().zip(self.tls_private_key_file.clone()) {
             Some((cert, key)) => {
@@ -122,10 +125,12 @@ impl SecureServingFlags {
             }
             None => xebec_pki::self_signed_server_config(&localhost(), alpn, &TlsPolicy::default())?,
         };
+
         let mut cas = client_ca.iter().chain(&front_proxy_ca).cloned();
         if let Some(primary) = cas.next() {
             tls = xebec_pki::with_client_cas(&tls, primary, cas.collect())?;
         }
+
         let reviewer = async |kubeconfig: &Option<PathBuf>| {
             let options = ConnectOptions {
                 kubeconfig: kubeconfig.clone(),
@@ -180,12 +185,11 @@ impl Security {
             user => user,
         };
         let user = user.ok_or((StatusCode::UNAUTHORIZED, "Unauthorized".to_owned()))?;
-        match self.authorization.may_get(&user, path).await.map_err(failed)? {
-            true => Ok(()),
-            false => {
-                Err((StatusCode::FORBIDDEN, format!("forbidden: User {:?} cannot get path {path:?}", user.common_name)))
-            }
+        if !self.authorization.may_get(&user, path).await.map_err(failed)? {
+            let message = format!("forbidden: User {:?} cannot get path {path:?}", user.common_name);
+            return Err((StatusCode::FORBIDDEN, message));
         }
+        Ok(())
     }
 
     fn certificate_user(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Option<Identity> {

@@ -35,9 +35,9 @@ pub trait Health: Send + Sync + 'static {
 
     /// The response to `/healthz`, `/livez` or `/readyz`.
     fn check(&self, path: &str, _is_verbose: bool) -> (StatusCode, String) {
-        match self.unready().filter(|_| path == "/readyz") {
-            None => (StatusCode::OK, "ok".to_owned()),
-            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason),
+        match self.unready() {
+            Some(reason) if path == "/readyz" => (StatusCode::SERVICE_UNAVAILABLE, reason),
+            _ => (StatusCode::OK, "ok".to_owned()),
         }
     }
 }
@@ -81,6 +81,7 @@ pub(super) async fn listen(
     let fail = |source| HealthError { address, source };
     let listener = TcpListener::bind(address).await.map_err(fail)?;
     let bound = listener.local_addr().map_err(fail)?;
+
     tokio::spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -102,6 +103,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
                 continue;
             }
         };
+
         let server = server.clone();
         tokio::spawn(async move {
             if let Err(error) = server.connect(stream).await {
