@@ -164,7 +164,8 @@ fn build(
 
     let pod_security =
         flags.admission_control_config_file.as_deref().map(crate::admission::read_pod_security).transpose();
-    let pod_security = pod_security.map_err(|reason| Error::Flag { flag: "admission-control-config-file", reason })?;
+    let pod_security = pod_security
+        .map_err(|error| Error::Flag { flag: "admission-control-config-file", reason: error.to_string() })?;
     let settings = Settings {
         pod_security: pod_security.unwrap_or_default(),
         plugins: flags.plugins()?,

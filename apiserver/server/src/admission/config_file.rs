@@ -1,30 +1,41 @@
 //! `--admission-control-config-file`: upstream's `AdmissionConfiguration`.
 
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use xebec_api::meta;
 use xebec_apiserver_core::admission::PodSecurity;
 
+/// Why an AdmissionConfiguration cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("failed to read {}: {reason}", path.display())]
+    Read { path: PathBuf, reason: String },
+    #[error("expected an AdmissionConfiguration of apiserver.config.k8s.io/v1")]
+    WrongKind,
+    #[error("unknown field {0:?}")]
+    UnknownField(String),
+    #[error("plugins: expected a list with one entry, for PodSecurity; no other plugin can be configured")]
+    UnsupportedPlugins,
+    #[error("PodSecurity: {0}")]
+    PodSecurity(String),
+}
+
 /// Reads the configuration of PodSecurity, the one plugin that has any here. An entry for another is an error, not
 /// ignored.
-pub fn read_pod_security(path: &Path) -> Result<PodSecurity, String> {
+pub fn read_pod_security(path: &Path) -> Result<PodSecurity, ConfigError> {
     let file = read_yaml(path)?;
     let version = meta::api_version(&file);
     if meta::kind(&file) != "AdmissionConfiguration"
         || !matches!(version, "apiserver.config.k8s.io/v1" | "apiserver.k8s.io/v1alpha1")
     {
-        return Err("expected an AdmissionConfiguration of apiserver.config.k8s.io/v1".into());
+        return Err(ConfigError::WrongKind);
     }
     known_fields(&file, &["apiVersion", "kind", "plugins"])?;
 
     let plugin = match meta::list_at(&file, &["plugins"]) {
         [] if !file["plugins"].is_object() => return Ok(PodSecurity::default()),
         [plugin] if plugin["name"] == "PodSecurity" => plugin,
-        _ => {
-            return Err(
-                "plugins: expected a list with one entry, for PodSecurity; no other plugin can be configured".into()
-            );
-        }
+        _ => return Err(ConfigError::UnsupportedPlugins),
     };
     known_fields(plugin, &["name", "path", "configuration"])?;
 
@@ -33,19 +44,19 @@ pub fn read_pod_security(path: &Path) -> Result<PodSecurity, String> {
         (None, Some(relative)) => read_yaml(&path.with_file_name("").join(relative))?,
         (None, None) => return Ok(PodSecurity::default()),
     };
-    PodSecurity::from_configuration(&configuration).map_err(|error| format!("PodSecurity: {error}"))
+    PodSecurity::from_configuration(&configuration).map_err(ConfigError::PodSecurity)
 }
 
-fn read_yaml(path: &Path) -> Result<Value, String> {
-    let failed = |error: &dyn std::fmt::Display| format!("failed to read {}: {error}", path.display());
+fn read_yaml(path: &Path) -> Result<Value, ConfigError> {
+    let failed = |error: &dyn std::fmt::Display| ConfigError::Read { path: path.to_owned(), reason: error.to_string() };
     let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
     xebec_yaml::read(&bytes).map(|document| document.value).map_err(|error| failed(&error))
 }
 
-fn known_fields(value: &Value, known: &[&str]) -> Result<(), String> {
+fn known_fields(value: &Value, known: &[&str]) -> Result<(), ConfigError> {
     let unknown = value.as_object().into_iter().flat_map(|map| map.keys()).find(|key| !known.contains(&key.as_str()));
     match unknown {
-        Some(key) => Err(format!("unknown field {key:?}")),
+        Some(key) => Err(ConfigError::UnknownField(key.clone())),
         None => Ok(()),
     }
 }
@@ -63,7 +74,7 @@ mod tests {
             std::fs::write(own, format!("{head}\ndefaults: {defaults}")).unwrap();
             let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration";
             std::fs::write(&main, format!("{head}\nplugins: [{{name: {plugin}, path: own.yaml}}]")).unwrap();
-            read_pod_security(&main).map(|plugin| format!("{plugin:?}"))
+            read_pod_security(&main).map(|plugin| format!("{plugin:?}")).map_err(|error| error.to_string())
         };
         assert!(read("PodSecurity", "{enforce: baseline}").unwrap().contains("Baseline"));
         assert!(read("PodSecurity", "{enforce: basline}").unwrap_err().contains("defaults.enforce: must be one of"));

@@ -1,6 +1,6 @@
 //! One aggregated server, and the proxying of requests to it.
 
-use crate::egress::{Egress, EgressError, ServiceReference, Tls, tls};
+use crate::egress::{ClientConfigError, Egress, EgressError, ServiceReference, Tls, tls};
 use crate::filters::Exchange;
 use crate::http::Reply;
 use crate::proxy::{Target, forward};
@@ -24,6 +24,15 @@ use xebec_apiserver_core::aggregation::{availability, identity_headers};
 /// server delays only its own API.
 const IN_FLIGHT_MAX: usize = 200;
 
+/// Why a user cannot be named in request headers.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IdentityError {
+    #[error("{0}")]
+    User(String),
+    #[error("failed to set the header {name}: {reason}")]
+    Header { name: String, reason: String },
+}
+
 /// What the monitor last saw of an aggregated server.
 #[derive(Clone, Default)]
 pub struct Observed {
@@ -45,7 +54,7 @@ pub struct Backend {
     pub served: GroupVersion,
     pub(super) service: ServiceReference,
     /// How it is verified and how we authenticate, or what is wrong with the CA bundle.
-    pub(super) tls: Result<Arc<ClientConfig>, String>,
+    pub(super) tls: Result<Arc<ClientConfig>, Arc<ClientConfigError>>,
     pub(super) api_service: Mutex<Value>,
     pub(super) observed: Mutex<Observed>,
     /// Requests an availability check ahead of time.
@@ -59,7 +68,7 @@ impl Backend {
         Self {
             served: GroupVersion::new(meta::str_at(spec, &["group"]), meta::str_at(spec, &["version"])),
             service: ServiceReference::from_value(&spec["service"]),
-            tls: tls_of(spec, proxy_client),
+            tls: tls_of(spec, proxy_client).map_err(Arc::new),
             api_service: Mutex::new(api_service),
             observed: Mutex::default(),
             recheck: Notify::new(),
@@ -114,7 +123,7 @@ impl Backend {
         let busy = |_| Status::too_many_requests(format!("too many requests are waiting for {}", self.served), 1);
         let _in_flight = self.in_flight.try_acquire().map_err(busy)?;
 
-        let mut headers = identity(user).map_err(Status::bad_request)?;
+        let mut headers = identity(user).map_err(|error| Status::bad_request(error.to_string()))?;
         if let Ok(audit_id) = HeaderValue::from_str(&exchange.audit_id) {
             headers.insert(HeaderName::from_static("audit-id"), audit_id);
         }
@@ -136,16 +145,17 @@ impl Backend {
     }
 
     async fn connect(&self, egress: &Egress) -> Result<crate::egress::Connection, EgressError> {
-        let config = self.tls.clone().map_err(EgressError::Failed)?;
+        let config = self.tls.clone().map_err(|error| EgressError::Failed(error.to_string()))?;
         egress.service(&self.service, &Tls::new(config, &self.service.server_name())).await
     }
 }
 
 /// The request headers that name `user`.
-pub(super) fn identity(user: &User) -> Result<HeaderMap, String> {
+pub(super) fn identity(user: &User) -> Result<HeaderMap, IdentityError> {
     let mut headers = HeaderMap::new();
-    for (name, value) in identity_headers(user)? {
-        let invalid = |error: &dyn std::fmt::Display| format!("failed to set the header {name}: {error}");
+    for (name, value) in identity_headers(user).map_err(IdentityError::User)? {
+        let invalid =
+            |error: &dyn std::fmt::Display| IdentityError::Header { name: name.clone(), reason: error.to_string() };
         let header = HeaderName::try_from(name.as_str()).map_err(|error| invalid(&error))?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|error| invalid(&error))?;
         headers.try_append(header, value).map_err(|error| invalid(&error))?;
@@ -153,13 +163,13 @@ pub(super) fn identity(user: &User) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-fn tls_of(spec: &Value, proxy_client: &Arc<ClientConfig>) -> Result<Arc<ClientConfig>, String> {
+fn tls_of(spec: &Value, proxy_client: &Arc<ClientConfig>) -> Result<Arc<ClientConfig>, ClientConfigError> {
     if meta::bool_at(spec, &["insecureSkipTLSVerify"]) {
         return Ok(Arc::clone(proxy_client));
     }
 
-    let bundle = STANDARD.decode(meta::str_at(spec, &["caBundle"])).map_err(|error| format!("caBundle: {error}"))?;
-    let mut config = tls::verifying(&bundle).map_err(|error| error.to_string())?;
+    let bundle = STANDARD.decode(meta::str_at(spec, &["caBundle"]))?;
+    let mut config = tls::verifying(&bundle)?;
     config.client_auth_cert_resolver = Arc::clone(&proxy_client.client_auth_cert_resolver);
     Ok(Arc::new(config))
 }

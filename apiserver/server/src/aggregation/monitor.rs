@@ -1,11 +1,11 @@
 //! The monitor of one aggregated server: checks its availability, records that in the APIService, and fetches its discovery and
 //! OpenAPI documents.
 
-use super::backend::identity;
+use super::backend::{IdentityError, identity};
 use super::{API_SERVICES, Backend};
 use crate::app::App;
 use crate::cache::{Cursor, Event};
-use crate::egress::WebhookClient;
+use crate::egress::{ClientConfigError, EgressError, WebhookClient};
 use crate::post_start::update_status;
 use bytes::Bytes;
 use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
@@ -41,10 +41,31 @@ static OUTAGES: xebec_metrics::Counter = xebec_metrics::Counter::new(
     "Times that an APIService became unavailable",
 );
 
+/// Why a document could not be fetched from an aggregated server.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("{0}")]
+    Config(Arc<ClientConfigError>),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Unreachable(#[from] EgressError),
+    #[error("bad status: {0}")]
+    Status(u16),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("{0}")]
+    Document(String),
+    #[error(transparent)]
+    Panic(#[from] tokio::task::JoinError),
+}
+
 struct Monitor {
     app: Arc<App>,
     backend: Arc<Backend>,
-    client: Result<WebhookClient, String>,
+    client: Result<WebhookClient, Arc<ClientConfigError>>,
     became_available: Notify,
 }
 
@@ -156,7 +177,7 @@ impl Monitor {
             failure = match self.get(&path, None, DISCOVERY_BYTES_MAX).await {
                 Ok(response) if response.status().is_success() => return Ok(response.into_body()),
                 Ok(response) => format!("bad status: {}", response.status().as_u16()),
-                Err(error) => error,
+                Err(error) => error.to_string(),
             };
         }
         Err(Availability::failed_discovery(&format!("https://{}{path}", self.backend.authority()), &failure))
@@ -203,19 +224,19 @@ impl Monitor {
 
             for error in [self.fetch_v3_index().await.err(), self.fetch_v2(&mut etag).await.err()].into_iter().flatten()
             {
-                tracing::warn!(api = %self.backend.served, error, "failed to fetch an aggregated server's OpenAPI");
+                tracing::warn!(api = %self.backend.served, %error, "failed to fetch an aggregated server's OpenAPI");
             }
         }
     }
 
-    async fn fetch_v3_index(&self) -> Result<(), String> {
+    async fn fetch_v3_index(&self) -> Result<(), FetchError> {
         let index = parse(&self.get("/openapi/v3", None, DISCOVERY_BYTES_MAX).await?)?;
         self.backend.observed.lock().openapi_v3_hash =
             index.and_then(|index| openapi::v3_hash(&self.backend.served, &index));
         Ok(())
     }
 
-    async fn fetch_v2(&self, etag: &mut Option<HeaderValue>) -> Result<(), String> {
+    async fn fetch_v2(&self, etag: &mut Option<HeaderValue>) -> Result<(), FetchError> {
         let response = self.get("/openapi/v2", etag.clone(), OPENAPI_BYTES_MAX).await?;
         if response.status() == StatusCode::NOT_MODIFIED {
             return Ok(());
@@ -223,8 +244,11 @@ impl Monitor {
 
         let served = self.backend.served.clone();
         let new_etag = response.headers().get(ETAG).cloned();
-        let share = move || parse(&response)?.map(|document| openapi::v2_share(&served, &document)).transpose();
-        let share = tokio::task::spawn_blocking(share).await.map_err(|error| error.to_string())??;
+        let share = move || -> Result<Option<Value>, FetchError> {
+            let Some(document) = parse(&response)? else { return Ok(None) };
+            openapi::v2_share(&served, &document).map(Some).map_err(FetchError::Document)
+        };
+        let share = tokio::task::spawn_blocking(share).await??;
 
         self.backend.observed.lock().openapi_v2 = share.map(|share| Bytes::from(share.to_string()));
         *etag = new_etag;
@@ -232,24 +256,29 @@ impl Monitor {
     }
 
     /// A GET as `system:kube-aggregator`, upstream's identity for these requests.
-    async fn get(&self, path: &str, etag: Option<HeaderValue>, bytes_max: usize) -> Result<Response<Bytes>, String> {
+    async fn get(
+        &self,
+        path: &str,
+        etag: Option<HeaderValue>,
+        bytes_max: usize,
+    ) -> Result<Response<Bytes>, FetchError> {
         let request =
             Request::get(format!("https://{}{path}", self.backend.authority())).header(ACCEPT, "application/json");
-        let mut request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
+        let mut request = request.body(Bytes::new())?;
         request.headers_mut().extend(identity(&User::new("system:kube-aggregator", &[SYSTEM_MASTERS]))?);
         request.headers_mut().extend(etag.map(|etag| (IF_NONE_MATCH, etag)));
 
-        let client = self.client.as_ref().map_err(String::clone)?;
-        client.send(request, TIMEOUT, bytes_max).await.map_err(|error| error.to_string())
+        let client = self.client.as_ref().map_err(|error| FetchError::Config(Arc::clone(error)))?;
+        client.send(request, TIMEOUT, bytes_max).await.map_err(FetchError::from)
     }
 }
 
 /// An OpenAPI document; `None` if the server has none.
-fn parse(response: &Response<Bytes>) -> Result<Option<Value>, String> {
+fn parse(response: &Response<Bytes>) -> Result<Option<Value>, FetchError> {
     match response.status() {
-        StatusCode::OK => serde_json::from_slice(response.body()).map(Some).map_err(|error| error.to_string()),
+        StatusCode::OK => serde_json::from_slice(response.body()).map(Some).map_err(FetchError::from),
         StatusCode::NOT_FOUND => Ok(None),
-        status => Err(format!("bad status: {}", status.as_u16())),
+        status => Err(FetchError::Status(status.as_u16())),
     }
 }
 

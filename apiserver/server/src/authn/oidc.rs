@@ -26,6 +26,25 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// Keys of one issuer. A token without a key ID is checked against each.
 const KEYS_MAX: usize = 128;
 
+/// An issuer's `certificateAuthority` cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("the CA of issuer {url}: {source}")]
+pub(super) struct IssuerCaError {
+    url: String,
+    source: egress::tls::TrustError,
+}
+
+/// Why an ID token is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TokenError {
+    #[error("the signature algorithm is not allowed")]
+    Algorithm,
+    #[error("no key of the issuer matches the signature")]
+    Signature,
+    #[error("{0}")]
+    Claims(String),
+}
+
 /// The authenticator of one issuer.
 pub(super) struct Oidc {
     rules: JwtRules,
@@ -34,7 +53,7 @@ pub(super) struct Oidc {
 
 impl Oidc {
     /// Takes over the keys of an unchanged issuer from `previous`, so that a reload does not depend on the issuer.
-    pub(super) fn new(rules: JwtRules, previous: &[Self], egress: &Egress) -> Result<Self, String> {
+    pub(super) fn new(rules: JwtRules, previous: &[Self], egress: &Egress) -> Result<Self, IssuerCaError> {
         let keys = match previous.iter().find(|other| other.rules.issuer == rules.issuer) {
             Some(same) => Arc::clone(&same.keys),
             None => Arc::new(KeySet::new(rules.issuer.clone(), egress)?),
@@ -47,14 +66,14 @@ impl Oidc {
     }
 
     /// The token's user, or why it is rejected.
-    pub(super) async fn user(&self, jws: &Jws<'_>, algorithms: &[String], now: i64) -> Result<User, String> {
+    pub(super) async fn user(&self, jws: &Jws<'_>, algorithms: &[String], now: i64) -> Result<User, TokenError> {
         if !algorithms.iter().any(|allowed| allowed == jws.algorithm()) {
-            return Err("the signature algorithm is not allowed".into());
+            return Err(TokenError::Algorithm);
         }
         if !self.keys.verify(jws).await {
-            return Err("no key of the issuer matches the signature".into());
+            return Err(TokenError::Signature);
         }
-        self.rules.user(&jws.claims, now)
+        self.rules.user(&jws.claims, now).map_err(TokenError::Claims)
     }
 }
 
@@ -80,9 +99,9 @@ struct KeySet {
 }
 
 impl KeySet {
-    fn new(issuer: Issuer, egress: &Egress) -> Result<Self, String> {
+    fn new(issuer: Issuer, egress: &Egress) -> Result<Self, IssuerCaError> {
         let tls = egress::tls::verifying(issuer.certificate_authority.as_bytes());
-        let tls = tls.map_err(|reason| format!("the CA of issuer {}: {reason}", issuer.url))?;
+        let tls = tls.map_err(|source| IssuerCaError { url: issuer.url.clone(), source })?;
         let client = WebhookClient::new(egress, issuer.discovery_url(), None, Arc::new(tls));
         Ok(Self { issuer, client, keys: ArcSwap::default(), fetched: Arc::default() })
     }

@@ -142,8 +142,9 @@ impl Settings {
 
         let previous = self.current.load();
         let issuers = config.jwt.into_iter().map(|rules| Oidc::new(rules, &previous.issuers, &self.egress));
+        let issuers = issuers.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
         let anonymous = config.anonymous.unwrap_or(Anonymous::everywhere(self.anonymous_flag));
-        self.current.store(Arc::new(Loaded { issuers: issuers.collect::<Result<_, _>>()?, anonymous }));
+        self.current.store(Arc::new(Loaded { issuers, anonymous }));
         Ok(())
     }
 
@@ -156,6 +157,6 @@ impl Settings {
         let current = self.current.load_full();
         let oidc = current.issuers.iter().find(|oidc| oidc.issuer() == jws.claim("iss"))?;
         let user = oidc.user(jws, &self.algorithms, now).await;
-        user.inspect_err(|error| tracing::debug!(issuer = oidc.issuer(), error, "OIDC token rejected")).ok()
+        user.inspect_err(|error| tracing::debug!(issuer = oidc.issuer(), %error, "OIDC token rejected")).ok()
     }
 }
