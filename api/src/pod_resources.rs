@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use crate::typed::enums::{PodConditionType, QosClass, RestartPolicy};
 use crate::{Quantity, meta};
 
 /// Amounts by the name of a resource.
@@ -48,9 +49,9 @@ pub(crate) fn held_by_pod(pod: &Value, list: &str) -> Amounts {
         .filter(|status| status["resources"].is_object())
         .map(|status| (meta::str_at(status, &["name"]), status))
         .collect();
-    let is_infeasible = meta::list_at(pod, &["status", "conditions"])
-        .iter()
-        .any(|condition| condition["type"] == "PodResizePending" && condition["reason"] == "Infeasible");
+    let is_infeasible = meta::list_at(pod, &["status", "conditions"]).iter().any(|condition| {
+        condition["type"] == PodConditionType::PodResizePending.as_str() && condition["reason"] == "Infeasible"
+    });
 
     total(pod, list, |container| {
         let desired = amounts(meta::get(container, &["resources", list]));
@@ -77,7 +78,7 @@ fn total(pod: &Value, list: &str, own: impl Fn(&Value) -> Amounts) -> Amounts {
     let mut init_peak = Amounts::new();
     for container in meta::list_at(pod, &["spec", "initContainers"]) {
         let mut now = own(container);
-        if meta::str_at(container, &["restartPolicy"]) == "Always" {
+        if RestartPolicy::Always.is(meta::str_at(container, &["restartPolicy"])) {
             add(&mut sum, &now);
             add(&mut sidecars, &now);
             continue;
@@ -125,9 +126,9 @@ pub fn qos_class(pod: &Value) -> &'static str {
     }
 
     match (any, guaranteed) {
-        (false, _) => "BestEffort",
-        (true, true) => "Guaranteed",
-        (true, false) => "Burstable",
+        (false, _) => QosClass::BestEffort.as_str(),
+        (true, true) => QosClass::Guaranteed.as_str(),
+        (true, false) => QosClass::Burstable.as_str(),
     }
 }
 

@@ -5,6 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use crate::pod_resources::{Amounts, add, amounts, held_by_pod, qos_class, raise};
+use crate::typed::enums::{PodPhase, QosClass};
 use crate::{GroupResource, Quantity, meta, quantity::Format, time};
 
 /// Resources of the core group whose objects are also counted under their bare name.
@@ -95,8 +96,8 @@ fn holds(scope: &str, operator: &str, values: &[Value], resource: &GroupResource
     match (resource.group.as_str(), resource.resource.as_str(), scope) {
         ("", "pods", "Terminating") => terminating(),
         ("", "pods", "NotTerminating") => !terminating(),
-        ("", "pods", "BestEffort") => qos_class(object) == "BestEffort",
-        ("", "pods", "NotBestEffort") => qos_class(object) != "BestEffort",
+        ("", "pods", "BestEffort") => QosClass::BestEffort.is(qos_class(object)),
+        ("", "pods", "NotBestEffort") => !QosClass::BestEffort.is(qos_class(object)),
         ("", "pods", "PriorityClass") => by_value(meta::str_at(object, &["spec", "priorityClassName"])),
         ("", "pods", "CrossNamespacePodAffinity") => has_cross_namespace_affinity(object),
         ("", "persistentvolumeclaims", "VolumeAttributesClass") => {
@@ -160,7 +161,7 @@ pub fn usage(resource: &GroupResource, object: &Value, now: Timestamp) -> Amount
 
 /// The time from which a pod uses no quota: it has terminated, or its grace period is over. `None` if neither applies.
 pub fn ends_using(pod: &Value) -> Option<Timestamp> {
-    if matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed") {
+    if PodPhase::parse(meta::str_at(pod, &["status", "phase"])).is_some_and(PodPhase::is_terminal) {
         return Some(Timestamp::MIN);
     }
 
