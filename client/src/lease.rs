@@ -34,7 +34,7 @@ pub(crate) async fn mirror(campaign: &Campaign, fence: Fence) {
 
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
     while fence.stands() {
-        if let Err(error) = hold(&leases, campaign, true).await {
+        if let Err(error) = hold(&leases, campaign, Takeover::Always).await {
             tracing::debug!(%error, lease = campaign.name, "failed to mirror the leader in its Lease");
         }
         tokio::time::sleep(MIRROR_PERIOD).await;
@@ -48,8 +48,26 @@ enum Attempt {
     Other(String),
 }
 
-/// Writes this identity into the Lease if it may be: always with `force`, else if it is ours or vacant.
-async fn hold(leases: &Api<Lease>, campaign: &Campaign, force: bool) -> Result<Attempt, kube::Error> {
+/// When a Lease that another identity holds may be overwritten.
+enum Takeover<'a> {
+    Never,
+    /// Only if it still has this record, which has not changed for the lease's duration.
+    IfUnchanged(&'a str),
+    Always,
+}
+
+impl Takeover<'_> {
+    fn allows(&self, current: &str) -> bool {
+        match self {
+            Self::Never => false,
+            Self::IfUnchanged(expired) => *expired == current,
+            Self::Always => true,
+        }
+    }
+}
+
+/// Writes this identity into the Lease if it is ours, is vacant, or may be taken over.
+async fn hold(leases: &Api<Lease>, campaign: &Campaign, takeover: Takeover<'_>) -> Result<Attempt, kube::Error> {
     let now = MicroTime(jiff::Timestamp::now());
     let Some(mut lease) = leases.get_opt(&campaign.name).await? else {
         let metadata = ObjectMeta {
@@ -64,8 +82,9 @@ async fn hold(leases: &Api<Lease>, campaign: &Campaign, force: bool) -> Result<A
 
     let spec = lease.spec.take().unwrap_or_default();
     let holder = spec.holder_identity.as_deref().unwrap_or_default();
-    if !force && !holder.is_empty() && holder != campaign.identity {
-        return Ok(Attempt::Other(format!("{holder} {:?}", spec.renew_time)));
+    let current = format!("{holder} {:?}", spec.renew_time);
+    if !holder.is_empty() && holder != campaign.identity && !takeover.allows(&current) {
+        return Ok(Attempt::Other(current));
     }
 
     lease.spec = Some(record(spec, campaign, now));
@@ -117,8 +136,13 @@ async fn acquire(leases: &Api<Lease>, campaign: &Campaign) {
     let mut observed: Option<(String, Instant)> = None;
     let duration = Duration::from_secs(u64::from(LEASE_DURATION_SECONDS.unsigned_abs()));
     loop {
-        let expired = observed.as_ref().is_some_and(|(_, since)| since.elapsed() > duration);
-        match hold(leases, campaign, expired).await {
+        let takeover = match &observed {
+            Some((seen, since)) if since.elapsed() > duration => Takeover::IfUnchanged(seen),
+            _ => Takeover::Never,
+        };
+
+        let attempt = hold(leases, campaign, takeover).await;
+        match attempt {
             Ok(Attempt::Held) => return,
             Ok(Attempt::Other(record)) => match &observed {
                 Some((seen, _)) if *seen == record => {}
@@ -136,7 +160,7 @@ async fn renew(leases: &Api<Lease>, campaign: &Campaign) -> CampaignEnd {
     let mut renewed = Instant::now();
     loop {
         tokio::time::sleep(RETRY_PERIOD).await;
-        match tokio::time::timeout_at(renewed + RENEW_DEADLINE, hold(leases, campaign, false)).await {
+        match tokio::time::timeout_at(renewed + RENEW_DEADLINE, hold(leases, campaign, Takeover::Never)).await {
             Ok(Ok(Attempt::Held)) => renewed = Instant::now(),
             Ok(Ok(Attempt::Other(_))) => return CampaignEnd::Lost,
             Ok(Err(error)) => tracing::warn!(%error, lease = campaign.name, "failed to renew the leader Lease"),
@@ -163,5 +187,18 @@ async fn release(leases: &Api<Lease>, campaign: &Campaign) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, lease = campaign.name, "failed to release the leader Lease"),
         Err(_) => tracing::debug!(lease = campaign.name, "timed out releasing the leader Lease"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Takeover;
+
+    #[test]
+    fn an_expired_lease_is_not_taken_over_once_it_is_renewed_or_has_a_new_holder() {
+        let takeover = Takeover::IfUnchanged("a 12:00:00");
+        assert!(takeover.allows("a 12:00:00"));
+        assert!(!takeover.allows("a 12:00:16"));
+        assert!(!takeover.allows("b 12:00:16"));
     }
 }
