@@ -1,7 +1,7 @@
 //! Leadership: work that runs on one master at a time, is cancelled at once when leadership is lost, and whose writes
 //! are fenced (the contract is in docs/internals/leader-election.md).
 
-use futures::{AsyncBufReadExt, StreamExt};
+use futures::{AsyncBufReadExt, FutureExt as _, StreamExt};
 use http::{Method, Request};
 use serde::Deserialize;
 use std::future::Future;
@@ -186,7 +186,8 @@ where
     let _guard = Term { fence: fence.clone(), cancel: cancel.clone() };
 
     let mut working = std::pin::pin!(work(fence.clone(), cancel.clone()));
-    let mut mirror = std::pin::pin!(mirror);
+    // The mirror may end before the term does, and must not be polled after that.
+    let mut mirror = std::pin::pin!(mirror.fuse());
     let mut lost = std::pin::pin!(lost);
     let ended = loop {
         tokio::select! {
@@ -288,5 +289,21 @@ mod tests {
         assert!(is_unsupported(json!({"code": 403, "reason": "Forbidden", "details": {}})));
         assert!(!is_unsupported(json!({"code": 403, "details": {"kind": "leases", "name": "kube-scheduler"}})));
         assert!(!is_unsupported(json!({"code": 503})));
+    }
+
+    #[tokio::test]
+    async fn a_term_outlives_its_mirror() {
+        use super::{CampaignEnd, CancellationToken, Fence, serve};
+
+        let mut work = |_: Fence, cancel: CancellationToken| cancel.cancelled_owned();
+        let lost = async {
+            for _ in 0..3 {
+                tokio::task::yield_now().await;
+            }
+            CampaignEnd::Lost
+        };
+
+        let ended = serve(Fence::leading(None), &CancellationToken::new(), &mut work, lost, async {}).await;
+        assert!(matches!(ended, CampaignEnd::Lost));
     }
 }
