@@ -150,11 +150,15 @@ fn digits(text: &str) -> Vec<u32> {
 
 fn is_isbn10(text: &str) -> bool {
     let mut digits = digits(text);
-    if digits.len() == 10 && digits[9] == 99 && text.ends_with(['x', 'X']) {
+    if digits.len() != 10 {
+        return false;
+    }
+
+    if digits[9] == 99 && text.ends_with(['x', 'X']) {
         digits[9] = 10;
     }
     let sum: u32 = digits.iter().zip(1..).map(|(digit, place)| digit * place).sum();
-    digits.len() == 10 && digits.iter().all(|digit| *digit <= 10) && sum.is_multiple_of(11)
+    digits.iter().all(|digit| *digit <= 10) && sum.is_multiple_of(11)
 }
 
 fn is_isbn13(text: &str) -> bool {
@@ -209,5 +213,10 @@ mod tests {
             assert!(!holds(format, bad), "{format} {bad}");
         }
         assert!(holds("made-up", "anything") && holds("password", "") && !is_known("made-up"));
+    }
+
+    #[test]
+    fn a_long_text_does_not_overflow_the_isbn_checksum() {
+        assert!(!holds("isbn", &"a".repeat(20_000)));
     }
 }
