@@ -15,6 +15,8 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use xebec_api::Status;
 
+/// Longest watch. A client's `timeoutSeconds` could otherwise overflow the clock.
+const LIFETIME_MAX: Duration = Duration::from_hours(365 * 24);
 /// Interval of bookmarks (upstream: about a minute).
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(55);
 /// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
@@ -82,7 +84,8 @@ pub fn body(mut plan: WatchPlan) -> Body {
 
     let stop = plan.stop.clone();
     let retired = plan.served.retired.clone();
-    let deadline = Instant::now() + plan.lifetime;
+    let lifetime = plan.lifetime.min(LIFETIME_MAX);
+    let deadline = Instant::now() + lifetime;
     let end = Box::pin(async move {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -91,7 +94,7 @@ pub fn body(mut plan: WatchPlan) -> Body {
         }
     });
 
-    let last_bookmark = match plan.lifetime.checked_sub(LAST_BOOKMARK) {
+    let last_bookmark = match lifetime.checked_sub(LAST_BOOKMARK) {
         Some(delay) if plan.bookmarks => Some(Instant::now() + delay),
         _ => None,
     };

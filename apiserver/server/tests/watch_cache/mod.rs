@@ -86,3 +86,15 @@ async fn a_pod_gets_the_zone_of_a_node_that_was_just_created() {
         assert_eq!(zone_of_pod(&name, &name).await, name);
     }
 }
+
+#[tokio::test]
+async fn a_watch_with_the_largest_timeout_is_served() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    api.create(MAPS, &map("x")).await;
+    assert_eq!(names(&api.get(MAPS).await.1), ["x"]);
+
+    let path = format!("{MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds={}", i64::MAX);
+    let mut events = api.lines(Method::GET, &path).await;
+    assert_eq!(events.next().await.unwrap()["type"], "ADDED");
+}
