@@ -359,7 +359,10 @@ impl Objects {
 
         loop {
             let page = self.store.list(&start, &end, PAGE_OBJECTS, revision).await?;
-            revision = page.revision.max(revision);
+            // A response has the store's current revision, not the requested one.
+            if revision == 0 {
+                revision = page.revision;
+            }
             for kv in &page.kvs {
                 objects.push(self.decode(served, String::new(), kv).await?.object);
             }
