@@ -261,7 +261,8 @@ mod tests {
 
     /// The times that follow `from` in a zone, in local time.
     fn check(schedule: &str, name: &str, from: &str, expected: &[&str]) {
-        let (schedule, zone) = (schedule.parse::<Schedule>().expect(schedule), zone(Some(name)).expect(name));
+        let schedule = schedule.parse::<Schedule>().expect(schedule);
+        let zone = zone(Some(name)).expect(name);
         let mut time: Timestamp = from.parse().unwrap();
         let times = expected.iter().map(|_| {
             time = schedule.next(time, &zone).expect("a time");

@@ -177,7 +177,8 @@ fn no_expression_overflows_the_stack() {
 #[test]
 fn variables_are_lazy_cached_and_bounded_in_depth() {
     on_small_stack(|| {
-        let (mut environment, mut variables) = (Environment::default(), Variables::new());
+        let mut environment = Environment::default();
+        let mut variables = Variables::new();
         let mut declare = |name: String, source: &str| {
             variables.insert(name.clone(), environment.compile(source, &[]));
             environment.declare_policy_variable(&name, Type::Dyn);
@@ -186,7 +187,8 @@ fn variables_are_lazy_cached_and_bounded_in_depth() {
         declare("v0".into(), "1");
         (1..5000).for_each(|n| declare(format!("v{n}"), &format!("variables.v{0} + variables.v{0}", n - 1)));
         let run = |source: &str| {
-            let (program, budget) = (environment.compile(source, &[]).unwrap(), Budget::default());
+            let program = environment.compile(source, &[]).unwrap();
+            let budget = Budget::default();
             let result = program.evaluate(&Activation::default().with_variables(&variables), &budget);
             result.and_then(|value| value.to_json(&budget))
         };
@@ -230,7 +232,8 @@ proptest! {
         ][..]), 0..4),
     ) {
         let object = json!({"s": "héllo", "list": [3, 1, 2], "map": {"a": 1}});
-        let (programs, budget) = (args.iter().map(|arg| Program::parse(arg).unwrap()).collect::<Vec<_>>(), Budget::default());
+        let programs = args.iter().map(|arg| Program::parse(arg).unwrap()).collect::<Vec<_>>();
+        let budget = Budget::default();
         let activation = Activation::default().with("o", Value::from(&object));
         let values: Vec<_> = programs.iter().map(|program| program.evaluate(&activation, &budget).unwrap()).collect();
         for function in library::FUNCTIONS.values() {

@@ -260,7 +260,8 @@ mod tests {
 
     #[test]
     fn an_object_gets_a_burst_of_events_of_each_type_and_then_one_for_each_interval() {
-        let (mut filter, start) = (SpamFilter::default(), Instant::now());
+        let mut filter = SpamFilter::default();
+        let start = Instant::now();
         let mut allowed = |name: &str, kind, after| {
             let regarding = ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
             let event = PendingEvent {

@@ -382,7 +382,8 @@ mod tests {
     async fn a_failing_reconciliation_is_retried_until_it_works() {
         let queue = Queue::new();
         queue.add("a");
-        let (calls, stop) = (Mutex::new(0), CancellationToken::new());
+        let calls = Mutex::new(0);
+        let stop = CancellationToken::new();
         let attempt = |_| {
             *calls.lock() += 1;
             let done = *calls.lock() == 4;

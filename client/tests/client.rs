@@ -111,7 +111,8 @@ async fn one_term(end: impl FnOnce(mpsc::UnboundedSender<&'static str>)) -> Arc<
     let (told, mut tell) = mpsc::unbounded_channel();
     let campaign = Campaign { connection: connection.clone(), name: "test".into(), identity: "me/1".into() };
     let work = move |fence, cancel: CancellationToken| {
-        let (client, told) = (connection.fenced(&fence).unwrap(), told.clone());
+        let client = connection.fenced(&fence).unwrap();
+        let told = told.clone();
         async move {
             told.send(write(client.clone()).await.map(drop)).unwrap();
             cancel.cancelled().await;

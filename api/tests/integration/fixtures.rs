@@ -198,7 +198,8 @@ fn canonicalizing_in_place_agrees_with_both_codecs_at_every_field() {
     // Kinds share most of their types.
     let seen = std::cell::RefCell::new(std::collections::HashSet::new());
     check_all(|_, gvk, object| {
-        let (mut all, mut out) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut out = Vec::new();
         pointers(object, "", &mut all);
         all.retain(|pointer| seen.borrow_mut().insert(pointer.rsplit('/').take(3).collect::<Vec<_>>().join("/")));
         for pointer in all {

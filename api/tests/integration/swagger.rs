@@ -23,7 +23,8 @@ fn list_type(field: &Field) -> (Option<&'static str>, Vec<&'static str>) {
 #[test]
 fn fields_required_lists_and_merge_keys_are_upstreams() {
     let Some(swagger) = swagger() else { return };
-    let (mut differences, mut compared) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut compared = 0;
     for ty in built_in_schema().types().iter().filter(|ty| ty.special.is_none()) {
         let name = built_in_schema().openapi_name(ty.name);
         let Some(schema) = swagger["definitions"].get(&name) else { continue };

@@ -88,7 +88,8 @@ mod tests {
     async fn watches_end_when_the_store_is_silent_and_begin_when_it_answers() {
         let store_health = Arc::new(StoreHealth::new(CancellationToken::new()));
         let answers = Arc::new(AtomicBool::new(true));
-        let (followed, store) = (Arc::clone(&store_health), Arc::clone(&answers));
+        let followed = Arc::clone(&store_health);
+        let store = Arc::clone(&answers);
         let answer = move || {
             let answers = Arc::clone(&store);
             async move {

@@ -255,7 +255,8 @@ async fn services_created_at_two_servers_never_share_an_address() {
 async fn a_deposed_leader_cannot_write() {
     let world = World::new();
     let url = world.server().await;
-    let (api, scheduler) = (world.client(&url, Some("admin")), world.client(&url, Some("scheduler")));
+    let api = world.client(&url, Some("admin"));
+    let scheduler = world.client(&url, Some("scheduler"));
     let path = "/xebec.io/v1/leaderships/kube-scheduler";
     assert_eq!(
         world.client(&url, Some("alice")).call(Method::POST, &format!("{path}?identity=x"), "", "").await.0,
@@ -297,7 +298,8 @@ async fn nobody_gets_in_without_rights() {
     let url = world.server().await;
     let api = world.client(&url, Some("admin"));
     world.with_account(&api).await;
-    let (anonymous, alice) = (world.client(&url, None), world.client(&url, Some("alice")));
+    let anonymous = world.client(&url, None);
+    let alice = world.client(&url, Some("alice"));
     assert_eq!(anonymous.get(MAPS).await.0, StatusCode::FORBIDDEN);
     assert_eq!(anonymous.get("/version").await.0, StatusCode::OK);
     assert_eq!(anonymous.with("authorization", "Bearer nonsense").get(MAPS).await.0, StatusCode::UNAUTHORIZED);

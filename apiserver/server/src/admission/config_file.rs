@@ -69,7 +69,8 @@ mod tests {
     fn a_plugin_may_name_a_file_beside_the_configuration_and_mistakes_are_errors() {
         let directory = tempfile::tempdir().unwrap();
         let read = |plugin: &str, defaults: &str| {
-            let (main, own) = (directory.path().join("admission.yaml"), directory.path().join("own.yaml"));
+            let main = directory.path().join("admission.yaml");
+            let own = directory.path().join("own.yaml");
             let head = "apiVersion: pod-security.admission.config.k8s.io/v1\nkind: PodSecurityConfiguration";
             std::fs::write(own, format!("{head}\ndefaults: {defaults}")).unwrap();
             let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration";

@@ -142,8 +142,10 @@ mod tests {
         }
         log.finish_cleanup();
         let read = |entry: io::Result<fs::DirEntry>| {
-            let (path, mut text) = (entry.unwrap().path(), String::new());
-            let (name, mut file) = (path.file_name().unwrap().to_str().unwrap().to_owned(), File::open(&path).unwrap());
+            let path = entry.unwrap().path();
+            let mut text = String::new();
+            let name = path.file_name().unwrap().to_str().unwrap().to_owned();
+            let mut file = File::open(&path).unwrap();
             let is_compressed = name.ends_with(".gz");
             let read = if is_compressed {
                 flate2::read::GzDecoder::new(file).read_to_string(&mut text)

@@ -110,7 +110,8 @@ async fn every_cipher_reads_its_own_values_and_rejects_a_wrong_key_or_a_truncate
 
 #[tokio::test]
 async fn a_value_needs_its_provider_and_is_stale_unless_that_is_the_first() {
-    let (gcm, identity) = (local("aesgcm", KEY), json!({"identity": {}}));
+    let gcm = local("aesgcm", KEY);
+    let identity = json!({"identity": {}});
     let strict = encryption(std::slice::from_ref(&gcm)).await;
     let stored = strict.encrypt(SECRET, &OBJECT).unwrap();
     assert!(strict.decrypt(b"/registry/secrets/default/b", &stored).await.is_err(), "the key is authenticated");
@@ -125,7 +126,8 @@ async fn kms_keys_rotate_and_an_outage_is_an_error_for_unknown_seeds_only() {
     let directory = tempfile::tempdir().unwrap();
     let (plugin, provider) = Plugin::start(&directory);
     let providers = [provider];
-    let (writer, other) = (encryption(&providers).await, encryption(&providers).await);
+    let writer = encryption(&providers).await;
+    let other = encryption(&providers).await;
     let probe = async || writer.providers.load_full().kms()[0].probe().await;
     let old = writer.encrypt(SECRET, &OBJECT).unwrap();
     assert_eq!(read(&other, &old).await, Ok((OBJECT, false)));

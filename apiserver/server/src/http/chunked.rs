@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn small_pieces_are_joined_and_large_ones_are_not_copied() {
-        let (small, large) = (Bytes::from_static(b"ab"), Bytes::from(vec![0; CHUNK_BYTES]));
+        let small = Bytes::from_static(b"ab");
+        let large = Bytes::from(vec![0; CHUNK_BYTES]);
         let chunks: Vec<Bytes> = coalesce([small.clone(), small.clone(), large.clone(), small].into_iter()).collect();
         assert_eq!(chunks.iter().map(Bytes::len).collect::<Vec<_>>(), [4, CHUNK_BYTES, 2]);
         assert_eq!(chunks[1].as_ptr(), large.as_ptr());
@@ -138,7 +139,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_unread_response_encodes_a_few_chunks_and_then_releases_its_source() {
         let encoded = Arc::new(AtomicUsize::new(0));
-        let (counter, (held, released)) = (Arc::clone(&encoded), tokio::sync::oneshot::channel::<()>());
+        let counter = Arc::clone(&encoded);
+        let (held, released) = tokio::sync::oneshot::channel::<()>();
         let pieces = (0..10_000).map(move |_| {
             assert!(!held.is_closed());
             counter.fetch_add(1024, Ordering::Relaxed);

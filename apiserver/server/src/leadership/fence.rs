@@ -96,7 +96,8 @@ mod tests {
     fn a_candidates_key_tells_where_its_lease_is_held() {
         let server = "10.77.0.11:6443".parse().expect("an address");
         for lease in [0x1f, -2] {
-            let (key, value) = (Fence::candidate_key("kube-scheduler", lease).into(), Holder::value("m1", server));
+            let key = Fence::candidate_key("kube-scheduler", lease).into();
+            let value = Holder::value("m1", server);
             let kv = Kv { key, value, mod_revision: 7, create_revision: 7, is_stale: false };
             assert_eq!(Holder::of(&kv), Some(Holder { lease, server }));
             assert_eq!(Holder::of(&Kv { value: "m1".into(), ..kv }), None, "an earlier build's");

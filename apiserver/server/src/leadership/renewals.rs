@@ -45,7 +45,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_response_counts_from_when_its_renewal_was_sent() {
-        let (mut renewals, mut responses) = (Renewals::since(Instant::now()), Vec::new());
+        let mut renewals = Renewals::since(Instant::now());
+        let mut responses = Vec::new();
         for _ in 0..4 {
             tokio::time::advance(TICK).await;
             let (respond, response) = oneshot::channel();

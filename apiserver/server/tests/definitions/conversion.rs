@@ -56,7 +56,8 @@ fn versions(storage: &str) -> Value {
 }
 
 async fn set_up(world: &World) -> (Api, Mock) {
-    let (api, mock) = (admin(world).await, Mock::start(world, "converter", respond).await);
+    let api = admin(world).await;
+    let mock = Mock::start(world, "converter", respond).await;
     let mut crd = definition(&json!({}));
     crd["spec"]["versions"] = versions("v1");
     crd["spec"]["conversion"] = json!({"strategy": "Webhook",
@@ -85,7 +86,8 @@ fn specs(list: &Value) -> Vec<String> {
 async fn every_write_is_stored_in_the_storage_version() {
     let world = World::new();
     let (api, _mock) = set_up(&world).await;
-    let (path, host_port) = (format!("{V2}/a"), async || stored(&world, "a").await["spec"]["hostPort"].clone());
+    let path = format!("{V2}/a");
+    let host_port = async || stored(&world, "a").await["spec"]["hostPort"].clone();
     let mut object = api.create(V2, &v2("a", "created")).await;
     assert_eq!(
         (host_port().await, &stored(&world, "a").await["apiVersion"]),

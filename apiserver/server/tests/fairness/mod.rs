@@ -19,12 +19,14 @@ async fn a_flood_of_slow_requests_keeps_no_node_from_renewing_its_lease() {
     let binding = json!({"metadata": {"name": "alice"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
         "subjects": [{"kind": "User", "name": "alice"}]});
     admin.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
-    let (alice, maps) = (world.client(&url, Some("alice")), format!("{HERE}/configmaps"));
+    let alice = world.client(&url, Some("alice"));
+    let maps = format!("{HERE}/configmaps");
     eventually("alice has her role", async || alice.get(&maps).await.0 == StatusCode::OK).await;
 
     let mut flood = tokio::task::JoinSet::new();
     for _ in 0..400 {
-        let (alice, maps) = (alice.clone(), maps.clone());
+        let alice = alice.clone();
+        let maps = maps.clone();
         flood.spawn(async move { alice.post(&maps, &crate::map("m")).await.0 });
     }
     // The first to end is one that found its queue full.
@@ -40,7 +42,8 @@ async fn a_flood_of_slow_requests_keeps_no_node_from_renewing_its_lease() {
 async fn a_stored_flow_schema_takes_effect_once_its_level_exists() {
     let world = World::new();
     let url = world.server().await;
-    let (admin, alice) = (world.client(&url, Some("admin")), world.client(&url, Some("alice")));
+    let admin = world.client(&url, Some("admin"));
+    let alice = world.client(&url, Some("alice"));
     let schema = json!({"metadata": {"name": "alice"}, "spec": {"priorityLevelConfiguration": {"name": "own"}, "matchingPrecedence": 50,
         "rules": [{"subjects": [{"kind": "User", "user": {"name": "alice"}}],
             "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}]}]}});

@@ -36,7 +36,8 @@ async fn bind_users(admin: &Api) {
             "subjects": [{"kind": "User", "name": user}]});
         admin.post(&format!("{RBAC}/namespaces/{NAMESPACE}/rolebindings"), &binding).await;
     }
-    let (owner, secrets) = (admin.as_user("owner", &[]), format!("/api/v1/namespaces/{NAMESPACE}/secrets"));
+    let owner = admin.as_user("owner", &[]);
+    let secrets = format!("/api/v1/namespaces/{NAMESPACE}/secrets");
     eventually("the last binding is in effect", async || owner.get(&secrets).await.0 == StatusCode::OK).await;
 }
 

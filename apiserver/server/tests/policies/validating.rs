@@ -32,8 +32,8 @@ async fn grant(admin: &Api, alice: &Api, group: &str, resource: &str) {
 #[tokio::test]
 async fn a_policy_denies_or_warns_at_once_on_every_master() {
     let world = World::new();
-    let (api, other) =
-        (world.client(&world.server().await, Some("admin")), world.client(&world.server().await, Some("admin")));
+    let api = world.client(&world.server().await, Some("admin"));
+    let other = world.client(&world.server().await, Some("admin"));
     let policy = json!({"matchConstraints": constraints("", "configmaps", &["CREATE", "UPDATE", "DELETE"]),
         "matchConditions": [{"name": "not-exempt", "expression": "request.name != 'exempt'"}],
         "variables": [{"name": "n", "expression": "int(object.data.n)"}, {"name": "odd", "expression": "variables.n % 2 == 1"}],
@@ -123,7 +123,8 @@ async fn params_are_found_by_name_and_by_selector() {
 async fn expressions_ask_the_authorizer_and_authors_must_be_able_to_read_their_params() {
     let world = World::new();
     let url = world.server().await;
-    let (admin, alice) = (world.client(&url, Some("admin")), world.client(&url, Some("alice")));
+    let admin = world.client(&url, Some("admin"));
+    let alice = world.client(&url, Some("alice"));
     grant(&admin, &alice, "", "configmaps").await;
     grant(&admin, &alice, "admissionregistration.k8s.io", "validatingadmissionpolicies").await;
     grant(&admin, &alice, "admissionregistration.k8s.io", "validatingadmissionpolicybindings").await;

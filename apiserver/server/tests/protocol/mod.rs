@@ -85,7 +85,8 @@ async fn a_write_responds_with_what_a_read_returns() {
         ("/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers", scaled),
     ] {
         for (name, media) in [("json", "application/json"), ("protobuf", codec::CONTENT_TYPE_PROTOBUF)] {
-            let (api, one) = (api.with("accept", media), format!("{path}/{name}"));
+            let api = api.with("accept", media);
+            let one = format!("{path}/{name}");
             let send = async |method: Method, path: &str, content_type: &str, body: String| {
                 let response = api.send(method, path, content_type, body.into()).await;
                 assert!(response.status().is_success(), "{path}: {}", response.status());

@@ -15,7 +15,8 @@ use xebec_pki::{ClientTls, TlsConnector};
 
 /// Asks for an upgrade to `protocol` over HTTP/1.1, as the administrator.
 pub async fn upgrade(world: &World, url: &str, path: &str, protocol: &str) -> Response<Incoming> {
-    let (cert, key) = (Some(world.pki("admin.crt")), Some(world.pki("admin.key")));
+    let cert = Some(world.pki("admin.crt"));
+    let key = Some(world.pki("admin.key"));
     let config = xebec_pki::client_config(&ClientTls { ca: world.pki("ca.crt"), cert, key, alpn: Vec::new() });
     let client = Client::builder(TokioExecutor::new()).build(TlsConnector::new(config.expect("a configuration")));
     let request = Request::get(format!("{url}{path}"))

@@ -49,7 +49,8 @@ fn tagged(api: &Api, id: &str) -> Api {
 async fn the_metadata_level_records_who_did_what_and_no_secret() {
     let world = World::new();
     let url = logging_server(&world).await;
-    let (admin, both) = (world.client(&url, Some("admin")), ["RequestReceived", "ResponseComplete"]);
+    let admin = world.client(&url, Some("admin"));
+    let both = ["RequestReceived", "ResponseComplete"];
     tagged(&admin, "unaudited").get("/version").await;
     tagged(&admin, "create").with("x-forwarded-for", "192.0.2.1").create(SECRETS, &secret("a")).await;
     let event = last_event(&world, "create", &both).await;

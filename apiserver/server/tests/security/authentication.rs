@@ -74,7 +74,8 @@ async fn tokens_without_audiences_are_valid_for_the_api_server_only() {
     let world = World::new();
     let file = format!("--token-auth-file={}", write(&world, "tokens.csv", "static,carol,3,\"a,b\"\n"));
     let url = world.server_with(&[&file, "--api-audiences=api"]).await;
-    let (admin, anonymous) = (world.client(&url, Some("admin")), world.client(&url, None));
+    let admin = world.client(&url, Some("admin"));
+    let anonymous = world.client(&url, None);
     let data =
         json!({"token-id": "abcdef", "token-secret": "0123456789abcdef", "usage-bootstrap-authentication": "true"});
     let bootstrap = json!({"metadata": {"name": "bootstrap-token-abcdef"}, "type": "bootstrap.kubernetes.io/token", "stringData": data});
@@ -118,7 +119,8 @@ async fn tokens_without_audiences_are_valid_for_the_api_server_only() {
 async fn a_service_account_can_verify_its_token_with_the_published_keys() {
     let world = World::new();
     let url = world.server().await;
-    let (admin, anonymous) = (world.client(&url, Some("admin")), world.client(&url, None));
+    let admin = world.client(&url, Some("admin"));
+    let anonymous = world.client(&url, None);
     admin.create(ACCOUNTS, &json!({"metadata": {"name": "a"}})).await;
     let request = admin.create(&format!("{ACCOUNTS}/a/token"), &json!({"spec": {}})).await;
     let token = request["status"]["token"].as_str().unwrap();

@@ -70,11 +70,13 @@ async fn a_webhook_before_rbac_can_deny_and_the_chain_is_reloaded() {
             "matchConditions": [{"expression": "has(request.resourceAttributes) && request.resourceAttributes.namespace != ''"}],
         });
         let chain = json!([{"type": "Webhook", "name": "w", "webhook": webhook}, {"type": "RBAC", "name": "rbac"}]);
-        let (version, kind) = ("apiserver.config.k8s.io/v1", "AuthorizationConfiguration");
+        let version = "apiserver.config.k8s.io/v1";
+        let kind = "AuthorizationConfiguration";
         write(&world, "authz.yaml", json!({"apiVersion": version, "kind": kind, "authorizers": chain}))
     };
     let url = world.server_with(&[&format!("--authorization-config={}", configure("Deny"))]).await;
-    let (admin, alice) = (world.client(&url, Some("admin")), world.client(&url, Some("alice")));
+    let admin = world.client(&url, Some("admin"));
+    let alice = world.client(&url, Some("alice"));
     grant(&admin, "", "secrets", "list").await;
     assert_eq!(alice.get("/api").await.0, StatusCode::OK);
     assert!(mock.take().is_empty(), "no request so far matches the condition");
@@ -108,7 +110,8 @@ async fn an_access_review_honours_field_selectors() {
 async fn labelling_a_cluster_role_needs_its_permissions_or_escalate() {
     let world = World::new();
     let url = world.server().await;
-    let (admin, alice) = (world.client(&url, Some("admin")), world.client(&url, Some("alice")));
+    let admin = world.client(&url, Some("admin"));
+    let alice = world.client(&url, Some("alice"));
     grant(&admin, "rbac.authorization.k8s.io", "clusterroles", "patch").await;
     let path = format!("{RBAC}/clusterroles/system:node");
     let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});

@@ -16,7 +16,8 @@ const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 /// Replaces a file in one step; its path.
 fn write(world: &World, name: &str, content: impl ToString) -> String {
-    let (path, temporary) = (world.pki(name), world.pki("temporary"));
+    let path = world.pki(name);
+    let temporary = world.pki("temporary");
     std::fs::write(&temporary, content.to_string()).and_then(|()| std::fs::rename(temporary, &path)).expect("written");
     path.display().to_string()
 }

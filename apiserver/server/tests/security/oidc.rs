@@ -58,10 +58,12 @@ fn claims(issuer: &str) -> Value {
 
 #[tokio::test]
 async fn flags_configure_an_issuer_whose_keys_may_rotate() {
-    let (world, key, next_key) = (World::new(), Key::generate(), Key::generate());
+    let world = World::new();
+    let key = Key::generate();
+    let next_key = Key::generate();
     let (issuer, published) = issuer(&world, &key).await;
-    let (url, ca) =
-        (format!("--oidc-issuer-url={issuer}"), format!("--oidc-ca-file={}", world.pki("ca.crt").display()));
+    let url = format!("--oidc-issuer-url={issuer}");
+    let ca = format!("--oidc-ca-file={}", world.pki("ca.crt").display());
     let flags = [
         &url,
         &ca,
@@ -92,7 +94,8 @@ async fn flags_configure_an_issuer_whose_keys_may_rotate() {
 
 #[tokio::test]
 async fn the_configuration_file_maps_claims_limits_anonymous_paths_and_is_reloaded() {
-    let (world, key) = (World::new(), Key::generate());
+    let world = World::new();
+    let key = Key::generate();
     let (issuer, _) = issuer(&world, &key).await;
     let configure = |username: &str| {
         let ca = std::fs::read_to_string(world.pki("ca.crt")).unwrap();
@@ -101,7 +104,8 @@ async fn the_configuration_file_maps_claims_limits_anonymous_paths_and_is_reload
             "claimMappings": {"username": {"expression": username}},
         });
         let anonymous = json!({"enabled": true, "conditions": [{"path": "/version"}]});
-        let (version, kind) = ("apiserver.config.k8s.io/v1", "AuthenticationConfiguration");
+        let version = "apiserver.config.k8s.io/v1";
+        let kind = "AuthenticationConfiguration";
         write(&world, "authn.yaml", json!({"apiVersion": version, "kind": kind, "jwt": [jwt], "anonymous": anonymous}))
     };
     let flag = format!("--authentication-config={}", configure("claims.tenant + ':' + claims.sub"));

@@ -11,7 +11,8 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     assert_eq!(api.post(MAPS, &map("a")).await.0, StatusCode::CREATED);
-    let (post, one) = (MAPS.to_owned(), format!("{MAPS}/a"));
+    let post = MAPS.to_owned();
+    let one = format!("{MAPS}/a");
     let json = r#"{"metadata": {"name": "b", "name": "c"}, "foo": 1}"#;
     let yaml = "metadata:\n  name: b\n  name: c\nfoo: 1\n";
     let merge = r#"{"data": {"x": "1", "x": "2"}, "foo": 1}"#;

@@ -53,12 +53,15 @@ async fn an_update_sees_what_was_just_written_through_another_server() {
     let world = World::new();
     let servers =
         [world.client(&world.server().await, Some("admin")), world.client(&world.server().await, Some("admin"))];
-    let (path, mut object) = (format!("{MAPS}/x"), servers[0].create(MAPS, &map("x")).await);
+    let path = format!("{MAPS}/x");
+    let mut object = servers[0].create(MAPS, &map("x")).await;
     for api in &servers {
         assert_eq!(names(&api.get(MAPS).await.1), ["x"]);
     }
     for round in 0..50 {
-        let (one, other, stale) = (&servers[round % 2], &servers[(round + 1) % 2], object.clone());
+        let one = &servers[round % 2];
+        let other = &servers[(round + 1) % 2];
+        let stale = object.clone();
         object["data"]["a"] = "2".into();
         assert_eq!(one.put(&path, &object).await.0, StatusCode::OK);
         assert_eq!(other.put(&path, &stale).await.0, StatusCode::CONFLICT);

@@ -53,7 +53,8 @@ pub async fn configure(api: &Api, phase: &str, webhooks: &[Value]) {
 
 async fn setup() -> (World, Api, Mock) {
     let world = World::new();
-    let (api, mock) = (admin(&world).await, Mock::start(&world, "system:node:n1", respond).await);
+    let api = admin(&world).await;
+    let mock = Mock::start(&world, "system:node:n1", respond).await;
     (world, api, mock)
 }
 
