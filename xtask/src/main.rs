@@ -152,8 +152,10 @@ enum Bench {
     /// The API server and the scheduler: the same workloads on stock Kubernetes and on Xebec, as a table of ratios
     #[command(after_help = "--groups pods,writes,watches,scheduling --hundreds-of-pods N --seconds N")]
     Apiserver(Forwarded),
-    /// Three masters with hollow nodes and 30 pods on each, then overload, then a kill of the leading master
-    #[command(after_help = "--nodes N (1000) --no-faults")]
+    /// Three masters with hollow nodes and 30 pods on each: their cost beside stock Kubernetes, overload, failover, a soak
+    #[command(after_help = "--nodes N (1000) --phases pods,overload,heartbeats,failover --no-faults \
+        --against BINARY --turns N (1) --no-stock --stock-nodes N (100) --service-percent N (20) \
+        --config-percent N (10) --idle-seconds N (40) --soak DURATION --soak-rate N (60)")]
     Scale(Forwarded),
     /// The store: the same workloads on three Xebec members and three etcd members, as a table of ratios
     Store {

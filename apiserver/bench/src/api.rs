@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
-use http::{Method, Request, header};
+use anyhow::{Context as _, Error, Result};
+use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use kube::client::Body;
 use serde_json::Value;
@@ -16,6 +16,8 @@ pub const APPLY: &str = "application/apply-patch+yaml";
 
 /// Pause between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for which a write is retried, and for which a deletion may last.
+const RETRY_MAX: Duration = Duration::from_secs(180);
 
 /// One HTTP/2 connection.
 #[derive(Clone)]
@@ -37,7 +39,8 @@ impl Api {
         let encoding = head.headers.get(header::CONTENT_TYPE);
         if !head.status.is_success() || !encoding.is_some_and(|found| found.as_bytes().starts_with(accept.as_bytes())) {
             let text = body.collect().await?.to_bytes();
-            bail!("{method} {path}: {} {:.500}", head.status, String::from_utf8_lossy(&text));
+            let message = format!("{method} {path}: {} {:.500}", head.status, String::from_utf8_lossy(&text));
+            return Err(Error::msg(head.status).context(message));
         }
         Ok(body)
     }
@@ -68,6 +71,32 @@ impl Api {
         self.write(Method::POST, path, JSON, body).await.map(drop)
     }
 
+    /// Retries until the object exists: a master may be overloaded, or be killed before it responds.
+    pub async fn create_with_retries(&self, path: &str, body: String) -> Result<()> {
+        let attempt = async || match self.create(path, body.clone()).await {
+            Err(error) if has_status(&error, StatusCode::CONFLICT) => Ok(()),
+            result => result,
+        };
+        until("an object is created", RETRY_MAX, attempt).await
+    }
+
+    /// Deletes an object and waits until it is gone. The garbage collector deletes its dependents.
+    pub async fn delete(&self, path: &str) -> Result<()> {
+        let options = r#"{"apiVersion":"v1","kind":"DeleteOptions","propagationPolicy":"Background"}"#;
+        let attempt = async || match self.write(Method::DELETE, path, JSON, options.into()).await {
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(()),
+            result => result.map(drop),
+        };
+        until("a deletion is accepted", RETRY_MAX, attempt).await?;
+
+        let is_gone = async || match self.download(path, JSON).await {
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(()),
+            Err(error) => Err(error),
+            Ok(_) => Err(Error::msg("it still exists")),
+        };
+        until(&format!("{path} is gone"), RETRY_MAX, is_gone).await
+    }
+
     pub async fn patch(&self, path: &str, content_type: &str, body: String) -> Result<()> {
         self.write(Method::PATCH, path, content_type, body).await.map(drop)
     }
@@ -76,6 +105,10 @@ impl Api {
         let is_ready = async || self.download("/readyz", "text/plain").await;
         until("the API server is ready", Duration::from_secs(60), is_ready).await.map(drop)
     }
+}
+
+fn has_status(error: &Error, status: StatusCode) -> bool {
+    error.downcast_ref::<StatusCode>() == Some(&status)
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -42,7 +42,7 @@ async fn main() -> Result<()> {
     let Arguments { xebec, benchmark } = Arguments::parse();
     let provider = rustls::crypto::ring::default_provider().install_default();
     provider.ok().context("a TLS provider is installed already")?;
-    // Children inherit the limit: a hollow node has three sockets.
+    // Children inherit the limit: a hollow node has four sockets.
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
     // Not in /tmp, which is often a tmpfs, where fsync costs nothing.

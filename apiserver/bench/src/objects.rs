@@ -71,7 +71,7 @@ pub fn pod_status() -> String {
     .to_string()
 }
 
-fn deployment(name: &str, replicas: usize, template: &Value) -> String {
+pub fn deployment(name: &str, replicas: usize, template: &Value) -> String {
     let mut deployment = named("apps/v1", "Deployment", name);
     deployment["spec"] =
         json!({"replicas": replicas, "selector": {"matchLabels": {"group": name}}, "template": template});
@@ -85,14 +85,18 @@ pub fn large_deployment(name: &str) -> String {
     deployment(name, 0, &template)
 }
 
-fn small_template(group: &str) -> Value {
+pub fn small_template(group: &str) -> Value {
     let resources = json!({"requests": {"cpu": "10m", "memory": "16Mi"}});
     json!({"metadata": {"labels": {"group": group}},
         "spec": {"containers": [{"name": "main", "image": "images.example.com/idle:1", "resources": resources}]}})
 }
 
-pub fn small_deployment(name: &str, replicas: usize) -> String {
-    deployment(name, replicas, &small_template(name))
+/// Gives a ClusterRole to a group.
+pub fn cluster_role_binding(role: &str, group: &str) -> String {
+    let mut binding = named("rbac.authorization.k8s.io/v1", "ClusterRoleBinding", &format!("bench:{role}"));
+    binding["subjects"] = json!([{"kind": "Group", "name": group}]);
+    binding["roleRef"] = json!({"kind": "ClusterRole", "name": role});
+    binding.to_string()
 }
 
 /// What a pod asks of the scheduler, with respect to the other pods of its group.

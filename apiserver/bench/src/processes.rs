@@ -33,9 +33,13 @@ impl Process {
         Ok(Self { child: child.with_context(|| format!("failed to start {name}"))?, log })
     }
 
+    pub fn pid(&self) -> i32 {
+        self.child.id().cast_signed()
+    }
+
     /// Lets the process exit by itself, which is when an instrumented build writes its PGO profile.
     pub async fn stop(mut self) -> Result<()> {
-        kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGTERM)?;
+        kill(Pid::from_raw(self.pid()), Signal::SIGTERM)?;
         let started = Instant::now();
         while self.child.try_wait()?.is_none() && started.elapsed() < STOP_GRACE {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -44,8 +48,7 @@ impl Process {
     }
 
     pub fn resident_mib(&self) -> Result<f64> {
-        usage::resident_mib_with_children(self.child.id().cast_signed())
-            .with_context(|| format!("see {}", self.log.display()))
+        usage::resident_mib_with_children(self.pid()).with_context(|| format!("see {}", self.log.display()))
     }
 }
 
@@ -65,7 +68,7 @@ pub fn command(program: impl AsRef<OsStr>, subcommand: Option<&str>, flags: &[(&
 }
 
 pub fn cpu_time(processes: &[Process]) -> Result<Duration> {
-    processes.iter().map(|process| usage::cpu_time_with_children(process.child.id().cast_signed())).sum()
+    processes.iter().map(|process| usage::cpu_time_with_children(process.pid())).sum()
 }
 
 /// Waits until the processes use at most a tenth of a core, or for `limit`.

@@ -12,13 +12,25 @@ use crate::{
 /// Installs the stock programs, runs both sides, and prints the table.
 pub fn apiserver(options: &[String]) -> Result<()> {
     let mut command = of_dist_build("apiserver")?;
-    command.arg("--etcd").arg(build::etcd()?.join("etcd")).arg("--kubernetes").arg(programs::kubernetes_server()?);
+    add_stock_programs(&mut command)?;
     build::run_visibly(command.args(options))
 }
 
-/// Runs three masters with hollow nodes, and prints the table.
+/// Runs three masters with hollow nodes, then stock ones unless `--no-stock` is given, and prints the tables.
 pub fn scale(options: &[String]) -> Result<()> {
-    build::run_visibly(of_dist_build("scale")?.args(options))
+    const NO_STOCK: &str = "--no-stock";
+
+    let mut command = of_dist_build("scale")?;
+    if !options.iter().any(|option| option == NO_STOCK) {
+        add_stock_programs(&mut command)?;
+    }
+    build::run_visibly(command.args(options.iter().filter(|option| *option != NO_STOCK)))
+}
+
+fn add_stock_programs(command: &mut Command) -> Result<()> {
+    command.arg("--etcd").arg(build::etcd()?.join("etcd"));
+    command.arg("--kubernetes").arg(programs::kubernetes_server()?);
+    Ok(())
 }
 
 fn of_dist_build(benchmark: &str) -> Result<Command> {

@@ -36,13 +36,40 @@ impl Programs<'_> {
         if matches!(self, Self::Xebec(_)) { "xebec" } else { "stock" }
     }
 
-    /// The command of `store`, `apiserver` or `scheduler`.
-    fn command(self, component: &str, flags: &[(&str, &str)]) -> Command {
+    /// The command of a component, such as `store`, `apiserver` or `scheduler`.
+    pub fn command(self, component: &str, flags: &[(&str, &str)]) -> Command {
         match self {
             Self::Xebec(xebec) => command(xebec, Some(component), flags),
             Self::Stock { etcd, .. } if component == "store" => command(etcd, None, flags),
             Self::Stock { kubernetes, .. } => command(kubernetes.join(format!("kube-{component}")), None, flags),
         }
+    }
+
+    pub fn apiserver(self, credentials: &Credentials, port: u16, store_urls: &str) -> Command {
+        let mut command = self.command(
+            "apiserver",
+            &[
+                ("etcd-servers", store_urls),
+                ("bind-address", "127.0.0.1"),
+                ("advertise-address", "127.0.0.1"),
+                ("secure-port", &port.to_string()),
+                ("tls-cert-file", &credentials.file("apiserver.crt")),
+                ("tls-private-key-file", &credentials.file("apiserver.key")),
+                ("client-ca-file", &credentials.file("ca.crt")),
+                ("service-account-issuer", "https://kubernetes.default.svc.cluster.local"),
+                ("service-account-key-file", &credentials.file("sa.pub")),
+                ("service-account-signing-key-file", &credentials.file("sa.key")),
+                ("service-cluster-ip-range", "10.96.0.0/16"),
+                ("authorization-mode", "Node,RBAC"),
+                ("enable-admission-plugins", "NodeRestriction"),
+            ],
+        );
+
+        if matches!(self, Self::Stock { .. }) {
+            // It refuses to publish a loopback address.
+            command.arg("--endpoint-reconciler-type=none");
+        }
+        command
     }
 }
 
@@ -80,24 +107,10 @@ impl<'a> Side<'a> {
                 ("initial-cluster", &format!("bench={peer}")),
             ],
         )?;
-        side.spawn(
-            "apiserver",
-            &[
-                ("etcd-servers", &client),
-                ("bind-address", "127.0.0.1"),
-                ("advertise-address", "127.0.0.1"),
-                ("secure-port", &ports[0].to_string()),
-                ("tls-cert-file", &credentials.file("apiserver.crt")),
-                ("tls-private-key-file", &credentials.file("apiserver.key")),
-                ("client-ca-file", &credentials.file("ca.crt")),
-                ("service-account-issuer", "https://kubernetes.default.svc.cluster.local"),
-                ("service-account-key-file", &credentials.file("sa.pub")),
-                ("service-account-signing-key-file", &credentials.file("sa.key")),
-                ("service-cluster-ip-range", "10.96.0.0/16"),
-                ("authorization-mode", "Node,RBAC"),
-                ("enable-admission-plugins", "NodeRestriction"),
-            ],
-        )?;
+
+        let mut apiserver = programs.apiserver(credentials, ports[0], &client);
+        side.start_process("apiserver", &mut apiserver)?;
+
         side.prepare().await?;
         Ok(side)
     }
@@ -122,12 +135,12 @@ impl<'a> Side<'a> {
 
     fn spawn(&mut self, component: &str, flags: &[(&str, &str)]) -> Result<()> {
         let mut command = self.programs.command(component, flags);
-        if component == "apiserver" && matches!(self.programs, Programs::Stock { .. }) {
-            // It refuses to publish a loopback address.
-            command.arg("--endpoint-reconciler-type=none");
-        }
+        self.start_process(component, &mut command)
+    }
+
+    fn start_process(&mut self, component: &str, command: &mut Command) -> Result<()> {
         let name = format!("{}-{component}", self.programs.name());
-        self.processes.push(Process::start(&self.logs, &name, &mut command)?);
+        self.processes.push(Process::start(&self.logs, &name, command)?);
         Ok(())
     }
 

@@ -1,80 +1,142 @@
-//! Three masters and hollow nodes on the loopback address.
+//! One turn's masters and hollow nodes, and its figures.
 
-use std::{fs, path::Path};
+use std::{
+    cell::{Cell, RefCell},
+    fs,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
+use super::{
+    masters::{self, Master},
+    observer::Observer,
+    report::{Figure, rounded},
+    stock,
+    usage::Usage,
+};
 use crate::{
     api::Api,
+    compare::side::Programs,
     credentials::{Credentials, connect},
     processes::{Process, command},
 };
 
-pub const MASTERS: usize = 3;
-const PORTS_PER_MASTER: usize = 5;
+pub const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+/// Time without one more ready node or pod after which a run fails.
+pub const STALL_MAX: Duration = Duration::from_secs(180);
+/// Time for which a busy master may be silent before a client reconnects; the same as a node's.
+pub const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Hollow nodes in one process, which keeps it below common limits of open files.
 const NODES_PER_PROCESS: usize = 1000;
-/// The only setting that is not the default: that range has room for 256 nodes.
-const CLUSTER_CIDR: &str = "10.128.0.0/9";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The Leases of the elections.
+const LEADERSHIPS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
-pub struct Cluster<'a> {
-    xebec: &'a Path,
-    dir: &'a Path,
+pub struct Cluster {
+    name: String,
+    dir: PathBuf,
+    is_stock: bool,
     pub credentials: Credentials,
     pub servers: Vec<String>,
     kubeconfig: String,
     pub api: Api,
-    pub nodes: Vec<Process>,
-    pub masters: Vec<Process>,
+    observer: Observer,
+    nodes: Vec<Process>,
+    pub masters: Vec<Master>,
+    pub figures: RefCell<Vec<Figure>>,
+    /// The replicas of all Deployments so far.
+    expected_pods: Cell<usize>,
+    /// Elections that the run has caused so far.
+    expected_terms: usize,
     /// How often masters that were killed since had become a leader.
     past_terms: usize,
 }
 
-impl<'a> Cluster<'a> {
-    pub async fn start(xebec: &'a Path, dir: &'a Path) -> Result<Self> {
-        let (credentials, ports) = (Credentials::create(dir)?, xebec_machine::free_ports(MASTERS * PORTS_PER_MASTER));
-        let ports: Vec<_> = ports.chunks(PORTS_PER_MASTER).collect();
-        let members = ports.iter().enumerate().map(|(index, ports)| format!("m{index}=https://127.0.0.1:{}", ports[2]));
-        let members = members.collect::<Vec<_>>().join(",");
-        let start = |(index, ports): (usize, &&[u16])| {
-            let name = format!("m{index}");
-            let mut master = command(
-                xebec,
-                Some("master"),
-                &[
-                    ("name", &name),
-                    ("cert-dir", &credentials.file("")),
-                    ("data-dir", &dir.join(&name).display().to_string()),
-                    ("advertise-address", "127.0.0.1"),
-                    ("secure-port", &ports[0].to_string()),
-                    ("store-client-port", &ports[1].to_string()),
-                    ("store-peer-port", &ports[2].to_string()),
-                    ("scheduler-health-address", &format!("127.0.0.1:{}", ports[3])),
-                    ("controllers-health-address", &format!("127.0.0.1:{}", ports[4])),
-                    ("initial-cluster", &members),
-                    ("cluster-cidr", CLUSTER_CIDR),
-                ],
-            );
-            Process::start(dir, &name, &mut master)
-        };
-        let masters = ports.iter().enumerate().map(start).collect::<Result<_>>()?;
-        let servers: Vec<_> = ports.iter().map(|ports| format!("https://127.0.0.1:{}", ports[0])).collect();
-        let kubeconfig = credentials.kubeconfig(&servers[0], "admin", "system:masters")?;
+impl Cluster {
+    /// Starts the masters, with their logs and data in `parent/name`. `arguments` are further ones of `xebec master`.
+    pub async fn start(programs: Programs<'_>, parent: &Path, name: &str, arguments: &[&str]) -> Result<Self> {
+        let dir = parent.join(name);
+        fs::create_dir(&dir)?;
+        let credentials = Credentials::create(&dir)?;
+        let masters = masters::start(programs, &dir, &credentials, arguments)?;
+
+        let servers: Vec<_> = masters.iter().map(|master| masters::url(master.api_port)).collect();
+        let kubeconfig = credentials.kubeconfig(&servers[0], "bench", "system:masters")?;
         for server in servers.chunks(1) {
             Api(connect(&kubeconfig, server).await?.client()?).until_ready().await?;
         }
-        let api = Api(connect(&kubeconfig, &servers).await?.client()?);
-        Ok(Self { xebec, dir, credentials, servers, kubeconfig, api, nodes: Vec::new(), masters, past_terms: 0 })
+
+        let api = Api(connect(&kubeconfig, &servers).await?.with_ping_timeout(PING_TIMEOUT).client()?);
+        Ok(Self {
+            name: name.to_owned(),
+            dir,
+            is_stock: matches!(programs, Programs::Stock { .. }),
+            credentials,
+            servers,
+            kubeconfig,
+            observer: Observer::start(&api.0),
+            api,
+            nodes: Vec::new(),
+            masters,
+            figures: RefCell::default(),
+            expected_pods: Cell::new(0),
+            expected_terms: LEADERSHIPS.len(),
+            past_terms: 0,
+        })
     }
 
-    /// Starts hollow nodes, which join with a bootstrap token as real ones do.
-    pub fn add_nodes(&mut self, count: usize) -> Result<()> {
-        let xebec = self.xebec.display().to_string();
-        let token = xebec_machine::shell::run(&xebec, &["token", "create", "--kubeconfig", &self.kubeconfig])?;
+    pub fn progress(&self, text: &str) {
+        eprintln!("{} {}: {text}", jiff::Timestamp::now().strftime("%T"), self.name);
+    }
+
+    /// Announces a phase, with the pids to which a profiler can attach.
+    pub fn begin(&self, phase: &str) -> Result<()> {
+        let pids: Vec<_> =
+            self.usage()?.processes.iter().map(|process| format!("{}={}", process.name, process.pid)).collect();
+        self.progress(&format!("phase {phase}; pids: {}", pids.join(" ")));
+        Ok(())
+    }
+
+    pub fn record(&self, name: &'static str, value: f64) {
+        self.progress(&format!("{name}: {}", rounded(value)));
+        self.figures.borrow_mut().push(Figure { name, value });
+    }
+
+    pub fn usage(&self) -> Result<Usage> {
+        Usage::read(&self.masters)
+    }
+
+    /// Starts hollow nodes, which join with a bootstrap token as real ones do, and waits until they are ready.
+    pub async fn join(&mut self, xebec: &Path, count: usize) -> Result<()> {
+        self.progress(&format!("logs in {}; kubeconfig {}", self.dir.display(), self.kubeconfig));
+        self.begin("join")?;
+        if self.is_stock {
+            stock::authorize_nodes(&self.api).await?;
+        }
+
+        let started = Instant::now();
+        self.start_nodes(xebec, count)?;
+        self.until_ready("nodes", Observer::ready_nodes, count).await?;
+        self.record("All nodes ready, s", started.elapsed().as_secs_f64());
+
+        if self.is_stock {
+            stock::approve_serving_certificates(&self.api, count).await?;
+        }
+        Ok(())
+    }
+
+    fn start_nodes(&mut self, xebec: &Path, count: usize) -> Result<()> {
+        let program = xebec.display().to_string();
+        let token = xebec_machine::shell::run(&program, &["token", "create", "--kubeconfig", &self.kubeconfig])?;
+
         for first in (0..count).step_by(NODES_PER_PROCESS) {
             let name = format!("hollow{}", self.nodes.len());
             let mut nodes = command(
-                self.xebec,
+                xebec,
                 Some("node"),
                 &[
                     ("hollow", &NODES_PER_PROCESS.min(count - first).to_string()),
@@ -84,30 +146,69 @@ impl<'a> Cluster<'a> {
                     ("ca-cert-hash", &self.credentials.authorities.ca_hash()?),
                 ],
             );
-            self.nodes.push(Process::start(self.dir, &name, nodes.env("XEBEC_TOKEN", token.trim()))?);
+            nodes.arg("--hollow-watches").env("XEBEC_TOKEN", token.trim());
+            self.nodes.push(Process::start(&self.dir, &name, &mut nodes)?);
         }
         Ok(())
     }
 
-    /// How often a scheduler or the controllers have become the leader. Logs show a term that a Lease's reader would miss.
-    pub fn terms(&self) -> Result<usize> {
-        Ok(self.past_terms + self.masters.iter().map(terms).sum::<Result<usize>>()?)
+    pub fn expect_more_pods(&self, count: usize) {
+        self.expected_pods.set(self.expected_pods.get() + count);
     }
 
-    /// Kills the master whose controllers lead, and returns how many leaderships it had.
-    pub async fn kill_leader(&mut self) -> Result<usize> {
+    pub async fn until_pods_are_ready(&self) -> Result<()> {
+        self.until_ready("pods", Observer::ready_pods, self.expected_pods.get()).await
+    }
+
+    /// Waits until `count` reaches `wanted`.
+    async fn until_ready(&self, what: &str, count: fn(&Observer) -> usize, wanted: usize) -> Result<()> {
+        let mut highest = 0;
+        let mut advanced = Instant::now();
+        let mut reported = Instant::now();
+        loop {
+            let ready = count(&self.observer);
+            if ready >= wanted {
+                return Ok(());
+            }
+
+            if ready > highest {
+                highest = ready;
+                advanced = Instant::now();
+            }
+            ensure!(advanced.elapsed() < STALL_MAX, "{}: only {ready} of {wanted} {what} became ready", self.name);
+
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                let losses = format!("{} nodes, {} leaderships", self.lost_nodes(), self.lost_leaderships()?);
+                self.progress(&format!("{ready} of {wanted} {what} are ready; lost: {losses}"));
+                reported = Instant::now();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    pub fn lost_nodes(&self) -> usize {
+        self.observer.lost_nodes()
+    }
+
+    pub fn lost_leaderships(&self) -> Result<usize> {
+        let terms = self.past_terms + self.masters.iter().map(Master::terms).sum::<Result<usize>>()?;
+        Ok(terms.saturating_sub(self.expected_terms))
+    }
+
+    /// Kills the master whose controllers lead. The kernel kills its children.
+    pub async fn kill_leader(&mut self) -> Result<()> {
         let mut holders = Vec::new();
-        for name in ["kube-controller-manager", "kube-scheduler"] {
+        for name in LEADERSHIPS {
             let lease =
                 self.api.get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}")).await?;
-            let index = lease["spec"]["holderIdentity"].as_str().and_then(|name| name.strip_prefix('m')?.parse().ok());
-            holders.push(index.filter(|index| *index < self.masters.len()).context("no master holds the Lease")?);
+            let index = self.masters.iter().position(|master| lease["spec"]["holderIdentity"] == master.name);
+            holders.push(index.with_context(|| format!("no master holds the Lease {name}"))?);
         }
-        self.past_terms += terms(&self.masters.remove(holders[0]))?;
-        Ok(holders.iter().filter(|holder| **holder == holders[0]).count())
-    }
-}
 
-fn terms(master: &Process) -> Result<usize> {
-    Ok(fs::read_to_string(&master.log)?.matches("became the leader").count())
+        let leader = self.masters.remove(holders[0]);
+        self.past_terms += leader.terms()?;
+        self.expected_terms += holders.iter().filter(|holder| **holder == holders[0]).count();
+        drop(leader);
+        Ok(())
+    }
 }
