@@ -35,6 +35,7 @@ impl Api {
         let request = Request::builder().method(&method).uri(path);
         let request = request.header(header::ACCEPT, accept).header(header::CONTENT_TYPE, content_type);
         let response = self.0.send(request.body(body.into_bytes().into())?).await?;
+
         let (head, body) = response.into_parts();
         let encoding = head.headers.get(header::CONTENT_TYPE);
         if !head.status.is_success() || !encoding.is_some_and(|found| found.as_bytes().starts_with(accept.as_bytes())) {
@@ -51,7 +52,8 @@ impl Api {
 
     /// Reads a response to its end, and returns its size.
     pub async fn download(&self, path: &str, accept: &str) -> Result<usize> {
-        let (mut body, mut size) = (self.stream(path, accept).await?, 0);
+        let mut body = self.stream(path, accept).await?;
+        let mut size = 0;
         while let Some(frame) = body.frame().await {
             size += frame?.data_ref().map_or(0, |data| data.len());
         }

@@ -19,13 +19,15 @@ pub struct Credentials {
 
 impl Credentials {
     pub fn create(parent: &Path) -> Result<Self> {
-        let (authorities, dir) = (ClusterAuthorities::load_or_create(&parent.join("ca"))?, parent.join("pki"));
+        let authorities = ClusterAuthorities::load_or_create(&parent.join("ca"))?;
+        let dir = parent.join("pki");
         let names = MasterNames {
             host: "bench".into(),
             addresses: vec![Ipv4Addr::LOCALHOST.into()],
             api_addresses: Vec::new(),
             cluster_domain: "cluster.local".into(),
         };
+
         authorities.write_master(&names, &dir)?;
         Ok(Self { authorities, dir })
     }
@@ -39,12 +41,14 @@ impl Credentials {
         let issued = self.authorities.issue_client(user, Some(group))?;
         let [certificate, key, path] =
             ["crt", "key", "kubeconfig"].map(|suffix| self.file(&format!("{user}.{suffix}")));
+
         let config = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "bench",
             "clusters": [{"name": "bench", "cluster": {"server": server, "certificate-authority": self.file("ca.crt")}}],
             "users": [{"name": user, "user": {"client-certificate": certificate, "client-key": key}}],
             "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": user}}],
         });
+
         fs::write(certificate, &issued.certificate_pem)?;
         fs::write(key, &issued.key_pem)?;
         fs::write(&path, config.to_string())?;

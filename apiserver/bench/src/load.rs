@@ -21,11 +21,14 @@ pub async fn drive(
     length: Length,
     request: impl AsyncFn(usize, usize) -> Result<()>,
 ) -> Result<Vec<Duration>> {
-    let (next, started) = (Cell::new(0), Instant::now());
+    let next = Cell::new(0);
+    let started = Instant::now();
+
     let client = async |client: usize| {
         let mut latencies = Vec::new();
         loop {
-            let (number, sent) = (next.replace(next.get() + 1), Instant::now());
+            let number = next.replace(next.get() + 1);
+            let sent = Instant::now();
             match length {
                 Length::Requests(count) if number >= count => return Ok(latencies),
                 Length::Time(time) if sent - started >= time => return Ok(latencies),
@@ -34,6 +37,7 @@ pub async fn drive(
             latencies.push(sent.elapsed());
         }
     };
+
     (0..clients).map(client).collect::<FuturesUnordered<_>>().try_concat().await
 }
 
@@ -56,6 +60,7 @@ mod tests {
             seen.borrow_mut().push(number);
             Ok(())
         };
+
         assert_eq!(drive(3, Length::Requests(10), note).await.unwrap().len(), 10);
         seen.borrow_mut().sort_unstable();
         assert_eq!(seen.take(), (0..10).collect::<Vec<_>>());

@@ -42,12 +42,15 @@ async fn main() -> Result<()> {
     let Arguments { xebec, benchmark } = Arguments::parse();
     let provider = rustls::crypto::ring::default_provider().install_default();
     provider.ok().context("a TLS provider is installed already")?;
+
     // Children inherit the limit: a hollow node has four sockets.
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
+
     // Not in /tmp, which is often a tmpfs, where fsync costs nothing.
     let mut dir = tempfile::Builder::new().prefix("xebec-bench.").tempdir_in("/var/tmp")?;
     println!("machine: {}", xebec_machine::describe());
+
     let run = async {
         match benchmark {
             Benchmark::Apiserver(flags) => compare::run(&xebec, dir.path(), &flags).await,
@@ -59,6 +62,7 @@ async fn main() -> Result<()> {
         result = run => result,
         interrupted = tokio::signal::ctrl_c() => return Ok(interrupted?),
     };
+
     dir.disable_cleanup(result.is_err());
     result.with_context(|| format!("the run failed; the logs are in {}", dir.path().display()))
 }

@@ -47,7 +47,8 @@ fn large_template(group: &str) -> Value {
 
 pub fn large_pod(number: usize) -> String {
     let mut pod = large_template(&format!("g{}", number % GROUPS));
-    (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
     pod["metadata"]["name"] = format!("p{number}").into();
     pod["spec"]["nodeName"] = format!("n{}", number % GROUPS).into();
     pod.to_string()
@@ -62,6 +63,7 @@ pub fn pod_status() -> String {
             "state": {"running": {"startedAt": time}}})
     };
     let condition = |kind| json!({"type": kind, "status": "True", "lastTransitionTime": time});
+
     json!({"status": {
         "phase": "Running", "message": "report @", "startTime": time,
         "hostIP": "192.0.2.1", "hostIPs": [{"ip": "192.0.2.1"}], "podIP": "10.244.0.2", "podIPs": [{"ip": "10.244.0.2"}],
@@ -108,9 +110,12 @@ pub enum Constraint {
 }
 
 pub fn pending_pod(number: usize, group: &str, constraint: Constraint) -> String {
-    let (mut pod, selector) = (small_template(group), json!({"matchLabels": {"group": group}}));
-    (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+    let mut pod = small_template(group);
+    let selector = json!({"matchLabels": {"group": group}});
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
     pod["metadata"]["name"] = format!("p{number}").into();
+
     match constraint {
         Constraint::None => {}
         Constraint::ZoneSpread => {
@@ -127,7 +132,8 @@ pub fn pending_pod(number: usize, group: &str, constraint: Constraint) -> String
 
 pub fn node(number: usize) -> String {
     let name = format!("n{number}");
-    let (mut node, resources) = (named("v1", "Node", &name), json!({"cpu": "16", "memory": "64Gi", "pods": "110"}));
+    let mut node = named("v1", "Node", &name);
+    let resources = json!({"cpu": "16", "memory": "64Gi", "pods": "110"});
     node["metadata"]["labels"] =
         json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": format!("z{}", number % ZONES)});
     node["status"] = json!({"capacity": resources, "allocatable": resources});
@@ -155,6 +161,7 @@ pub fn queue_definition() -> String {
             "options": {"type": "object", "additionalProperties": {"type": "string"}},
             "consumers": {"type": "array", "maxItems": 20, "items": consumer,
                 "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"]}}});
+
     let mut definition = named("apiextensions.k8s.io/v1", "CustomResourceDefinition", "queues.example.com");
     definition["spec"] = json!({"group": "example.com", "scope": "Namespaced", "names": {"plural": "queues", "kind": "Queue"},
         "versions": [{"name": "v1", "served": true, "storage": true,

@@ -29,6 +29,7 @@ impl Process {
     pub fn start(dir: &Path, name: &str, command: &mut Command) -> Result<Self> {
         let log = dir.join(format!("{name}.log"));
         let output = OpenOptions::new().create(true).append(true).open(&log)?;
+
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn();
         Ok(Self { child: child.with_context(|| format!("failed to start {name}"))?, log })
     }
@@ -40,6 +41,7 @@ impl Process {
     /// Lets the process exit by itself, which is when an instrumented build writes its PGO profile.
     pub async fn stop(mut self) -> Result<()> {
         kill(Pid::from_raw(self.pid()), Signal::SIGTERM)?;
+
         let started = Instant::now();
         while self.child.try_wait()?.is_none() && started.elapsed() < STOP_GRACE {
             tokio::time::sleep(Duration::from_millis(50)).await;

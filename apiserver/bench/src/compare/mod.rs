@@ -68,6 +68,7 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
         _ => Vec::new(),
     };
     let ours = measure(Programs::Xebec(xebec), dir, &credentials, flags).await?;
+
     println!("\n| Workload | Stock, per s | Xebec, per s | Ratio | Stock CPU, µs | Xebec CPU, µs | CPU ratio |");
     println!("|---|---|---|---|---|---|---|");
     for (index, figure) in ours.iter().enumerate() {
@@ -77,8 +78,10 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
 }
 
 async fn measure(programs: Programs<'_>, dir: &Path, credentials: &Credentials, flags: &Flags) -> Result<Vec<Figure>> {
-    let (mut figures, time) = (Vec::new(), Duration::from_secs(flags.seconds));
+    let mut figures = Vec::new();
+    let time = Duration::from_secs(flags.seconds);
     let side = Side::start(programs, dir, credentials).await?;
+
     if flags.groups.contains(&Group::Pods) {
         figures.extend(requests::pods(&side, usize::from(flags.hundreds_of_pods) * 100, time).await?);
     }
@@ -89,6 +92,7 @@ async fn measure(programs: Programs<'_>, dir: &Path, credentials: &Credentials, 
         figures.push(watches::fan_out(&side, time).await?);
     }
     side.stop().await?;
+
     if flags.groups.contains(&Group::Scheduling) {
         for constraint in [Constraint::None, Constraint::ZoneSpread, Constraint::HostAntiAffinity] {
             let mut side = Side::start(programs, dir, credentials).await?;
@@ -105,8 +109,10 @@ fn cells(stock: Option<Measured>, ours: Measured) -> String {
     let micros = |time: Duration| time.as_secs_f64() * 1e6;
     match (stock, ours) {
         (Some(Throughput { per_second: theirs, cpu_each: their_cpu }), Throughput { per_second, cpu_each }) => {
-            let (their_cpu, cpu) = (micros(their_cpu), micros(cpu_each));
-            let (ratio, cpu_ratio) = (per_second / theirs, their_cpu / cpu);
+            let their_cpu = micros(their_cpu);
+            let cpu = micros(cpu_each);
+            let ratio = per_second / theirs;
+            let cpu_ratio = their_cpu / cpu;
             format!("{theirs:.1} | {per_second:.1} | {ratio:.1} | {their_cpu:.1} | {cpu:.1} | {cpu_ratio:.1}")
         }
         (_, Throughput { per_second, cpu_each }) => format!("| {per_second:.1} | | | {:.1} |", micros(cpu_each)),

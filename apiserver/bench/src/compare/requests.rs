@@ -22,9 +22,11 @@ const LISTERS: usize = 2;
 const STRIDE: usize = 104_729;
 
 pub async fn pods(side: &Side<'_>, count: usize, time: Duration) -> Result<Vec<Figure>> {
-    let (timed, bodies) = ((CLIENTS, Length::Time(time)), (0..count).map(objects::large_pod).collect::<Vec<_>>());
+    let timed = (CLIENTS, Length::Time(time));
+    let bodies = (0..count).map(objects::large_pod).collect::<Vec<_>>();
     let create = async |client, number: usize| side.api(client).create(PODS, bodies[number].clone()).await;
     let mut figures = vec![side.load("create a pod", (CLIENTS, Length::Requests(count)), create).await?];
+
     let list = async |client, path: &str, accept, pods: usize| {
         let size = side.api(client).download(path, accept).await?;
         ensure!(size > pods * bodies[0].len() / 2, "{path}: {size} bytes are too few for {pods} pods");
@@ -33,25 +35,32 @@ pub async fn pods(side: &Side<'_>, count: usize, time: Duration) -> Result<Vec<F
     for accept in [JSON, PROTOBUF] {
         list(0, PODS, accept, count).await?;
     }
+
     tokio::time::sleep(Duration::from_secs(3)).await;
     let memory = side.processes.iter().map(Process::resident_mib).sum::<Result<f64>>()?;
     figures.push(Figure { name: "memory with these pods", value: Measured::MemoryMib(memory) });
+
     for (name, accept) in [("list all, JSON", JSON), ("list all, protobuf", PROTOBUF)] {
         let request = async |client, _| list(client, PODS, accept, count).await;
         figures.push(side.load(name, (LISTERS, Length::Time(time)), request).await?);
     }
+
     let selectors =
         [("list by field", "fieldSelector=spec.nodeName%3Dn"), ("list by label", "labelSelector=group%3Dg")];
     for (name, selector) in selectors {
         let path = |number: usize| format!("/api/v1/pods?{selector}{}", number % GROUPS);
         let found = side.api(0).get(&path(1)).await?["items"].as_array().map_or(0, Vec::len);
         ensure!(found == count / GROUPS, "{name}: {found} pods instead of {}", count / GROUPS);
+
         let request = async |client, number| list(client, &path(number), JSON, found).await;
         figures.push(side.load(name, timed, request).await?);
     }
-    let (pod, status) = (|number: usize| format!("{PODS}/p{}", number * STRIDE % count), objects::pod_status());
+
+    let pod = |number: usize| format!("{PODS}/p{}", number * STRIDE % count);
     let get = async |client, number| side.api(client).download(&pod(number), JSON).await.map(drop);
     figures.push(side.load("get a pod", timed, get).await?);
+
+    let status = objects::pod_status();
     let patch = async |client, number: usize| {
         side.api(client).patch(&(pod(number) + "/status"), STRATEGIC, status.replace('@', &number.to_string())).await
     };
@@ -66,6 +75,7 @@ pub async fn writes(side: &Side<'_>, time: Duration) -> Result<Vec<Figure>> {
         let path = format!("/apis/apps/v1/namespaces/bench/deployments/d{client}?fieldManager=bench");
         side.api(client).patch(&path, APPLY, deployments[client].replace('@', &number.to_string())).await
     };
+
     Ok(vec![
         side.load("server-side apply", timed, apply).await?,
         leases(side, timed).await?,
@@ -84,6 +94,7 @@ async fn leases(side: &Side<'_>, timed: (usize, Length)) -> Result<Figure> {
         versions.borrow_mut()[lease] = version.context("a Lease has no resourceVersion")?.to_owned();
         Ok(())
     };
+
     drive(1, Length::Requests(CLIENTS), async |_, lease| write(Method::POST, LEASES, lease).await).await?;
     side.load("update a lease", timed, async |client, _| {
         write(Method::PUT, &format!("{LEASES}/l{client}"), client).await
@@ -97,10 +108,12 @@ async fn custom(side: &Side<'_>, timed: (usize, Length)) -> Result<Figure> {
     api.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", objects::queue_definition()).await?;
     let list = async || api.get(&format!("{QUEUES}?resourceVersion=0")).await;
     until("the custom resource is served", Duration::from_secs(30), list).await?;
+
     // kube-apiserver delays every create by 2 s while the definition is younger than 5 s.
     tokio::time::sleep(Duration::from_secs(6)).await;
     let refusal = api.create(QUEUES, objects::queue("invalid", 1)).await.err().map(|error| error.to_string());
     ensure!(refusal.is_some_and(|text| text.contains("failed rule")), "the CEL rule is not enforced");
+
     let body = objects::queue("q@", 100);
     let create =
         async |client, number: usize| side.api(client).create(QUEUES, body.replace('@', &number.to_string())).await;

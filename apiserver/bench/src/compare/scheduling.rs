@@ -31,11 +31,13 @@ pub async fn run(side: &mut Side<'_>, constraint: Constraint) -> Result<Figure> 
         side.api(client).patch(&format!("/api/v1/nodes/n{number}"), MERGE, r#"{"spec":{"taints":null}}"#.into()).await
     };
     drive(CLIENTS, Length::Requests(NODES), add_node).await?;
+
     let pod = |number| objects::pending_pod(number, &format!("g{}", number / GROUP_PODS), constraint);
     drive(CLIENTS, Length::Requests(POD_COUNT), async |client, number| {
         side.api(client).create(PODS, pod(number)).await
     })
     .await?;
+
     let events = side.api(0).stream(&format!("{PODS}?watch=true&fieldSelector=spec.nodeName%21%3D"), JSON).await?;
     let (count, mut bound) = watch::channel(0);
     let _counting = AbortOnDropHandle::new(tokio::spawn(count_lines(events, count)));
@@ -43,6 +45,7 @@ pub async fn run(side: &mut Side<'_>, constraint: Constraint) -> Result<Figure> 
         let reached = tokio::time::timeout(TIMEOUT, bound.wait_for(|bound| *bound >= pods)).await;
         Ok(*reached.context("pods stay pending")?.context("the watch of pods ended")?)
     };
+
     side.start_scheduler()?;
     let first = until_bound(1).await?;
     let name = match constraint {
@@ -51,6 +54,7 @@ pub async fn run(side: &mut Side<'_>, constraint: Constraint) -> Result<Figure> 
         Constraint::HostAntiAffinity => "schedule, anti-affinity",
     };
     let figure = side.time(name, async { Ok(until_bound(POD_COUNT).await? - first) }).await?;
+
     check(&side.api(0).get(PODS).await?, constraint)?;
     Ok(figure)
 }
@@ -62,11 +66,15 @@ fn check(list: &Value, constraint: Constraint) -> Result<()> {
         let node = pod["spec"]["nodeName"].as_str().and_then(|name| name.strip_prefix('n')?.parse().ok());
         groups.entry(&pod["metadata"]["labels"]["group"]).or_default().push(node.context("a pod is not bound")?);
     }
+
     for (group, mut nodes) in groups {
         nodes.sort_unstable();
         let mut zones = [0; ZONES];
-        nodes.iter().for_each(|node| zones[node % ZONES] += 1);
+        for node in &nodes {
+            zones[node % ZONES] += 1;
+        }
         zones.sort_unstable();
+
         let holds = match constraint {
             Constraint::None => true,
             Constraint::ZoneSpread => zones[ZONES - 1] - zones[0] <= 1,

@@ -90,10 +90,12 @@ impl<'a> Side<'a> {
             credentials.kubeconfig(&format!("https://127.0.0.1:{}", ports[0]), "admin", "system:masters")?;
         let connection = connect(&kubeconfig, &[]).await?;
         let apis = (0..CONNECTIONS).map(|_| connection.separate().client().map(Api)).collect::<Result<_, _>>()?;
+
         let data = tempfile::tempdir_in(dir)?;
         let data_dir = data.path().display().to_string();
         let mut side =
             Self { programs, processes: Vec::new(), connection, apis, kubeconfig, logs: dir.to_owned(), _data: data };
+
         let [client, peer] = [ports[1], ports[2]].map(|port| format!("http://127.0.0.1:{port}"));
         side.spawn(
             "store",
@@ -119,12 +121,14 @@ impl<'a> Side<'a> {
         for api in &self.apis {
             api.until_ready().await?;
         }
+
         let api = self.api(0);
         for namespace in ["bench", "watched"] {
             api.create("/api/v1/namespaces", named("v1", "Namespace", namespace).to_string()).await?;
             let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
             api.create(&accounts, named("v1", "ServiceAccount", "default").to_string()).await?;
         }
+
         // Xebec starts a watch cache at its first use; in a cluster these run.
         for collection in ["api/v1/pods", "apis/apps/v1/deployments", "apis/coordination.k8s.io/v1/leases"] {
             let list = async || api.get(&format!("/{collection}?resourceVersion=0")).await;
@@ -145,7 +149,8 @@ impl<'a> Side<'a> {
     }
 
     pub fn start_scheduler(&mut self) -> Result<()> {
-        let (kubeconfig, health) = (self.kubeconfig.clone(), format!("127.0.0.1:{}", xebec_machine::free_ports(1)[0]));
+        let kubeconfig = self.kubeconfig.clone();
+        let health = format!("127.0.0.1:{}", xebec_machine::free_ports(1)[0]);
         let mut flags = vec![("kubeconfig", kubeconfig.as_str())];
         match self.programs {
             Programs::Xebec(_) => flags.push(("health-address", &health)),
@@ -172,12 +177,16 @@ impl<'a> Side<'a> {
     /// Measures `work`, which returns its number of operations. CPU time counts until the servers are idle again, for at
     /// most a second.
     pub(super) async fn time(&self, name: &'static str, work: impl Future<Output = Result<usize>>) -> Result<Figure> {
-        let (cpu_before, started) = (cpu_time(&self.processes)?, Instant::now());
-        let (operations, elapsed) = (work.await?, started.elapsed());
+        let cpu_before = cpu_time(&self.processes)?;
+        let started = Instant::now();
+        let operations = work.await?;
+        let elapsed = started.elapsed();
         ensure!(operations > 0, "{name}: no operation completed");
+
         settle(&self.processes, Duration::from_secs(1)).await?;
         let cpu_each = (cpu_time(&self.processes)? - cpu_before).div_f64(operations as f64);
         let per_second = operations as f64 / elapsed.as_secs_f64();
+
         eprintln!("{}: {name}: {per_second:.1} a second, {cpu_each:.1?} of CPU each", self.programs.name());
         Ok(Figure { name, value: Measured::Throughput { per_second, cpu_each } })
     }

@@ -27,9 +27,12 @@ pub async fn fan_out(side: &Side<'_>, time: Duration) -> Result<Figure> {
     for number in 0..POD_COUNT {
         api.create(PODS, objects::large_pod(number)).await?;
     }
+
     let list = api.get(&format!("{PODS}?limit=1")).await?;
     let version = list["metadata"]["resourceVersion"].as_str().context("a list has no resourceVersion")?;
-    let (delivered, mut watchers) = (watch::Sender::new(0), tokio::task::JoinSet::new());
+
+    let delivered = watch::Sender::new(0);
+    let mut watchers = tokio::task::JoinSet::new();
     for _ in 0..WATCHERS / WATCHERS_PER_CONNECTION {
         let api = Api(side.connection.separate().client()?);
         for _ in 0..WATCHERS_PER_CONNECTION {
@@ -37,13 +40,16 @@ pub async fn fan_out(side: &Side<'_>, time: Duration) -> Result<Figure> {
             watchers.spawn(count_lines(events, delivered.clone()));
         }
     }
+
     let until_delivered = async |writes: usize| {
         let mut count = delivered.subscribe();
         let reached = tokio::time::timeout(DELIVERY_TIMEOUT, count.wait_for(|count| *count >= writes * WATCHERS)).await;
         reached.map(drop).context("watchers are missing events")
     };
+
     let work = async {
-        let (started, mut writes) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut writes = 0;
         while started.elapsed() < time {
             let patch = format!(r#"{{"metadata":{{"annotations":{{"example.com/write":"{writes}"}}}}}}"#);
             api.patch(&format!("{PODS}/p{}", writes % POD_COUNT), MERGE, patch).await?;

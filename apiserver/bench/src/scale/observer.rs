@@ -1,4 +1,4 @@
-//! Watches of what a run is judged by: ready nodes, ready pods, and nodes that stopped being ready.
+//! Watches of what a run checks: ready nodes, ready pods, and nodes that stopped being ready.
 
 use std::sync::{
     Arc,
@@ -22,13 +22,18 @@ pub struct Observer {
 impl Observer {
     pub fn start(client: &kube::Client) -> Self {
         let stop = CancellationToken::new();
-        let (nodes, lost) = (Cache::start(client.clone(), stop.clone()), Arc::new(AtomicUsize::new(0)));
+        let nodes = Cache::start(client.clone(), stop.clone());
+
+        let lost = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&lost);
         nodes.on_change(move |change| {
             // By the transition time, so that a gap in the watch hides nothing.
             let [old, new] = [&change.old, &change.new].map(|node| node.as_deref().and_then(ready_since));
-            count.fetch_add(usize::from(old.is_some() && old != new), Ordering::Relaxed);
+            if old.is_some() && old != new {
+                count.fetch_add(1, Ordering::Relaxed);
+            }
         });
+
         Self { nodes, deployments: Cache::start(client.clone(), stop.clone()), lost, _watches: stop.drop_guard() }
     }
 
