@@ -109,7 +109,7 @@ impl Api {
     }
 }
 
-fn has_status(error: &Error, status: StatusCode) -> bool {
+pub fn has_status(error: &Error, status: StatusCode) -> bool {
     error.downcast_ref::<StatusCode>() == Some(&status)
 }
 

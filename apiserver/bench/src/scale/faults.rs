@@ -21,7 +21,7 @@ use crate::{
 /// Longer than the masters' grace period for nodes, so that a node without heartbeats would be called lost.
 pub const FAULT_WINDOW: Duration = Duration::from_secs(60);
 /// Pause of a client whose request has failed.
-pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Requests in flight during the overload.
 const OVERLOAD_CLIENTS: usize = 1500;
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";

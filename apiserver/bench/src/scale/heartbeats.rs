@@ -1,7 +1,7 @@
 //! The phase `heartbeats`: Lease renewals saturate the masters, and a Deployment must still become ready.
 //!
-//! Each client has a node's identity, connection and Lease, and renews without a pause. A fixed rate would saturate only
-//! some builds on some machines.
+//! Each client has a node's identity, connection and Lease, and renews without a pause. Their number doubles until the rate
+//! stops following it, since a fixed number would saturate only some builds on some machines.
 
 use std::{
     sync::{
@@ -11,30 +11,41 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, ensure};
-use http::Method;
+use anyhow::{Context as _, Result, bail, ensure};
+use http::{Method, StatusCode};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use xebec_api::meta;
 
 use super::{
     cluster::{Cluster, PING_TIMEOUT, STALL_MAX},
-    faults::{FAULT_WINDOW, RETRY_PAUSE},
+    faults::FAULT_WINDOW,
     workload::Workload,
 };
 use crate::{
-    api::{Api, JSON},
+    api::{Api, JSON, has_status, until},
     credentials::connect,
     objects::lease,
 };
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-const CLIENTS: usize = 1000;
+const CLIENT_STEPS: [usize; 6] = [500, 1000, 2000, 4000, 8000, 16_000];
+/// A node's pause after a failed renewal.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const PODS: usize = 100;
 /// Time over which a rate is measured.
-const WINDOW: Duration = Duration::from_secs(15);
+const WINDOW: Duration = Duration::from_secs(10);
 /// Masters with spare capacity serve twice the clients at twice the rate. Saturated ones gain only from larger batches.
 const SATURATED_GAIN_MAX: f64 = 1.5;
+/// Masters that use less are held back by something other than the work, such as a concurrency limit.
+const SATURATED_CORES_MIN: f64 = 0.75;
+
+#[derive(Default)]
+struct Counters {
+    /// Clients that are connected and have their Lease.
+    clients: AtomicUsize,
+    renewals: AtomicUsize,
+}
 
 struct Renewer {
     api: Api,
@@ -42,6 +53,7 @@ struct Renewer {
 }
 
 /// What one [`WINDOW`] showed.
+#[derive(Debug)]
 struct Load {
     renewals_per_second: f64,
     masters_cores: f64,
@@ -49,29 +61,11 @@ struct Load {
 }
 
 pub async fn saturate(cluster: &Cluster, workload: Workload) -> Result<()> {
-    let mut renewers = Vec::new();
-    for number in 0..CLIENTS {
-        renewers.push(Renewer::connect(cluster, number).await?);
-    }
-
     cluster.begin("heartbeats")?;
-    let started = Instant::now();
-    let renewals = Arc::new(AtomicUsize::new(0));
-    let mut running = JoinSet::new();
-    for renewer in renewers.split_off(CLIENTS / 2) {
-        running.spawn(renewer.run(Arc::clone(&renewals)));
-    }
-    let half = Load::measure(cluster, &renewals).await?;
-    cluster.record("Lease renewals of 500 clients, per s", half.renewals_per_second);
+    let counters = Arc::new(Counters::default());
+    let mut running = ramp_up(cluster, &counters).await?;
 
-    for renewer in renewers {
-        running.spawn(renewer.run(Arc::clone(&renewals)));
-    }
-    let full = Load::measure(cluster, &renewals).await?;
-    cluster.record("Lease renewals of 1,000 clients, per s", full.renewals_per_second);
-    cluster.record("CPU of all masters under those, % of a core", full.masters_cores * 100.0);
-    check_saturation(&half, &full)?;
-
+    let renewals = &counters.renewals;
     renewals.store(0, Ordering::Relaxed);
     let created = Instant::now();
     let deployed = tokio::time::timeout(STALL_MAX, workload.deploy(cluster, "heartbeats", 1, PODS)).await;
@@ -81,21 +75,52 @@ pub async fn saturate(cluster: &Cluster, workload: Workload) -> Result<()> {
     cluster.record("100 pods ready under those, s", seconds);
     cluster.record("Lease renewals meanwhile, per s", renewals.load(Ordering::Relaxed) as f64 / seconds);
 
-    tokio::time::sleep(FAULT_WINDOW.saturating_sub(started.elapsed())).await;
+    tokio::time::sleep(FAULT_WINDOW.saturating_sub(created.elapsed())).await;
     running.shutdown().await;
     Ok(())
 }
 
-fn check_saturation(half: &Load, full: &Load) -> Result<()> {
-    ensure!(full.renewals_per_second > 0.0, "no Lease was renewed");
+/// Adds clients until the masters are saturated, and returns their tasks.
+async fn ramp_up(cluster: &Cluster, counters: &Arc<Counters>) -> Result<JoinSet<()>> {
+    let mut running = JoinSet::new();
+    let mut previous: Option<Load> = None;
 
-    let gain = full.renewals_per_second / half.renewals_per_second;
-    ensure!(gain < SATURATED_GAIN_MAX, "the masters are not saturated: twice the clients got {gain:.2} times the rate");
-    ensure!(full.generator_cores < full.masters_cores, "the load generator used more CPU time than the masters");
-    Ok(())
+    for clients in CLIENT_STEPS {
+        for number in running.len()..clients {
+            running.spawn(Renewer::connect(cluster, number).await?.run(Arc::clone(counters)));
+        }
+        let have_started = async || {
+            let started = counters.clients.load(Ordering::Relaxed);
+            ensure!(started == clients, "only {started} of {clients} have one");
+            anyhow::Ok(())
+        };
+        until("all clients have a Lease", STALL_MAX, have_started).await?;
+
+        let load = Load::measure(cluster, &counters.renewals).await?;
+        cluster.progress(&format!("{clients} clients: {load:.2?}"));
+        if let Some(half) = &previous
+            && load.is_saturated(half)
+        {
+            cluster.record("Clients whose Lease renewals saturate the masters", clients as f64);
+            cluster.record("Lease renewals of half of those, per s", half.renewals_per_second);
+            cluster.record("Lease renewals of those, per s", load.renewals_per_second);
+            cluster.record("CPU of all masters under those, % of a core", load.masters_cores * 100.0);
+            return Ok(running);
+        }
+        previous = Some(load);
+    }
+    bail!("the renewals of {} clients did not saturate the masters", running.len())
 }
 
 impl Load {
+    /// Whether the masters limit the rate. `half` is the load of half as many clients.
+    fn is_saturated(&self, half: &Self) -> bool {
+        self.renewals_per_second > 0.0
+            && self.renewals_per_second < half.renewals_per_second * SATURATED_GAIN_MAX
+            && self.masters_cores >= SATURATED_CORES_MIN
+            && self.masters_cores > self.generator_cores
+    }
+
     async fn measure(cluster: &Cluster, renewals: &AtomicUsize) -> Result<Self> {
         let own_cpu = || xebec_machine::usage::cpu_time(std::process::id().cast_signed());
         let masters_before = cluster.usage()?;
@@ -118,14 +143,20 @@ impl Renewer {
         let server = &cluster.servers[number % cluster.servers.len()];
         let kubeconfig = cluster.credentials.kubeconfig(server, &format!("system:node:{name}"), "system:nodes")?;
         let api = Api(connect(&kubeconfig, &[]).await?.with_ping_timeout(PING_TIMEOUT).client()?);
-
-        api.create_with_retries(LEASES, lease(&name, "")).await?;
         Ok(Self { api, name })
     }
 
-    async fn run(self, renewals: Arc<AtomicUsize>) {
+    async fn run(self, counters: Arc<Counters>) {
+        while let Err(error) = self.api.create(LEASES, lease(&self.name, "")).await {
+            if has_status(&error, StatusCode::CONFLICT) {
+                break;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        counters.clients.fetch_add(1, Ordering::Relaxed);
+
         // Saturated masters may reject a request. As a node does, the client then reads its Lease again.
-        while self.renew_until_failure(&renewals).await.is_err() {
+        while self.renew_until_failure(&counters.renewals).await.is_err() {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
@@ -151,9 +182,9 @@ mod tests {
             |renewals_per_second, masters_cores| Load { renewals_per_second, masters_cores, generator_cores: 0.4 };
         let half = load(2000.0, 1.5);
 
-        assert!(check_saturation(&half, &load(2200.0, 1.5)).is_ok());
-        assert!(check_saturation(&half, &load(3900.0, 1.5)).is_err());
-        assert!(check_saturation(&half, &load(2200.0, 0.3)).is_err());
-        assert!(check_saturation(&half, &load(0.0, 1.5)).is_err());
+        assert!(load(2200.0, 1.5).is_saturated(&half));
+        assert!(!load(3900.0, 1.5).is_saturated(&half));
+        assert!(!load(2200.0, 0.3).is_saturated(&half));
+        assert!(!load(0.0, 1.5).is_saturated(&half));
     }
 }
