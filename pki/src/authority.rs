@@ -1,10 +1,8 @@
 //! Certificate authorities, and the requests and certificates that pass through them.
 
 use std::{
-    fs::{self, OpenOptions},
-    io::Write as _,
+    fs,
     net::IpAddr,
-    os::unix::fs::OpenOptionsExt as _,
     path::Path,
     time::{Duration, SystemTime},
 };
@@ -13,6 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use xebec_machine::files::StagedFile;
 
 use crate::{Error, private_key::key_pair, signer::Signer};
 
@@ -65,10 +64,11 @@ impl Issued {
         let certificate = dir.join(format!("{stem}.crt"));
 
         // Both are written before either is replaced: a full disk must not leave a new key beside the old certificate.
-        stage(&key, &self.key_pem, 0o600)?;
-        stage(&certificate, &self.certificate_pem, 0o644)?;
-        commit(&key)?;
-        commit(&certificate)
+        let staged_key = stage(&key, &self.key_pem, 0o600)?;
+        let staged_certificate = stage(&certificate, &self.certificate_pem, 0o644)?;
+
+        staged_key.commit().map_err(|e| Error::file(&key, e))?;
+        staged_certificate.commit().map_err(|e| Error::file(&certificate, e))
     }
 }
 
@@ -299,25 +299,9 @@ pub fn write_private(path: &Path, contents: &str) -> Result<(), Error> {
 }
 
 pub(crate) fn write_file(path: &Path, contents: &str, mode: u32) -> Result<(), Error> {
-    stage(path, contents, mode)?;
-    commit(path)
+    stage(path, contents, mode)?.commit().map_err(|e| Error::file(path, e))
 }
 
-fn stage(path: &Path, contents: &str, mode: u32) -> Result<(), Error> {
-    let write = || {
-        let staged = path.with_added_extension("new");
-        let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(mode).open(staged)?;
-        file.write_all(contents.as_bytes())?;
-        file.sync_all()
-    };
-    write().map_err(|e| Error::file(path, e))
-}
-
-fn commit(path: &Path) -> Result<(), Error> {
-    let rename = || {
-        fs::rename(path.with_added_extension("new"), path)?;
-        // The rename is durable only once the directory is synced.
-        path.parent().filter(|dir| dir.is_dir()).map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
-    };
-    rename().map_err(|e| Error::file(path, e))
+fn stage(path: &Path, contents: &str, mode: u32) -> Result<StagedFile, Error> {
+    StagedFile::write(path, contents, mode).map_err(|e| Error::file(path, e))
 }

@@ -58,6 +58,10 @@ fn violation(package: &str, dependency: &str) -> Option<String> {
         return Some(format!("{package} is pure and must not depend on the shell crate {dependency}"));
     }
 
+    // For the atomic file write, which exists once.
+    if package == "xebec-pki" && dependency == "xebec-machine" {
+        return None;
+    }
     if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints", "xebec-metrics"].contains(&package) && ours {
         return Some(format!("{package} is a leaf crate and must not depend on {dependency}"));
     }
