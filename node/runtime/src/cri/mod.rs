@@ -169,7 +169,7 @@ impl Runtime for CriRuntime {
     async fn version(&self) -> Result<String, RuntimeError> {
         let response =
             operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
-        Ok(format!("{}://{}", answer.runtime_name, answer.runtime_version.trim_start_matches('v')))
+        Ok(format!("{}://{}", response.runtime_name, response.runtime_version.trim_start_matches('v')))
     }
 
     async fn not_ready(&self) -> Result<Option<String>, RuntimeError> {
