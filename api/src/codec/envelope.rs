@@ -157,6 +157,21 @@ pub fn encode_watch_event(event_type: &str, object: &[u8]) -> Vec<u8> {
     out
 }
 
+/// The type and the enveloped object of an event that [`encode_watch_event`] wrote.
+pub fn decode_watch_event(event: &[u8]) -> Result<(&str, &[u8]), Error> {
+    Ok((utf8(required_bytes(event, 1)?)?, required_bytes(required_bytes(event, 2)?, 1)?))
+}
+
+fn required_bytes(message: &[u8], wanted: u32) -> Result<&[u8], Error> {
+    let mut reader = Reader::new(message)?;
+    while let Some((number, wire)) = reader.next()? {
+        if number == wanted {
+            return super::protobuf_read::message(wire);
+        }
+    }
+    Err(Error::Protobuf("a required field is missing"))
+}
+
 /// Gives a stored object the revision it was stored at, without decoding it: stored bytes carry none, since it is known
 /// only afterwards.
 pub fn set_resource_version(envelope: &[u8], revision: u64) -> Result<Vec<u8>, Error> {
@@ -196,7 +211,7 @@ fn put_revision(metadata: &[u8], text: &str, out: &mut Vec<u8>) -> Result<(), Er
 
 /// Copies a message field by field; `instead` sees each before it is copied and says whether to leave it out. It gets the
 /// content of length-delimited fields only.
-fn copy_fields(
+pub(super) fn copy_fields(
     message: &[u8],
     out: &mut Vec<u8>,
     mut instead: impl FnMut(u32, &[u8], &mut Vec<u8>) -> Result<bool, Error>,

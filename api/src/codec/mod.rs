@@ -13,6 +13,7 @@ mod census;
 mod envelope;
 mod error;
 mod json;
+mod mask;
 mod protobuf_partial;
 mod protobuf_read;
 mod protobuf_write;
@@ -26,15 +27,16 @@ pub use budget::Budget;
 pub use canonical::{canonicalize, decode_owned, decode_owned_within};
 pub use census::Census;
 pub use envelope::{
-    CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, append_write_nonce, decode_any, decode_envelope, encode_envelope,
-    encode_list, encode_watch_event, set_resource_version, wrap,
+    CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, append_write_nonce, decode_any, decode_envelope, decode_watch_event,
+    encode_envelope, encode_list, encode_watch_event, set_resource_version, wrap,
 };
 pub use error::{Error, StrictError};
 pub use json::{
     Decoded, decode_json, decode_json_within, decode_untyped, decode_untyped_within, decode_value, decode_value_within,
     peek_type, strict_decoding_message, validate_fields,
 };
-pub use protobuf_partial::{decode_outline, decode_without, is_same_at, protobuf_to_json};
+pub use mask::{FieldMask, replace_at};
+pub use protobuf_partial::{check_readable, decode_at, decode_outline, decode_without, is_same_at, protobuf_to_json};
 pub use protobuf_read::{decode_protobuf, decode_protobuf_within};
 pub use protobuf_write::encode_protobuf;
 pub use stored_json::decode_stored_json;

@@ -33,6 +33,53 @@ pub fn decode_without(envelope: &[u8], skipped: &[&str]) -> Result<Value, Error>
     Ok(Value::Object(map))
 }
 
+/// The value of an enveloped object at a path of field names; `Null` if it has none.
+pub fn decode_at(envelope: &[u8], path: &[&str]) -> Result<Value, Error> {
+    let (mut ty, _) = open(envelope)?;
+    let Some((name, parents)) = path.split_last() else { return super::decode_any(envelope) };
+    for parent in parents {
+        let Some(below) = ty.field(parent).and_then(Field::element_type) else { return Ok(Value::Null) };
+        ty = below;
+    }
+    let Some(field) = ty.field(name) else { return Ok(Value::Null) };
+
+    let mut map = Map::new();
+    for wire in occurrences(envelope, path).ok_or(Error::Protobuf("the path cannot be read"))? {
+        field_into(built_in_schema(), (ty, field), wire, &mut map, true, Limits::trusted(DEPTH_MAX))?;
+    }
+    Ok(map.remove(*name).unwrap_or_default())
+}
+
+/// Checks that an enveloped object can be decoded, at a fraction of the cost. It rejects packed lists, which Go never writes.
+pub fn check_readable(envelope: &[u8]) -> Result<(), Error> {
+    let (ty, raw) = open(envelope)?;
+    check_message(built_in_schema(), ty, raw, DEPTH_MAX)
+}
+
+fn check_message(schema: &Schema, ty: &Type, bytes: &[u8], depth: usize) -> Result<(), Error> {
+    let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
+    let is_json = |text: &[u8]| serde_json::from_slice::<&RawValue>(text).is_ok();
+
+    let mut reader = Reader::new(bytes)?;
+    while let Some((number, wire)) = reader.next()? {
+        let Some(field) = ty.numbered(number) else { continue };
+        match (field.element, wire) {
+            _ if field.container == Container::Map => {
+                entry(schema, field.element, message(wire)?, Limits::trusted(depth))?;
+            }
+            (Element::Scalar(Scalar::String | Scalar::Bytes), Wire::Bytes(_)) => {}
+            (Element::Type(id), Wire::Bytes(bytes)) if schema.get(id).special.is_none() => {
+                check_message(schema, schema.get(id), bytes, depth)?;
+            }
+            (Element::Type(id), Wire::Bytes(bytes)) if field_set(schema.get(id), bytes).is_some_and(is_json) => {}
+            _ => {
+                element(schema, field.element, wire, None, Limits::trusted(depth))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Whether two enveloped objects have the same bytes at a path of field names; `false` if either cannot be read.
 pub fn is_same_at(first: &[u8], second: &[u8], path: &[&str]) -> bool {
     occurrences(first, path).is_some_and(|found| Some(found) == occurrences(second, path))
@@ -54,7 +101,7 @@ fn occurrences<'a>(envelope: &'a [u8], path: &[&str]) -> Option<Vec<Wire<'a>>> {
     Some(found)
 }
 
-fn open(envelope: &[u8]) -> Result<(&'static Type, &[u8]), Error> {
+pub(super) fn open(envelope: &[u8]) -> Result<(&'static Type, &[u8]), Error> {
     let unknown = decode_envelope(envelope)?;
     if !unknown.content_type.is_empty() {
         return Err(Error::NotProtobuf);
@@ -278,6 +325,37 @@ mod tests {
         assert!(!is_same_at(&first, &second, &["metadata", "annotations"]));
         assert!(!is_same_at(&first, &first, &["unknown"]));
         assert!(!is_same_at(b"{}", b"{}", &["spec"]));
+    }
+
+    #[test]
+    fn one_field_is_decoded_by_its_path() {
+        let pod = json!({"metadata": {"labels": {"k": "v", "l": "w"}}, "spec": {"nodeName": "n"}});
+        let stored = encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap();
+
+        assert_eq!(decode_at(&stored, &["metadata"]).unwrap(), pod["metadata"]);
+        assert_eq!(decode_at(&stored, &["metadata", "labels"]).unwrap(), pod["metadata"]["labels"]);
+        assert_eq!(decode_at(&stored, &["spec", "nodeName"]).unwrap(), "n");
+        assert_eq!(decode_at(&stored, &["spec", "hostname"]).unwrap(), Value::Null);
+        assert_eq!(decode_at(&stored, &["data", "key"]).unwrap(), Value::Null);
+    }
+
+    #[test]
+    fn what_passes_the_check_can_be_decoded_after_any_damaged_byte() {
+        let pod = json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z", "managedFields": [{"fieldsV1": {"f:a": {}}}]},
+            "spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}]}});
+        let stored = encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap();
+        check_readable(&stored).unwrap();
+
+        for index in 0..stored.len() {
+            for bit in 0..8 {
+                let mut damaged = stored.clone();
+                damaged[index] ^= 1 << bit;
+                assert!(
+                    check_readable(&damaged).is_err() || crate::codec::decode_any(&damaged).is_ok(),
+                    "{index} {bit}"
+                );
+            }
+        }
     }
 
     #[test]
