@@ -108,7 +108,7 @@ impl Converter {
                 object["apiVersion"] = entry.api_version.as_deref().into();
                 object["kind"] = served.descriptor.gvk.kind.as_str().into();
                 webhook.default_stored(&mut object);
-                bytes += entry.json.len();
+                bytes += entry.json().len();
                 objects.push(object);
                 senders.push((entry.revision, sender));
             }

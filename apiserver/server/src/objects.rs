@@ -1,6 +1,6 @@
 //! Objects in the store and in the caches, by resource.
 
-use crate::admission::ParsedObjects;
+use crate::admission::{LastAnnouncement, ParsedObjects};
 use crate::cache::{Cache, Caches, Decode, Entry};
 use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
@@ -60,6 +60,8 @@ pub struct Objects {
     pub admission_reads: Arc<BatchedReads>,
     /// The objects that admission looks up again and again.
     pub admission_objects: ParsedObjects,
+    /// The admission revision that this server read last.
+    pub last_announcement: LastAnnouncement,
 }
 
 impl Objects {
@@ -77,6 +79,7 @@ impl Objects {
             converter: OnceLock::new(),
             own_writes: OwnWrites::default(),
             admission_objects: ParsedObjects::default(),
+            last_announcement: LastAnnouncement::default(),
         }
     }
 
@@ -128,7 +131,7 @@ impl Objects {
     }
 
     /// A stored value in the version served.
-    async fn decode(&self, served: &ServedResource, key: String, kv: &Kv) -> Result<Stored, Status> {
+    pub async fn decode(&self, served: &ServedResource, key: String, kv: &Kv) -> Result<Stored, Status> {
         let mut object = codec::decode_any(&kv.value)
             .map_err(|error| Status::internal_error(&format!("the stored object cannot be read: {error}")))?;
         meta::set_resource_version(&mut object, kv.mod_revision.unsigned_abs());
@@ -254,18 +257,15 @@ impl Objects {
     }
 
     /// An object as it probably is in the store: from a running watch cache, unless this server has written it since.
-    pub async fn guess(&self, served: &ServedResource, namespace: &str, name: &str) -> Option<Stored> {
-        let key = self.key(served, namespace, name);
+    pub fn guess(&self, served: &ServedResource, namespace: &str, name: &str) -> Option<Kv> {
         let cache = self.caches.running(&self.prefix_of(served))?;
-        if !served.has_protobuf || !cache.has_reached(self.own_writes.last(&key)) {
+        if !served.has_protobuf || !cache.has_reached(self.own_writes.last(&self.key(served, namespace, name))) {
             return None;
         }
 
         let entry = cache.get(&served.local_key(namespace, name))?;
         let value = entry.known_protobuf()?.clone();
-
-        let kv = Kv { key: Bytes::new(), value, mod_revision: entry.revision, create_revision: 0, is_stale: false };
-        self.decode(served, key, &kv).await.ok()
+        Some(Kv { key: Bytes::new(), value, mod_revision: entry.revision, create_revision: 0, is_stale: false })
     }
 
     /// Reads an object from the store as the cache would hold it.
@@ -383,8 +383,11 @@ impl Objects {
 }
 
 fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Result<Entry, String> {
-    let protobuf = codec::set_resource_version(stored, revision.unsigned_abs()).ok();
-    if let Some(entry) = protobuf.as_ref().and_then(|protobuf| served.transcoded_entry(protobuf, revision)) {
+    let protobuf = codec::set_resource_version(stored, revision.unsigned_abs()).ok().map(Bytes::from);
+    if served.is_transcodable()
+        && let Some(envelope) = &protobuf
+        && let Ok(entry) = Entry::of_protobuf(revision, envelope.clone())
+    {
         return Ok(entry.read_from(stored, protobuf));
     }
 

@@ -100,22 +100,8 @@ impl ServedResource {
         Entry::new(revision, labels, fields, Bytes::from(to_json(&object).into_boxed_slice()))
     }
 
-    /// The same as [`Self::entry`] from an envelope, several times faster; `None` where that is needed after all.
-    pub fn transcoded_entry(&self, protobuf: &[u8], revision: i64) -> Option<Entry> {
-        if !self.is_transcodable() {
-            return None;
-        }
-
-        let json = codec::protobuf_to_json(protobuf)?.into_boxed_slice();
-        let mut outline = codec::decode_outline(protobuf, &["labels", "podIPs"]).ok()?;
-        let fields = self.fields(&outline);
-        let labels =
-            meta::metadata_mut(&mut outline).get_mut("labels").and_then(Value::as_object_mut).map(std::mem::take);
-        Some(Entry::new(revision, labels.unwrap_or_default(), fields, json.into()))
-    }
-
     /// Whether the stored protobuf alone gives the JSON of the stored version.
-    fn is_transcodable(&self) -> bool {
+    pub fn is_transcodable(&self) -> bool {
         self.has_protobuf && !self.descriptor.is("apps", "StatefulSet")
     }
 
@@ -196,7 +182,7 @@ impl ServedResource {
     /// A cached object in the version served as JSON, without `apiVersion` and `kind`; encoded once.
     pub fn json(&self, entry: &Entry) -> Bytes {
         if !self.converts() {
-            return entry.json.clone();
+            return entry.json();
         }
 
         entry.form(self.number, |entry| {

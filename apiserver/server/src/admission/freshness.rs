@@ -3,20 +3,26 @@
 //! Admission reads watch caches, which lag the store. Every write to a resource that configures admission also puts one
 //! key, in the same transaction. A request reads that key's revision, linearizably, and waits until the caches that it
 //! uses have reached it. They nearly always have, so the cost is one point read, which concurrent requests share.
+//!
+//! A [`Speculation`] saves that read: it assumes the last revision that was read, and its transaction compares the key.
 
 use crate::cache::Cache;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
-use crate::store::Txn;
+use crate::store::{Compare, Txn};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 use xebec_api::Status;
 
 const KEY: &str = "/xebec.io/admission-revision";
 /// Time a request waits for a cache to fill or catch up.
 const CACHE_WAIT: Duration = Duration::from_secs(5);
+/// Time without an announcement after which writes assume that none comes. A wrong assumption wastes a Raft entry.
+const QUIET_MIN: Duration = Duration::from_secs(1);
 
 /// Whether a change of this resource is announced.
 fn is_announced(served: &ServedResource) -> bool {
@@ -39,15 +45,81 @@ pub fn announce_change(served: &ServedResource, txn: &mut Txn) {
     }
 }
 
+/// The key's revision at its last read, and since when this server has seen that one.
+#[derive(Default)]
+pub struct LastAnnouncement(Mutex<Option<(i64, Instant)>>);
+
+impl LastAnnouncement {
+    /// Takes a lower revision too: the store may have been restored.
+    fn record(&self, revision: Option<i64>) {
+        let mut last = self.0.lock();
+        if last.map(|(known, _)| known) != revision {
+            *last = revision.map(|revision| (revision, Instant::now()));
+        }
+    }
+
+    fn if_quiet(&self) -> Option<i64> {
+        let (revision, since) = (*self.0.lock())?;
+        (since.elapsed() >= QUIET_MIN).then_some(revision)
+    }
+}
+
+/// An attempt to write that counts only if it commits, and so must have no other effect. It ends when this is dropped.
+pub struct Speculation<'a> {
+    freshness: &'a Freshness,
+    /// Proves the assumed revision, if one is assumed.
+    pub check: Option<Compare>,
+}
+
+impl Drop for Speculation<'_> {
+    fn drop(&mut self) {
+        *self.freshness.speculative.lock() = None;
+    }
+}
+
 /// The revision of the last announced change before one request; read once, when first needed.
 #[derive(Default)]
-pub struct Freshness(OnceCell<i64>);
+pub struct Freshness {
+    read: OnceCell<i64>,
+    /// The revision during a [`Speculation`].
+    speculative: Mutex<Option<i64>>,
+}
 
 impl Freshness {
     /// Reads the revision.
     pub async fn revision(&self, objects: &Objects) -> Result<i64, Status> {
-        let read = async || Ok(objects.admission_reads.get(KEY).await?.map_or(1, |kv| kv.mod_revision));
-        self.0.get_or_try_init(read).await.copied()
+        if let Some(revision) = *self.speculative.lock() {
+            return Ok(revision);
+        }
+
+        let read = async || {
+            let revision = objects.admission_reads.get(KEY).await?.map(|kv| kv.mod_revision);
+            objects.last_announcement.record(revision);
+            Ok(revision.unwrap_or(1))
+        };
+        self.read.get_or_try_init(read).await.copied()
+    }
+
+    /// Begins a speculative write of an object of `served`.
+    pub async fn speculate(&self, objects: &Objects, served: &ServedResource) -> Result<Speculation<'_>, Status> {
+        let may_assume = !self.read.initialized() && !is_announced(served);
+        let assumed = if may_assume { objects.last_announcement.if_quiet() } else { None };
+        let revision = match assumed {
+            Some(revision) => revision,
+            None => self.revision(objects).await?,
+        };
+
+        *self.speculative.lock() = Some(revision);
+        let check = assumed.map(|mod_revision| Compare::Unchanged { key: KEY.to_owned(), mod_revision });
+        Ok(Speculation { freshness: self, check })
+    }
+
+    /// Fails a speculative attempt, which is then repeated in earnest. Webhooks and policies see only whole objects, and once.
+    pub(super) fn reject_speculation(&self) -> Result<(), Status> {
+        match *self.speculative.lock() {
+            Some(_) => Err(Status::internal_error("a webhook or a policy matches a speculative write")),
+            None => Ok(()),
+        }
     }
 
     /// The cache of a resource, once it is as fresh as admission needs it.

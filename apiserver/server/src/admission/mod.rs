@@ -16,7 +16,7 @@ mod webhooks;
 
 pub use config_file::read_pod_security;
 pub use configuration::WebhookConfigurations;
-pub use freshness::{Freshness, announce_change};
+pub use freshness::{Freshness, LastAnnouncement, Speculation, announce_change};
 pub use parsed::ParsedObjects;
 pub use policy::{Policies, served_kind};
 

@@ -6,7 +6,7 @@ use quick_cache::sync::Cache;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Objects that are kept, and the largest one, in bytes of JSON.
+/// Objects that are kept, and the largest one, in encoded bytes.
 const OBJECTS_MAX: usize = 256;
 const OBJECT_BYTES_MAX: usize = 16 * 1024;
 
@@ -28,7 +28,7 @@ impl ParsedObjects {
         }
 
         let object = Arc::new(served.typed(entry.value()));
-        if entry.json.len() <= OBJECT_BYTES_MAX {
+        if entry.size_bytes() <= OBJECT_BYTES_MAX {
             self.0.insert(address, (Arc::clone(entry), Arc::clone(&object)));
         }
         object

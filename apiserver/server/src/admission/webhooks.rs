@@ -144,6 +144,7 @@ async fn invoke<'a>(
     let Some(seen_as) = match_rules(&prepared.rules, &prepared.match_policy, attributes, &equivalents.targets) else {
         return Ok(None);
     };
+    request.freshness.reject_speculation()?;
 
     let webhook = &prepared.webhook;
     let selectors = prepared.selectors.as_ref().map_err(|why| webhook.failure(why))?;

@@ -125,7 +125,7 @@ fn grants_the_same(old: &Entry, new: &Entry) -> bool {
 fn read(served: &ServedResource, entry: &Entry) -> Value {
     if !served.descriptor.is("", "Pod") {
         served.typed(entry.value())
-    } else if entry.fields.contains_key(NODE_NAME) {
+    } else if entry.field(NODE_NAME).is_some() {
         entry.partial_value(|bytes| codec::decode_without(bytes, &POD_FIELDS_UNREAD))
     } else {
         entry.partial_value(|bytes| codec::decode_outline(bytes, &[]))

@@ -61,6 +61,14 @@ impl Cursor {
         is_current.then_some(state.revision)
     }
 
+    /// How many cursors get every event of the resource; 0 if this one is restricted.
+    pub fn fan_out(&self) -> usize {
+        match self.subscription {
+            Some(_) => 0,
+            None => self.cache.state.lock().pushed.receiver_count(),
+        }
+    }
+
     /// Asks the store for a fresh revision.
     pub fn request_progress(&self) {
         self.cache.request_progress();

@@ -1,5 +1,6 @@
 //! Filling a cache from the store and following its changes.
 
+use super::recent_json::RECENT_JSON;
 use super::{Cache, Event, Snapshot, projection};
 use crate::store::{Store, StoreError, StoreEvent, StoreWatch, WatchItem, prefix_end};
 use bytes::Bytes;
@@ -228,6 +229,7 @@ fn advance(cache: &Cache, revision: i64) {
     let revision = state.revision;
     drop(state);
     cache.expire_paged();
+    RECENT_JSON.lock().trim(Instant::now());
     cache.revision.send_if_modified(|known| {
         let grows = revision > *known;
         *known = revision.max(*known);

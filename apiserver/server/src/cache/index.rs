@@ -42,7 +42,7 @@ impl IndexKey {
     /// The keys that an object's content gives it.
     pub(super) fn of_content(entry: &Entry) -> impl Iterator<Item = Self> {
         let labels = entry.labels.iter().map(|(key, value)| Self::label(key, value.as_str().unwrap_or_default()));
-        labels.chain(entry.fields.get(NODE_NAME).map(|name| Self::node(name)))
+        labels.chain(entry.field(NODE_NAME).map(Self::node))
     }
 
     /// The keys that an object's place in the store gives it.
@@ -60,7 +60,7 @@ impl Index {
     pub(super) fn update(&mut self, key: &Arc<str>, old: Option<&Entry>, new: Option<&Entry>) {
         if let (Some(old), Some(new)) = (old, new)
             && old.labels == new.labels
-            && old.fields.get(NODE_NAME) == new.fields.get(NODE_NAME)
+            && old.field(NODE_NAME) == new.field(NODE_NAME)
         {
             return;
         }

@@ -9,6 +9,7 @@ mod entry;
 mod feed;
 mod index;
 mod projection;
+mod recent_json;
 mod window;
 
 pub use conversion::ConversionSender;
@@ -173,14 +174,14 @@ impl Cache {
 
     /// A cursor behind `since`, if the window still knows everything after it.
     pub fn cursor(self: &Arc<Self>, since: i64) -> Result<Cursor, CursorLost> {
-        let next = self.state.lock().position_after(since)?;
-        Ok(Cursor::new(Arc::clone(self), next, self.revision.subscribe()))
+        let state = self.state.lock();
+        Ok(Cursor::new(Arc::clone(self), state.position_after(since)?, state.pushed.subscribe()))
     }
 
     /// The objects now and a cursor that continues exactly there.
     pub fn snapshot_and_cursor(self: &Arc<Self>) -> (Snapshot, i64, Cursor) {
         let state = self.state.lock();
-        let cursor = Cursor::new(Arc::clone(self), state.end(), self.revision.subscribe());
+        let cursor = Cursor::new(Arc::clone(self), state.end(), state.pushed.subscribe());
         (state.snapshot.clone(), state.revision, cursor)
     }
 }

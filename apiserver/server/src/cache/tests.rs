@@ -44,7 +44,7 @@ async fn a_cache_shows_what_was_written_before_and_after_it_began() {
     assert!(last > revision);
     let batch = cursor.next().await.expect("events");
     assert_eq!((batch.revision, batch.events.len()), (last, 1));
-    assert_eq!(batch.events[0].previous.as_ref().map(|entry| &entry.json[..]), Some(&b"1"[..]));
+    assert_eq!(batch.events[0].previous.as_ref().map(|entry| entry.json()), Some("1".into()));
     assert!(cache.wait(last, limit).await);
     stop.cancel();
 }

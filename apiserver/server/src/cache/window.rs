@@ -34,6 +34,9 @@ pub(super) struct Window {
     pub(super) snapshot: Snapshot,
     pub(super) revision: i64,
     pub(super) index: Index,
+    /// Wakes the cursors without a subscription, and ends with a reset. A mere progress notification does not wake them: each
+    /// watcher's bookmark asks for one.
+    pub(super) pushed: watch::Sender<i64>,
     objects_bytes: usize,
     events: VecDeque<(Instant, Arc<Event>)>,
     events_bytes: usize,
@@ -74,6 +77,7 @@ impl Window {
         let size = |entry: &Option<Arc<Entry>>| entry.as_ref().map_or(0, |entry| entry.size_bytes());
         self.objects_bytes = (self.objects_bytes + size(&event.current)).saturating_sub(size(&event.previous));
         self.notify(&event);
+        self.pushed.send_replace(event.revision);
         self.events_bytes += event.size_bytes();
         self.events.push_back((Instant::now(), Arc::new(event)));
         self.trim();

@@ -18,8 +18,17 @@ use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 
 /// Longest wait for a seat: a quarter of the default request timeout, as upstream.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The priority levels of leader elections and of nodes' heartbeats, whose requests are not throttled.
-const URGENT_LEVELS: [&str; 2] = ["leader-election", "node-high"];
+
+/// Where a request's handler waits for a CPU.
+#[derive(Clone, Copy, Default)]
+enum Line {
+    /// Nowhere: a late renewal would cost a leadership.
+    LeaderElection,
+    /// Apart from the others, so that neither heartbeats nor other requests can take all of the CPU time.
+    Heartbeats,
+    #[default]
+    Others,
+}
 
 type Waiter = oneshot::Sender<Occupied>;
 type Shared = Arc<Mutex<Dispatcher<Waiter>>>;
@@ -29,6 +38,7 @@ pub struct Fairness {
     configuration: ArcSwap<Configuration>,
     dispatcher: Shared,
     throttle: Throttle,
+    heartbeat_throttle: Throttle,
     /// Replaces the dispatcher under `--enable-priority-and-fairness=false`.
     max_in_flight: Option<MaxInFlight>,
 }
@@ -41,7 +51,7 @@ struct Occupied(Option<Seat>, Shared);
 pub struct Permit {
     _slot: Option<OwnedSemaphorePermit>,
     _seat: Option<Occupied>,
-    is_urgent: bool,
+    line: Line,
     /// The uids of its FlowSchema and PriorityLevelConfiguration.
     uids: [Option<HeaderValue>; 2],
 }
@@ -58,7 +68,13 @@ impl Fairness {
 
         let configuration = ArcSwap::from_pointee(configuration);
         let dispatcher = Arc::new(Mutex::new(dispatcher));
-        Self { configuration, dispatcher, throttle: Throttle::default(), max_in_flight }
+        Self {
+            configuration,
+            dispatcher,
+            throttle: Throttle::default(),
+            heartbeat_throttle: Throttle::default(),
+            max_in_flight,
+        }
     }
 
     /// Puts another configuration into effect.
@@ -96,7 +112,11 @@ impl Fairness {
 
         let configuration = self.configuration.load_full();
         let class = configuration.classify(&Attributes::of_request(user, &exchange.info));
-        let is_urgent = URGENT_LEVELS.contains(&meta::name(class.level));
+        let line = match meta::name(class.level) {
+            "leader-election" => Line::LeaderElection,
+            "node-high" => Line::Heartbeats,
+            _ => Line::Others,
+        };
         let rejected = || Status::too_many_requests("Too many requests, please try again later.", 1);
 
         if let Some(limits) = &self.max_in_flight {
@@ -104,7 +124,7 @@ impl Fairness {
             if slot.is_none() && !user.in_group(SYSTEM_MASTERS) {
                 return Err(rejected());
             }
-            return Ok(Permit { _slot: slot, is_urgent, ..Permit::default() });
+            return Ok(Permit { _slot: slot, line, ..Permit::default() });
         }
 
         let uid = |object| HeaderValue::from_str(meta::uid(object)).ok().filter(|uid| !uid.is_empty());
@@ -127,12 +147,16 @@ impl Fairness {
             _ => return Err(rejected()),
         };
 
-        Ok(Permit { _slot: None, _seat: seat, is_urgent, uids: [uid(class.schema), uid(class.level)] })
+        Ok(Permit { _slot: None, _seat: seat, line, uids: [uid(class.schema), uid(class.level)] })
     }
 
-    /// Runs a request's handler. When the CPUs are busy, urgent requests and the server's own tasks go first.
+    /// Runs a request's handler. When the CPUs are busy, elections and the server's own tasks go first.
     pub async fn execute<F: Future>(&self, permit: &Permit, handler: Pin<&mut F>) -> F::Output {
-        if permit.is_urgent { handler.await } else { self.throttle.run(handler).await }
+        match permit.line {
+            Line::LeaderElection => handler.await,
+            Line::Heartbeats => self.heartbeat_throttle.run(handler).await,
+            Line::Others => self.throttle.run(handler).await,
+        }
     }
 }
 

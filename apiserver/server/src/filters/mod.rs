@@ -3,6 +3,7 @@
 
 mod deadline;
 mod fairness;
+mod heartbeats;
 mod max_in_flight;
 
 pub use fairness::Fairness;
@@ -100,6 +101,8 @@ async fn authenticated(
         // An election is authorized as an update of the Lease that mirrors it.
         return Box::pin(nonresource::leadership(app, &user, request.method(), election, query)).await;
     }
+
+    waiting(recorder, heartbeats::wait_for_tick(info, &user)).await;
 
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;

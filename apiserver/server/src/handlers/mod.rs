@@ -284,7 +284,7 @@ impl ResourceRequest {
                 && labels.matches(Some(&entry.labels))
                 && match &served {
                     Some(served) => core_fields::matches(&fields, &served.typed(entry.value())),
-                    None => fields.matches(|field| entry.fields.get(field).map(String::as_str)),
+                    None => fields.matches(|field| entry.field(field)),
                 }
         }))
     }

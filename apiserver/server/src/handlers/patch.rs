@@ -119,6 +119,11 @@ impl Patch<'_> {
 }
 
 impl ObjectUpdater for Patch<'_> {
+    /// A JSON patch may test or copy any field, and an apply reads every manager's fields.
+    fn accepts_partial_object(&self) -> bool {
+        matches!(self.body.kind, PatchType::Merge | PatchType::Strategic)
+    }
+
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         self.patched(stored)
     }

@@ -49,6 +49,10 @@ struct Bind<'a> {
 }
 
 impl ObjectUpdater for Bind<'_> {
+    fn accepts_partial_object(&self) -> bool {
+        true
+    }
+
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         subresource::bind(stored, &self.binding, &self.request.ctx)
     }

@@ -4,14 +4,9 @@ use super::ResourceRequest;
 use crate::cache::{Cache, Decode, Entry};
 use crate::registry::ServedResource;
 use std::sync::Arc;
-use std::time::Duration;
 use xebec_api::typed::node_network::{self, HEADER, NAME};
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::request::Verb;
-
-/// Least time between two batches of one watch. Every node watches, so while many join, one write to each socket for each
-/// event would cost the square of their number.
-pub const BATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 pub fn is_requested(request: &ResourceRequest) -> bool {
     request.headers.contains_key(HEADER)

@@ -91,6 +91,10 @@ struct Replace<'a> {
 }
 
 impl ObjectUpdater for Replace<'_> {
+    fn accepts_partial_object(&self) -> bool {
+        true
+    }
+
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         let mut new = of_subresource(self.request, stored, self.object.clone())?;
         track(self.request, &mut new, Some(stored));

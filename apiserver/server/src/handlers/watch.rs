@@ -66,7 +66,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
-        batch_interval: projection::is_requested(request).then_some(projection::BATCH_INTERVAL),
+        is_node: request.ctx.user.node_name().is_some(),
         lifetime: lifetime(request, &options),
         scope: Box::new(scope(request)),
         filter,

@@ -105,7 +105,7 @@ async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>
     let (snapshot, _) = cache.snapshot();
     let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
     let is_selected = |entry: &&Arc<Entry>| {
-        let field = |name: &str| entry.fields.get(name).map(String::as_str);
+        let field = |name: &str| entry.field(name);
         (info.name.is_empty() || field("metadata.name") == Some(&info.name))
             && labels.matches(Some(&entry.labels))
             && selector.matches(field)
@@ -116,7 +116,7 @@ async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>
 /// The metrics of those that have any. A pod's come only from its own node, so that no kubelet speaks for another.
 async fn measure(app: &App, subjects: &[Arc<Entry>], are_pods: bool) -> Vec<Metrics> {
     let field = if are_pods { "spec.nodeName" } else { "metadata.name" };
-    let node_of = |entry: &Arc<Entry>| entry.fields.get(field).filter(|node| !node.is_empty()).cloned();
+    let node_of = |entry: &Arc<Entry>| entry.field(field).map(str::to_owned);
     let nodes = subjects.iter().filter_map(node_of).collect();
     let summaries = app.summaries.of(&app.egress, nodes).await;
 

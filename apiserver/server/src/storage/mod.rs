@@ -4,6 +4,7 @@ pub mod commit;
 mod create;
 mod delete;
 mod own_writes;
+mod partial;
 mod quota;
 mod update;
 mod written;
@@ -23,7 +24,8 @@ use xebec_apiserver_core::request::Verb;
 /// to its commit without a wait, in the CPU's cache. An update that must read its object does both in one round trip.
 pub async fn prefetch(request: &ResourceRequest) -> Result<(), Status> {
     let objects = &request.app.objects;
-    if request.info.verb == Verb::Create || objects.caches.running(&objects.prefix_of(&request.served)).is_some() {
+    let guesses = || objects.caches.running(&objects.prefix_of(&request.served)).is_some();
+    if request.info.verb == Verb::Create || (guesses() && !partial::applies_to(request)) {
         request.freshness.revision(objects).await?;
     }
     Ok(())

@@ -1,13 +1,14 @@
 //! Update: compute the new object from the stored one, admit and validate it, commit by compare-and-set.
 
 use super::commit::{Commit, commit};
+use super::partial::{self, Undecoded};
 use super::quota::Charges;
 use super::{Written, WrittenObject, create_object};
-use crate::admission::{Admission, announce_change};
+use crate::admission::{Admission, Speculation, announce_change};
 use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
 use crate::services::Allocations;
-use crate::store::{Compare, Txn};
+use crate::store::{Compare, Kv, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
@@ -26,6 +27,11 @@ pub trait ObjectUpdater: Send {
     /// The new object. It may carry a resourceVersion, which then has to be the stored one.
     fn apply(&mut self, stored: &Value) -> Result<Value, Status>;
 
+    /// Whether [`Self::apply`] gives the same result without the fields that its request cannot change.
+    fn accepts_partial_object(&self) -> bool {
+        false
+    }
+
     /// The object to create where there is none; `None`: that is a 404.
     fn absent(&mut self) -> Result<Option<Value>, Status> {
         Ok(None)
@@ -40,17 +46,32 @@ pub async fn update_object(
     change: &mut dyn ObjectUpdater,
 ) -> Result<Written, Status> {
     let descriptor = &request.served.descriptor;
+    let objects = &request.app.objects;
+    let key = objects.key(&request.served, &request.info.namespace, name);
+    let mut guess = objects.guess(&request.served, &request.info.namespace, name);
+
+    if let Some(kv) = &guess {
+        match attempt_partial(request, &key, kv, options, change).await? {
+            Some(Attempt::Committed(object)) => return Ok(Written { object, created: false }),
+            Some(Attempt::Conflict) => guess = None,
+            Some(Attempt::NotStored(_)) | None => {}
+        }
+    }
+
     // A commit proves the watch cache right, and saves a read. Any other result counts only once the store agrees.
     let mut guessed = None;
-    if let Some(guess) = request.app.objects.guess(&request.served, &request.info.namespace, name).await {
+    if let Some(kv) = guess
+        && let Ok(guess) = objects.decode(&request.served, key, &kv).await
+    {
         let revision = guess.revision;
-        match attempt(request, guess, options, change).await {
+        match attempt(request, guess, None, options, change).await {
             Ok(Attempt::Committed(object)) => return Ok(Written { object, created: false }),
             Err(status) if status.code == 504 => return Err(status),
             Ok(Attempt::Conflict) => {}
             result => guessed = Some((revision, result)),
         }
     }
+
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
         let Some(stored) = super::read_for_write(request, name).await? else {
             return match change.absent()? {
@@ -61,9 +82,10 @@ pub async fn update_object(
                 None => Err(Status::not_found(&descriptor.resource, name)),
             };
         };
+
         let result = match guessed.take().filter(|(revision, _)| *revision == stored.revision && !stored.is_stale) {
             Some((_, result)) => result,
-            None => attempt(request, stored, options, change).await,
+            None => attempt(request, stored, None, options, change).await,
         };
         if let Attempt::Committed(object) | Attempt::NotStored(object) = result? {
             return Ok(Written { object, created: false });
@@ -81,20 +103,55 @@ enum Attempt {
     Conflict,
 }
 
+/// What a partial attempt adds to its transaction.
+struct Partial<'a> {
+    undecoded: Undecoded,
+    speculation: Speculation<'a>,
+}
+
+/// Tries the update on a part of the cached object. Unless that commits, the whole object decides.
+async fn attempt_partial(
+    request: &ResourceRequest,
+    key: &str,
+    guess: &Kv,
+    options: &WriteOptions,
+    change: &mut dyn ObjectUpdater,
+) -> Result<Option<Attempt>, Status> {
+    if options.dry_run || !partial::applies_to(request) || !change.accepts_partial_object() {
+        return Ok(None);
+    }
+
+    let objects = &request.app.objects;
+    let speculation = request.freshness.speculate(objects, &request.served).await?;
+    let Some((value, undecoded)) = Undecoded::split(&guess.value, &request.info.subresource) else { return Ok(None) };
+    let stored = objects.decode(&request.served, key.to_owned(), &Kv { value, ..guess.clone() }).await?;
+
+    match attempt(request, stored, Some(Partial { undecoded, speculation }), options, change).await {
+        // It may have been committed.
+        Err(status) if status.code == 504 => Err(status),
+        // Another guess would only wait for the store once more.
+        Err(status) if status.code == 503 => Ok(Some(Attempt::Conflict)),
+        result => Ok(result.ok()),
+    }
+}
+
 async fn attempt(
     request: &ResourceRequest,
     stored: Stored,
+    partial: Option<Partial<'_>>,
     options: &WriteOptions,
     change: &mut dyn ObjectUpdater,
 ) -> Result<Attempt, Status> {
     let mut new = change.apply(&stored.object)?;
     check_update_preconditions(&request.served.descriptor, &new, &stored.object)?;
+
     let descriptor = &request.served.descriptor;
     let old = &stored.object;
     let old_scale = scale_of(request, old);
     let admission =
         Admission::new(request, Operation::Update, Options::Write(options), old_scale.as_ref().or(Some(old)));
     admit(request, &admission, &mut new, old).await?;
+
     let removes = deletion::completes_deletion(descriptor, &new);
     let attributes = admission.attributes(meta::name(old));
     let charges = if removes { Charges::default() } else { Charges::of(request, &attributes, &new).await? };
@@ -103,9 +160,12 @@ async fn attempt(
     } else {
         Allocations::for_update(request, &mut new, old).await?
     };
+
     meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(meta::resource_version(old)));
-    let (objects, served) = (&request.app.objects, &request.served);
-    let encoded = objects.encode(served, &new).await?;
+    let objects = &request.app.objects;
+    let served = &request.served;
+    let mut encoded = objects.encode(served, &new).await?;
+
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
     // Key rotation and storage migration rely on an update without changes rewriting a stale object.
     let may_be_equal = served.converts() || stored.size_bytes.abs_diff(encoded.len()) <= ADDED_BYTES_MAX;
@@ -115,6 +175,14 @@ async fn attempt(
     if is_unchanged || options.dry_run {
         return Ok(Attempt::NotStored(WrittenObject::Decoded(new)));
     }
+
+    if let Some(partial) = &partial {
+        let Some(whole) = partial.undecoded.join(&encoded) else {
+            return Ok(Attempt::NotStored(WrittenObject::Decoded(new)));
+        };
+        encoded = whole;
+    }
+
     let key = stored.key.clone();
     let mut txn =
         Txn { checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.revision }], ..Txn::default() };
@@ -130,9 +198,13 @@ async fn attempt(
     allocations.join(&mut txn)?;
     charges.join(&mut txn);
     announce_change(&request.served, &mut txn);
-    let (name, new) = (meta::name(old).to_owned(), WrittenObject::new(served, new, &encoded));
+    txn.checks.extend(partial.and_then(|partial| partial.speculation.check.clone()));
+
+    let name = meta::name(old).to_owned();
+    let new = WrittenObject::new(served, new, &encoded);
     // Freed while it is still in the CPU's cache.
     drop(stored);
+
     match commit(&request.app, txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => Ok(Attempt::Committed(new.committed_at(revision)?)),
         Commit::Refused(index) => {
@@ -155,6 +227,7 @@ async fn admit(
         descriptor.default(new);
     }
     request.check_limits(new, Some(old))?;
+
     match scale_of(request, new) {
         Some(mut scale) => {
             admission.mutate(&mut scale).await?;
@@ -162,6 +235,7 @@ async fn admit(
         }
         None => admission.mutate(new).await?,
     }
+
     if name == "status" && descriptor.is("", "PersistentVolume") {
         stamp_volume_phase(new, old, &request.ctx);
     }
@@ -169,6 +243,7 @@ async fn admit(
     if name.is_empty() {
         request.recorder.warn_all((descriptor.strategy.warnings)(new, Some(old)));
     }
+
     admission.validate(scale_of(request, new).as_ref().unwrap_or(new)).await
 }
 

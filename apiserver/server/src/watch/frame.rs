@@ -107,7 +107,7 @@ mod tests {
     fn encode(framing: Framing, kind: EventType, json: Vec<u8>) -> Vec<u8> {
         let encoder = FrameEncoder {
             framing,
-            render: Arc::new(|entry| [entry.json.slice(..1), entry.json.slice(1..)]),
+            render: Arc::new(|entry| [entry.json().slice(..1), entry.json().slice(1..)]),
             render_status: Arc::new(|status| Bytes::from(status.to_value().to_string())),
         };
         encoder.event(kind, &Entry::new(3, serde_json::Map::new(), BTreeMap::new(), json.into())).concat()

@@ -21,6 +21,10 @@ const LIFETIME_MAX: Duration = Duration::from_hours(365 * 24);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(55);
 /// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
+/// Writing an event to a connection costs far more than its bytes. So a node's watch of a whole resource pauses after each
+/// batch, for this long for each such watch, up to kube-proxy's default `minSyncPeriod`.
+const PAUSE_PER_WATCHER: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The label and field selectors of a watch.
 pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
@@ -35,8 +39,8 @@ pub struct WatchPlan {
     pub initial_end: Option<i64>,
     /// Whether bookmarks are sent.
     pub bookmarks: bool,
-    /// Least time between two batches of events.
-    pub batch_interval: Option<Duration>,
+    /// Whether the watcher is a node, whose events are batched if many others get them too.
+    pub is_node: bool,
     /// When the server ends the watch.
     pub lifetime: Duration,
     /// The keys that the request's namespace and name select.
@@ -63,6 +67,8 @@ struct Watcher {
     /// When the last bookmark is due; `None` once it is sent.
     last_bookmark: Option<Instant>,
     bookmarked: i64,
+    /// Time in which the next batch of events gathers.
+    pause: Duration,
     ended: bool,
 }
 
@@ -99,7 +105,7 @@ pub fn body(mut plan: WatchPlan) -> Body {
         _ => None,
     };
 
-    let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, ended: false };
+    let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, pause: Duration::ZERO, ended: false };
     let changes = stream::unfold(Box::new(watcher), |mut watcher| async move {
         let frames = watcher.next_frames().await?;
         let chunks: Vec<_> = coalesce(frames.into_iter().flatten()).map(Ok).collect();
@@ -111,8 +117,8 @@ pub fn body(mut plan: WatchPlan) -> Body {
 impl Watcher {
     /// At least one frame; `None` at the end.
     async fn next_frames(&mut self) -> Option<Vec<Frame>> {
-        if let Some(interval) = self.plan.batch_interval {
-            tokio::time::sleep(interval).await;
+        if !self.pause.is_zero() {
+            tokio::time::sleep(self.pause).await;
         }
 
         while !self.ended {
@@ -136,6 +142,8 @@ impl Watcher {
             self.ended = frames.is_err();
             let frames = frames.unwrap_or_else(|status| vec![self.plan.encoder.error(&status)]);
             if !frames.is_empty() {
+                let may_pause = self.plan.is_node && self.plan.cursor.seen().is_some();
+                self.pause = if may_pause { batch_pause(self.plan.cursor.fan_out()) } else { Duration::ZERO };
                 return Some(frames);
             }
         }
@@ -176,6 +184,10 @@ impl Watcher {
         self.plan.cursor.request_progress();
         revision.map(|revision| self.plan.encoder.bookmark(revision, false)).into_iter().collect()
     }
+}
+
+fn batch_pause(watchers: usize) -> Duration {
+    PAUSE_PER_WATCHER.saturating_mul(u32::try_from(watchers).unwrap_or(u32::MAX)).min(PAUSE_MAX)
 }
 
 /// Completes at that time, or never.

@@ -51,7 +51,7 @@ pub async fn configure(api: &Api, phase: &str, webhooks: &[Value]) {
     api.create(&collection, &json!({"metadata": {"name": "c"}, "webhooks": webhooks})).await;
 }
 
-async fn setup() -> (World, Api, Mock) {
+pub async fn setup() -> (World, Api, Mock) {
     let world = World::new();
     let api = admin(&world).await;
     let mock = Mock::start(&world, "system:node:n1", respond).await;

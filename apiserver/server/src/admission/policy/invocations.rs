@@ -44,6 +44,7 @@ pub async fn matching<'a>(
         };
 
         if !outcome.as_ref().is_ok_and(|(_, bound)| bound.is_empty()) {
+            request.freshness.reject_speculation()?;
             matched.push(Matched {
                 policy,
                 outcome: outcome.map_err(|error| format!("failed to configure policy: {error}")),
