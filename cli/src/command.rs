@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use xebec_client::SharedCaches;
 use xebec_installer::{
     commands,
     machine::config::{Config, LogFormat},
@@ -150,9 +151,13 @@ async fn perform(task: Task) -> Result<()> {
         Task::MasterChild(flags) => master::child::run(flags, stop).await,
         Task::Store(flags) => Ok(xebec_store::command(*flags, stop).await?),
         Task::Apiserver(flags) => Ok(flags.own.run(stop).await?),
-        Task::Scheduler(flags) => Ok(xebec_scheduler::run_limited(flags.own.flags, flags.own.rate_limit, stop).await?),
+        Task::Scheduler(flags) => {
+            Ok(xebec_scheduler::run_limited(flags.own.flags, flags.own.rate_limit, SharedCaches::default(), stop)
+                .await?)
+        }
         Task::Controllers(flags) => {
-            Ok(xebec_controllers::run_limited(flags.own.flags, flags.own.rate_limit, stop).await?)
+            Ok(xebec_controllers::run_limited(flags.own.flags, flags.own.rate_limit, SharedCaches::default(), stop)
+                .await?)
         }
         Task::CloudController(flags) => xebec_controllers::cloud_manager::run(flags.own, stop).await,
         Task::Node(flags) => Ok(xebec_node::run(flags.own, stop).await?),

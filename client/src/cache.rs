@@ -4,8 +4,12 @@
 //! deduplicating [`Queue`]. So a slow consumer neither loses a change nor blocks the watch, and the backlog is bounded by the
 //! number of keys.
 
+mod builder;
+
+pub use builder::CacheBuilder;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::{Api, Resource, runtime::watcher};
+use kube::{Api, Resource};
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -16,8 +20,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::key::ObjectKey;
+use crate::packed::{Packed, Packer};
 use crate::queue::Queue;
-use crate::reflect;
 
 /// Objects per page of a list, as client-go's pager asks for.
 pub const LIST_PAGE_OBJECTS: u32 = 500;
@@ -37,64 +41,7 @@ pub struct Change<K> {
 }
 
 type IndexFn<K> = Box<dyn Fn(&K) -> Vec<String> + Send + Sync>;
-type Strip<K> = Box<dyn Fn(&mut K) + Send + Sync>;
 type Feed<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
-
-/// Prepares a [`Cache`]: which objects, which indexes.
-pub struct CacheBuilder<K> {
-    api: Api<K>,
-    config: watcher::Config,
-    indexes: HashMap<&'static str, IndexFn<K>>,
-    transform: Option<Strip<K>>,
-    keeps_json: bool,
-}
-
-impl<K: Cached> CacheBuilder<K> {
-    /// Restricts the cache to objects matching a field selector.
-    #[must_use]
-    pub fn fields(mut self, selector: &str) -> Self {
-        self.config = self.config.fields(selector);
-        self
-    }
-
-    /// Restricts the cache to objects matching a label selector.
-    #[must_use]
-    pub fn labels(mut self, selector: &str) -> Self {
-        self.config = self.config.labels(selector);
-        self
-    }
-
-    /// Adds an index: [`Cache::indexed`] then finds objects by the values `values` derives from them.
-    #[must_use]
-    pub fn index(mut self, name: &'static str, values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static) -> Self {
-        self.indexes.insert(name, Box::new(values));
-        self
-    }
-
-    /// Strips unused fields before an object enters the cache; `managedFields` is always stripped.
-    #[must_use]
-    pub fn transform(mut self, strip: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
-        self.transform = Some(Box::new(strip));
-        self
-    }
-
-    /// Keeps each object's JSON for [`Cache::json`].
-    #[must_use]
-    pub fn keep_json(mut self) -> Self {
-        self.keeps_json = true;
-        self
-    }
-
-    /// Starts the watch. It ends with `stop`.
-    pub fn start(self, stop: CancellationToken) -> Cache<K> {
-        let cache = Cache::empty(self.indexes);
-        cache.0.store.write().json = self.keeps_json.then(HashMap::new);
-
-        let strip = self.transform.unwrap_or_else(|| Box::new(|_| {}));
-        reflect::start(self.api, self.config, strip, cache.clone(), stop);
-        cache
-    }
-}
 
 /// A local copy of all objects of a kind. Clones share it.
 pub struct Cache<K>(Arc<Inner<K>>);
@@ -109,21 +56,52 @@ struct Inner<K> {
     store: RwLock<Store<K>>,
     /// Held while a change is applied and delivered, so that every handler sees every change once and in order.
     feeds: Mutex<Vec<Feed<K>>>,
-    indexes: HashMap<&'static str, IndexFn<K>>,
+    list_handlers: Mutex<Vec<Box<dyn Fn() + Send + Sync>>>,
+    packer: Option<Arc<Packer<K>>>,
     synced: watch::Sender<bool>,
 }
 
 struct Store<K> {
-    objects: BTreeMap<ObjectKey, Arc<K>>,
-    indexed: HashMap<&'static str, HashMap<String, BTreeSet<ObjectKey>>>,
+    /// The indexes share these keys.
+    objects: BTreeMap<Arc<ObjectKey>, Slot<K>>,
+    indexes: HashMap<&'static str, Index<K>>,
     json: Option<HashMap<ObjectKey, Arc<str>>>,
+}
+
+/// How an object is kept.
+#[derive(Clone)]
+enum Slot<K> {
+    Decoded(Arc<K>),
+    Packed(Arc<Packed<K>>),
+}
+
+impl<K: Cached> Slot<K> {
+    fn get(&self) -> Arc<K> {
+        match self {
+            Self::Decoded(object) => Arc::clone(object),
+            Self::Packed(packed) => packed.get(),
+        }
+    }
+}
+
+struct Index<K> {
+    values_of: IndexFn<K>,
+    keys: HashMap<String, BTreeSet<Arc<ObjectKey>>>,
+}
+
+impl<K> Index<K> {
+    fn update(&mut self, key: &Arc<ObjectKey>, old: Option<&K>, new: Option<&K>) {
+        let values = |object: &K| isolated(key, &|| (self.values_of)(object));
+        let old = old.map(values);
+        let new = new.map(values);
+        reindex(&mut self.keys, key, old, new);
+    }
 }
 
 impl<K: Cached> Cache<K> {
     /// A cache of all objects `api` can see, with bounded pages and bookmarks.
     pub fn builder(api: Api<K>) -> CacheBuilder<K> {
-        let config = watcher::Config::default().page_size(LIST_PAGE_OBJECTS);
-        CacheBuilder { api, config, indexes: HashMap::new(), transform: None, keeps_json: false }
+        CacheBuilder::new(api)
     }
 
     /// A cache without further settings, of all objects of the kind.
@@ -133,24 +111,36 @@ impl<K: Cached> Cache<K> {
 
     /// A cache without a watch, filled by hand: for tests of what is built on caches.
     pub fn fixed(objects: impl IntoIterator<Item = K>) -> Self {
-        let cache = Self::empty(HashMap::new());
+        let cache = Self::empty(None);
         cache.replace(objects.into_iter().collect());
         cache
     }
 
-    fn empty(indexes: HashMap<&'static str, IndexFn<K>>) -> Self {
-        let indexed = indexes.keys().map(|name| (*name, HashMap::new())).collect();
+    fn empty(packer: Option<Arc<Packer<K>>>) -> Self {
         Self(Arc::new(Inner {
-            store: RwLock::new(Store { objects: BTreeMap::new(), indexed, json: None }),
+            store: RwLock::new(Store { objects: BTreeMap::new(), indexes: HashMap::new(), json: None }),
             feeds: Mutex::default(),
-            indexes,
+            list_handlers: Mutex::default(),
+            packer,
             synced: watch::Sender::new(false),
         }))
     }
 
+    /// [`CacheBuilder::index`] for a cache that runs already.
+    pub fn add_index(&self, name: &'static str, values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static) {
+        let mut index = Index { values_of: Box::new(values), keys: HashMap::new() };
+
+        let mut store = self.0.store.write();
+        for (key, slot) in &store.objects {
+            index.update(key, None, Some(&slot.get()));
+        }
+        store.indexes.insert(name, index);
+    }
+
     /// The object of this key.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
-        self.0.store.read().objects.get(key).cloned()
+        let slot = self.0.store.read().objects.get(key).cloned();
+        slot.map(|slot| slot.get())
     }
 
     /// The object as the API server sent it, with the fields that `K` lacks. It needs [`CacheBuilder::keep_json`], and may be
@@ -159,35 +149,66 @@ impl<K: Cached> Cache<K> {
         self.0.store.read().json.as_ref()?.get(key).cloned()
     }
 
-    pub(crate) fn record_json(&self, object: &K, text: &str) {
+    /// Records the JSON that an object came as, and returns the form in which the object is kept.
+    fn receive(&self, key: &ObjectKey, object: &Arc<K>, text: &str) -> Slot<K> {
         if let Some(json) = &mut self.0.store.write().json {
-            json.insert(ObjectKey::of(object), text.into());
+            json.insert(key.clone(), text.into());
         }
+
+        match &self.0.packer {
+            Some(packer) => Slot::Packed(packer.pack(object, text)),
+            None => Slot::Decoded(Arc::clone(object)),
+        }
+    }
+
+    fn keep_decoded(&self, slot: &Slot<K>, object: &Arc<K>) {
+        if let (Slot::Packed(packed), Some(packer)) = (slot, &self.0.packer) {
+            packer.keep_decoded(packed, object);
+        }
+    }
+
+    /// The objects that `select` picks. They stay decoded for a while: a controller reads the same ones at each change of one.
+    fn read(&self, select: impl FnOnce(&Store<K>) -> Vec<Slot<K>>) -> Vec<Arc<K>> {
+        let slots = select(&self.0.store.read());
+        let decode = |slot: Slot<K>| {
+            let object = slot.get();
+            self.keep_decoded(&slot, &object);
+            object
+        };
+        slots.into_iter().map(decode).collect()
     }
 
     /// All objects, ordered by key.
     pub fn list(&self) -> Vec<Arc<K>> {
-        self.0.store.read().objects.values().cloned().collect()
+        self.read(|store| store.objects.values().cloned().collect())
     }
 
     /// All keys, ordered.
     pub fn keys(&self) -> Vec<ObjectKey> {
-        self.0.store.read().objects.keys().cloned().collect()
+        self.0.store.read().objects.keys().map(|key| ObjectKey::clone(key)).collect()
     }
 
     /// All objects of a namespace, ordered by name; costs only those.
     pub fn namespace(&self, namespace: &str) -> Vec<Arc<K>> {
-        let first = ObjectKey::new(namespace, "");
-        let store = self.0.store.read();
-        let range = store.objects.range(first..).take_while(|(key, _)| key.namespace == namespace);
-        range.map(|(_, object)| object.clone()).collect()
+        self.read(|store| {
+            let from_first = store.objects.range(ObjectKey::new(namespace, "")..);
+            from_first.take_while(|(key, _)| key.namespace == namespace).map(|(_, slot)| slot.clone()).collect()
+        })
     }
 
     /// The objects an index holds under `value`, ordered by key. Empty for an index that was not declared.
     pub fn indexed(&self, index: &'static str, value: &str) -> Vec<Arc<K>> {
+        self.read(|store| {
+            let keys = store.indexes.get(index).and_then(|index| index.keys.get(value));
+            keys.into_iter().flatten().filter_map(|key| store.objects.get(key).cloned()).collect()
+        })
+    }
+
+    /// The keys of [`Self::indexed`].
+    pub fn indexed_keys(&self, index: &'static str, value: &str) -> Vec<ObjectKey> {
         let store = self.0.store.read();
-        let keys = store.indexed.get(index).and_then(|values| values.get(value));
-        keys.into_iter().flatten().filter_map(|key| store.objects.get(key).cloned()).collect()
+        let keys = store.indexes.get(index).and_then(|index| index.keys.get(value));
+        keys.into_iter().flatten().map(|key| ObjectKey::clone(key)).collect()
     }
 
     /// How many objects there are.
@@ -218,15 +239,20 @@ impl<K: Cached> Cache<K> {
     /// It must be quick and must not register feeds on the same cache; reading any cache is fine.
     pub fn on_change(&self, feed: impl Fn(&Change<K>) + Send + Sync + 'static) {
         let mut feeds = self.0.feeds.lock();
-        let present: Vec<_> = {
-            let store = self.0.store.read();
-            store.objects.iter().map(|(key, object)| (key.clone(), object.clone())).collect()
-        };
-        for (key, object) in present {
-            let change = Change { key, old: None, new: Some(object) };
+        for key in self.keys() {
+            let change = Change { old: None, new: self.get(&key), key };
             isolated(&change.key, &|| feed(&change));
         }
         feeds.push(Box::new(feed));
+    }
+
+    /// Calls `handler` after every complete list, and now if there has been one. What came and went between two lists was no change.
+    pub fn on_list(&self, handler: impl Fn() + Send + Sync + 'static) {
+        let _no_list_ends = self.0.feeds.lock();
+        if self.is_synced() {
+            handler();
+        }
+        self.0.list_handlers.lock().push(Box::new(handler));
     }
 
     /// Adds to `queue` the key of every object that there is or that changes.
@@ -243,14 +269,16 @@ impl<K: Cached> Cache<K> {
         let queue = queue.clone();
         self.on_change(move |change| {
             for object in [&change.old, &change.new].into_iter().flatten() {
-                keys(object).into_iter().for_each(|key| queue.add(key));
+                for key in keys(object) {
+                    queue.add(key);
+                }
             }
         });
     }
 
     /// Puts an object in (tests, and the watch).
     pub fn apply(&self, object: K) {
-        self.change(ObjectKey::of(&object), Some(Arc::new(object)), &self.0.feeds.lock());
+        self.change(ObjectKey::of(&object), Some(Slot::Decoded(Arc::new(object))), &self.0.feeds.lock());
     }
 
     /// Takes an object out (tests, and the watch).
@@ -258,39 +286,52 @@ impl<K: Cached> Cache<K> {
         self.change(key.clone(), None, &self.0.feeds.lock());
     }
 
+    fn replace(&self, objects: Vec<K>) {
+        let slots = objects.into_iter().map(|object| (ObjectKey::of(&object), Slot::Decoded(Arc::new(object))));
+        self.replace_slots(slots.collect());
+    }
+
     /// Replaces the content after a list; handlers get only the differences.
-    pub(crate) fn replace(&self, objects: Vec<K>) {
+    fn replace_slots(&self, fresh: BTreeMap<ObjectKey, Slot<K>>) {
         let feeds = self.0.feeds.lock();
-        let fresh: BTreeMap<_, _> = objects.into_iter().map(|object| (ObjectKey::of(&object), object)).collect();
-        let gone: Vec<_> = self.keys().into_iter().filter(|key| !fresh.contains_key(key)).collect();
-        gone.into_iter().for_each(|key| self.change(key, None, &feeds));
+        for gone in self.keys().into_iter().filter(|key| !fresh.contains_key(key)) {
+            self.change(gone, None, &feeds);
+        }
+
         // A list that broke off has recorded objects that never entered the cache.
         if let Some(json) = &mut self.0.store.write().json {
             json.retain(|key, _| fresh.contains_key(key));
         }
-        for (key, object) in fresh {
-            self.change(key, Some(Arc::new(object)), &feeds);
+        for (key, slot) in fresh {
+            self.change(key, Some(slot), &feeds);
         }
+
         self.0.synced.send_replace(true);
+        for handler in &*self.0.list_handlers.lock() {
+            handler();
+        }
     }
 
-    fn change(&self, key: ObjectKey, new: Option<Arc<K>>, feeds: &[Feed<K>]) {
-        let old = {
-            let mut store = self.0.store.write();
-            let old = match &new {
-                Some(object) => store.objects.insert(key.clone(), object.clone()),
-                None => store.objects.remove(&key),
-            };
-            if let (None, Some(json)) = (&new, &mut store.json) {
-                json.remove(&key);
-            }
-            for (name, values) in &self.0.indexes {
-                let index = store.indexed.entry(name).or_default();
-                let values = |object: &K| isolated(&key, &|| values(object));
-                reindex(index, &key, old.as_deref().map(values), new.as_deref().map(values));
-            }
-            old
+    fn change(&self, key: ObjectKey, slot: Option<Slot<K>>, feeds: &[Feed<K>]) {
+        // The caller holds the lock of the feeds, so nothing else changes the object meanwhile.
+        let old = self.get(&key);
+        let new = slot.as_ref().map(Slot::get);
+
+        let mut store = self.0.store.write();
+        let shared_key =
+            store.objects.get_key_value(&key).map_or_else(|| Arc::new(key.clone()), |(key, _)| Arc::clone(key));
+        for index in store.indexes.values_mut() {
+            index.update(&shared_key, old.as_deref(), new.as_deref());
+        }
+        match slot {
+            Some(slot) => store.objects.insert(shared_key, slot),
+            None => store.objects.remove(&key),
         };
+        if let (None, Some(json)) = (&new, &mut store.json) {
+            json.remove(&key);
+        }
+        drop(store);
+
         let unchanged = match (&old, &new) {
             (None, None) => true,
             (Some(old), Some(new)) => same_version(old.as_ref(), new.as_ref()),
@@ -319,8 +360,8 @@ fn same_version<K: Resource>(old: &K, new: &K) -> bool {
 }
 
 fn reindex(
-    index: &mut HashMap<String, BTreeSet<ObjectKey>>,
-    key: &ObjectKey,
+    index: &mut HashMap<String, BTreeSet<Arc<ObjectKey>>>,
+    key: &Arc<ObjectKey>,
     old: Option<Vec<String>>,
     new: Option<Vec<String>>,
 ) {
@@ -374,10 +415,8 @@ mod tests {
 
     #[test]
     fn indexes_follow_changes_and_relists() {
-        let mut indexes: HashMap<&'static str, IndexFn<Pod>> = HashMap::new();
-        indexes.insert("node", Box::new(by_node));
-        let cache = Cache::empty(indexes);
-        cache.apply(pod("a", "x", "1", "n1"));
+        let cache = Cache::fixed([pod("a", "x", "1", "n1")]);
+        cache.add_index("node", by_node);
         cache.apply(pod("b", "y", "2", "n1"));
         assert_eq!(names(cache.indexed("node", "n1")), ["a/x", "b/y"]);
         cache.apply(pod("a", "x", "3", "n2"));

@@ -143,11 +143,17 @@ fn attach_to_supervisor() -> Result<super::Flags> {
 async fn run_control_loops(components: Components, stop: CancellationToken) -> Result<()> {
     stop.run_until_cancelled(wait_for_port(&components.apiserver.flags)).await;
 
+    let caches = xebec_client::SharedCaches::default();
     let mut loops = JoinSet::new();
-    let scheduler = xebec_scheduler::run_limited(components.scheduler, components.scheduler_limit, stop.clone());
+    let scheduler =
+        xebec_scheduler::run_limited(components.scheduler, components.scheduler_limit, caches.clone(), stop.clone());
     loops.spawn(async { scheduler.await.context("scheduler") });
-    let controllers =
-        xebec_controllers::run_limited(components.controllers, components.controllers_limit, stop.clone());
+    let controllers = xebec_controllers::run_limited(
+        components.controllers,
+        components.controllers_limit,
+        caches.clone(),
+        stop.clone(),
+    );
     loops.spawn(async { controllers.await.context("controllers") });
     if let Some(flags) = components.cloud_controller {
         let cloud_controller = xebec_controllers::cloud_manager::run(flags, stop.clone());

@@ -67,8 +67,7 @@ struct KeyState {
     failures: HashMap<ObjectKey, Failure>,
 }
 
-/// A controller with its queue, which outlives leaderships: on a master that does not lead it collects the keys that
-/// changed, each once.
+/// A controller with its queue, which outlives leaderships.
 pub(crate) struct ControllerLoop {
     controller: &'static Controller,
     context: Arc<Context>,
@@ -115,7 +114,7 @@ impl ControllerLoop {
             (self.controller.synced)(&self.context).await;
             *self.syncing_since.lock() = None;
 
-            self.queue.begin_term();
+            let _open = self.queue.begin_term();
             // An earlier leadership of this process may have ended in the middle of a key. What it wrote is still
             // waited for.
             self.state.lock().failures.clear();
@@ -206,6 +205,10 @@ impl ControllerLoop {
 
         let mut state = self.state.lock();
         if !done.written.is_empty() {
+            // Before the map grows: a key whose object is gone may never be reconciled again.
+            if state.writes.len() == state.writes.capacity() {
+                state.writes.retain(|_, (at, _)| at.elapsed() < WRITE_REMEMBERED_MAX);
+            }
             state.writes.insert(key.clone(), (Instant::now(), done.written));
         }
         if let Err(Error::Request { failure: Some(failure), .. }) = &done.result {

@@ -33,7 +33,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
     let stop = CancellationToken::new();
     let client = fake.client();
     let context = Context::new(
-        Informers::open(&client, &stop),
+        Informers::open(&xebec_client::SharedCaches::default(), &client, &stop),
         Settings {
             root_ca: Some("PEM".into()),
             fills_tokens: true,
@@ -59,6 +59,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
     let recorder = Recorder::start(client.clone(), "test", "test", stop.clone());
     let authority = Arc::new(xebec_pki::Authority::create("test").unwrap());
     if names.contains(&"garbage-collector-controller") {
+        context.garbage.follow_informers(&context.informers);
         tokio::spawn(Arc::clone(&context.garbage).watch(client, Arc::clone(&context.discovery), stop.clone()));
     }
     let chosen = |controller: &&&Controller| names.contains(&controller.name);
@@ -250,7 +251,11 @@ async fn a_stuck_reconcile_fails_the_health_check_and_shows_in_the_metrics() {
     use xebec_client::Health as _;
     let health = crate::health::Health { context: Arc::clone(&cluster.context), loops: vec![Arc::clone(&stuck)] };
     cluster.context.metrics.leading.set(1);
-    ["x", "x", "y"].into_iter().for_each(|name| stuck.queue().add(ObjectKey::new("a", name)));
+    stuck.queue().add(ObjectKey::new("a", "ignored-by-a-standby"));
+    let _open = stuck.queue().begin_term();
+    for name in ["x", "x", "y"] {
+        stuck.queue().add(ObjectKey::new("a", name));
+    }
     let work = stuck.queue().next().await;
     assert_eq!(health.check("/healthz", true).1, "[+]replicaset-controller ok\nhealthz check passed\n");
     tokio::time::advance(Duration::from_secs(301)).await;

@@ -1,4 +1,5 @@
-//! The garbage collector's graph builder: a metadata-only watch of every kind, feeding the ownership graph.
+//! The garbage collector's graph builder: feeds the ownership graph from the informers, and from a metadata-only watch of every
+//! other kind.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -27,7 +28,7 @@ use xebec_controllers_core::{
 };
 use xebec_failpoints::control_loops::Bug;
 
-use crate::{context::Context, discovery::Discovery, execute::Executor, work_queue::WorkQueue};
+use crate::{context::Context, discovery::Discovery, execute::Executor, informers::Informers, work_queue::WorkQueue};
 
 /// Absent owners remembered; a UID that is gone never comes back.
 const ABSENT_OWNERS_MAX: usize = 1_000;
@@ -85,10 +86,60 @@ pub(crate) struct GraphBuilder {
     /// Attempts to delete each object of the graph, by its UID.
     deletions: Mutex<HashMap<String, u32>>,
     rediscover: Notify,
+    /// The resources that informers report.
+    informed: Mutex<Vec<Resource>>,
+    /// Informers whose first list is not complete.
+    unsynced_informers: watch::Sender<Option<usize>>,
 }
 
 impl GraphBuilder {
-    /// Watches every kind until `stop`.
+    /// Takes the kinds that the controllers cache anyway from their informers. Must come before [`Self::watch`].
+    pub(crate) fn follow_informers(self: &Arc<Self>, informers: &Informers) {
+        for (resource, informer) in informers.complete() {
+            self.informed.lock().push(resource.clone());
+
+            let garbage = Arc::clone(self);
+            let resource = resource.clone();
+            let changed = move |old: Option<&ObjectMeta>, new: Option<&ObjectMeta>| garbage.apply(&resource, old, new);
+
+            let garbage = Arc::clone(self);
+            let unsynced = Mutex::new(Some(Unsynced::new(&self.unsynced_informers)));
+            let listed = move || {
+                garbage.announce_list();
+                unsynced.lock().take();
+            };
+            informer.follow_metadata(Box::new(changed), Box::new(listed));
+        }
+    }
+
+    fn apply(&self, resource: &Resource, old: Option<&ObjectMeta>, new: Option<&ObjectMeta>) {
+        if let Some(item) = new.and_then(|new| Item::new(resource, new)) {
+            let wake = self.graph.lock().upsert(item);
+            self.wake_all(wake);
+        }
+
+        if let Some(old) = old
+            && let Some(uid) = &old.uid
+            && new.is_none_or(|new| new.uid != old.uid)
+        {
+            self.drop_item(old.namespace.as_deref().unwrap_or_default(), uid);
+        }
+    }
+
+    fn is_informed(&self, resource: &Resource) -> bool {
+        self.informed
+            .lock()
+            .iter()
+            .any(|informed| informed.group == resource.group && informed.plural == resource.plural)
+    }
+
+    fn announce_list(&self) {
+        for listener in self.list_listeners.lock().iter() {
+            listener();
+        }
+    }
+
+    /// Watches every other kind until `stop`.
     pub(crate) async fn watch(self: Arc<Self>, client: Client, discovery: Arc<Discovery>, stop: CancellationToken) {
         let work = async {
             let mut watches: BTreeMap<Resource, CancellationToken> = BTreeMap::new();
@@ -137,6 +188,7 @@ impl GraphBuilder {
             .filter(|served| served.allows(&["list", "watch", "delete"]))
             .map(|served| served.resource.clone())
             .filter(|resource| !matches!((&*resource.group, &*resource.plural), ("" | "events.k8s.io", "events")))
+            .filter(|resource| !self.is_informed(resource))
             .collect();
 
         // After a partial discovery, a resource that is not listed may still exist.
@@ -213,9 +265,7 @@ impl GraphBuilder {
                         self.drop_item(&key.namespace, uid);
                     }
                     known = std::mem::take(&mut listed);
-                    for listener in self.list_listeners.lock().iter() {
-                        listener();
-                    }
+                    self.announce_list();
                     drop(unsynced.take());
                 }
                 watcher::Event::Apply(object) => {
@@ -305,6 +355,15 @@ impl GraphBuilder {
         let mut unsynced = self.unsynced.subscribe();
         if unsynced.wait_for(|count| *count == Some(0)).await.is_err() {
             std::future::pending::<()>().await;
+        }
+
+        // An informer never syncs if the API server does not serve its kind.
+        let mut unsynced = self.unsynced_informers.subscribe();
+        if tokio::time::timeout(FAILING_LIST_WAIT_MAX, unsynced.wait_for(|count| count.unwrap_or(0) == 0))
+            .await
+            .is_err()
+        {
+            tracing::warn!("some informers have not synced; collecting garbage without their resources");
         }
     }
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::{
     certificates::v1::CertificateSigningRequest,
-    core::v1::{Pod, Service},
+    core::v1::{ConfigMap, Pod, Service},
     discovery::v1::EndpointSlice,
 };
 use xebec_controllers_core::{
+    disruption,
     endpoint::SERVICE_NAME,
+    ephemeral_volume, job,
     meta::{self, Object},
-    pods, protection,
-    resource_claim::reservations,
+    network_policy, pods, protection,
+    resource_claim::{self, reservations},
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
@@ -32,6 +34,8 @@ pub(crate) const CLAIM: &str = "claim";
 pub(crate) const RESOURCE_CLAIM_USER: &str = "resource-claim";
 /// Terminated pods, under this same word.
 pub(crate) const TERMINATED: &str = "terminated";
+/// The pods of [`if_needs_own_reconcile`], under this same word.
+pub(crate) const NEEDS_OWN_RECONCILE: &str = "needs-own-reconcile";
 /// CertificateSigningRequests by their user.
 pub(crate) const USER: &str = "user";
 /// Claims and volumes by the VolumeAttributesClasses that they name.
@@ -80,4 +84,18 @@ pub(crate) fn if_terminated(pod: &Pod) -> Vec<String> {
 
 pub(crate) fn by_user(request: &CertificateSigningRequest) -> Vec<String> {
     request.spec.username.iter().cloned().collect()
+}
+
+/// Picks the few pods that the controllers of ephemeral volumes, ResourceClaims, Job tracking and stale disruptions act on. A
+/// new leader would otherwise decode all pods for each of them.
+pub(crate) fn if_needs_own_reconcile(pod: &Pod) -> Vec<String> {
+    let is_picked = ephemeral_volume::has_any(pod)
+        || resource_claim::templates_of(pod).next().is_some()
+        || job::is_tracked(pod)
+        || disruption::is_target(pod);
+    if is_picked { vec![NEEDS_OWN_RECONCILE.to_owned()] } else { Vec::new() }
+}
+
+pub(crate) fn by_policy(resolved: &ConfigMap) -> Vec<String> {
+    meta::annotation(resolved, network_policy::SOURCE).map(str::to_owned).into_iter().collect()
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
+use kube::api::ObjectMeta;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -29,12 +30,17 @@ impl<K> std::ops::Deref for Informer<K> {
     }
 }
 
+/// Takes the metadata of an object before and after a change.
+pub(crate) type MetadataHandler = Box<dyn Fn(Option<&ObjectMeta>, Option<&ObjectMeta>) + Send + Sync>;
+
 /// An informer of any kind.
 pub(crate) trait AnyInformer: Send + Sync {
     /// Waits until the cache shows what this process wrote.
     fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
     /// An object as the API server sent it, and as our types have it.
     fn stored_and_known(&self, key: &ObjectKey) -> Option<(Value, Value)>;
+    /// Calls `changed` for every object and every change, and `listed` after every complete list.
+    fn follow_metadata(&self, changed: MetadataHandler, listed: Box<dyn Fn() + Send + Sync>);
 }
 
 impl<K: Cached + Object> Informer<K> {
@@ -58,6 +64,10 @@ impl<K: Cached + Object> Informer<K> {
     pub(crate) fn feed_with(&self, queue: &WorkQueue, keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static) {
         let queue = queue.clone();
         self.on_change(move |change| {
+            if !queue.is_open() {
+                return;
+            }
+
             for key in change.old.iter().chain(&change.new).flat_map(|object| keys(object)) {
                 queue.add(key);
             }
@@ -100,6 +110,11 @@ fn version<K: Object>(object: &K) -> Option<u64> {
 }
 
 impl<K: Cached + Object + Serialize> AnyInformer for Informer<K> {
+    fn follow_metadata(&self, changed: MetadataHandler, listed: Box<dyn Fn() + Send + Sync>) {
+        self.on_change(move |change| changed(change.old.as_deref().map(K::meta), change.new.as_deref().map(K::meta)));
+        self.on_list(listed);
+    }
+
     fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()> {
         async move {
             let mut changes = self.seen.subscribe();

@@ -8,43 +8,37 @@ use std::{
 };
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use k8s_openapi::{
-    NamespaceResourceScope,
-    api::{
-        apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet},
-        autoscaling::v2::HorizontalPodAutoscaler,
-        batch::v1::{CronJob, Job},
-        certificates::v1::CertificateSigningRequest,
-        coordination::v1::Lease,
-        core::v1::{
-            ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController,
-            ResourceQuota, Secret, Service, ServiceAccount, Taint,
-        },
-        discovery::v1::EndpointSlice,
-        networking::v1::{NetworkPolicy, ServiceCIDR},
-        policy::v1::PodDisruptionBudget,
-        rbac::v1::ClusterRole,
-        resource::v1::{ResourceClaim, ResourceClaimTemplate},
-        storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass},
+use k8s_openapi::api::{
+    apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet},
+    autoscaling::v2::HorizontalPodAutoscaler,
+    batch::v1::{CronJob, Job},
+    certificates::v1::CertificateSigningRequest,
+    coordination::v1::Lease,
+    core::v1::{
+        ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController,
+        ResourceQuota, Secret, Service, ServiceAccount, Taint,
     },
+    discovery::v1::EndpointSlice,
+    networking::v1::{NetworkPolicy, ServiceCIDR},
+    policy::v1::PodDisruptionBudget,
+    rbac::v1::ClusterRole,
+    resource::v1::{ResourceClaim, ResourceClaimTemplate},
+    storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass},
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{Api, api::ListParams};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
-use xebec_client::{
-    Cache, ObjectKey,
-    cache::{CacheBuilder, Cached},
-};
+use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
     Action, Resource, bootstrap_signer, disruption,
     endpoint::MANAGED_BY,
     legacy_token, local_volume,
     meta::{self, Object},
-    network_policy, node, protection, selector, service_account, token, unknown_fields,
+    node, protection, selector, service_account, token, unknown_fields,
 };
 
 use crate::{
@@ -56,8 +50,6 @@ use crate::{
 
 /// Namespace of the nodes' Leases.
 const NODE_LEASES: &str = "kube-node-lease";
-/// Kinds that no controller replaces whole, and whose JSON is too large or too secret to keep.
-const ONLY_PATCHED: [&str; 3] = ["Pod", "Secret", "Lease"];
 /// How long a new leader waits for its caches.
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
@@ -122,122 +114,125 @@ pub(crate) struct Informers {
 /// A cache and the objects that it holds.
 struct Watched {
     resource: Resource,
-    /// Set if it holds only the objects of this name.
-    name: Option<&'static str>,
+    scope: Scope,
     cache: Arc<dyn AnyInformer>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    Name(&'static str),
+    Namespace(&'static str),
+}
+
+type Index<K> = (&'static str, fn(&K) -> Vec<String>);
+
 struct InformerFactory<'a> {
+    caches: &'a SharedCaches,
     client: &'a kube::Client,
     stop: &'a CancellationToken,
     kinds: Vec<Watched>,
 }
 
 impl InformerFactory<'_> {
-    fn with<K>(&mut self, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Informer<K>>
+    fn all<K: Cached + Object + Serialize>(&mut self, indexes: &[Index<K>]) -> Arc<Informer<K>>
     where
-        K: Cached + Object + Serialize,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
-        self.of(Api::all(self.client.clone()), None, build)
+        self.of(self.caches.all(self.client, self.stop), Scope::All, indexes)
     }
 
-    fn all<K>(&mut self) -> Arc<Informer<K>>
-    where
-        K: Cached + Object + Serialize,
-        <K as k8s_openapi::Resource>::Scope: 'static,
-    {
-        self.with(|builder| builder)
+    fn config_maps(&mut self, scope: Scope, indexes: &[Index<ConfigMap>]) -> Arc<Informer<ConfigMap>> {
+        let client = self.client.clone();
+        let builder = match scope {
+            Scope::All => Cache::builder(Api::all(client)),
+            Scope::Name(name) => Cache::builder(Api::all(client)).fields(&format!("metadata.name={name}")),
+            Scope::Namespace(namespace) => Cache::builder(Api::namespaced(client, namespace)),
+        };
+        self.of(builder.keep_json().start(self.stop.clone()), scope, indexes)
     }
 
-    fn config_maps(&mut self, name: &'static str) -> Arc<Informer<ConfigMap>> {
-        self.of(Api::all(self.client.clone()), Some(name), |builder| builder.fields(&format!("metadata.name={name}")))
-    }
-
-    fn of<K>(
+    fn of<K: Cached + Object + Serialize>(
         &mut self,
-        api: Api<K>,
-        name: Option<&'static str>,
-        build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>,
+        cache: Cache<K>,
+        scope: Scope,
+        indexes: &[Index<K>],
     ) -> Arc<Informer<K>>
     where
-        K: Cached + Object + Serialize,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
-        let mut builder = build(Cache::builder(api));
-        if !ONLY_PATCHED.contains(&K::KIND) {
-            builder = builder.keep_json();
+        for (name, values) in indexes {
+            cache.add_index(name, *values);
         }
 
-        let kind = Informer::new(builder.start(self.stop.clone()));
-        self.kinds.push(Watched { resource: Resource::of::<K>(), name, cache: kind.clone() });
-        kind
+        let informer = Informer::new(cache);
+        self.kinds.push(Watched { resource: Resource::of::<K>(), scope, cache: informer.clone() });
+        informer
     }
 }
 
+const POD_INDEXES: [Index<Pod>; 7] = [
+    (CONTROLLER, indexes::by_controller),
+    (NODE, xebec_client::cache::by_node),
+    (LABEL, indexes::by_label),
+    (CLAIM, indexes::by_claim),
+    (indexes::RESOURCE_CLAIM_USER, indexes::by_resource_claim),
+    (TERMINATED, indexes::if_terminated),
+    (indexes::NEEDS_OWN_RECONCILE, indexes::if_needs_own_reconcile),
+];
+
 impl Informers {
     /// Starts every cache. They run until `stop`.
-    pub(crate) fn open(client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
-        let mut open = InformerFactory { client, stop, kinds: Vec::new() };
-        let leases = Api::namespaced(client.clone(), NODE_LEASES);
+    pub(crate) fn open(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
+        // No controller replaces a Lease or a Secret whole, so their JSON is not kept.
+        let leases = Cache::start(client.clone(), stop.clone());
+        let secrets = Cache::builder(Api::all(client.clone())).transform(strip_secret).start(stop.clone());
+
+        let mut open = InformerFactory { caches, client, stop, kinds: Vec::new() };
         let informers = Self {
-            pods: open.with(|builder| {
-                builder
-                    .index(CONTROLLER, indexes::by_controller)
-                    .index(NODE, xebec_client::cache::by_node)
-                    .index(LABEL, indexes::by_label)
-                    .index(CLAIM, indexes::by_claim)
-                    .index(indexes::RESOURCE_CLAIM_USER, indexes::by_resource_claim)
-                    .index(TERMINATED, indexes::if_terminated)
-            }),
-            nodes: open.all(),
-            leases: open.of(leases, None, |builder| builder),
-            namespaces: open.all(),
-            accounts: open.all(),
-            root_cas: open.config_maps(service_account::ROOT_CA_CONFIG_MAP),
-            secrets: open.with(|builder| builder.transform(strip_secret)),
-            services: open.with(|builder| builder.index(LABEL, indexes::by_selector)),
-            endpoints: open.all(),
-            slices: open.with(|builder| builder.index(SERVICE, indexes::by_service)),
-            replica_sets: owned(&mut open),
-            replication_controllers: open.all(),
-            deployments: open.all(),
-            daemon_sets: open.all(),
-            stateful_sets: open.all(),
-            revisions: owned(&mut open),
-            claims: open.with(|builder| builder.index(ATTRIBUTES_CLASS, protection::attributes_classes_of_claim)),
-            volumes: open.with(|builder| {
-                builder
-                    .index(ATTRIBUTES_CLASS, protection::attributes_classes_of_volume)
-                    .index(NODE, |volume| local_volume::node_of(volume).map(str::to_owned).into_iter().collect())
-            }),
-            classes: open.all(),
-            jobs: owned(&mut open),
-            cron_jobs: open.all(),
-            autoscalers: open.all(),
-            quotas: open.all(),
-            budgets: open.all(),
-            requests: open.with(|builder| builder.index(USER, indexes::by_user)),
-            cluster_roles: open.all(),
-            cluster_info: open.config_maps(bootstrap_signer::CONFIG_MAP),
-            token_tracking: open.config_maps(legacy_token::TRACKING_CONFIG_MAP),
-            service_cidrs: open.all(),
-            attributes_classes: open.all(),
-            resource_claims: owned(&mut open),
-            claim_templates: open.all(),
-            attachments: open.with(|builder: CacheBuilder<VolumeAttachment>| {
-                let by_node = builder.index(NODE, |attachment| vec![attachment.spec.node_name.clone()]);
-                by_node
-                    .index(VOLUME, |attachment| attachment.spec.source.persistent_volume_name.iter().cloned().collect())
-            }),
-            csi_drivers: open.all(),
-            network_policies: open.all(),
+            pods: open.of(caches.pods(client, stop), Scope::All, &POD_INDEXES),
+            nodes: open.all(&[]),
+            leases: open.of(leases, Scope::All, &[]),
+            namespaces: open.all(&[]),
+            accounts: open.all(&[]),
+            root_cas: open.config_maps(Scope::Name(service_account::ROOT_CA_CONFIG_MAP), &[]),
+            secrets: open.of(secrets, Scope::All, &[]),
+            services: open.all(&[(LABEL, indexes::by_selector)]),
+            endpoints: open.all(&[]),
+            slices: open.all(&[(SERVICE, indexes::by_service)]),
+            replica_sets: open.all(&[(CONTROLLER, indexes::by_controller)]),
+            replication_controllers: open.all(&[]),
+            deployments: open.all(&[]),
+            daemon_sets: open.all(&[]),
+            stateful_sets: open.all(&[]),
+            revisions: open.all(&[(CONTROLLER, indexes::by_controller)]),
+            claims: open.all(&[(ATTRIBUTES_CLASS, protection::attributes_classes_of_claim)]),
+            volumes: open.all(&[
+                (ATTRIBUTES_CLASS, protection::attributes_classes_of_volume),
+                (NODE, |volume| local_volume::node_of(volume).map(str::to_owned).into_iter().collect()),
+            ]),
+            classes: open.all(&[]),
+            jobs: open.all(&[(CONTROLLER, indexes::by_controller)]),
+            cron_jobs: open.all(&[]),
+            autoscalers: open.all(&[]),
+            quotas: open.all(&[]),
+            budgets: open.all(&[]),
+            requests: open.all(&[(USER, indexes::by_user)]),
+            cluster_roles: open.all(&[]),
+            cluster_info: open.config_maps(Scope::Name(bootstrap_signer::CONFIG_MAP), &[]),
+            token_tracking: open.config_maps(Scope::Name(legacy_token::TRACKING_CONFIG_MAP), &[]),
+            service_cidrs: open.all(&[]),
+            attributes_classes: open.all(&[]),
+            resource_claims: open.all(&[(CONTROLLER, indexes::by_controller)]),
+            claim_templates: open.all(&[]),
+            attachments: open.all::<VolumeAttachment>(&[
+                (NODE, |attachment| vec![attachment.spec.node_name.clone()]),
+                (VOLUME, |attachment| attachment.spec.source.persistent_volume_name.iter().cloned().collect()),
+            ]),
+            csi_drivers: open.all(&[]),
+            network_policies: open.all(&[]),
             // After the ConfigMaps that are cached by name: a write is looked for in the first cache that may hold it.
-            resolved_policies: open.of(Api::namespaced(client.clone(), POLICY_NAMESPACE), None, |builder| {
-                builder.index(POLICY, |map: &ConfigMap| {
-                    meta::annotation(map, network_policy::SOURCE).map(str::to_owned).into_iter().collect()
-                })
-            }),
+            resolved_policies: open.config_maps(Scope::Namespace(POLICY_NAMESPACE), &[(POLICY, indexes::by_policy)]),
             kinds: open.kinds,
             renewed: Arc::default(),
             posted: Arc::default(),
@@ -254,10 +249,21 @@ impl Informers {
         Arc::new(informers)
     }
 
+    /// The informers that have all objects of their resource.
+    pub(crate) fn complete(&self) -> impl Iterator<Item = (&Resource, &dyn AnyInformer)> {
+        self.kinds.iter().filter(|kind| kind.scope == Scope::All).map(|kind| (&kind.resource, &*kind.cache))
+    }
+
+    /// The pods that [`indexes::if_needs_own_reconcile`] picks.
+    pub(crate) fn pods_with_own_reconcile(&self) -> Vec<ObjectKey> {
+        self.pods.indexed_keys(indexes::NEEDS_OWN_RECONCILE, indexes::NEEDS_OWN_RECONCILE)
+    }
+
     fn cache_of(&self, resource: &Resource, key: &ObjectKey) -> Option<&dyn AnyInformer> {
-        let holds_it = |kind: &&Watched| match kind.name {
-            Some(name) => name == key.name,
-            None => *resource != Resource::of::<ConfigMap>() || key.namespace == POLICY_NAMESPACE,
+        let holds_it = |kind: &&Watched| match kind.scope {
+            Scope::All => true,
+            Scope::Name(name) => name == key.name,
+            Scope::Namespace(namespace) => namespace == key.namespace,
         };
         self.kinds.iter().filter(|kind| kind.resource == *resource).find(holds_it).map(|kind| &*kind.cache)
     }
@@ -319,6 +325,10 @@ impl Informers {
     fn listen(&self) {
         let renewed = Arc::clone(&self.renewed);
         self.leases.on_change(move |change| {
+            if change.key.namespace != NODE_LEASES {
+                return;
+            }
+
             let spec = change.new.iter().map(|lease| lease.spec.as_ref());
             let times = spec.map(|spec| spec.and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0));
             renewed.note(&ObjectKey::cluster(&change.key.name), times);
@@ -443,13 +453,6 @@ impl Informers {
         };
         self.nodes.list().into_iter().map(with_heartbeat).collect()
     }
-}
-
-fn owned<K>(open: &mut InformerFactory<'_>) -> Arc<Informer<K>>
-where
-    K: Cached + Object + Serialize + k8s_openapi::Resource<Scope = NamespaceResourceScope>,
-{
-    open.with(|builder| builder.index(CONTROLLER, indexes::by_controller))
 }
 
 /// Drops all Secret data that no controller reads. The bootstrap signer needs the bootstrap tokens themselves.

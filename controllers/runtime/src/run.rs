@@ -9,8 +9,8 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{
-    Campaign, ConnectError, ConnectOptions, Connection, Fence, RateLimit, Recorder, health::SecureServingError,
-    run_while_leading,
+    Campaign, ConnectError, ConnectOptions, Connection, Fence, RateLimit, Recorder, SharedCaches,
+    health::SecureServingError, run_while_leading,
 };
 use xebec_controllers_core::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
@@ -67,16 +67,26 @@ pub enum Error {
 /// # Errors
 /// Only for what makes starting impossible; see [`Error`].
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    run_limited(flags, RateLimit::default(), stop)
+    run_limited(flags, RateLimit::default(), SharedCaches::default(), stop)
 }
 
-/// As [`run`], with a limit on the rate of requests.
-pub fn run_limited(flags: Flags, limit: RateLimit, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
+/// As [`run`], with a limit on the rate of requests, and with caches that other components may share.
+pub fn run_limited(
+    flags: Flags,
+    limit: RateLimit,
+    caches: SharedCaches,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Result<(), Error>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    run_until(flags, limit, stop).boxed()
+    run_until(flags, limit, caches, stop).boxed()
 }
 
-async fn run_until(mut flags: Flags, limit: RateLimit, stop: CancellationToken) -> Result<(), Error> {
+async fn run_until(
+    mut flags: Flags,
+    limit: RateLimit,
+    caches: SharedCaches,
+    stop: CancellationToken,
+) -> Result<(), Error> {
     for file in [&mut flags.cluster_signing_cert_file, &mut flags.cluster_signing_key_file] {
         file.take_if(|path| path.as_os_str().is_empty());
     }
@@ -93,7 +103,7 @@ async fn run_until(mut flags: Flags, limit: RateLimit, stop: CancellationToken) 
     // Whatever ends first ends everything that was started here.
     let stop = stop.child_token();
     let guard = stop.clone().drop_guard();
-    let manager = ControllerManager::start(&flags, &client, &stop)?;
+    let manager = ControllerManager::start(&flags, &caches, &client, &stop)?;
     let health = Arc::new(Health { context: Arc::clone(&manager.context), loops: manager.loops.clone() });
     let with_accounts = if flags.use_service_account_credentials { manager.table.as_slice() } else { &[] };
     let credentials = Credentials::new(&connection, with_accounts)?;
@@ -146,12 +156,18 @@ impl ControllerManager {
     ///
     /// # Errors
     /// The flags are invalid, or a file that they name is unusable.
-    pub fn start(flags: &Flags, client: &kube::Client, stop: &CancellationToken) -> Result<Self, Error> {
+    pub fn start(
+        flags: &Flags,
+        caches: &SharedCaches,
+        client: &kube::Client,
+        stop: &CancellationToken,
+    ) -> Result<Self, Error> {
         let settings = settings(flags)?;
         let authority = authority(flags)?;
         let table = selection::select(&flags.controllers)?;
 
-        let context = Context::new(Informers::open(client, stop), settings);
+        let context = Context::new(Informers::open(caches, client, stop), settings);
+        context.garbage.follow_informers(&context.informers);
         tokio::spawn(Arc::clone(&context.garbage).watch(client.clone(), Arc::clone(&context.discovery), stop.clone()));
         let loops = table.iter().map(|controller| ControllerLoop::new(controller, &context)).collect();
         Ok(Self { table, context, loops, authority, workers: flags.concurrent_syncs, host: identity(flags) })

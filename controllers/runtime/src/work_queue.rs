@@ -1,6 +1,13 @@
 //! A controller's work queue, with the timings behind its metrics and its health check.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -19,6 +26,17 @@ struct Shared {
     /// When each reconcile in flight began.
     started: Mutex<HashMap<ObjectKey, Instant>>,
     metrics: QueueMetrics,
+    /// The terms that hold it open. An aborted term may be dropped only after the next has begun.
+    terms: AtomicUsize,
+}
+
+/// Holds a queue open until it is dropped.
+pub(crate) struct OpenQueue(WorkQueue);
+
+impl Drop for OpenQueue {
+    fn drop(&mut self) {
+        self.0.0.terms.fetch_sub(1, Ordering::SeqCst);
+    }
 }
 
 /// A key that is being reconciled until this is dropped.
@@ -29,10 +47,25 @@ pub(crate) struct Work {
 
 impl WorkQueue {
     pub(crate) fn new(metrics: QueueMetrics) -> Self {
-        Self(Arc::new(Shared { queue: Queue::new(), added: Mutex::default(), started: Mutex::default(), metrics }))
+        Self(Arc::new(Shared {
+            queue: Queue::new(),
+            added: Mutex::default(),
+            started: Mutex::default(),
+            metrics,
+            terms: AtomicUsize::new(0),
+        }))
+    }
+
+    /// Whether it takes keys. A standby's would grow with every object that ever existed, and a term begins with all keys anyway.
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.terms.load(Ordering::SeqCst) > 0
     }
 
     pub(crate) fn add(&self, key: ObjectKey) {
+        if !self.is_open() {
+            return;
+        }
+
         self.0.added.lock().entry(key.clone()).or_insert_with(|| {
             self.0.metrics.adds.inc();
             Instant::now()
@@ -41,15 +74,20 @@ impl WorkQueue {
     }
 
     pub(crate) fn add_after(&self, key: ObjectKey, delay: Duration) {
-        self.0.queue.add_after(key, delay);
+        if self.is_open() {
+            self.0.queue.add_after(key, delay);
+        }
     }
 
-    /// Restarts the waiting times, which would otherwise include the time as a standby.
-    pub(crate) fn begin_term(&self) {
+    /// Opens the queue, and restarts the waiting times of what an earlier term left.
+    pub(crate) fn begin_term(&self) -> OpenQueue {
         let now = Instant::now();
         for added in self.0.added.lock().values_mut() {
             *added = now;
         }
+
+        self.0.terms.fetch_add(1, Ordering::SeqCst);
+        OpenQueue(self.clone())
     }
 
     pub(crate) async fn next(&self) -> Option<Work> {

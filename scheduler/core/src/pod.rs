@@ -1,9 +1,9 @@
 //! What the scheduler needs to know of a pod, worked out once.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus, Volume};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType, is_sidecar};
 
 use crate::resources::{Resources, held_requests, pod_requests, scored_requests};
@@ -116,10 +116,15 @@ pub struct PodInfo {
 impl PodInfo {
     /// Precomputes what the filters and scores read of a pod.
     pub fn new(pod: &Pod) -> Self {
-        let spec = Arc::new(pod.spec.clone().unwrap_or_default());
+        Self { spec: Arc::new(pod.spec.clone().unwrap_or_default()), ..Self::of_bound(pod) }
+    }
+
+    /// As [`Self::new`], for a pod that needs no decision any more. Of its spec, other pods' decisions read only the claims.
+    pub(crate) fn of_bound(pod: &Pod) -> Self {
+        let spec = pod.spec.as_ref().unwrap_or(&EMPTY_SPEC);
         let labels = Arc::new(pod.metadata.labels.clone().unwrap_or_default());
         let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        let (affinity, anti_affinity, preferred) = terms(&spec, &namespace);
+        let (affinity, anti_affinity, preferred) = terms(spec, &namespace);
         let no_status = PodStatus::default();
         let status = pod.status.as_ref().unwrap_or(&no_status);
         let claims = status.resource_claim_statuses.iter().flatten();
@@ -130,21 +135,34 @@ impl PodInfo {
             priority: spec.priority.unwrap_or(0),
             terminating: pod.metadata.deletion_timestamp.is_some(),
             requests: occupied(pod),
-            scored: scored_requests(&spec, status),
+            scored: scored_requests(spec, status),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
             started: status.start_time.as_ref().map_or(Timestamp::MAX, |time| time.0),
             is_preempted: is_preempted(status),
             is_replica: is_replica(pod),
-            ports: ports(&spec),
+            ports: ports(spec),
             generated_claims: claims.map(|claim| (claim.name.clone(), claim.resource_claim_name.clone())).collect(),
             namespace,
             labels,
             affinity,
             anti_affinity,
             preferred,
-            spec,
+            spec: claims_only(spec),
         }
     }
+}
+
+static EMPTY_SPEC: LazyLock<Arc<PodSpec>> = LazyLock::new(Arc::default);
+
+fn claims_only(spec: &PodSpec) -> Arc<PodSpec> {
+    let is_claim = |volume: &&Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
+    let mut volumes: Vec<Volume> = spec.volumes.iter().flatten().filter(is_claim).cloned().collect();
+    if volumes.is_empty() {
+        return Arc::clone(&EMPTY_SPEC);
+    }
+
+    volumes.shrink_to_fit();
+    Arc::new(PodSpec { volumes: Some(volumes), ..PodSpec::default() })
 }
 
 fn is_preempted(status: &PodStatus) -> bool {

@@ -24,6 +24,12 @@ pub(crate) struct PodGroup {
     pub(crate) labels: Arc<Labels>,
 }
 
+impl PodGroup {
+    fn of(pod: &PodInfo) -> Self {
+        Self { namespace: pod.namespace.clone(), terminating: pod.terminating, labels: pod.labels.clone() }
+    }
+}
+
 /// An affinity term of pods that are already placed, and where they are.
 #[derive(Clone, Debug)]
 pub(crate) struct PlacedTerm {
@@ -224,13 +230,21 @@ impl Snapshot {
         let is_finished = PodPhase::of(pod).is_some_and(PodPhase::is_terminal);
         match node {
             // A finished pod holds nothing (upstream's informer selects by phase).
-            Some(node) if !is_finished => self.place(PodInfo::new(pod).into(), node),
+            Some(node) if !is_finished => self.place(self.with_shared_labels(PodInfo::of_bound(pod)), node),
             _ => {
                 if let Some(uid) = &pod.metadata.uid {
                     self.remove_pod(uid);
                 }
             }
         }
+    }
+
+    /// The pod with its group's copy of the labels.
+    fn with_shared_labels(&self, mut pod: PodInfo) -> Arc<PodInfo> {
+        if let Some((group, _)) = self.pod_group.get_key_value(&PodGroup::of(&pod)) {
+            pod.labels = Arc::clone(&group.labels);
+        }
+        Arc::new(pod)
     }
 
     /// Puts a pod on a node, for example one that is about to be bound to it.
@@ -314,8 +328,7 @@ impl Snapshot {
             self.nodes.insert(node.clone(), Arc::new(info));
         }
 
-        let pod_group =
-            PodGroup { namespace: pod.namespace.clone(), terminating: pod.terminating, labels: pod.labels.clone() };
+        let pod_group = PodGroup::of(pod);
         let mut placement = self.pod_group.get(&pod_group).cloned().unwrap_or_default();
         tally(&mut placement, node, add);
         if placement.is_empty() {

@@ -1,7 +1,7 @@
 //! Startup and leader election.
 
 use futures::{FutureExt as _, future::BoxFuture};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
 use xebec_client::health::{Health, HealthError, SecureServingError};
-use xebec_client::{Campaign, Fence, RateLimit, Recorder, run_while_leading};
+use xebec_client::{Campaign, Fence, RateLimit, Recorder, SharedCaches, run_while_leading};
 use xebec_scheduler_core::Config;
 
 use crate::devices::Devices;
@@ -43,13 +43,18 @@ pub enum Error {
 
 /// Runs the scheduler until `stop`.
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    run_limited(flags, RateLimit::default(), stop)
+    run_limited(flags, RateLimit::default(), SharedCaches::default(), stop)
 }
 
-/// As [`run`], with a limit on the rate of requests.
-pub fn run_limited(flags: Flags, limit: RateLimit, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
+/// As [`run`], with a limit on the rate of requests, and with caches that other components may share.
+pub fn run_limited(
+    flags: Flags,
+    limit: RateLimit,
+    caches: SharedCaches,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Result<(), Error>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    run_until(flags, limit, stop).boxed()
+    run_until(flags, limit, caches, stop).boxed()
 }
 
 fn read_config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send + Sync>> {
@@ -75,7 +80,7 @@ fn config(flags: &Flags) -> Result<Config, Error> {
     }
 }
 
-async fn run_until(flags: Flags, limit: RateLimit, stop: CancellationToken) -> Result<(), Error> {
+async fn run_until(flags: Flags, limit: RateLimit, caches: SharedCaches, stop: CancellationToken) -> Result<(), Error> {
     let mut config = config(&flags)?;
     let election = config.leader_election_name.get_or_insert(flags.leader_elect_resource_name).clone();
     let elects = config.leader_elect.unwrap_or(flags.leader_elect);
@@ -91,7 +96,7 @@ async fn run_until(flags: Flags, limit: RateLimit, stop: CancellationToken) -> R
     let stop = stop.child_token();
     let _ends_watches = stop.clone().drop_guard();
 
-    let scheduler = &Scheduler::start(config, &client, &stop);
+    let scheduler = &Scheduler::start(config, &caches, &client, &stop);
     match flags.secure_serving.start(flags.health_address, &connection, scheduler.status.clone(), stop.clone()).await {
         Err(SecureServingError::Listen(error)) => return Err(error.into()),
         started => started?,
@@ -129,12 +134,12 @@ pub struct Scheduler {
 
 impl Scheduler {
     /// Starts the caches, which run until `stop`.
-    pub fn start(config: Config, client: &kube::Client, stop: &CancellationToken) -> Self {
+    pub fn start(config: Config, caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Self {
         let names: Vec<String> = config.profiles.iter().map(|profile| profile.name().to_owned()).collect();
         let metrics = Arc::new(Metrics::new(config.leader_election_name.as_deref().unwrap_or_default(), &names));
 
-        let pods = Cache::builder(kube::Api::all(client.clone())).transform(strip).start(stop.clone());
-        let informers = Informers::start(client, stop);
+        let pods = caches.pods(client, stop);
+        let informers = Informers::start(caches, client, stop);
         let state = State::new(names, config.backoff);
         state.follow(&pods, &informers);
         Self { config, pods, informers, status: Arc::new(Status { synced: AtomicBool::new(false), metrics, state }) }
@@ -169,20 +174,6 @@ impl Scheduler {
                 .await;
             metrics.leading.set(0);
         })
-    }
-}
-
-/// What no decision needs.
-fn strip(pod: &mut Pod) {
-    if let Some(status) = pod.status.as_mut() {
-        // Of a container's status, only what it holds during a resize is read.
-        for container in
-            [&mut status.container_statuses, &mut status.init_container_statuses].into_iter().flatten().flatten()
-        {
-            let ContainerStatus { name, resources, allocated_resources, .. } = std::mem::take(container);
-            *container = ContainerStatus { name, resources, allocated_resources, ..ContainerStatus::default() };
-        }
-        status.ephemeral_container_statuses = None;
     }
 }
 

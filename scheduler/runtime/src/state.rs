@@ -10,11 +10,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use xebec_client::ObjectKey;
-use xebec_client::cache::{Cache, Cached, Change};
+use xebec_client::cache::{Cache, Cached, Change, by_node};
+use xebec_client::{ObjectKey, SharedCaches};
 use xebec_scheduler_core::{
     DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name,
 };
+
+/// The index of the pods without a node, which it has under this same word.
+const UNBOUND: &str = "unbound";
 
 /// The caches that scheduling needs besides pods.
 pub(crate) struct Informers {
@@ -32,18 +35,18 @@ pub(crate) struct Informers {
 
 impl Informers {
     /// Starts the watches. They run until `stop`.
-    pub(crate) fn start(client: &kube::Client, stop: &CancellationToken) -> Self {
+    pub(crate) fn start(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Self {
         Self {
-            nodes: Cache::start(client.clone(), stop.clone()),
-            services: Cache::start(client.clone(), stop.clone()),
-            namespaces: Cache::start(client.clone(), stop.clone()),
-            budgets: Cache::start(client.clone(), stop.clone()),
-            claims: Cache::start(client.clone(), stop.clone()),
-            volumes: Cache::start(client.clone(), stop.clone()),
-            classes: Cache::start(client.clone(), stop.clone()),
-            csi_nodes: Cache::start(client.clone(), stop.clone()),
-            csi_drivers: Cache::start(client.clone(), stop.clone()),
-            capacities: Cache::start(client.clone(), stop.clone()),
+            nodes: caches.all(client, stop),
+            services: caches.all(client, stop),
+            namespaces: caches.all(client, stop),
+            budgets: caches.all(client, stop),
+            claims: caches.all(client, stop),
+            volumes: caches.all(client, stop),
+            classes: caches.all(client, stop),
+            csi_nodes: caches.all(client, stop),
+            csi_drivers: caches.all(client, stop),
+            capacities: caches.all(client, stop),
         }
     }
 
@@ -129,10 +132,14 @@ impl State {
 
     /// Keeps the state current with the caches.
     pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<Pod>, informers: &Informers) {
+        pods.add_index(UNBOUND, |pod| if by_node(pod).is_empty() { vec![UNBOUND.to_owned()] } else { Vec::new() });
+
         let state = self.clone();
         pods.on_change(move |change| state.pod_changed(change));
+
         let state = self.clone();
         informers.nodes.on_change(move |change| state.node_changed(change));
+
         let state = self.clone();
         informers.services.on_change(move |change| {
             let mut inner = state.inner.lock();
@@ -141,6 +148,7 @@ impl State {
                 None => inner.snapshot.remove_service(&change.key.namespace, &change.key.name),
             }
         });
+
         let state = self.clone();
         informers.namespaces.on_change(move |change| {
             let mut inner = state.inner.lock();
@@ -152,6 +160,7 @@ impl State {
                 None => inner.snapshot.remove_namespace(&change.key.name),
             }
         });
+
         let state = self.clone();
         informers.budgets.on_change(move |change| {
             let mut inner = state.inner.lock();
@@ -160,6 +169,7 @@ impl State {
                 None => inner.snapshot.remove_budget(&change.key.namespace, &change.key.name),
             }
         });
+
         self.follow_storage(&informers.claims, |snapshot, change| {
             snapshot.set_claim(&change.key.namespace, &change.key.name, change.new.clone());
         });
@@ -234,6 +244,7 @@ impl State {
         let key = change.key.to_string();
         let mut inner = self.inner.lock();
         inner.gated.remove(&key);
+
         // After a relist, a new pod of the same name can replace the old one in a single change.
         if let Some(old) = &change.old
             && change.new.as_ref().is_none_or(|new| new.metadata.uid != old.metadata.uid)
@@ -244,6 +255,7 @@ impl State {
             drop(inner);
             return self.wake.notify_one();
         };
+
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         match self.role(pod) {
             PodState::Assigned => {
@@ -256,9 +268,11 @@ impl State {
                 let frees = matches!(finished, Some("Succeeded" | "Failed"))
                     | old.is_some_and(|old| affects_scheduling(Some(old), pod))
                     | inner.snapshot.clear_nomination(&uid);
+
                 inner.assumed.remove(&uid);
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
+
                 // Most changes of a bound pod are of its status.
                 let recounts = old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp);
                 if frees || recounts || old.is_some_and(|old| affects_preemption(old, pod)) {
@@ -317,14 +331,17 @@ impl State {
     pub(crate) fn restart(&self, pods: &Cache<Pod>) {
         // Listed under the lock: a change that the list does not show yet is applied afterwards.
         let mut inner = self.inner.lock();
-        let all = pods.list();
+        let unbound = pods.indexed(UNBOUND, UNBOUND);
+
         let assumed: Vec<String> = inner.assumed.drain().map(|(uid, _)| uid).collect();
-        assumed.iter().for_each(|uid| inner.snapshot.remove_pod(uid));
+        for uid in &assumed {
+            inner.snapshot.remove_pod(uid);
+        }
         inner.queue = SchedulingQueue::with_backoff(self.backoff.0, self.backoff.1);
         inner.awaiting_pods.clear();
         *inner.snapshot.devices_mut() = DeviceInventory::default();
 
-        for pod in all {
+        for pod in unbound {
             if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
                 // The previous leader's preemptions keep their room.
@@ -410,7 +427,9 @@ impl State {
 
     pub(crate) fn sizes(&self) -> Sizes {
         let inner = self.inner.lock();
-        let (nodes, pods) = (inner.snapshot.node_count(), inner.snapshot.pod_count());
+        let nodes = inner.snapshot.node_count();
+        let pods = inner.snapshot.pod_count();
+
         let mut sizes =
             Sizes { gated: inner.gated.len(), nodes, pods, assumed: inner.assumed.len(), ..Sizes::default() };
         for waiting in inner.queue.states() {

@@ -8,7 +8,7 @@ use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler};
 use serde_json::{Value, json};
-use xebec_api::selector::LabelSelector;
+use xebec_api::selector::{LabelSelector, Operator};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
@@ -63,7 +63,7 @@ async fn look(
 
     let selector = scale.as_ref().ok().and_then(|scale| scale.body["status"]["selector"].as_str());
     let selector = selector.and_then(|text| LabelSelector::parse(text).ok()).filter(|selector| !selector.is_empty());
-    let mut pods = context.informers.pods.namespace(&key.namespace);
+    let mut pods = context.informers.pods_with(&key.namespace, selector.as_ref().map(exact_labels).as_ref());
     pods.retain(|pod| {
         let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
         selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()))
@@ -147,4 +147,13 @@ async fn scale(
         Err(kube::Error::Api(status)) => Ok(Err(status.message.clone())),
         Err(error) => Err(error),
     }
+}
+
+/// The labels that every selected pod has.
+fn exact_labels(selector: &LabelSelector) -> BTreeMap<String, String> {
+    let exact = selector.requirements().iter().filter_map(|wanted| match &wanted.values[..] {
+        [value] if wanted.operator == Operator::In => Some((wanted.key.clone(), value.clone())),
+        _ => None,
+    });
+    exact.collect()
 }

@@ -43,7 +43,7 @@ pub(crate) static RESOURCE_CLAIM: Controller = Controller {
             pods.iter().map(|pod| ObjectKey::of(&**pod)).collect()
         });
     },
-    keys: |context| context.informers.pods.keys(),
+    keys: |context| context.informers.pods_with_own_reconcile(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(pod) = informers.pods.get(key) else { return Vec::new() };

@@ -84,7 +84,7 @@ pub(crate) static STALE_DISRUPTION: Controller = Controller {
             .pods
             .feed_with(queue, |pod| disruption::is_target(pod).then(|| ObjectKey::of(pod)).into_iter().collect());
     },
-    keys: |context| context.informers.pods.keys(),
+    keys: |context| context.informers.pods_with_own_reconcile(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let now = Timestamp::now();

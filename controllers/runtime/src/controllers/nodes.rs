@@ -91,12 +91,12 @@ fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
 
     let grace =
         if node::reported_readiness(&node).is_some() { settings.node_grace } else { settings.node_startup_grace };
-    let pods = informers.pods.indexed(NODE, &key.name);
-    let observed = node::Observed { heard, any_ready: false, pods, node, grace, now };
+    let mut observed = node::Observed { heard, any_ready: false, pods: Vec::new(), node, grace, now };
     if !observed.is_unhealthy() {
         return node::reconcile_with(&observed, Eviction::Hold);
     }
 
+    observed.pods = informers.pods.indexed(NODE, &key.name);
     let (eviction, wait) = eviction(context, &observed.node, now);
     let mut actions = node::reconcile_with(&observed, eviction);
     // Zone states change with other nodes' heartbeats, which enqueue nothing.

@@ -182,7 +182,7 @@ pub(crate) static JOB_TRACKING: Controller = Controller {
             }
         });
     },
-    keys: |context| context.informers.pods.keys(),
+    keys: |context| context.informers.pods_with_own_reconcile(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let pod = informers.pods.get(key);

@@ -138,7 +138,7 @@ pub(crate) static EPHEMERAL: Controller = Controller {
             pods.iter().flatten().map(|pod| ObjectKey::of(&**pod)).collect()
         });
     },
-    keys: |context| context.informers.pods.keys(),
+    keys: |context| context.informers.pods_with_own_reconcile(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(pod) = informers.pods.get(key).filter(|pod| ephemeral_volume::has_any(pod)) else { return Vec::new() };

@@ -33,10 +33,16 @@ impl Master {
         let flags = Flags::augment_args(clap::Command::default()).try_get_matches_from(FLAGS)?;
         let stop = CancellationToken::new();
         let client = network.client("caches", &stop);
+        let caches = xebec_client::SharedCaches::default();
 
         Ok(Self {
-            controllers: ControllerManager::start(&Flags::from_arg_matches(&flags)?, &client, &stop)?,
-            scheduler: Scheduler::start(Config::from_value(&objects::scheduler_configuration())?, &client, &stop),
+            controllers: ControllerManager::start(&Flags::from_arg_matches(&flags)?, &caches, &client, &stop)?,
+            scheduler: Scheduler::start(
+                Config::from_value(&objects::scheduler_configuration())?,
+                &caches,
+                &client,
+                &stop,
+            ),
             _stops_caches: stop.drop_guard(),
         })
     }

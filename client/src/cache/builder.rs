@@ -1,0 +1,133 @@
+//! The settings of a cache, and its connection to a reflector.
+
+use kube::Api;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+use xebec_api::codec::FieldMask;
+
+use super::{Cache, Cached, IndexFn};
+use crate::key::ObjectKey;
+use crate::list_watch::ListWatch;
+use crate::packed::{Packer, SWEEP_INTERVAL};
+use crate::reflect::{self, Sink, Update};
+
+type Strip<K> = Box<dyn Fn(&mut K) + Send + Sync>;
+
+/// Prepares a [`Cache`]: which objects, which indexes.
+pub struct CacheBuilder<K> {
+    source: ListWatch,
+    indexes: Vec<(&'static str, IndexFn<K>)>,
+    packer: Option<Arc<Packer<K>>>,
+    transform: Option<Strip<K>>,
+    keeps_json: bool,
+}
+
+impl<K: Cached> CacheBuilder<K> {
+    pub(super) fn new(api: Api<K>) -> Self {
+        let url = kube::core::Request::new(api.resource_url());
+        let source =
+            ListWatch { client: api.into_client(), url, label_selector: None, field_selector: None, unread: None };
+        Self { source, indexes: Vec::new(), packer: None, transform: None, keeps_json: false }
+    }
+
+    /// Restricts the cache to objects matching a field selector.
+    #[must_use]
+    pub fn fields(mut self, selector: &str) -> Self {
+        self.source.field_selector = Some(selector.to_owned());
+        self
+    }
+
+    /// Restricts the cache to objects matching a label selector.
+    #[must_use]
+    pub fn labels(mut self, selector: &str) -> Self {
+        self.source.label_selector = Some(selector.to_owned());
+        self
+    }
+
+    /// Adds an index: [`Cache::indexed`] then finds objects by the values `values` derives from them.
+    #[must_use]
+    pub fn index(mut self, name: &'static str, values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static) -> Self {
+        self.indexes.push((name, Box::new(values)));
+        self
+    }
+
+    /// Strips unused fields before an object enters the cache; `managedFields` is always stripped.
+    #[must_use]
+    pub fn transform(mut self, strip: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
+        self.transform = Some(Box::new(strip));
+        self
+    }
+
+    /// Keeps each object's JSON for [`Cache::json`].
+    #[must_use]
+    pub fn keep_json(mut self) -> Self {
+        self.keeps_json = true;
+        self
+    }
+
+    /// Reads protobuf without the `unread` fields, and [packs](crate::packed) the objects. This takes the place of a transform.
+    pub(crate) fn packed(mut self, unread: &'static FieldMask, group_of: fn(&K) -> String) -> Self {
+        self.source.unread = Some(unread);
+        self.packer = Some(Arc::new(Packer::new(group_of)));
+        self
+    }
+
+    /// Starts the watch. It ends with `stop`.
+    pub fn start(self, stop: CancellationToken) -> Cache<K> {
+        let cache = Cache::empty(self.packer.clone());
+        cache.0.store.write().json = self.keeps_json.then(Default::default);
+        for (name, values) in self.indexes {
+            cache.add_index(name, values);
+        }
+
+        if let Some(packer) = self.packer {
+            tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+                loop {
+                    tokio::time::sleep(SWEEP_INTERVAL).await;
+                    packer.sweep();
+                }
+            }));
+        }
+
+        reflect::start(K::kind(&()).into_owned(), self.source, sink(cache.clone(), self.transform), stop);
+        cache
+    }
+}
+
+/// Decodes a reflector's objects into `cache`.
+fn sink<K: Cached>(cache: Cache<K>, transform: Option<Strip<K>>) -> Sink {
+    let decode = move |json: &str| match serde_json::from_str::<K>(json) {
+        Ok(mut object) => {
+            if let Some(strip) = &transform {
+                strip(&mut object);
+            }
+            Some((ObjectKey::of(&object), Arc::new(object)))
+        }
+        Err(error) => {
+            tracing::error!(kind = %K::kind(&()), %error, "failed to decode an object; skipping it");
+            None
+        }
+    };
+
+    let mut listed = BTreeMap::new();
+    Box::new(move |update| match update {
+        Update::ListBegins => listed.clear(),
+        Update::Listed(json) => {
+            let Some((key, object)) = decode(json) else { return };
+            let slot = cache.receive(&key, &object, json);
+            listed.insert(key, slot);
+        }
+        Update::ListEnds => cache.replace_slots(std::mem::take(&mut listed)),
+        Update::Applied(json) => {
+            let Some((key, object)) = decode(json) else { return };
+            let slot = cache.receive(&key, &object, json);
+            cache.keep_decoded(&slot, &object);
+            cache.change(key, Some(slot), &cache.0.feeds.lock());
+        }
+        Update::Deleted(json) => {
+            let Some((key, _)) = decode(json) else { return };
+            cache.remove(&key);
+        }
+    })
+}

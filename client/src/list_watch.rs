@@ -1,0 +1,319 @@
+//! The list and watch requests of one collection, in JSON or protobuf.
+//!
+//! Objects leave this module as text ([`Raw`]), so that it is compiled once and not for each of some thirty kinds.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{HeaderValue, Request, Response};
+use http_body_util::BodyExt as _;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use kube::api::{ListParams, WatchParams};
+use kube::client::Body;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use std::time::Duration;
+use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF, FieldMask};
+
+use crate::cache::LIST_PAGE_OBJECTS;
+
+/// When the server ends a watch. The client gives up on a silent one a little later.
+const WATCH_SECONDS: u32 = 290;
+const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+/// Far above any object that a store accepts, even in JSON with every byte escaped.
+const EVENT_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The length before each protobuf event.
+const PREFIX_BYTES: usize = 4;
+
+/// Why a list or a watch failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{message} ({code})")]
+    Status { code: u16, message: String },
+    #[error(transparent)]
+    Transport(#[from] kube::Error),
+    #[error("invalid JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("invalid protobuf: {0}")]
+    Protobuf(#[from] codec::Error),
+    #[error("{0}")]
+    Protocol(&'static str),
+}
+
+impl Error {
+    /// Whether a watch from the same resourceVersion would fail again.
+    pub(crate) fn needs_list(&self) -> bool {
+        match self {
+            Self::Status { code, .. } => *code == 410,
+            Self::Transport(_) => false,
+            Self::Json(_) | Self::Protobuf(_) | Self::Protocol(_) => true,
+        }
+    }
+
+    /// The error that a `Status` in either encoding reports. Load balancers send other text.
+    fn of_status(body: &[u8], http_code: u16) -> Self {
+        let status = codec::decode_any(body).unwrap_or_default();
+        let code = status["code"].as_u64().and_then(|code| u16::try_from(code).ok());
+        let message = status["message"].as_str().unwrap_or("the response is no Status");
+        Self::Status { code: code.unwrap_or(http_code), message: message.to_owned() }
+    }
+}
+
+/// An undecoded object of any kind.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Raw {
+    pub(crate) resource_version: String,
+    /// With `null` in place of `managedFields`, which no reader wants and which are half of many objects.
+    pub(crate) json: String,
+}
+
+impl Raw {
+    fn new(text: &str) -> Result<Self, Error> {
+        #[derive(Deserialize)]
+        struct Object<'a> {
+            #[serde(borrow)]
+            metadata: Metadata<'a>,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Metadata<'a> {
+            resource_version: Option<String>,
+            #[serde(borrow)]
+            managed_fields: Option<&'a RawValue>,
+        }
+
+        let Object { metadata } = serde_json::from_str(text)?;
+        let json = match metadata.managed_fields.map(RawValue::get) {
+            Some(fields) => {
+                let start = fields.as_ptr().addr() - text.as_ptr().addr();
+                [&text[..start], "null", &text[start + fields.len()..]].concat()
+            }
+            None => text.to_owned(),
+        };
+        Ok(Self { resource_version: metadata.resource_version.unwrap_or_default(), json })
+    }
+}
+
+/// What an event means to a cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EventType {
+    AddedOrModified,
+    Deleted,
+    Bookmark,
+}
+
+/// One collection.
+pub(crate) struct ListWatch {
+    pub(crate) client: kube::Client,
+    pub(crate) url: kube::core::Request,
+    pub(crate) label_selector: Option<String>,
+    pub(crate) field_selector: Option<String>,
+    /// Asks for protobuf, from which these fields are dropped unread.
+    pub(crate) unread: Option<&'static FieldMask>,
+}
+
+impl ListWatch {
+    /// One page of a consistent list.
+    pub(crate) async fn list(&self, continue_token: Option<String>) -> Result<(Vec<Raw>, ListMeta), Error> {
+        #[derive(Deserialize)]
+        struct Page<'a> {
+            metadata: ListMeta,
+            #[serde(borrow)]
+            items: Option<Vec<&'a RawValue>>,
+        }
+
+        let params = ListParams {
+            label_selector: self.label_selector.clone(),
+            field_selector: self.field_selector.clone(),
+            limit: Some(LIST_PAGE_OBJECTS),
+            continue_token,
+            ..ListParams::default()
+        };
+        let response = self.send(self.url.list(&params).map_err(kube::Error::BuildRequest)?).await?;
+        let protobuf = self.mask_for(&response);
+        let mut body = response.into_body().collect_bytes().await?;
+        if let Some(unread) = protobuf {
+            body = to_json(&body, unread)?.into();
+        }
+
+        let page: Page<'_> = serde_json::from_slice(&body)?;
+        let items = page.items.into_iter().flatten().map(|item| Raw::new(item.get()));
+        Ok((items.collect::<Result<_, _>>()?, page.metadata))
+    }
+
+    /// The events after `resource_version`.
+    pub(crate) async fn watch(&self, resource_version: &str) -> Result<Watch, Error> {
+        let params = WatchParams {
+            label_selector: self.label_selector.clone(),
+            field_selector: self.field_selector.clone(),
+            timeout: Some(WATCH_SECONDS),
+            ..WatchParams::default()
+        };
+        let response = self.send(self.url.watch(&params, resource_version).map_err(kube::Error::BuildRequest)?).await?;
+
+        let decoder = EventDecoder { protobuf: self.mask_for(&response), ..EventDecoder::default() };
+        Ok(Watch { body: response.into_body(), decoder })
+    }
+
+    async fn send(&self, mut request: Request<Vec<u8>>) -> Result<Response<Body>, Error> {
+        if self.unread.is_some() {
+            let accept = HeaderValue::from_static("application/vnd.kubernetes.protobuf,application/json");
+            request.headers_mut().insert(ACCEPT, accept);
+        }
+
+        let response = self.client.send(request.map(Body::from)).await?;
+        let code = response.status();
+        if !code.is_success() {
+            return Err(Error::of_status(&response.into_body().collect_bytes().await?, code.as_u16()));
+        }
+        Ok(response)
+    }
+
+    /// The mask, if the server chose protobuf.
+    fn mask_for(&self, response: &Response<Body>) -> Option<&'static FieldMask> {
+        let content_type = response.headers().get(CONTENT_TYPE)?;
+        if content_type.as_bytes().starts_with(CONTENT_TYPE_PROTOBUF.as_bytes()) { self.unread } else { None }
+    }
+}
+
+fn to_json(envelope: &[u8], unread: &FieldMask) -> Result<String, Error> {
+    let stripped = unread.strip(envelope)?;
+    match codec::protobuf_to_json(&stripped).and_then(|json| String::from_utf8(json).ok()) {
+        Some(json) => Ok(json),
+        None => Ok(codec::decode_any(&stripped)?.to_string()),
+    }
+}
+
+/// A running watch.
+pub(crate) struct Watch {
+    body: Body,
+    decoder: EventDecoder,
+}
+
+impl Watch {
+    /// The next event; `None` when the watch is over, and can be resumed.
+    pub(crate) async fn next(&mut self) -> Result<Option<(EventType, Raw)>, Error> {
+        loop {
+            if let Some(event) = self.decoder.next()? {
+                return Ok(Some(event));
+            }
+
+            let Ok(Some(frame)) = tokio::time::timeout(SILENCE_MAX, self.body.frame()).await else { return Ok(None) };
+            if let Some(data) = frame?.data_ref() {
+                self.decoder.received.extend_from_slice(data);
+            }
+        }
+    }
+}
+
+/// Splits a watch's bytes into events: lines of JSON, or protobuf with a length in front.
+#[derive(Default)]
+struct EventDecoder {
+    protobuf: Option<&'static FieldMask>,
+    received: BytesMut,
+    /// Received bytes that are known to hold no line break.
+    searched: usize,
+}
+
+impl EventDecoder {
+    fn next(&mut self) -> Result<Option<(EventType, Raw)>, Error> {
+        #[derive(Deserialize)]
+        struct JsonEvent<'a> {
+            r#type: &'a str,
+            #[serde(borrow)]
+            object: &'a RawValue,
+        }
+
+        let Some(frame) = self.next_frame() else {
+            let is_too_large = self.received.len() > EVENT_BYTES_MAX;
+            return if is_too_large { Err(Error::Protocol("a watch event is too large")) } else { Ok(None) };
+        };
+
+        let transcoded;
+        let (name, object) = if let Some(unread) = self.protobuf {
+            let (name, envelope) = codec::decode_watch_event(&frame)?;
+            transcoded = to_json(envelope, unread)?;
+            (name, transcoded.as_str())
+        } else {
+            let event: JsonEvent<'_> = serde_json::from_slice(&frame)?;
+            (event.r#type, event.object.get())
+        };
+
+        let event_type = match name {
+            "ADDED" | "MODIFIED" => EventType::AddedOrModified,
+            "DELETED" => EventType::Deleted,
+            "BOOKMARK" => EventType::Bookmark,
+            "ERROR" => return Err(Error::of_status(object.as_bytes(), 500)),
+            _ => return Err(Error::Protocol("a watch event has an unknown type")),
+        };
+        Ok(Some((event_type, Raw::new(object)?)))
+    }
+
+    fn next_frame(&mut self) -> Option<Bytes> {
+        if self.protobuf.is_some() {
+            let (prefix, rest) = self.received.split_first_chunk::<PREFIX_BYTES>()?;
+            let length = usize::try_from(u32::from_be_bytes(*prefix)).ok().filter(|length| *length <= rest.len())?;
+            self.received.advance(PREFIX_BYTES);
+            return Some(self.received.split_to(length).freeze());
+        }
+
+        let start = std::mem::replace(&mut self.searched, self.received.len());
+        let end = start + self.received[start..].iter().position(|byte| *byte == b'\n')?;
+        self.searched = 0;
+        Some(self.received.split_to(end + 1).freeze())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+    use std::sync::LazyLock;
+    use xebec_api::meta;
+
+    static UNREAD: LazyLock<FieldMask> =
+        LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));
+
+    fn encode(is_protobuf: bool, name: &str, object: &Value) -> Vec<u8> {
+        if !is_protobuf {
+            return format!("{}\n", json!({"type": name, "object": object})).into_bytes();
+        }
+        let event =
+            codec::encode_watch_event(name, &codec::encode_envelope(&meta::gvk(object).unwrap(), object).unwrap());
+        [&u32::try_from(event.len()).unwrap().to_be_bytes()[..], &event].concat()
+    }
+
+    #[test]
+    fn events_are_decoded_however_their_bytes_arrive() {
+        let pod = json!({"apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": "a", "resourceVersion": "7", "managedFields": [{"manager": "m"}]}});
+
+        for (is_protobuf, chunk_bytes) in [(false, 1), (false, 1000), (true, 1), (true, 1000)] {
+            let stream = ["ADDED", "DELETED", "BOOKMARK"].map(|name| encode(is_protobuf, name, &pod)).concat();
+            let mut decoder = EventDecoder { protobuf: is_protobuf.then_some(&UNREAD), ..EventDecoder::default() };
+
+            let mut types = Vec::new();
+            for chunk in stream.chunks(chunk_bytes) {
+                decoder.received.extend_from_slice(chunk);
+                while let Some((event_type, raw)) = decoder.next().unwrap() {
+                    let object: Value = serde_json::from_str(&raw.json).unwrap();
+                    assert_eq!((meta::name(&object), raw.resource_version.as_str()), ("a", "7"));
+                    assert!(object["metadata"]["managedFields"].is_null());
+                    types.push(event_type);
+                }
+            }
+            assert_eq!(types, [EventType::AddedOrModified, EventType::Deleted, EventType::Bookmark]);
+        }
+    }
+
+    #[test]
+    fn only_an_expired_watch_needs_a_list() {
+        for (is_protobuf, code) in [(false, 410), (false, 503), (true, 410), (true, 503)] {
+            let status = json!({"apiVersion": "v1", "kind": "Status", "code": code, "message": "why"});
+            let mut decoder = EventDecoder { protobuf: is_protobuf.then_some(&UNREAD), ..EventDecoder::default() };
+            decoder.received.extend_from_slice(&encode(is_protobuf, "ERROR", &status));
+
+            let error = decoder.next().unwrap_err();
+            assert_eq!((error.to_string(), error.needs_list()), (format!("why ({code})"), code == 410));
+        }
+    }
+}
