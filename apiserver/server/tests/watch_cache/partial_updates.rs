@@ -13,7 +13,7 @@ async fn sync_cache(api: &Api, collection: &str) {
 
 fn without_times(mut object: Value) -> Value {
     object["metadata"]["resourceVersion"].take();
-    let entries = object["metadata"]["managedFields"].as_array_mut().unwrap();
+    let entries = object["metadata"]["managedFields"].as_array_mut().expect("the object has field managers");
     for entry in entries.iter_mut() {
         entry["time"].take();
     }
