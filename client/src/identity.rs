@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use rustls::sign::CertifiedKey;
-use rustls::{SignatureScheme, crypto::ring::sign::any_supported_type};
+use rustls::{InconsistentKeys, SignatureScheme, crypto::ring::sign::any_supported_type};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -41,21 +41,28 @@ pub enum IdentityError {
 pub(crate) struct FileIdentity {
     cert: PathBuf,
     key: PathBuf,
-    loaded: Mutex<(Option<SystemTime>, Arc<CertifiedKey>)>,
+    /// The pair in use, with the modification times of its two files.
+    loaded: Mutex<([Option<SystemTime>; 2], Arc<CertifiedKey>)>,
 }
 
 impl FileIdentity {
     pub(crate) fn open(cert: PathBuf, key: PathBuf) -> Result<Self, IdentityError> {
-        let stamp = modified(&cert);
+        let stamp = [modified(&cert), modified(&key)];
         let pair = load(&cert, &key)?;
         Ok(Self { cert, key, loaded: Mutex::new((stamp, Arc::new(pair))) })
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
         let mut loaded = self.loaded.lock();
-        let stamp = modified(&self.cert);
+        let stamp = [modified(&self.cert), modified(&self.key)];
         if stamp != loaded.0 {
             match load(&self.cert, &self.key) {
+                // A renewal replaces the two files one after the other.
+                Ok(pair)
+                    if pair.keys_match() == Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) =>
+                {
+                    tracing::warn!("the client certificate does not match its key; keeping the previous pair");
+                }
                 Ok(pair) => *loaded = (stamp, Arc::new(pair)),
                 Err(error) => {
                     tracing::warn!(%error, "failed to reload the client certificate; keeping the previous one")
