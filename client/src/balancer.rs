@@ -21,6 +21,8 @@ use crate::socket;
 
 /// How long connecting to a backend may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Time for a client to send its first bytes, so that silent ones cannot use up the connection limit.
+const FIRST_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for a backend to respond to a TLS ClientHello before another is tried.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long a backend that failed is tried last.
@@ -170,7 +172,7 @@ impl Backend {
 async fn relay(mut client: TcpStream, pool: &Pool) -> std::io::Result<()> {
     socket::notice_vanished_peer(&client)?;
     let mut flight = vec![0; COPY_BYTES];
-    let read = client.read(&mut flight).await?;
+    let read = tokio::time::timeout(FIRST_FLIGHT_TIMEOUT, client.read(&mut flight)).await??;
     flight.truncate(read);
     if read == 0 {
         return Ok(());
@@ -222,4 +224,19 @@ async fn attempt(flight: &[u8], backend: &Backend) -> std::io::Result<(TcpStream
     let exchanged = tokio::time::timeout(FIRST_RESPONSE_TIMEOUT, exchange).await;
     exchanged.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())).inspect_err(|_| backend.mark(false))?;
     Ok((server, response))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_client_is_disconnected() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+
+        let error = relay(accepted, &Pool::new(Vec::new())).await.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
+    }
 }
