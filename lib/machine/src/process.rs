@@ -107,13 +107,23 @@ impl Slot {
             .spawn()
             .with_context(|| format!("cannot start {}", launch.argv.join(" ")))?;
 
-        let pid = i32::try_from(child.id())?;
-        let start_ticks = start_ticks(pid).with_context(|| format!("{} exited immediately", launch.argv[0]))?;
-        fs::write(&self.record, serde_json::to_vec(&Record { pid, start_ticks })?)?;
+        if let Err(error) = self.write_record(child.id(), &launch.argv[0]) {
+            // Without a PID file, nothing could stop the process later.
+            child.kill()?;
+            child.wait()?;
+            return Err(error);
+        }
 
         // Reaped, or every process that a long chaos run kills would stay a zombie until the run ends.
         std::thread::Builder::new().name("reaper".to_owned()).spawn(move || child.wait())?;
         Ok(true)
+    }
+
+    fn write_record(&self, pid: u32, program: &str) -> Result<()> {
+        let pid = i32::try_from(pid)?;
+        let start_ticks = start_ticks(pid).with_context(|| format!("{program} exited immediately"))?;
+        fs::write(&self.record, serde_json::to_vec(&Record { pid, start_ticks })?)
+            .with_context(|| format!("cannot write {}", self.record.display()))
     }
 
     /// Checks that the process is running.
