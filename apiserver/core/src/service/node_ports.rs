@@ -1,5 +1,6 @@
 //! Node ports: which are claimed, in upstream's form, and which a Service gets.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use base64::Engine as _;
@@ -157,21 +158,28 @@ impl PortBitmap {
     /// # Errors
     /// The field, its value and what is wrong with it.
     pub fn allocate(&mut self, service: &mut Value, before: &[i64], entropy: u64) -> Result<(), Refusal> {
-        let wished = held_ports(service);
-        for number in before.iter().filter(|number| !wished.contains(number)) {
+        let wished: BTreeSet<i64> = held_ports(service).into_iter().collect();
+        for number in before.iter().filter(|number| !wished.contains(*number)) {
             self.release(*number);
         }
 
-        let mut mine: Vec<i64> = before.iter().copied().filter(|number| wished.contains(number)).collect();
+        let mut mine: BTreeSet<i64> = before.iter().copied().filter(|number| wished.contains(number)).collect();
         let gets_ports = wants_node_ports(service);
         let gets_health = wants_health_check(service);
         let mut state = entropy;
-        let list = |service: &Value| meta::list_at(service, &["spec", "ports"]).to_vec();
 
-        for (index, port) in list(service).iter().enumerate() {
+        // Any node port of the same port will do, whether allocated earlier or requested later in the list.
+        let ports = meta::list_at(service, &["spec", "ports"]).to_vec();
+        let mut by_port: BTreeMap<Option<i64>, i64> = BTreeMap::new();
+        for port in &ports {
+            if let Some(number) = wish(port) {
+                by_port.entry(port["port"].as_i64()).or_insert(number);
+            }
+        }
+
+        for (index, port) in ports.iter().enumerate() {
             let path = || Path::new("spec").child("ports").index(index).child("nodePort");
-            // Any node port of the same port will do, whether allocated earlier or requested later in the list.
-            let shared = list(service).iter().filter(|other| other["port"] == port["port"]).find_map(wish);
+            let shared = by_port.get(&port["port"].as_i64()).copied();
             let number = match wish(port).or(shared) {
                 Some(number) => {
                     self.keep_or_claim(&mut mine, number).map_err(|error| Refusal { path: path(), number, error })?
@@ -181,6 +189,8 @@ impl PortBitmap {
                 }
                 None => continue,
             };
+
+            by_port.entry(port["port"].as_i64()).or_insert(number);
             if let Some(ports) = meta::get_mut(service, &["spec", "ports"]).and_then(Value::as_array_mut) {
                 ports[index]["nodePort"] = number.into();
             }
@@ -202,17 +212,16 @@ impl PortBitmap {
         Ok(())
     }
 
-    fn keep_or_claim(&mut self, mine: &mut Vec<i64>, number: i64) -> Result<i64, PortError> {
-        if !mine.contains(&number) {
+    fn keep_or_claim(&mut self, mine: &mut BTreeSet<i64>, number: i64) -> Result<i64, PortError> {
+        if mine.insert(number) {
             self.claim(number)?;
-            mine.push(number);
         }
         Ok(number)
     }
 
-    fn any(&mut self, mine: &mut Vec<i64>, state: &mut u64) -> Result<i64, PortError> {
+    fn any(&mut self, mine: &mut BTreeSet<i64>, state: &mut u64) -> Result<i64, PortError> {
         let number = i64::from(self.claim_any(next_random(state))?);
-        mine.push(number);
+        mine.insert(number);
         Ok(number)
     }
 
@@ -335,5 +344,12 @@ mod tests {
         let number = meta::i64_at(&service, &["spec", "healthCheckNodePort"]).expect("a port");
         assert_eq!(bitmap.claim(number), Err(PortError::Taken));
         assert!(is_settled(&service, &held_ports(&service)));
+    }
+
+    #[test]
+    fn protocols_of_one_port_share_an_assigned_number() {
+        let mut dns = json!({"spec": {"type": "NodePort", "ports": [{"port": 53}, {"port": 53, "protocol": "UDP"}]}});
+        PortBitmap::new(30_000, 30_000).allocate(&mut dns, &[], 1).expect("room");
+        assert_eq!(dns["spec"]["ports"][1]["nodePort"], 30_000);
     }
 }

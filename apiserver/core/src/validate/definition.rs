@@ -1,5 +1,7 @@
 //! CustomResourceDefinitions (apiextensions-apiserver `pkg/apis/apiextensions/validation/validation.go`).
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{meta, name_rules};
@@ -170,7 +172,7 @@ fn versions(spec: &Value, path: &Path) -> Vec<Error> {
     }
 
     let mut invalid = |why: &str| errors.push(Error::invalid(&path, Value::Array(versions.to_vec()), why));
-    if names.iter().enumerate().any(|(index, name)| names[..index].contains(name)) {
+    if names.iter().collect::<BTreeSet<_>>().len() != names.len() {
         invalid("must contain unique version names");
     }
     if versions.iter().filter(|version| meta::bool_at(version, &["storage"])).count() != 1 {
