@@ -1,5 +1,7 @@
 //! The roles and bindings every cluster begins with, as objects. The data is in `policy/*.txt`.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use xebec_api::meta;
 
@@ -41,6 +43,34 @@ pub fn node_rules() -> Vec<Rule> {
 /// The rules an aggregated ClusterRole collects from `roles` (`None`: the role does not aggregate). Duplicates are
 /// dropped and the order is that of the roles' names, as the aggregation controller writes them.
 pub fn aggregate(role: &Value, roles: &[Value]) -> Option<Vec<Value>> {
+    let mut pending = selected_roles(role, roles)?;
+    pending.reverse();
+
+    // Roles may select each other, so each is visited once.
+    let mut visited = BTreeSet::from([meta::name(role)]);
+    let mut rules: Vec<Value> = Vec::new();
+    while let Some(source) = pending.pop() {
+        if !visited.insert(meta::name(source)) {
+            continue;
+        }
+
+        // An aggregated source contributes what it collects itself.
+        if let Some(selected) = selected_roles(source, roles) {
+            pending.extend(selected.into_iter().rev());
+            continue;
+        }
+
+        for rule in meta::list_at(source, &["rules"]) {
+            if !rules.contains(rule) {
+                rules.push(rule.clone());
+            }
+        }
+    }
+    Some(rules)
+}
+
+/// The other roles that `role` selects, sorted by name; `None` if it does not aggregate.
+fn selected_roles<'a>(role: &Value, roles: &'a [Value]) -> Option<Vec<&'a Value>> {
     let selectors = meta::get(role, &["aggregationRule", "clusterRoleSelectors"])?.as_array()?;
     let matches = |other: &Value| {
         selectors.iter().any(|selector| {
@@ -52,18 +82,7 @@ pub fn aggregate(role: &Value, roles: &[Value]) -> Option<Vec<Value>> {
     let mut sources: Vec<&Value> =
         roles.iter().filter(|other| meta::name(other) != meta::name(role) && matches(other)).collect();
     sources.sort_by_key(|other| meta::name(other));
-
-    let mut rules: Vec<Value> = Vec::new();
-    for source in sources {
-        // An aggregated source contributes what it collects itself.
-        let own = aggregate(source, roles).unwrap_or_else(|| meta::list_at(source, &["rules"]).to_vec());
-        for rule in own {
-            if !rules.contains(&rule) {
-                rules.push(rule);
-            }
-        }
-    }
-    Some(rules)
+    Some(sources)
 }
 
 struct RoleText {
@@ -302,5 +321,17 @@ mod tests {
         ] {
             assert_eq!(may(user, line), allowed, "{} {line}", user.name);
         }
+    }
+
+    #[test]
+    fn roles_that_select_each_other_are_aggregated_once() {
+        let metadata = |name: &str| json!({"name": name, "labels": {"k": "v"}});
+        let selection = json!({"clusterRoleSelectors": [{"matchLabels": {"k": "v"}}]});
+        let roles = [
+            json!({"metadata": metadata("a"), "aggregationRule": selection}),
+            json!({"metadata": metadata("b"), "aggregationRule": selection}),
+            json!({"metadata": metadata("c"), "rules": [{"verbs": ["get"]}]}),
+        ];
+        assert_eq!(aggregate(&roles[0], &roles), Some(vec![json!({"verbs": ["get"]})]));
     }
 }
