@@ -159,7 +159,11 @@ async fn invoke<'a>(
         Err(why) if !webhook.fails_open => {
             return Err(Status::forbidden(attributes.request.resource, attributes.request.name, &why));
         }
-        Ok(false) | Err(_) => return Ok(None),
+        Err(error) => {
+            tracing::warn!(webhook = webhook.name, %error, "failed to evaluate matchConditions; skipping the webhook");
+            return Ok(None);
+        }
+        Ok(false) => return Ok(None),
     }
 
     webhook.check_dry_run(attributes)?;
