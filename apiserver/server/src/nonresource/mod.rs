@@ -86,11 +86,18 @@ fn root(discovery: &Discovery) -> Reply {
 }
 
 fn version() -> Reply {
+    // Clients expect Go's names.
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+
     let version = json!({
         "major": "1", "minor": MINOR, "emulationMajor": "1", "emulationMinor": MINOR,
         "minCompatibilityMajor": "1", "minCompatibilityMinor": (minor() - 1).to_string(),
         "gitVersion": GIT_VERSION, "gitCommit": "", "gitTreeState": "clean", "buildDate": "2026-11-21T00:00:00Z",
-        "goVersion": "", "compiler": "rustc", "platform": "linux/amd64",
+        "goVersion": "", "compiler": "rustc", "platform": format!("linux/{architecture}"),
     });
     json_reply(StatusCode::OK, &version)
 }
