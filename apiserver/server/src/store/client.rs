@@ -78,7 +78,7 @@ impl Kv {
 pub struct Page {
     /// Values in key order.
     pub kvs: Vec<Kv>,
-    /// Revision at which the page was read.
+    /// The store's revision when it responded, even if the page was read at an earlier one.
     pub revision: i64,
     /// Whether keys remain behind the page.
     pub more: bool,
