@@ -51,6 +51,9 @@ pub(crate) enum Error {
     /// A request could not be built, because a name is not valid in a URL.
     #[error("{action}: {source}")]
     Malformed { action: String, source: http::Error },
+    /// A TokenRequest succeeded without a token.
+    #[error("{action}: the TokenRequest response has no token")]
+    NoToken { action: String },
 }
 
 impl Error {
@@ -366,6 +369,10 @@ impl Executor {
         let answer: Value = self.client.request(request).await.map_err(|error| refused(action, None, error))?;
 
         let token = answer["status"]["token"].as_str().unwrap_or_default();
+        if token.is_empty() {
+            return Err(Error::NoToken { action: action.to_owned() });
+        }
+
         body["data"]["token"] = json!(base64::Engine::encode(&base64::engine::general_purpose::STANDARD, token));
         let answer = self.patch(target, None, &body).await;
         settle(action, target, answer)
