@@ -157,6 +157,36 @@ pub fn lock(dir: &Path) -> Result<Option<File>> {
     Ok(Some(file))
 }
 
+/// The lock of a command that may be the first to use its directory.
+pub struct InstallLock {
+    _file: Option<File>,
+    /// The directory, if it was created in order to be locked.
+    created: Option<PathBuf>,
+}
+
+impl InstallLock {
+    /// As [`lock`], but a missing directory is created first if the command `will_write`.
+    pub fn acquire(dir: &Path, will_write: bool) -> Result<Self> {
+        let creates = will_write && !dir.exists();
+        if creates {
+            create_dir(dir, 0o755)?;
+        }
+        Ok(Self { _file: lock(dir)?, created: creates.then(|| dir.to_owned()) })
+    }
+}
+
+impl Drop for InstallLock {
+    fn drop(&mut self) {
+        // A command that failed its checks leaves no empty directory behind.
+        if let Some(dir) = &self.created
+            && let Err(error) = fs::remove_dir(dir)
+            && error.kind() != ErrorKind::DirectoryNotEmpty
+        {
+            tracing::warn!(%error, dir = %dir.display(), "failed to remove an unused directory");
+        }
+    }
+}
+
 /// A private directory that is removed when this is dropped.
 pub struct Staging(pub PathBuf);
 
@@ -222,5 +252,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let _first = lock(dir.path()).unwrap();
         assert!(lock(dir.path()).unwrap_err().to_string().contains("another xebec command"));
+    }
+
+    #[test]
+    fn a_missing_directory_is_locked_and_removed_if_unused() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("config");
+        let first = InstallLock::acquire(&dir, true).unwrap();
+        assert!(InstallLock::acquire(&dir, true).is_err());
+
+        drop(first);
+        assert!(!dir.exists());
     }
 }

@@ -65,7 +65,8 @@ pub struct Init {
 }
 
 pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
-    let _lock = files::lock(&flags.machine.location.config_dir)?;
+    let will_write = !flags.plan.dry_run && xebec_machine::preflight::is_root();
+    let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, will_write)?;
     if let Some(dir) = &flags.from_kubeadm
         && let Some(snapshot) = &flags.etcd_snapshot
         && !from_kubeadm::resume(&flags, snapshot)?

@@ -53,7 +53,8 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     let is_master = flags.role == JoinRole::Master;
     ensure!(is_master || !flags.machine.with_node, "--with-node needs --role master");
 
-    let _lock = files::lock(&flags.machine.location.config_dir)?;
+    let will_write = !flags.plan.dry_run && xebec_machine::preflight::is_root();
+    let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, will_write)?;
     let installed = flags.machine.machine(routed_address(&token).await?)?;
     let machine = flags.machine.readdressed(&installed);
     let roles = &installed.installation;

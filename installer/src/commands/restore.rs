@@ -93,7 +93,7 @@ pub(super) fn staging_dir(machine: &Machine) -> PathBuf {
 
 pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     ensure!(xebec_machine::preflight::is_root(), "this command needs root; run it with sudo");
-    let _lock = files::lock(&flags.machine.location.config_dir)?;
+    let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, !flags.plan.dry_run)?;
     let installed = flags.machine.machine(None)?;
     let is_master = installed.installation.master.is_some();
     ensure!(is_master || !flags.from_this_master, "this machine has no master's data");
