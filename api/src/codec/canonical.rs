@@ -64,6 +64,7 @@ fn structure(schema: &Schema, ty: &Type, map: &mut Map<String, Value>, depth: us
     if depth > WALK_DEPTH_MAX {
         return false;
     }
+
     let mut unset = Vec::new();
     for (name, value) in map.iter_mut() {
         let Some(field) = ty.field(name) else { return false };
@@ -83,7 +84,10 @@ fn structure(schema: &Schema, ty: &Type, map: &mut Map<String, Value>, depth: us
             return false;
         }
     }
-    unset.into_iter().for_each(|name| drop(map.remove(name)));
+
+    for name in unset {
+        map.remove(name);
+    }
     budget.charge(add_absent(schema, ty, map)).is_ok()
 }
 

@@ -54,6 +54,7 @@ impl Unknown<'_> {
 /// Opens an envelope.
 pub fn decode_envelope(bytes: &[u8]) -> Result<Unknown<'_>, Error> {
     let message = bytes.strip_prefix(MAGIC).ok_or(Error::NotProtobuf)?;
+
     let mut unknown = Unknown::default();
     let mut reader = Reader::new(message)?;
     while let Some((number, wire)) = reader.next()? {

@@ -446,6 +446,7 @@ impl<'de> Visitor<'de> for Node<'_, '_> {
                 _ => self.mismatch("array"),
             });
         };
+
         let length = self.context.path.len();
         let mut items = Vec::new();
         loop {
@@ -469,6 +470,7 @@ impl<'de> Visitor<'de> for Node<'_, '_> {
         {
             return entries(self.context, Expected::Element(field.element, field.named), map);
         }
+
         match self.single() {
             Some(Element::Scalar(Scalar::Any)) => return entries(self.context, Expected::Anything, map),
             Some(Element::Type(id)) => {
@@ -490,6 +492,7 @@ impl<'de> Visitor<'de> for Node<'_, '_> {
             }
             _ => {}
         }
+
         drain(map)?;
         Ok(match self.special() {
             Some(Special::IntOrString) => self.unnamed("object", "int32"),
@@ -551,8 +554,10 @@ fn structure<'de, A: MapAccess<'de>>(
     ty: &'static Type,
     mut map: A,
 ) -> Result<Value, A::Error> {
-    let (mut object, mut has_unset) = (Map::new(), false);
+    let mut object = Map::new();
+    let mut has_unset = false;
     let outer = std::mem::replace(&mut context.structure, ty.name.rsplit('.').next().unwrap_or(ty.name));
+
     while let Some(key) = map.next_key_seed(Key(ty))? {
         match key {
             Err(unknown) => {
@@ -576,6 +581,7 @@ fn structure<'de, A: MapAccess<'de>>(
             }
         }
     }
+
     context.structure = outer;
     if has_unset {
         remove_unset(context.schema, ty, &mut object);

@@ -28,7 +28,8 @@ pub fn decode_outline(envelope: &[u8], whole: &[&str]) -> Result<Value, Error> {
 /// An enveloped object without the fields, at any depth, that have one of the `skipped` names. It also lacks
 /// `apiVersion`, `kind` and the zero values that Go prints for unset fields.
 pub fn decode_without(envelope: &[u8], skipped: &[&str]) -> Result<Value, Error> {
-    let ((ty, raw), mut map) = (open(envelope)?, Map::new());
+    let (ty, raw) = open(envelope)?;
+    let mut map = Map::new();
     fields_without(ty, raw, skipped, &mut map, DEPTH_MAX)?;
     Ok(Value::Object(map))
 }
@@ -87,7 +88,8 @@ pub fn is_same_at(first: &[u8], second: &[u8], path: &[&str]) -> bool {
 
 fn occurrences<'a>(envelope: &'a [u8], path: &[&str]) -> Option<Vec<Wire<'a>>> {
     let (ty, raw) = open(envelope).ok()?;
-    let (mut ty, mut found) = (Some(ty), vec![Wire::Bytes(raw)]);
+    let mut ty = Some(ty);
+    let mut found = vec![Wire::Bytes(raw)];
     for name in path {
         let field = ty?.fields.iter().find(|field| field.name == *name)?;
         for parent in std::mem::take(&mut found) {
@@ -111,7 +113,8 @@ pub(super) fn open(envelope: &[u8]) -> Result<(&'static Type, &[u8]), Error> {
 }
 
 fn outline(schema: &Schema, ty: &Type, bytes: &[u8], whole: &[&str], is_top: bool) -> Result<Value, Error> {
-    let (mut reader, mut map) = (Reader::new(bytes)?, Map::new());
+    let mut reader = Reader::new(bytes)?;
+    let mut map = Map::new();
     while let Some((number, wire)) = reader.next()? {
         let Some(field) = ty.numbered(number).filter(|field| !field.inline) else { continue };
         let is_single = matches!(field.container, Container::One | Container::Pointer);
@@ -139,7 +142,8 @@ fn fields_without(
     map: &mut Map<String, Value>,
     depth: usize,
 ) -> Result<(), Error> {
-    let (depth, mut reader) = (depth.checked_sub(1).ok_or(Error::TooDeep)?, Reader::new(bytes)?);
+    let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
+    let mut reader = Reader::new(bytes)?;
     while let Some((number, wire)) = reader.next()? {
         let Some(field) = ty.numbered(number).filter(|field| !skipped.contains(&field.name)) else { continue };
         let below = field.element_type().filter(|below| below.special.is_none() && field.container != Container::Map);
@@ -183,7 +187,9 @@ impl<'a> Writer<'a> {
 
     /// Writes each member with a comma behind it.
     fn members(&mut self, ty: &Type, bytes: &'a [u8], depth: usize) -> Option<()> {
-        let (depth, first, mut reader) = (depth.checked_sub(1)?, self.read.len(), Reader::new(bytes).ok()?);
+        let depth = depth.checked_sub(1)?;
+        let first = self.read.len();
+        let mut reader = Reader::new(bytes).ok()?;
         while let Some(field) = reader.next().ok()? {
             self.read.push(field);
         }
@@ -302,7 +308,11 @@ impl<'a> Writer<'a> {
 
 /// The JSON text of a `FieldsV1`, if it is an object on one line: a watch delimits its events by lines.
 fn field_set<'a>(ty: &Type, bytes: &'a [u8]) -> Option<&'a [u8]> {
-    let mut reader = Reader::new(bytes).ok().filter(|_| ty.name == "meta.v1.FieldsV1")?;
+    if ty.name != "meta.v1.FieldsV1" {
+        return None;
+    }
+
+    let mut reader = Reader::new(bytes).ok()?;
     let Some((1, Wire::Bytes(json))) = reader.next().ok()? else { return None };
     (reader.remaining() == 0 && json.starts_with(b"{") && !json.contains(&b'\n')).then_some(json)
 }
@@ -319,7 +329,8 @@ mod tests {
             let pod = json!({"metadata": {"name": name, "annotations": annotations}, "spec": {"nodeName": "n"}});
             encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap()
         };
-        let (first, second) = (pod("a", json!({"k": "v"})), pod("b", json!({"k": "v", "l": "v"})));
+        let first = pod("a", json!({"k": "v"}));
+        let second = pod("b", json!({"k": "v", "l": "v"}));
         assert!(is_same_at(&first, &second, &["spec"]));
         assert!(is_same_at(&first, &second, &["status", "resourceClaimStatuses"]));
         assert!(!is_same_at(&first, &second, &["metadata", "annotations"]));

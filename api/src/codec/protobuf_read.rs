@@ -246,7 +246,8 @@ pub(super) fn entry(
 ) -> Result<(String, Value), Error> {
     let limits = limits.descend()?;
     let mut reader = Reader::new(bytes)?;
-    let (mut key, mut value) = (String::new(), None);
+    let mut key = String::new();
+    let mut value = None;
     while let Some((number, wire)) = reader.next()? {
         match number {
             1 => key = text(message(wire)?),
@@ -341,7 +342,8 @@ fn quantity(bytes: &[u8]) -> Result<Value, Error> {
 
 fn numbers(special: Special, bytes: &[u8]) -> Result<Value, Error> {
     let mut reader = Reader::new(bytes)?;
-    let (mut numbers, mut string) = ([0_i64; 3], String::new());
+    let mut numbers = [0_i64; 3];
+    let mut string = String::new();
     while let Some((number, wire)) = reader.next()? {
         match (number, wire) {
             (1 | 2, Wire::Varint(value)) => numbers[number as usize] = value as i64,
@@ -350,6 +352,7 @@ fn numbers(special: Special, bytes: &[u8]) -> Result<Value, Error> {
             _ => {}
         }
     }
+
     Ok(match special {
         Special::IntOrString if numbers[1] == 0 => Value::from(numbers[2] as i32),
         Special::IntOrString => Value::from(string),

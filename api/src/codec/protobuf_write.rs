@@ -36,7 +36,9 @@ fn message(schema: &Schema, ty: &Type, map: &Map<String, Value>, out: &mut Vec<u
     let lengths = map.keys().fold(0_u64, |lengths, key| lengths | 1 << (key.len() % 64));
     for index in &ty.by_number {
         let field = &ty.fields[usize::from(*index)];
-        if let (true, Element::Type(id)) = (field.inline, field.element) {
+        if field.inline
+            && let Element::Type(id) = field.element
+        {
             put_nested(out, field.number, |out| message(schema, schema.get(id), map, out, depth))?;
             continue;
         }

@@ -35,7 +35,9 @@ pub(super) fn zero(schema: &Schema, element: Element) -> Value {
 /// Removes nulls, and the zero values that Go leaves out.
 pub(super) fn remove_unset(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) {
     for field in &ty.fields {
-        if let (true, Element::Type(id)) = (field.inline, field.element) {
+        if field.inline
+            && let Element::Type(id) = field.element
+        {
             remove_unset(schema, schema.get(id), map);
         } else if map.get(field.name).is_some_and(|value| value.is_null() || is_omitted(ty, field, value)) {
             map.remove(field.name);
@@ -47,7 +49,9 @@ pub(super) fn remove_unset(schema: &Schema, ty: &Type, map: &mut Map<String, Val
 pub(super) fn add_absent(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) -> Census {
     let mut added = Census::default();
     for field in ty.printed.iter().map(|index| &ty.fields[usize::from(*index)]) {
-        if let (true, Element::Type(id)) = (field.inline, field.element) {
+        if field.inline
+            && let Element::Type(id) = field.element
+        {
             added = added.plus(add_absent(schema, schema.get(id), map));
         } else if !map.contains_key(field.name)
             && let Some(zero) = absent_value(schema, field)

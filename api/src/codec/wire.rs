@@ -56,9 +56,11 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
+
         let key = self.varint()?;
         let number = u32::try_from(key >> 3).ok().filter(|number| *number != 0 && *number < 1 << 29);
         let number = number.ok_or(Error::Protobuf("illegal tag"))?;
+
         let value = match key & 7 {
             0 => Wire::Varint(self.varint()?),
             1 => {

@@ -22,6 +22,7 @@ pub(super) fn parse(text: &'static str) -> Result<Schema, Error> {
         packages: HashMap::new(),
         enums: HashMap::new(),
     };
+
     let mut types: Vec<Building> = Vec::with_capacity(names.len());
     for (index, line) in text.lines().enumerate() {
         let error = |what| Error { line: index + 1, what };
@@ -54,6 +55,7 @@ pub(super) fn parse(text: &'static str) -> Result<Schema, Error> {
             _ => return Err(error("an unknown tag")),
         }
     }
+
     schema.types = types.into_iter().map(Building::finish).collect();
     schema.names = names;
     Ok(schema)
@@ -130,10 +132,12 @@ fn field(rest: &'static str, names: &HashMap<&'static str, TypeId>) -> Result<Fi
         Some((rest, default)) => (rest, Some(default)),
         None => (rest, None),
     };
+
     let mut words = rest.split(' ');
     let name = words.next().ok_or("a field has a name")?;
     let number = words.next().and_then(|word| word.parse().ok()).ok_or("a field has a number")?;
     let (container, element) = shape(words.next().ok_or("a field has a shape")?, names)?;
+
     let mut field = Field {
         name,
         number,
@@ -150,6 +154,7 @@ fn field(rest: &'static str, names: &HashMap<&'static str, TypeId>) -> Result<Fi
         named: None,
         default,
     };
+
     for word in words {
         flag(&mut field, word)?;
     }
@@ -195,6 +200,7 @@ fn shape(word: &str, names: &HashMap<&'static str, TypeId>) -> Result<(Container
     } else {
         (Container::One, word)
     };
+
     let element = match element {
         "string" => Element::Scalar(Scalar::String),
         "bool" => Element::Scalar(Scalar::Bool),

@@ -47,7 +47,8 @@ impl Components {
         let apiserver = apiserver(master, &store)?;
         let data_dir = &master.data_dir;
         fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
-        let (scheduler, controllers) = (scheduler(master, &apiserver.flags)?, controllers(master, &apiserver.flags)?);
+        let scheduler = scheduler(master, &apiserver.flags)?;
+        let controllers = controllers(master, &apiserver.flags)?;
         let has_cloud = !master.cloud_controller_arg.is_empty();
         let cloud_controller = has_cloud.then(|| cloud_controller(master, &controllers)).transpose()?;
 
@@ -101,8 +102,10 @@ fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsStri
     if let Some(field) = STORE_LOG_FLAGS.iter().find(|field| overrides.has(field)) {
         bail!("--store-arg {}: a master has one log for all components; set XEBEC_LOG", field.replace('_', "-"));
     }
+
     // The store has its own reader, for etcd's syntax and ETCD_* variables, and no required flags.
     let mut flags = xebec_store::Flags::read(overrides.words(), environment).context("invalid --store-arg")?;
+
     let file = |name: &str| Some(master.cert_dir.join("etcd").join(name));
     let client_url = url(master.advertise_address, master.store_client_port);
     let peer_url = url(master.advertise_address, master.store_peer_port);
@@ -110,6 +113,7 @@ fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsStri
     if !master.advertise_address.is_loopback() {
         listen_client_urls.push(url(Ipv4Addr::LOCALHOST.into(), master.store_client_port));
     }
+
     set_unless_overridden!(flags, overrides, {
         name: master.name.clone(),
         data_dir: Some(master.data_dir.join("store")),
@@ -205,6 +209,7 @@ fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec
 fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_controllers::Flags> {
     let overrides = Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?;
     let mut flags: xebec_controllers::Flags = overrides.over_defaults()?;
+
     let file = |name: &str| Some(master.cert_dir.join(name));
     set_unless_overridden!(flags, overrides, {
         kubeconfig: write_kubeconfig(master, apiserver, "controller-manager")?,

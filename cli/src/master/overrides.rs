@@ -20,7 +20,8 @@ impl Overrides {
     /// Reads `flag=value` and `flag`, with or without leading dashes.
     pub(crate) fn new<F: Args>(component: &'static str, values: &[String]) -> Result<Self> {
         let command = F::augment_args(Command::new(component).no_binary_name(true).disable_help_flag(true));
-        let (mut words, mut given) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut given = Vec::new();
         for value in values {
             let flag = value.trim_start_matches('-');
             let name = flag.split_once('=').map_or(flag, |(name, _)| name);

@@ -84,7 +84,8 @@ async fn was_restored(cache: &Cache, store: &Store) -> bool {
 /// Ends the cache's watches and marks it as not filled, so that reads go to the store.
 fn invalidate(cache: &Cache) {
     let mut state = cache.state.lock();
-    let (snapshot, revision) = (state.snapshot.clone(), state.revision);
+    let snapshot = state.snapshot.clone();
+    let revision = state.revision;
     state.reset(snapshot, revision);
     drop(state);
     cache.revision.send_replace(0);
@@ -150,6 +151,7 @@ pub(super) async fn follow(cache: &Cache, store: &Store) -> Ended {
 async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
     let mut is_asked = cache.is_exact();
     let mut due = Instant::now() + if is_asked { SILENCE_MAX } else { QUIET_MAX };
+
     loop {
         tokio::select! {
             item = watch.next() => {
@@ -185,16 +187,19 @@ async fn apply(cache: &Cache, events: Vec<StoreEvent>) {
     let Some(last) = events.last().map(|event| event.kv.mod_revision) else { return };
     // A resumed watch may repeat what is known already.
     let known = cache.state.lock().revision;
+
     // Decoded before the lock is taken, so that readers do not wait for it.
     let mut changes = Vec::with_capacity(events.len());
     for event in events.into_iter().filter(|event| event.kv.mod_revision > known && !is_lost(cache, event)) {
-        let (Some(key), revision) = (key_of(cache, &event.kv.key), event.kv.mod_revision) else { continue };
+        let Some(key) = key_of(cache, &event.kv.key) else { continue };
+        let revision = event.kv.mod_revision;
         let current = if event.deleted { None } else { decode(cache, &key, &event.kv.value, revision) };
         if event.deleted || current.is_some() {
             changes.push((revision, key, current));
         }
         tokio::task::coop::consume_budget().await;
     }
+
     let mut state = cache.state.lock();
     for (revision, key, current) in changes {
         let previous = state.snapshot.get(&key).cloned();
@@ -208,6 +213,7 @@ async fn apply(cache: &Cache, events: Vec<StoreEvent>) {
     state.revision = state.revision.max(last);
     let revision = state.revision;
     drop(state);
+
     cache.expire_paged();
     cache.revision.send_replace(revision);
 }

@@ -215,7 +215,8 @@ impl Caches {
         let cache = Arc::new(Cache::new(Source { prefix: prefix.to_owned(), decode: decode() }));
         let stop = self.stop.child_token();
         running.insert(prefix.to_owned(), Running { cache: Arc::clone(&cache), stop: stop.clone() });
-        let (fed, store) = (Arc::clone(&cache), Arc::clone(&self.store));
+        let fed = Arc::clone(&cache);
+        let store = Arc::clone(&self.store);
         tokio::spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}

@@ -52,7 +52,10 @@ impl Window {
     /// Restarts from `snapshot`. All cursors are lost, since the events in between are unknown.
     pub(super) fn reset(&mut self, snapshot: Snapshot, revision: i64) {
         let mut index = Index::default();
-        snapshot.iter().for_each(|(key, entry)| index.update(key, None, Some(entry)));
+        for (key, entry) in &snapshot {
+            index.update(key, None, Some(entry));
+        }
+
         *self = Self {
             objects_bytes: snapshot.values().map(|entry| entry.size_bytes()).sum(),
             first: self.end() + 1,
@@ -165,9 +168,12 @@ impl Window {
 
     /// The first of these events, up to a batch's size.
     fn collect(&self, numbers: impl Iterator<Item = u64>) -> Result<Batch, CursorLost> {
-        let (mut events, mut bytes) = (Vec::<Arc<Event>>::new(), 0);
+        let mut events = Vec::<Arc<Event>>::new();
+        let mut bytes = 0;
         for number in numbers {
-            if let Some(last) = events.last().filter(|_| bytes >= BATCH_BYTES_MAX) {
+            if bytes >= BATCH_BYTES_MAX
+                && let Some(last) = events.last()
+            {
                 return Ok(Batch { revision: last.revision, events });
             }
             let event = self.event(number)?;
@@ -219,7 +225,8 @@ mod tests {
 
     #[test]
     fn a_subscription_gets_the_events_of_objects_that_have_its_key_before_or_after() {
-        let (mut window, node) = (Window::default(), IndexKey::node("n1"));
+        let mut window = Window::default();
+        let node = IndexKey::node("n1");
         put_on(&mut window, "a/x", "n1", 1);
         put_on(&mut window, "a/y", "n2", 2);
         let (id, changes) = window.subscribe(node, 0);
@@ -240,7 +247,9 @@ mod tests {
     fn a_subscription_is_lost_only_when_an_event_of_its_own_leaves_the_window() {
         let mut window = Window::default();
         let [quiet, unread] = ["n1", "n2"].map(|node| window.subscribe(IndexKey::node(node), 0).0);
-        (1..10_000).for_each(|revision| put_on(&mut window, "a/x", "n2", revision));
+        for revision in 1..10_000 {
+            put_on(&mut window, "a/x", "n2", revision);
+        }
         assert_eq!(revisions(window.take_subscribed(quiet)), [0; 0]);
         assert!(window.take_subscribed(unread).is_err());
         assert!(window.pending(unread).unwrap().len() <= window.events.len() + 1);
@@ -253,7 +262,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_large_collection_keeps_more_events_while_they_are_recent() {
         let mut window = Window::default();
-        (1..10_000).for_each(|revision| put(&mut window, &format!("a/{revision}"), revision));
+        for revision in 1..10_000 {
+            put(&mut window, &format!("a/{revision}"), revision);
+        }
         assert!(window.position_after(4000).is_ok());
         tokio::time::advance(RECENT * 2).await;
         window.trim();

@@ -19,12 +19,14 @@ pub enum Commit {
 /// # Errors
 /// 409 `LeadershipLost`; otherwise what the store's failure means.
 pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Commit, Status> {
-    let fence = fence.filter(|_| !is_enabled(Failpoint::IgnoreFencingToken));
+    let fence = if is_enabled(Failpoint::IgnoreFencingToken) { None } else { fence };
     txn.checks.extend(fence.map(Fence::check));
     let current = match app.objects.store.commit(&txn).await? {
         Outcome::Committed(revision) => {
             let keys = txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes);
-            keys.for_each(|key| app.objects.own_writes.record(key, revision));
+            for key in keys {
+                app.objects.own_writes.record(key, revision);
+            }
             return Ok(Commit::Done(revision));
         }
         Outcome::Failed(current) => current,

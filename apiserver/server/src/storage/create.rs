@@ -24,16 +24,20 @@ pub async fn create_object(
     mut object: Value,
     options: &WriteOptions,
 ) -> Result<Written, Status> {
-    let (descriptor, namespace) = (&request.served.descriptor, request.info.namespace.as_str());
+    let descriptor = &request.served.descriptor;
+    let namespace = request.info.namespace.as_str();
     let crd_exists = crd_exists(request, meta::name(&object))?;
     descriptor.check_namespace(&mut object, namespace)?;
+
     let shares_labels = descriptor.is("batch", "Job") && meta::labels(&object).is_none_or(Map::is_empty);
     descriptor.default(&mut object);
     request.check_limits(&object, None)?;
+
     let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
     admission.mutate(&mut object).await?;
     // After mutating admission, which may give an object its name.
     check_name(&object, &request.info.name)?;
+
     let generates_name = meta::name(&object).is_empty();
     for attempt in 0..NAME_ATTEMPTS_MAX {
         let mut new = if generates_name || shares_labels { object.clone() } else { object.take() };
@@ -50,6 +54,7 @@ pub async fn create_object(
             return Err(name_taken(request, &name).await);
         }
     }
+
     Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
 }
 
@@ -61,16 +66,20 @@ async fn insert(
     options: &WriteOptions,
     crd_exists: Option<&Compare>,
 ) -> Result<Option<WrittenObject>, Status> {
-    let (objects, served) = (&request.app.objects, &request.served);
-    let (namespace, name) = (&meta::namespace(&new).to_owned(), &meta::name(&new).to_owned());
+    let objects = &request.app.objects;
+    let served = &request.served;
+    let namespace = &meta::namespace(&new).to_owned();
+    let name = &meta::name(&new).to_owned();
     let unallocated = Allocations::apply_to(request).then(|| new.clone());
+
     for _ in 0..COMMIT_ATTEMPTS_MAX {
         let charges = Charges::of(request, &admission.attributes(name), &new).await?;
         let allocations = Allocations::for_create(request, &mut new).await?;
         if options.dry_run {
             return Ok(objects.get(served, namespace, name).await?.is_none().then_some(WrittenObject::Decoded(new)));
         }
-        let (key, encoded) = (objects.key(served, namespace, name), objects.encode(served, &new).await?);
+        let key = objects.key(served, namespace, name);
+        let encoded = objects.encode(served, &new).await?;
         let object = WrittenObject::new(served, new, &encoded);
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
@@ -91,6 +100,7 @@ async fn insert(
         }
         new = unallocated.clone().map_or_else(|| object.into_value(), Ok)?;
     }
+
     Err(Status::server_timeout(&served.descriptor.resource, "create", 1))
 }
 

@@ -51,11 +51,13 @@ async fn try_delete(
     let decision = deletion::decide(&request.served.descriptor, &stored.object, options, &request.ctx)?;
     let check = Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision };
     let mut txn = Txn { checks: vec![check], ..Txn::default() };
+
     // Held until the transaction is committed: writes that change the claimed node ports take turns.
     let allocations = match decision {
         Deletion::DeleteNow => Allocations::of_deleted(request, &stored.object).await?,
         _ => Allocations::default(),
     };
+
     let (mut object, gone) = match decision {
         Deletion::Pending => return Ok(Some(Deleted::Marked(stored.object))),
         Deletion::DeleteNow => {
@@ -68,6 +70,7 @@ async fn try_delete(
             (marked, false)
         }
     };
+
     if !options.dry_run {
         announce_change(&request.served, &mut txn);
         match commit(&request.app, txn, request.fence.as_ref()).await? {

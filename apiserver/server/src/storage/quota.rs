@@ -31,7 +31,9 @@ impl Charges {
         if !quota::is_charged(admitted) && !quota::changes_scope(admitted, object) {
             return Ok(Self::default());
         }
-        let (objects, namespace) = (&request.app.objects, request.info.namespace.as_str());
+
+        let objects = &request.app.objects;
+        let namespace = request.info.namespace.as_str();
         let served = objects.registry.preferred("", "resourcequotas").expect("quotas are built in");
         request.freshness.cache(objects, served).await?;
         let mut known = objects.all_cached("", "resourcequotas", namespace).await?;
@@ -40,21 +42,25 @@ impl Charges {
         if known.is_empty() {
             return Ok(Self::default());
         }
+
         let turn = request.app.lock_quotas(namespace).await;
-        let (mut found, mut revisions) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut revisions = Vec::new();
         for name in known.iter().map(meta::name) {
             if let Some(stored) = objects.get(served, namespace, name).await? {
                 revisions.push((name.to_owned(), stored.key, stored.revision));
                 found.push(stored.object);
             }
         }
+
         let mut quotas = Vec::new();
         for charged in quota::charge(admitted, object, &found)? {
             let of_it = |(name, ..): &&(String, String, i64)| name == meta::name(&charged);
             let Some((_, key, revision)) = revisions.iter().find(of_it) else { continue };
             quotas.push(Charged { key: key.clone(), revision: *revision, value: served.encode(&charged)? });
         }
-        let turn = Some(turn).filter(|_| !quotas.is_empty());
+
+        let turn = (!quotas.is_empty()).then_some(turn);
         Ok(Self { quotas, _turn: turn })
     }
 

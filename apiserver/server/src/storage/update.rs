@@ -221,7 +221,8 @@ async fn admit(
     new: &mut Value,
     old: &Value,
 ) -> Result<(), Status> {
-    let (descriptor, name) = (&request.served.descriptor, request.info.subresource.as_str());
+    let descriptor = &request.served.descriptor;
+    let name = request.info.subresource.as_str();
     descriptor.check_namespace(new, meta::namespace(old))?;
     if name.is_empty() {
         descriptor.default(new);

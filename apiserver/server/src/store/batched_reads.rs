@@ -44,7 +44,8 @@ impl BatchedReads {
     }
 
     fn join(self: &Arc<Self>, key: &str) -> oneshot::Receiver<Result<Option<Kv>, StoreError>> {
-        let ((waiter, result), mut next) = (oneshot::channel(), self.next.lock());
+        let (waiter, result) = oneshot::channel();
+        let mut next = self.next.lock();
         if next.is_empty() {
             // A task of its own, so that it depends on no caller's turn or cancellation.
             tokio::spawn(Arc::clone(self).read_next());
@@ -92,7 +93,8 @@ mod tests {
         for key in keys.iter().step_by(2) {
             put(&store, key, key).await;
         }
-        let (reads, too_long) = (BatchedReads::new(store), "k".repeat(4 << 20));
+        let reads = BatchedReads::new(store);
+        let too_long = "k".repeat(4 << 20);
         let all = futures::future::join_all(keys.iter().chain(&keys).map(|key| reads.get(key)));
         let (found, _rejected) = tokio::join!(all, reads.get(&too_long));
         for (index, (key, found)) in keys.iter().cycle().zip(found).enumerate() {
@@ -108,7 +110,8 @@ mod tests {
         put(&store, "/r/a", "old").await;
         assert_eq!(reads.get("/r/a").await.unwrap().unwrap().value, "old");
         let in_flight = reads.in_flight.lock().await;
-        let (first, second) = (reads.join("/r/a"), reads.join("/r/a"));
+        let first = reads.join("/r/a");
+        let second = reads.join("/r/a");
         put(&store, "/r/a", "new").await;
         assert_eq!(reads.next.lock()["/r/a"].len(), 2, "they share the next read");
         drop(in_flight);

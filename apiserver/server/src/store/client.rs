@@ -130,6 +130,7 @@ impl Store {
         if endpoints.is_empty() {
             return Err(StoreError::Refused("no endpoint is given".into()));
         }
+
         let epoch = Epoch::new(&config.identity);
         Ok(Self {
             endpoints,
@@ -177,7 +178,8 @@ impl Store {
             return Ok(vec![self.range_encrypted(range(key)).await?.kvs.pop()]);
         }
         let success = keys.iter().map(|key| op(Op::RequestRange(range(key)))).collect();
-        let (request, deadline) = (TxnRequest { success, ..Default::default() }, Instant::now() + REQUEST_TIMEOUT);
+        let request = TxnRequest { success, ..Default::default() };
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         let answer =
             self.ask(&request, deadline, |mut client, request| async move { client.txn(request).await }).await?;
         self.saw(answer.header.as_ref().map_or(0, |header| header.revision));

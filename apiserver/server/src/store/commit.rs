@@ -79,6 +79,7 @@ impl Store {
     async fn commit_at_will(&self, txn: &Txn, repeats: bool) -> Result<Outcome, StoreError> {
         let mut tries = Tries::begin();
         let mut lost = false;
+
         loop {
             let (index, channel) = self.channel();
             let status = match attempt(channel, encode(txn, None)).await {
@@ -109,6 +110,7 @@ impl Store {
 
     async fn commit_under_epoch(&self, txn: &Txn, witness: Witness<'_>) -> Result<Outcome, StoreError> {
         let mut tries = Tries::begin();
+
         // When an attempt begins, the outcomes of all earlier ones are known.
         loop {
             let epoch = self.epoch.current(self).await?;

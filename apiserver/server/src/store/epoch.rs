@@ -87,6 +87,7 @@ impl Epoch {
     pub(super) async fn move_on(&self, store: &Store, lost: i64, deadline: Instant) -> Result<i64, StoreError> {
         let late = |_| StoreError::Ambiguous("timed out fencing a write with an unknown outcome".into());
         let _moving = tokio::time::timeout_at(deadline, self.moving.lock()).await.map_err(late)?;
+
         let mut attempts = 0usize;
         loop {
             let now = self.revision.load(Ordering::Acquire);

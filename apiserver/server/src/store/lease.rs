@@ -60,6 +60,7 @@ impl Store {
             drop(sender);
             Ok::<_, Status>(answer.is_some_and(|answer| answer.ttl > 0))
         };
+
         let answer = async {
             let mut renewal = std::pin::pin!(renewal);
             if let Ok(answer) = tokio::time::timeout(RENEWAL_SLOW, &mut renewal).await {
@@ -68,11 +69,13 @@ impl Store {
             self.turn_from(index);
             renewal.await
         };
+
         let status = match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(alive)) => return Ok(alive),
             Ok(Err(status)) => status,
             Err(_) => Status::deadline_exceeded("request timed out"),
         };
+
         self.turn_from(index);
         Err(StoreError::Unavailable(status.message().to_owned()))
     }

@@ -236,6 +236,7 @@ fn compare(check: &Compare) -> WireCompare {
         Compare::Quiet { prefix, .. } => prefix_end(prefix.as_bytes()).into(),
         _ => Bytes::new(),
     };
+
     WireCompare {
         result: result.into(),
         target: target.into(),
@@ -276,7 +277,8 @@ mod tests {
     }
 
     fn kv(key: &str, value: &str, mod_revision: i64) -> Option<Kv> {
-        let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
+        let key = Bytes::from(key.to_owned());
+        let value = Bytes::from(value.to_owned());
         Some(Kv { key, value, mod_revision, create_revision: 1, is_stale: false })
     }
 

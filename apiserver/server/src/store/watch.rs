@@ -69,10 +69,12 @@ impl Store {
             .send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
             .await
             .map_err(|_| unavailable("watch stream closed"))?;
+
         let mut client = WatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let mut request = Request::new(ReceiverStream::new(receiver));
         // With this metadata etcd ends the watch when its member has no leader, instead of leaving it idle.
         request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
+
         let opened = tokio::time::timeout(CREATE_TIMEOUT, client.watch(request)).await;
         let responses = match opened {
             Ok(Ok(response)) => response.into_inner(),
@@ -85,6 +87,7 @@ impl Store {
                 return Err(unavailable("timed out creating a watch"));
             }
         };
+
         Ok(StoreWatch {
             requests,
             responses,

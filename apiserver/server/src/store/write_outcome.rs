@@ -142,7 +142,8 @@ mod tests {
     const OURS: Bytes = Bytes::from_static(b"ours");
 
     fn version(value: &'static str, mod_revision: i64) -> Kv {
-        let (key, value) = (Bytes::from_static(b"/r/a"), Bytes::from_static(value.as_bytes()));
+        let key = Bytes::from_static(b"/r/a");
+        let value = Bytes::from_static(value.as_bytes());
         Kv { key, value, mod_revision, create_revision: mod_revision, is_stale: false }
     }
 
