@@ -22,7 +22,7 @@ const FIELDS: &[(&str, &[&str])] = &[
     ("EndpointSlice", TRIGGER_TIME),
 ];
 
-pub fn remove(object: &mut Value) {
+pub fn remove(objects: &Objects, object: &mut Value) {
     for (kind, path) in FIELDS {
         if meta::kind(object) == *kind {
             meta::remove(object, path);
@@ -34,6 +34,22 @@ pub fn remove(object: &mut Value) {
         && let Some(owner) = object.pointer_mut("/metadata/ownerReferences/0")
     {
         meta::remove(owner, &["blockOwnerDeletion"]);
+    }
+
+    // These follow from the revisions that `is_left_out`.
+    if meta::kind(object) == "StatefulSet" && is_deleting(object) {
+        meta::remove(object, &["status", "currentRevision"]);
+        meta::remove(object, &["status", "currentReplicas"]);
+    }
+
+    // Upstream divides by the number of pods.
+    if let Some(Value::Array(metrics)) = meta::get_mut(object, &["status", "currentMetrics"])
+        && objects.of("ReplicaSet").all(|set| set["status"]["replicas"] == 0)
+    {
+        for metric in metrics {
+            meta::remove(metric, &["object", "current", "averageValue"]);
+            meta::remove(metric, &["external", "current", "averageValue"]);
+        }
     }
 
     if meta::annotations(object).is_some_and(serde_json::Map::is_empty) {

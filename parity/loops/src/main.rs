@@ -9,6 +9,7 @@ mod api;
 mod compare;
 mod driver;
 mod history;
+mod injected_bug;
 mod known_differences;
 mod scenario;
 mod selection;
@@ -33,6 +34,8 @@ enum Command {
         selection: selection::Selection,
         #[arg(long, default_value_t = 0)]
         timing: u64,
+        #[command(flatten)]
+        bug: injected_bug::InjectedBug,
     },
 }
 
@@ -48,7 +51,8 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Compare(flags) => block_on(compare::run(&flags)),
         Command::Simulate(flags) => simulation::seeds::run(&flags),
-        Command::Record { selection, timing } => {
+        Command::Record { selection, timing, bug } => {
+            bug.enable()?;
             log_warnings();
             for scenario in selection.scenarios(false)? {
                 std::io::stdout().write_all(&serde_json::to_vec(&simulation::record(&scenario, timing)?)?)?;

@@ -25,6 +25,9 @@ const UNORDERED: [&str; 9] = [
     "taints",
     "reservedFor",
 ];
+/// What follows these in a message is a tie: which of several pods an autoscaler's error names, and whether a quota that
+/// rejects a replacement has already released the old pod.
+const TIED_DETAILS: [&str; 3] = [" of Pod ", " in Pod ", ", requested: "];
 /// Characters of a value in a printed difference.
 const SHOWN_CHARS_MAX: usize = 400;
 
@@ -41,8 +44,11 @@ impl Names {
     }
 
     pub fn learn(&mut self, object: &Value) {
-        if matches!(meta::kind(object), "ReplicaSet" | "ControllerRevision")
-            && let Some((_, hash)) = meta::name(object).rsplit_once('-')
+        let name = match meta::kind(object) {
+            "ReplicaSet" | "ControllerRevision" => meta::name(object),
+            _ => meta::str_at(object, &["status", "updateRevision"]),
+        };
+        if let Some((_, hash)) = name.rsplit_once('-')
             && !self.hashes.iter().any(|known| known == hash)
         {
             self.hashes.push(hash.to_owned());
@@ -60,9 +66,7 @@ impl Names {
             return "POD_IP".to_owned();
         }
 
-        // Which of several pods an autoscaler's error names is a tie.
-        let text =
-            [" of Pod ", " in Pod "].iter().find_map(|mark| text.split_once(mark)).map_or(text, |(error, _)| error);
+        let text = TIED_DETAILS.iter().find_map(|mark| text.split_once(mark)).map_or(text, |(error, _)| error);
         let mut text = text.replace(&self.namespace, "NS");
         for (number, hash) in self.hashes.iter().enumerate() {
             text = text.replace(hash, &format!("HASH{number}"));
@@ -109,6 +113,13 @@ fn drop_stale_counts(object: &mut Value) {
     }
 }
 
+/// A DaemonSet races with the taint manager to delete its pod, and the deletion raises the pod's generation.
+fn drop_eviction_generation(object: &mut Value) {
+    if meta::controller_of(object).is_some_and(|owner| owner.kind == "DaemonSet") {
+        meta::remove(object, &["status", "conditions", "DisruptionTarget", "observedGeneration"]);
+    }
+}
+
 /// Which slice holds which endpoints is a tie, so a slice is named by its Service, writer, family and ports.
 fn rename_slice(slice: &mut Value) {
     let ports = meta::list_at(slice, &["ports"]).iter().map(|port| port["port"].to_string());
@@ -137,7 +148,8 @@ impl Snapshot {
                 rename_slice(&mut object);
             }
             drop_stale_counts(&mut object);
-            known_differences::remove(&mut object);
+            drop_eviction_generation(&mut object);
+            known_differences::remove(objects, &mut object);
 
             let mut key = format!("{} {}", meta::kind(&object), meta::name(&object));
             while entries.contains_key(&key) {

@@ -2,12 +2,7 @@
 //!
 //! The reference side runs first. The stock side then gets time after each step to reach the same state, and must stay there.
 
-use std::{
-    cell::Cell,
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{cell::Cell, fmt::Write as _, fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result};
 use serde_json::value::RawValue;
@@ -16,6 +11,7 @@ use tokio::{
     time::{self, Instant},
 };
 
+use super::Flags;
 use crate::{
     api::Api,
     driver::Driver,
@@ -51,8 +47,7 @@ struct Recording {
 
 pub struct Attempts<'a> {
     api: Api,
-    logs: &'a Path,
-    stock_twice: bool,
+    flags: &'a Flags,
     started: Cell<usize>,
     running: Semaphore,
     /// One at a time, so that the stock programs keep a CPU.
@@ -62,9 +57,12 @@ pub struct Attempts<'a> {
 /// How long the stock side may be quiet before its state counts as final.
 fn patience(driver: &Driver, step: &Step) -> Duration {
     let namespace = driver.objects.get("Namespace", &driver.namespace);
+    let mut nodes = driver.objects.of("Pod").filter_map(|pod| pod["spec"]["nodeName"].as_str());
+    let lacks_a_node = nodes.any(|node| driver.objects.get("Node", node).is_none());
+
     Duration::from_secs(match step {
         // Pods of a deleted node are collected after up to a minute, and a namespace waits 5 s after each event.
-        Step::Delete(target, _) if target.kind() == "Node" => 85,
+        _ if lacks_a_node => 85,
         _ if namespace.is_some_and(|namespace| crate::driver::is_deleting(namespace)) => 25,
         Step::Heartbeats { sent: false, .. } => 30,
         _ => 10,
@@ -72,13 +70,12 @@ fn patience(driver: &Driver, step: &Step) -> Duration {
 }
 
 impl<'a> Attempts<'a> {
-    pub fn new(api: Api, logs: &'a Path, stock_twice: bool, at_once: usize) -> Self {
+    pub fn new(api: Api, flags: &'a Flags) -> Self {
         Self {
             api,
-            logs,
-            stock_twice,
+            flags,
             started: Cell::new(0),
-            running: Semaphore::new(at_once),
+            running: Semaphore::new(flags.at_once.into()),
             recording: Semaphore::new(1),
         }
     }
@@ -90,7 +87,7 @@ impl<'a> Attempts<'a> {
 
     pub async fn run(&self, scenario: &Scenario, timing: u64) -> Result<Option<Divergence>> {
         let _running = self.running.acquire().await?;
-        let reference = if self.stock_twice {
+        let reference = if self.flags.stock_twice {
             self.record_stock(scenario).await?
         } else {
             self.record_ours(scenario, timing).await?
@@ -107,8 +104,12 @@ impl<'a> Attempts<'a> {
                 continue;
             }
 
-            let log = self.logs.join(format!("{}-{}.log", scenario.seed, driver.namespace));
-            let text = format!("# reference\n{}\n# stock\n{}\n", reference.log, history::describe(&driver.history));
+            let log = self.flags.logs.join(format!("{}-{}.log", scenario.seed, driver.namespace));
+            let mut text = format!("step {number}: {step}\n");
+            for Difference { path, left, right } in &differences {
+                writeln!(text, "{path}: reference {left}, stock {right}")?;
+            }
+            writeln!(text, "# reference\n{}\n# stock\n{}", reference.log, history::describe(&driver.history))?;
             fs::write(&log, text).with_context(|| format!("failed to write {}", log.display()))?;
             return Ok(Some(Divergence { step: number, differences, log }));
         }
@@ -119,6 +120,7 @@ impl<'a> Attempts<'a> {
         let _recording = self.recording.acquire().await?;
         let mut arguments = scenario.flags();
         arguments.push(format!("--timing={timing}"));
+        arguments.extend(self.flags.bug.flag());
 
         let output = run_child("record", &arguments).await?;
         Ok(Recording { snapshots: serde_json::from_slice(&output.stdout)?, log: String::from_utf8(output.stderr)? })

@@ -11,6 +11,7 @@ use futures::future::{join_all, try_join_all};
 use crate::{
     api::Clock,
     driver,
+    injected_bug::InjectedBug,
     scenario::{Family, SETUP_STEPS, Scenario},
     selection::Selection,
 };
@@ -24,6 +25,8 @@ const SHRINK_ROUNDS_MAX: usize = 3;
 pub struct Flags {
     #[command(flatten)]
     selection: Selection,
+    #[command(flatten)]
+    bug: InjectedBug,
     /// Directory of the stock kube-controller-manager and kube-scheduler
     #[arg(long)]
     kubernetes: PathBuf,
@@ -31,7 +34,7 @@ pub struct Flags {
     #[arg(long)]
     logs: PathBuf,
     /// Compare the stock programs with themselves, which tests the comparison
-    #[arg(long)]
+    #[arg(long, conflicts_with = "failpoint")]
     stock_twice: bool,
     /// Runs of a scenario that must all differ before it fails; controllers race, so one run proves nothing
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
@@ -55,7 +58,7 @@ pub async fn run(flags: &Flags) -> Result<()> {
     let scenarios = flags.selection.scenarios(false)?;
     fs::create_dir_all(&flags.logs).with_context(|| format!("failed to create {}", flags.logs.display()))?;
     let api = driver::start_cluster(Clock::Logical, stock::HEARTBEAT_PERIOD)?;
-    let attempts = Attempts::new(Arc::clone(&api), &flags.logs, flags.stock_twice, flags.at_once.into());
+    let attempts = Attempts::new(Arc::clone(&api), flags);
 
     let comparisons = scenarios.iter().map(async |scenario| {
         compare(flags, &attempts, scenario).await.unwrap_or_else(|error| {

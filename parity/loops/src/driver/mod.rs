@@ -191,8 +191,12 @@ impl Driver {
             }
             Step::ForceDelete(target) => writer.delete(&self.find(target)?, &without_grace())?,
             Step::Evict(target) => writer.evict(&self.find(target)?)?,
-            Step::Own { dependent, owner, blocks } => {
+            Step::Own { dependent, owner, blocks, skips_waiting_owner } => {
                 let owner = self.find(owner)?;
+                if *skips_waiting_owner && meta::finalizers(&owner).contains(&"foregroundDeletion") {
+                    return Err(Status::path_not_found());
+                }
+
                 let reference = json!({
                     "apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": meta::name(&owner),
                     "uid": meta::uid(&owner), "blockOwnerDeletion": blocks,

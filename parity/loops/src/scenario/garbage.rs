@@ -16,7 +16,8 @@ fn add_owner(builder: &mut Builder, number: usize) {
     let owner = if number == 0 { builder.any("Node") } else { target(builder.rng.below(number)) };
     // An owner that is not blocked races with its dependents.
     let blocks = builder.rng.percent(60) || !builder.has_ties;
-    builder.push(Step::Own { dependent: target(number), owner, blocks });
+    // A known difference: upstream overlooks a dependent that is added while its owner waits for the others.
+    builder.push(Step::Own { dependent: target(number), owner, blocks, skips_waiting_owner: !builder.has_ties });
 }
 
 fn create(builder: &mut Builder, number: usize) {

@@ -54,6 +54,8 @@ pub enum Step {
         dependent: Target,
         owner: Target,
         blocks: bool,
+        /// Whether an owner that is being deleted in the foreground counts as absent.
+        skips_waiting_owner: bool,
     },
     /// An event of the nth pod that is on a node and has not ended.
     Pod(usize, PodEvent),

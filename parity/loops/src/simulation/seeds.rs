@@ -3,11 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::builder::PossibleValuesParser;
 use futures::{StreamExt, stream};
-use xebec_failpoints::control_loops::Bug;
 
 use crate::{
+    injected_bug::InjectedBug,
     scenario::{Family, Scenario},
     selection::{Selection, run_child},
 };
@@ -19,9 +18,8 @@ pub struct Flags {
     /// Start no further seed after this many seconds
     #[arg(long)]
     seconds: Option<u64>,
-    /// Inject a bug, which the run should detect
-    #[arg(long, value_name = "BUG", value_parser = PossibleValuesParser::new(Bug::ALL.iter().map(|(name, _)| name)))]
-    failpoint: Option<String>,
+    #[command(flatten)]
+    bug: InjectedBug,
     /// Go on after a seed has failed
     #[arg(long)]
     keep_going: bool,
@@ -38,9 +36,7 @@ pub fn run(flags: &Flags) -> Result<()> {
 }
 
 fn run_one(flags: &Flags, scenario: &Scenario) -> Result<()> {
-    if let Some((_, bug)) = Bug::ALL.iter().find(|(name, _)| Some(*name) == flags.failpoint.as_deref()) {
-        ensure!(bug.enable(), "this build has no failpoints");
-    }
+    flags.bug.enable()?;
     if flags.verbose {
         crate::log_warnings();
     }
@@ -61,7 +57,7 @@ async fn run_many(flags: &Flags, scenarios: &[Scenario]) -> Result<()> {
     let has_time = |_: &&Scenario| flags.seconds.is_none_or(|seconds| started.elapsed() < Duration::from_secs(seconds));
     let runs = scenarios.iter().take_while(has_time).map(async |scenario| {
         let mut arguments = scenario.flags();
-        arguments.extend(flags.failpoint.iter().map(|bug| format!("--failpoint={bug}")));
+        arguments.extend(flags.bug.flag());
         run_child("simulate", &arguments)
             .await
             .with_context(|| format!("{} ({:?})", arguments.join(" "), Family::of(scenario.seed)))
