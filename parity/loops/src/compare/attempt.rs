@@ -2,7 +2,7 @@
 //!
 //! The reference side runs first. The stock side then gets time after each step to reach the same state, and must stay there.
 
-use std::{cell::Cell, fmt::Write as _, fs, path::PathBuf, time::Duration};
+use std::{cell::Cell, fmt::Write as _, fs, ops::Range, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result};
 use serde_json::value::RawValue;
@@ -39,10 +39,44 @@ pub struct Divergence {
     pub log: PathBuf,
 }
 
+impl Divergence {
+    fn write_log(&self, step: &Step, reference: &Recording, stock: &Driver) -> Result<()> {
+        let mut text = format!("step {}: {step}\n", self.step);
+        for Difference { path, left, right } in &self.differences {
+            writeln!(text, "{path}: reference {left}, stock {right}")?;
+        }
+        writeln!(text, "# reference\n{}\n# stock\n{}", reference.log, history::describe(&stock.history))?;
+
+        fs::write(&self.log, text).with_context(|| format!("failed to write {}", self.log.display()))
+    }
+}
+
+pub enum Attempt {
+    Equal,
+    /// Equal after every step, but only with another timing of our side.
+    Raced(Divergence),
+    Different(Divergence),
+}
+
+impl Attempt {
+    pub fn difference(self) -> Option<Divergence> {
+        match self {
+            Self::Different(divergence) => Some(divergence),
+            Self::Equal | Self::Raced(_) => None,
+        }
+    }
+}
+
 /// Snapshots stay text until their step, since hundreds of scenarios run at once.
 struct Recording {
     snapshots: Vec<Box<RawValue>>,
     log: String,
+}
+
+impl Recording {
+    fn snapshot(&self, index: usize) -> Result<Snapshot> {
+        Ok(serde_json::from_str(self.snapshots[index].get())?)
+    }
 }
 
 pub struct Attempts<'a> {
@@ -85,33 +119,55 @@ impl<'a> Attempts<'a> {
         Driver::new(&self.api, self.started.get())
     }
 
-    pub async fn run(&self, scenario: &Scenario, timing: u64) -> Result<Option<Divergence>> {
+    /// Our side runs with the first of the `timings`, and with the others if the stock side resolves a race differently.
+    pub async fn run(&self, scenario: &Scenario, timings: Range<u64>) -> Result<Attempt> {
         let _running = self.running.acquire().await?;
-        let reference = if self.flags.stock_twice {
-            self.record_stock(scenario).await?
+        let (mut reference, mut other_timings) = if self.flags.stock_twice {
+            (self.record_stock(scenario).await?, Range::default())
         } else {
-            self.record_ours(scenario, timing).await?
+            (self.record_ours(scenario, timings.start).await?, timings.start + 1..timings.end)
         };
 
         let mut driver = self.driver();
         let is_slow = matches!(Family::of(scenario.seed), Family::Autoscaler | Family::Volumes);
         let confirmation = if is_slow { SLOW_CONFIRMATION } else { CONFIRMATION };
-        for ((number, step), expected) in scenario.steps(&driver.namespace).into_iter().zip(&reference.snapshots) {
+        let mut attempt = Attempt::Equal;
+        for (index, (number, step)) in scenario.steps(&driver.namespace).into_iter().enumerate() {
             let confirmation = if driver.apply(number, &step)? { confirmation } else { Duration::ZERO };
             let patience = patience(&driver, &step);
-            let differences = follow(&mut driver, &serde_json::from_str(expected.get())?, confirmation, patience).await;
+            let differences = follow(&mut driver, &reference.snapshot(index)?, confirmation, patience).await;
             if differences.is_empty() {
                 continue;
             }
 
             let log = self.flags.logs.join(format!("{}-{}.log", scenario.seed, driver.namespace));
-            let mut text = format!("step {number}: {step}\n");
-            for Difference { path, left, right } in &differences {
-                writeln!(text, "{path}: reference {left}, stock {right}")?;
+            let divergence = Divergence { step: number, differences, log };
+            divergence.write_log(&step, &reference, &driver)?;
+
+            let earlier = &reference.snapshots[..index];
+            match self.reproduce(scenario, &mut other_timings, earlier, &driver.snapshot()).await? {
+                Some(recording) => reference = recording,
+                None => return Ok(Attempt::Different(divergence)),
             }
-            writeln!(text, "# reference\n{}\n# stock\n{}", reference.log, history::describe(&driver.history))?;
-            fs::write(&log, text).with_context(|| format!("failed to write {}", log.display()))?;
-            return Ok(Some(Divergence { step: number, differences, log }));
+            attempt = Attempt::Raced(divergence);
+        }
+        Ok(attempt)
+    }
+
+    /// A run of ours that passes through all the `earlier` states, and then reaches `last`.
+    async fn reproduce(
+        &self,
+        scenario: &Scenario,
+        timings: &mut Range<u64>,
+        earlier: &[Box<RawValue>],
+        last: &Snapshot,
+    ) -> Result<Option<Recording>> {
+        for timing in timings {
+            let recording = self.record_ours(scenario, timing).await?;
+            let begins_alike = earlier.iter().zip(&recording.snapshots).all(|(left, right)| left.get() == right.get());
+            if begins_alike && recording.snapshot(earlier.len())?.differences(last).is_empty() {
+                return Ok(Some(recording));
+            }
         }
         Ok(None)
     }

@@ -15,11 +15,13 @@ use crate::{
     scenario::{Family, SETUP_STEPS, Scenario},
     selection::Selection,
 };
-use attempt::{Attempts, Divergence};
+use attempt::{Attempt, Attempts, Divergence};
 
 /// Differences that are printed for one scenario.
 const SHOWN_DIFFERENCES_MAX: usize = 8;
 const SHRINK_ROUNDS_MAX: usize = 3;
+/// Timings of our side for each run of the stock side, which takes hundreds of times as long.
+const TIMINGS_PER_ATTEMPT: u64 = 16;
 
 #[derive(clap::Args)]
 pub struct Flags {
@@ -80,16 +82,25 @@ pub async fn run(flags: &Flags) -> Result<()> {
 }
 
 async fn compare(flags: &Flags, attempts: &Attempts<'_>, scenario: &Scenario) -> Result<Outcome> {
-    let Some(first) = attempts.run(scenario, 0).await? else { return Ok(Outcome::Equal) };
+    let run = |attempt| attempts.run(scenario, attempt * TIMINGS_PER_ATTEMPT..(attempt + 1) * TIMINGS_PER_ATTEMPT);
+    let report_race = |race: &Divergence| {
+        println!("--seed={} has a race at step {}: {}", scenario.seed, race.step, race.differences[0].path);
+        Outcome::EqualWhenRepeated
+    };
 
-    let repeated = try_join_all((1..flags.attempts).map(|timing| attempts.run(scenario, timing))).await?;
-    if repeated.iter().any(Option::is_none) {
-        println!("--seed={} has a race at step {}: {}", scenario.seed, first.step, first.differences[0].path);
-        return Ok(Outcome::EqualWhenRepeated);
-    }
+    let first = match run(0).await? {
+        Attempt::Equal => return Ok(Outcome::Equal),
+        Attempt::Raced(race) => return Ok(report_race(&race)),
+        Attempt::Different(divergence) => divergence,
+    };
+
+    let repeated = try_join_all((1..flags.attempts).map(run)).await?;
+    let Some(repeated) = repeated.into_iter().map(Attempt::difference).collect::<Option<Vec<_>>>() else {
+        return Ok(report_race(&first));
+    };
 
     // A run that ended earlier than another met a race.
-    let latest = repeated.into_iter().flatten().fold(first, |a, b| std::cmp::max_by_key(a, b, |found| found.step));
+    let latest = repeated.into_iter().fold(first, |a, b| std::cmp::max_by_key(a, b, |found| found.step));
     if flags.no_shrink {
         print(flags, scenario, &latest);
     } else {
@@ -115,7 +126,7 @@ async fn shrink(
 
         let differs_without = async |steps: &[usize]| {
             let candidate = Scenario { without: [&scenario.without, steps].concat(), ..scenario.clone() };
-            let divergence = attempts.run(&candidate, 0).await?;
+            let divergence = attempts.run(&candidate, 0..1).await?.difference();
             anyhow::Ok(
                 divergence.filter(|divergence| divergence.step == found.step).map(|divergence| (candidate, divergence)),
             )

@@ -23,12 +23,15 @@ fn metrics(builder: &mut Builder) -> Value {
     (0..builder.rng.within(1, 3)).map(|_| builder.one_of(sources.clone())).collect()
 }
 
-fn behaviors() -> Value {
+fn behavior(up: &str, down: &str) -> Value {
     let rules = |select: &str| {
         let policies = json!([{"type": "Pods", "value": 10, "periodSeconds": 1}, {"type": "Percent", "value": 100, "periodSeconds": 1}]);
         json!({"stabilizationWindowSeconds": 0, "selectPolicy": select, "policies": policies})
     };
-    let behavior = |up, down| json!({"scaleUp": rules(up), "scaleDown": rules(down)});
+    json!({"scaleUp": rules(up), "scaleDown": rules(down)})
+}
+
+fn behaviors() -> Value {
     json!([
         null,
         behavior("Max", "Max"),
@@ -71,7 +74,13 @@ pub fn generate(builder: &mut Builder) {
         9 => builder.edit(&target, "behavior", behaviors()),
         10 => builder.edit(&target, "minReplicas", json!([1, 2, 3])),
         11 => builder.edit(&target, "maxReplicas", json!([3, 4, 6])),
-        12 => builder.edit(&Target::named("ReplicaSet", "web"), "replicas", json!([0, 1, 2, 3])),
+        12 => {
+            // Without `behavior`, the result depends on the default stabilization window, which the stock side has shortened.
+            if !builder.has_ties {
+                builder.patch(&target, json!({"spec": {"behavior": behavior("Max", "Max")}}));
+            }
+            builder.edit(&Target::named("ReplicaSet", "web"), "replicas", json!([0, 1, 2, 3]));
+        }
         _ => builder.disturb_pod(),
     });
 }
