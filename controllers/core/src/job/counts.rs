@@ -198,8 +198,9 @@ impl<'a> PodCounts<'a> {
     }
 
     /// A deleted pod counts at once where it is replaced at once: it may never get to report its end.
+    /// One that is deleted with its Job does not, even if the garbage collector reaches it before its finalizer is removed.
     pub(super) fn has_failed(&self, pod: &Pod) -> bool {
-        let gone = meta::is_deleting(pod) && !self.waits_for_ends();
+        let gone = meta::is_deleting(pod) && !self.waits_for_ends() && !meta::is_deleting(self.job);
         PodPhase::of(pod) == Some(PodPhase::Failed) || gone && PodPhase::of(pod) != Some(PodPhase::Succeeded)
     }
 

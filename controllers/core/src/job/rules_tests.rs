@@ -117,3 +117,13 @@ fn a_replacement_has_its_index_and_the_ignored_failures() {
     let variable = &pod["spec"]["containers"][0]["env"][0];
     assert_eq!(variable["valueFrom"]["fieldRef"]["fieldPath"], format!("metadata.labels['{INDEX}']"));
 }
+
+#[test]
+fn pods_that_are_deleted_with_their_job_do_not_fail_it() {
+    for (pod, uncounted) in [("Running", json!({})), ("Deleted", json!({})), ("Failed", json!({ "failed": ["p0"] }))] {
+        let mut observed = observed(json!({ "backoffLimit": 0 }), &[pod]);
+        Arc::make_mut(&mut observed.job).metadata.deletion_timestamp = Some(meta::wire_time(observed.now));
+
+        assert_eq!(written(&reconcile(&observed)[..1])["status"]["uncountedTerminatedPods"], uncounted, "{pod}");
+    }
+}
