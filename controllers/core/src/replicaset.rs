@@ -163,11 +163,15 @@ where
     let (terminating, active): (Vec<_>, Vec<_>) = claimed.owned.into_iter().partition(|pod| meta::is_deleting(&**pod));
 
     let (status, wake) = status(observed, &active, terminating.len());
-    if status != owner.status() {
+    let is_current = status == owner.status();
+    if !is_current {
         actions.push(Action::update_status(&owner.with_status(status)));
     }
     if !meta::is_deleting(owner) {
         scale(observed, active, &mut actions);
+    }
+    if is_current {
+        actions.extend(clear_failure(owner));
     }
     if let Some(after) = wake.and_then(|at| meta::until(observed.now, at)) {
         actions.push(Action::Wake { after });
@@ -267,6 +271,20 @@ fn conditions<O: Replicating>(observed: &Observed<O>, active: i32) -> Option<Vec
         });
     }
     Some(conditions).filter(|conditions| !conditions.is_empty())
+}
+
+/// The write that removes `ReplicaFailure`. It follows the pods' writes, and so is made only if none of them fails.
+fn clear_failure<O: Replicating>(owner: &O) -> Option<Action>
+where
+    O::Scope: 'static,
+{
+    let mut status = owner.status();
+    let conditions = status.conditions.as_mut()?;
+    let position = conditions.iter().position(|condition| condition.type_ == "ReplicaFailure")?;
+    conditions.remove(position);
+    status.conditions.take_if(|conditions| conditions.is_empty());
+
+    Some(Action::update_status(&owner.with_status(status)))
 }
 
 pub(crate) fn count(n: usize) -> i32 {

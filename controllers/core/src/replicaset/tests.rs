@@ -96,3 +96,13 @@ fn a_relabelled_pod_is_released_unless_it_terminates() {
         assert_eq!(actions.iter().any(|action| matches!(action, Action::Patch { .. })), is_released);
     }
 }
+
+#[test]
+fn a_failure_is_cleared_after_a_creation_that_is_not_rejected() {
+    let mut set = set(json!({ "replicas": 1 }));
+    set["status"] = status_of(&step(set.clone(), &[], Some("FailedCreate")));
+
+    let actions = step(set, &[], Some("FailedCreate"));
+    assert!(matches!(actions[..], [Action::Create { .. }, Action::Update { .. }]), "{actions:?}");
+    assert_eq!(status_of(&actions)["conditions"], Value::Null);
+}
