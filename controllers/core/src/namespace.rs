@@ -96,7 +96,9 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
 pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure> {
     let left = observed.remaining.iter().find(|left| left.resource == Resource::of::<Pod>())?;
     let running = cached.iter().filter(|pod| !pods::is_terminated(pod));
-    let grace = running.filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds).max()?;
+    let grace = running.filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds).max();
+    // Finished pods have no grace period, but are not overdue before they are deleted.
+    let grace = grace.or((left.deleting == left.count).then_some(0))?;
     let due = meta::after_seconds(observed.namespace.metadata.deletion_timestamp.as_ref()?.0, grace);
 
     let name = meta::name(&*observed.namespace);
@@ -325,7 +327,7 @@ mod tests {
         for (seconds, phase, finalizer, is_overdue) in [
             (29, "Running", None, false),
             (30, "Running", None, true),
-            (30, "Failed", None, false),
+            (0, "Failed", None, true),
             (30, "Running", Some("example.com/hold"), false),
         ] {
             let mut seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
