@@ -131,7 +131,9 @@ fn of_total(observed: &Observed, target: &MetricTarget, total: f64, current: i32
             target.average_value.as_ref().and_then(|value| ratio::milli(&value.0)).ok_or("the target has no value")?;
         let running = observed.scale.as_ref().map_or(0, |scale| number(&scale.body, "/status/replicas"));
         let each = total / f64::from(running.max(1));
-        return Ok((replicas(each / average, total / average), json!({ "averageValue": printed(each) })));
+        // Without pods, the ratio is within no tolerance.
+        let ratio = total / (average * f64::from(running));
+        return Ok((replicas(ratio, total / average), json!({ "averageValue": printed(each) })));
     }
 
     if observed.pods.is_empty() {

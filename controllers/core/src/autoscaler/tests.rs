@@ -184,6 +184,7 @@ fn metrics_of_adapters_scale_unless_the_target_is_shared() {
         ("external", json!({"type": "Value", "value": "20"}), Some(4)),
         ("external", json!({"type": "Value", "value": "39"}), None),
         ("object", json!({"type": "AverageValue", "averageValue": "8"}), Some(5)),
+        ("object", json!({"type": "AverageValue", "averageValue": "40"}), Some(1)),
     ] {
         let observed = observed(json!({"behavior": {}, "metrics": [{field: {"target": target}}]}), &[None, None]);
         let mut lookups = Lookups { metrics: [(0, Ok(json!({"items": items})))].into(), ..Lookups::default() };
