@@ -80,3 +80,23 @@ async fn a_budget_follows_its_workloads_size_while_no_pod_changes() {
         run_dry().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_taint_marks_a_terminating_pod_once() {
+    let reason = |fake: &Fake| fake.of("pods")[0]["status"]["conditions"][0]["reason"].clone();
+    let fake = Fake::new();
+    let spec = json!({ "taints": [{ "key": "k", "effect": "NoExecute" }] });
+    fake.put("nodes", "", json!({ "metadata": { "name": "n" }, "spec": spec }));
+    let metadata =
+        json!({ "name": "p", "uid": "p", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["a/b"] });
+    fake.put("pods", "a", json!({ "metadata": metadata, "spec": { "nodeName": "n" } }));
+    let _cluster = start(&fake, &["taint-eviction-controller"]);
+    fake.wait_for("the pod is marked", |fake| reason(fake) == "DeletionByTaintManager").await;
+    run_dry().await;
+
+    let mut pod = fake.of("pods").remove(0);
+    pod["status"]["conditions"][0]["reason"] = json!("EvictionByEvictionAPI");
+    fake.put("pods", "a", pod);
+    run_dry().await;
+    assert_eq!(reason(&fake), "EvictionByEvictionAPI");
+}

@@ -133,7 +133,19 @@ pub(crate) static EVICTION: Controller = Controller {
     name: "taint-eviction-controller",
     synced: synced!(nodes, pods),
     wake: |context, queue| {
-        context.informers.pods.feed(queue);
+        let pod_queue = queue.clone();
+        context.informers.pods.on_change(move |change| {
+            // As upstream, a status change does not evict a terminating pod again, which would overwrite a later disruption's reason.
+            if let (Some(old), Some(new)) = (&change.old, &change.new)
+                && meta::is_deleting(&**old)
+                && old.metadata.uid == new.metadata.uid
+                && old.spec == new.spec
+            {
+                return;
+            }
+            pod_queue.add(change.key.clone());
+        });
+
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
