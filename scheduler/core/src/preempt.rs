@@ -37,6 +37,8 @@ pub struct PostFilter {
     pub displaced: Vec<Arc<PodInfo>>,
     /// The message of its `PodScheduled` condition.
     pub message: String,
+    /// Whether spreading or affinity prevents a preemption, so that the binding of another pod may allow it.
+    pub awaits_pods: bool,
 }
 
 /// [`Profile::preempt`] with the default profile.
@@ -82,7 +84,11 @@ impl Profile {
         }
         let preemption = match self.best_candidate(snapshot, &pod, unfit) {
             Ok(preemption) => preemption,
-            Err(reasons) => return without_victims(None, &summary(unfit.nodes, reasons)),
+            Err(reasons) => {
+                let awaits_pods =
+                    [Reason::Spread, Reason::Affinity].iter().any(|reason| reasons.contains(&reason.to_string()));
+                return PostFilter { awaits_pods, ..without_victims(None, &summary(unfit.nodes, reasons)) };
+            }
         };
 
         let evicts = preemption.victims.iter().any(|victim| !victim.terminating);
@@ -91,6 +97,7 @@ impl Profile {
             displaced: if evicts { snapshot.nominees_behind(&pod, &preemption.node) } else { Vec::new() },
             preemption: Some(preemption),
             message: unfit.to_string(),
+            awaits_pods: false,
         }
     }
 

@@ -75,3 +75,12 @@ fn preemption_displaces_lower_nominations_on_its_node() {
         assert_eq!(post_filter(&snapshot, &pending("1", json!({}))).displaced.len(), displaced);
     }
 }
+
+#[test]
+fn a_preemption_that_affinity_prevents_waits_for_other_pods() {
+    let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "absent"}}});
+    let affine = json!({"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}});
+    for (cpu, spec, awaits_pods) in [("1", affine, true), ("1", json!({}), false), ("3", json!({}), false)] {
+        assert_eq!(post_filter(&full([1; 4]), &pending(cpu, spec)).awaits_pods, awaits_pods, "{cpu}");
+    }
+}

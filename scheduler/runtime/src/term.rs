@@ -215,12 +215,16 @@ impl Attempt {
     fn unschedulable(self, name: &str, snapshot: &Snapshot, unfit: &Unfit) -> BoxFuture<'static, ()> {
         let term = &self.term;
         term.metrics.preemption_attempts.inc();
-        let PostFilter { preemption, nominated, displaced, message, .. } =
+        let PostFilter { preemption, nominated, displaced, message, awaits_pods, .. } =
             self.profile.0.post_filter(snapshot, &self.pod, unfit);
 
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
-        term.state.failed(name, false, plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"));
+        term.state.failed(
+            name,
+            false,
+            awaits_pods || plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"),
+        );
         let (result, reason) =
             if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
         self.finish(result);
