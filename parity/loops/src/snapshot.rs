@@ -113,6 +113,25 @@ fn drop_stale_counts(object: &mut Value) {
     }
 }
 
+/// In two states, a Deployment's `Progressing` condition depends on which of its ReplicaSets' statuses the controller saw.
+fn unify_progress(object: &mut Value) {
+    const PROGRESSING: &[&str] = &["status", "conditions", "Progressing"];
+    let has = |field| meta::i64_at(object, &["status", field]).is_some_and(|pods| pods > 0);
+
+    if object["spec"]["strategy"]["type"] == "Recreate" && has("terminatingReplicas") && !has("replicas") {
+        // If all old pods go in one status, the last rollout still counts as complete.
+        meta::remove(object, PROGRESSING);
+    } else if has("updatedReplicas")
+        && let Some(condition) = meta::get_mut(object, PROGRESSING)
+        && condition["reason"] == "NewReplicaSetCreated"
+    {
+        // Upstream sees no progress if `updatedReplicas` never fell in between.
+        let subject = meta::str_at(condition, &["message"]).replace("Created new replica set", "ReplicaSet");
+        condition["reason"] = json!("ReplicaSetUpdated");
+        condition["message"] = json!(format!("{subject} is progressing."));
+    }
+}
+
 /// A DaemonSet races with the taint manager to delete its pod, and the deletion raises the pod's generation.
 fn drop_eviction_generation(object: &mut Value) {
     if meta::controller_of(object).is_some_and(|owner| owner.kind == "DaemonSet") {
@@ -148,6 +167,7 @@ impl Snapshot {
                 rename_slice(&mut object);
             }
             drop_stale_counts(&mut object);
+            unify_progress(&mut object);
             drop_eviction_generation(&mut object);
             known_differences::remove(objects, &mut object);
 
