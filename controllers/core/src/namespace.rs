@@ -6,7 +6,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
 
-use crate::{Failure, action::Action, job::INDEX_FAILURES, meta, pods, resource::Resource};
+use crate::{
+    Failure,
+    action::Action,
+    job::{INDEX_FAILURES, is_tracked},
+    meta, pods,
+    resource::Resource,
+};
 
 /// This controller's finalizer in `spec.finalizers`.
 const FINALIZER: &str = "kubernetes";
@@ -111,7 +117,8 @@ pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure>
 #[must_use]
 pub fn release_job_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Action> {
     let jobs = observed.remaining.iter().find(|left| left.resource == Resource::of::<Job>())?;
-    let awaits_replacement = |pod: &Pod| meta::is_deleting(pod) && meta::annotation(pod, INDEX_FAILURES).is_some();
+    let awaits_replacement =
+        |pod: &Pod| meta::is_deleting(pod) && is_tracked(pod) && meta::annotation(pod, INDEX_FAILURES).is_some();
     let is_stuck =
         cached.iter().all(|pod| pods::is_terminated(pod)) && cached.iter().any(|pod| awaits_replacement(pod));
 
@@ -248,11 +255,16 @@ mod tests {
             now: Timestamp::UNIX_EPOCH,
         };
 
-        for (phase, annotation, deletes) in
-            [("Failed", INDEX_FAILURES, true), ("Running", INDEX_FAILURES, false), ("Failed", "other", false)]
-        {
-            let metadata =
-                serde_json::json!({"deletionTimestamp": "2027-01-01T00:00:00Z", "annotations": {annotation: "0"}});
+        let tracking = "batch.kubernetes.io/job-tracking";
+        for (phase, annotation, finalizer, deletes) in [
+            ("Failed", INDEX_FAILURES, tracking, true),
+            ("Failed", INDEX_FAILURES, "other", false),
+            ("Running", INDEX_FAILURES, tracking, false),
+            ("Failed", "other", tracking, false),
+        ] {
+            let metadata = serde_json::json!({
+                "deletionTimestamp": "2027-01-01T00:00:00Z", "annotations": {annotation: "0"}, "finalizers": [finalizer],
+            });
             let pod = crate::testing::parse(serde_json::json!({"metadata": metadata, "status": {"phase": phase}}));
             assert_eq!(release_job_pods(&observed, &[pod]).is_some(), deletes, "{phase} {annotation}");
         }
