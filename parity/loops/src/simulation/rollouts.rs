@@ -113,7 +113,8 @@ impl Rollouts {
             && self.reported_at.get(meta::uid(pod)).is_some_and(|at| write.at - *at > STALE_MAX);
         let has_another =
             objects.controlled_by("Pod", set).any(|other| other["spec"]["nodeName"] == node && !is_deleting(other));
-        if !was_available || has_another {
+        // A deleted node gets no replacement.
+        if !was_available || has_another || objects.get("Node", node).is_none() {
             return Ok(());
         }
 
