@@ -32,6 +32,13 @@ pub struct Remaining {
     pub finalizers: BTreeMap<String, usize>,
 }
 
+impl Remaining {
+    /// Whether a deletion in the background changes anything. It also ends an object's wait for its dependents.
+    fn needs_deletion(&self) -> bool {
+        self.deleting < self.count || self.finalizers.contains_key("foregroundDeletion")
+    }
+}
+
 /// What is seen of a namespace that is being deleted.
 #[derive(Debug)]
 pub struct Observed {
@@ -79,7 +86,7 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
         let is_pods = |left: &&Remaining| left.resource.group.is_empty() && left.resource.plural == "pods";
         let pods_left = observed.remaining.iter().any(|left| is_pods(&left));
         let next = observed.remaining.iter().filter(|left| is_pods(left) || !pods_left);
-        for left in next.filter(|left| left.deleting < left.count) {
+        for left in next.filter(|left| left.needs_deletion()) {
             actions.push(Action::DeleteAll {
                 resource: left.resource.clone(),
                 namespace: meta::name(namespace).to_owned(),
@@ -267,6 +274,17 @@ mod tests {
             });
             let pod = crate::testing::parse(serde_json::json!({"metadata": metadata, "status": {"phase": phase}}));
             assert_eq!(release_job_pods(&observed, &[pod]).is_some(), deletes, "{phase} {annotation}");
+        }
+    }
+
+    #[test]
+    fn an_object_that_waits_for_its_dependents_is_deleted_again() {
+        for (finalizer, deletes) in [("foregroundDeletion", true), ("example.com/hold", false)] {
+            let mut secrets = left(Resource::of::<Secret>(), 2);
+            secrets.finalizers.insert(finalizer.to_owned(), 1);
+
+            let actions = reconcile(&observed(vec![secrets]));
+            assert_eq!(actions.iter().any(|action| matches!(action, Action::DeleteAll { .. })), deletes, "{finalizer}");
         }
     }
 
