@@ -58,9 +58,7 @@ pub fn record(scenario: &Scenario, timing: u64) -> Result<Vec<Snapshot>> {
         let api = driver::start_cluster(Clock::Logical, masters::HEARTBEAT_PERIOD)?;
         let mut driver = Driver::new(&api, 0);
         let network = Network::new(&api, SeededRng::new(timing));
-        if timing % 2 == 1 {
-            network.set_faults(Faults::delays());
-        }
+        network.set_faults(Faults::delays(timing));
         let is_autoscaled = Family::of(scenario.seed) == Family::Autoscaler;
 
         let steps = async {

@@ -35,9 +35,14 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Slow messages and events, and nothing else.
-    pub fn delays() -> Self {
-        Self { slow_message: 30, slow_event: 30, ..Self::default() }
+    /// In turn: no delays, slow messages and events, and also events that lag for longer than the scheduler's back-off.
+    pub fn delays(timing: u64) -> Self {
+        let slow = Self { slow_message: 30, slow_event: 30, ..Self::default() };
+        match timing % 3 {
+            0 => Self::default(),
+            1 => slow,
+            _ => Self { lagging_event: 30, ..slow },
+        }
     }
 
     /// Each fault is absent from some runs, since one can hide what another shows.
