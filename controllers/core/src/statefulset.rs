@@ -160,7 +160,9 @@ impl Plan<'_> {
 
     fn steps(&self) -> Vec<Action> {
         let mut batch = Batch::default();
-        for ordinal in self.start..self.end {
+        let taken = self.taken_ordinals();
+        let end = taken.first().map_or(self.end, |ordinal| self.end_of_group(*ordinal));
+        for ordinal in (self.start..end).filter(|ordinal| !taken.contains(ordinal)) {
             let pod = self.pods.get(&ordinal);
             match pod {
                 None => self.create(ordinal, &mut batch),
@@ -171,6 +173,12 @@ impl Plan<'_> {
             if batch.is_full() || !may_continue {
                 return batch.finish();
             }
+        }
+
+        // Last, since its failure ends the step. The retry finds out when the name is free.
+        if let Some(ordinal) = taken.first() {
+            self.create(*ordinal, &mut batch);
+            return batch.finish();
         }
 
         // Not earlier: while scaling down is blocked, an evicted pod must not take its claims with it.
@@ -195,6 +203,22 @@ impl Plan<'_> {
             batch.fill(self.roll());
         }
         batch.finish()
+    }
+
+    /// The wanted ordinals whose names belong to pods that the set cannot adopt, such as terminating orphans.
+    fn taken_ordinals(&self) -> BTreeSet<i64> {
+        let ordinals = self.observed.pods.iter().filter_map(|pod| ordinal(&self.observed.set, pod));
+        ordinals.filter(|ordinal| !self.is_surplus(*ordinal) && !self.pods.contains_key(ordinal)).collect()
+    }
+
+    /// The first ordinal that a failure at this one holds up. Upstream handles a parallel set in groups of 1, 2, 4 and so on.
+    fn end_of_group(&self, ordinal: i64) -> i64 {
+        if !self.is_parallel() {
+            return ordinal + 1;
+        }
+
+        let group = (ordinal - self.start + 1).ilog2();
+        self.end.min(self.start + (2_i64 << group) - 1)
     }
 
     fn is_surplus(&self, ordinal: i64) -> bool {

@@ -94,3 +94,16 @@ fn a_new_pod_has_a_name_prefix_and_its_claims_first() {
     assert_eq!(pod["spec"]["volumes"][0]["name"], "data");
     assert_eq!(pod["spec"]["volumes"][1]["name"], "config");
 }
+
+#[test]
+fn a_taken_name_holds_up_only_later_groups_of_a_parallel_set() {
+    for (policy, expected) in [("Parallel", vec!["s-2", "s-1"]), ("OrderedReady", vec!["s-1"])] {
+        let mut pods = ["s-0", "s-1"].map(described_pod);
+        pods[1]["metadata"]["ownerReferences"] = json!([]);
+        pods[1]["metadata"]["deletionTimestamp"] = json!(NOW);
+
+        let actions = step(set(json!({ "replicas": 4, "podManagementPolicy": policy })), &pods, json!({}));
+        let names: Vec<_> = created(&actions, "Pod").iter().map(|pod| pod["metadata"]["name"].clone()).collect();
+        assert_eq!(names, expected, "{policy}");
+    }
+}
