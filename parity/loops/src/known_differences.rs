@@ -57,10 +57,14 @@ pub fn remove(objects: &Objects, object: &mut Value) {
     }
 }
 
-/// Upstream creates the revision of a terminating StatefulSet again each time that it is collected.
+/// Upstream creates the revision of a terminating StatefulSet again each time that it is collected. It prunes no revision
+/// of a DaemonSet while it waits for a pod that a terminating namespace has rejected.
 pub fn is_left_out(objects: &Objects, object: &Value) -> bool {
     let owner = meta::controller_of(object).and_then(|owner| objects.owner(&owner));
-    meta::kind(object) == "ControllerRevision" && owner.is_some_and(|owner| is_deleting(owner))
+    let is_stalled = |owner: &Value| {
+        meta::kind(owner) == "DaemonSet" && objects.of("Namespace").any(|namespace| is_deleting(namespace))
+    };
+    meta::kind(object) == "ControllerRevision" && owner.is_some_and(|owner| is_deleting(owner) || is_stalled(owner))
 }
 
 /// Whether a write changes nothing that is compared. A pending pod's message counts the nodes of all scenarios, and never rests.
