@@ -113,8 +113,11 @@ impl Rollouts {
             && self.reported_at.get(meta::uid(pod)).is_some_and(|at| write.at - *at > STALE_MAX);
         let has_another =
             objects.controlled_by("Pod", set).any(|other| other["spec"]["nodeName"] == node && !is_deleting(other));
-        // A deleted node gets no replacement.
-        if !was_available || has_another || objects.get("Node", node).is_none() {
+        // A deleted or tainted node may get no replacement.
+        let takes_pods = objects.get("Node", node).is_some_and(|node| {
+            meta::list_at(node, &["spec", "taints"]).iter().all(|taint| taint["effect"] != "NoSchedule")
+        });
+        if !was_available || has_another || !takes_pods {
             return Ok(());
         }
 
