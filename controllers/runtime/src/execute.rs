@@ -238,8 +238,9 @@ impl Executor {
                 Ok(Some(written(&target, &object, false)))
             }
             // A terminating namespace would delete the object anyway.
-            Err(error) if failure::is_namespace_terminating(&error) => Ok(None),
-            Err(error) if failure::is_already_exists(&error) => {
+            Err(error) if failure::is_namespace_terminating(&error) && target.resource.kind != "ReplicaSet" => Ok(None),
+            // A Deployment's step must end here, or its status would report the ReplicaSet as created.
+            Err(error) if failure::is_namespace_terminating(&error) || failure::is_already_exists(&error) => {
                 Err(Error::Outdated { action: action.to_owned(), source: Box::new(error) })
             }
             Err(error) => {
