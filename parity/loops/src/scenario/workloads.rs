@@ -90,8 +90,8 @@ pub fn replica_set(builder: &mut Builder) {
             );
         }
         _ => {
-            // Already on a node, since its adoption would otherwise race with the scheduler.
-            let fields = json!({"nodeName": builder.node_name()});
+            // On a node and tolerant, since its adoption would otherwise race with the scheduler or the taint manager.
+            let fields = json!({"nodeName": builder.node_name(), "tolerations": [{"operator": "Exists"}]});
             let orphan = builder.pod("orphan", "web", &fields);
             builder.create(orphan);
         }

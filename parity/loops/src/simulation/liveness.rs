@@ -75,7 +75,7 @@ fn check(objects: &Objects, object: &Value) -> Result<()> {
                 pods.len()
             );
         }
-        "Deployment" if can_finish => {
+        "Deployment" if can_finish && !is_stuck_upstream(objects, object) => {
             let counts = ["replicas", "updatedReplicas", "readyReplicas"].map(status);
             ensure!(counts.iter().all(|count| spec["replicas"] == *count), "its rollout is stuck at {counts:?}");
         }
@@ -104,6 +104,19 @@ fn check(objects: &Objects, object: &Value) -> Result<()> {
         _ => {}
     }
     Ok(())
+}
+
+/// A Deployment that becomes `Recreate` and is resized in the middle of a rollout scales none of its ReplicaSets, as upstream.
+fn is_stuck_upstream(objects: &Objects, deployment: &Value) -> bool {
+    let spec = &deployment["spec"];
+    let replicas = spec["replicas"].to_string();
+    let active: Vec<_> =
+        objects.controlled_by("ReplicaSet", deployment).filter(|set| set["spec"]["replicas"] != 0).collect();
+    let is_resized = active
+        .iter()
+        .any(|set| meta::annotation(set, "deployment.kubernetes.io/desired-replicas") != Some(replicas.as_str()));
+
+    spec["strategy"]["type"] == "Recreate" && active.len() > 1 && is_resized
 }
 
 /// A failed pod carries its index's failure count until the next pod of that index exists.
