@@ -16,6 +16,12 @@ fn a_minute_of_seeds_passes() {
 }
 
 #[test]
+fn a_deployment_in_a_terminating_namespace_stops_writing() {
+    let (passed, output) = simulate(&["--seed=107523"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in ["--seed=2", "--seed=12"] {
         let first = simulate(&[seed]);
