@@ -103,45 +103,6 @@ impl Discovery {
         *self.last.lock() = Some((Instant::now(), Arc::clone(&catalog)));
         Ok(catalog)
     }
-
-    /// A namespace's remaining objects by kind, and the kinds that could not be listed.
-    pub(crate) async fn contents(
-        &self,
-        client: &Client,
-        namespace: &str,
-    ) -> Result<(Vec<Remaining>, Vec<String>), kube::Error> {
-        let catalog = self.catalog(client).await?;
-        let mut failures = catalog.failures.clone();
-        let kinds: Vec<Resource> = catalog
-            .kinds
-            .iter()
-            .filter(|served| served.resource.namespaced && served.allows(&["list", "delete"]))
-            .map(|served| served.resource.clone())
-            .collect();
-
-        let found: Vec<_> = stream::iter(kinds)
-            .map(|resource| async move {
-                let listed = list(client, &resource, namespace).await;
-                (resource, listed)
-            })
-            .buffered(LISTS_AT_ONCE_MAX)
-            .collect()
-            .await;
-
-        let mut remaining = Vec::new();
-        for (resource, listed) in found {
-            match listed {
-                Ok(objects) if objects.is_empty() => {}
-                Ok(objects) => remaining.push(summarize(resource, &objects)),
-                // The resource was removed after discovery.
-                Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {}
-                // Nothing else may be deleted while it is unknown whether pods are left.
-                Err(error) if resource == Resource::of::<Pod>() => return Err(error),
-                Err(error) => failures.push(format!("{resource}: {error}")),
-            }
-        }
-        Ok((remaining, failures))
-    }
 }
 
 fn summarize(resource: Resource, objects: &[PartialObjectMeta]) -> Remaining {
@@ -177,10 +138,7 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
     }
 }
 
-async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
-    let mut catalog = DiscoveredResources::default();
-    catalog.add("v1", client.list_core_api_resources("v1").await?);
-
+async fn group_versions(client: &Client) -> Result<Vec<String>, kube::Error> {
     let mut versions = Vec::new();
     for group in client.list_api_groups().await?.groups {
         // Not every resource exists in its group's preferred version: each CRD has versions of its own.
@@ -188,8 +146,14 @@ async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
         let others = group.versions.iter().filter(|version| Some(*version) != preferred);
         versions.extend(preferred.into_iter().chain(others).map(|version| version.group_version.clone()));
     }
+    Ok(versions)
+}
 
-    let requests = stream::iter(versions).map(|version| async move {
+async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
+    let mut catalog = DiscoveredResources::default();
+    catalog.add("v1", client.list_core_api_resources("v1").await?);
+
+    let requests = stream::iter(group_versions(client).await?).map(|version| async move {
         let response = tokio::time::timeout(GROUP_TIMEOUT, client.list_api_group_resources(&version)).await;
         (version, response)
     });
@@ -198,6 +162,8 @@ async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
     for (version, response) in responses {
         match response {
             Ok(Ok(list)) => catalog.add(&version, list),
+            // Its last CRD was deleted meanwhile. A broken aggregated server stays listed.
+            Ok(Err(error)) if failure::is_not_found(&error) && !group_versions(client).await?.contains(&version) => {}
             Ok(Err(error)) => catalog.failures.push(format!("{version}: {error}")),
             Err(_) => catalog.failures.push(format!("{version}: no response within {GROUP_TIMEOUT:?}")),
         }
@@ -206,6 +172,50 @@ async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
 }
 
 impl DiscoveredResources {
+    /// A namespace's remaining objects by kind, and the kinds that could not be listed.
+    pub(crate) async fn contents(
+        &self,
+        client: &Client,
+        namespace: &str,
+    ) -> Result<(Vec<Remaining>, Vec<String>), kube::Error> {
+        let mut failures = self.failures.clone();
+        let kinds: Vec<Resource> = self
+            .kinds
+            .iter()
+            .filter(|served| served.resource.namespaced && served.allows(&["list", "delete"]))
+            .map(|served| served.resource.clone())
+            .collect();
+
+        let found: Vec<_> = stream::iter(kinds)
+            .map(|resource| async move {
+                let listed = list(client, &resource, namespace).await;
+                (resource, listed)
+            })
+            .buffered(LISTS_AT_ONCE_MAX)
+            .collect()
+            .await;
+
+        let mut remaining = Vec::new();
+        for (resource, listed) in found {
+            match listed {
+                Ok(objects) if objects.is_empty() => {}
+                Ok(objects) => remaining.push(summarize(resource, &objects)),
+                // The resource was removed after discovery.
+                Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {}
+                // Nothing else may be deleted while it is unknown whether pods are left.
+                Err(error) if resource == Resource::of::<Pod>() => return Err(error),
+                Err(error) => failures.push(format!("{resource}: {error}")),
+            }
+        }
+        Ok((remaining, failures))
+    }
+
+    /// The kinds that an `earlier` discovery did not have.
+    pub(crate) fn added_since(&self, earlier: &Self) -> Self {
+        let kinds = self.kinds.iter().filter(|kind| !earlier.kinds.contains(kind)).cloned().collect();
+        Self { kinds, ..Self::default() }
+    }
+
     /// Adds the resources of a version that no earlier one has.
     fn add(&mut self, group_version: &str, list: APIResourceList) {
         let kinds = list.resources.iter().map(|found| found.kind.clone()).collect();

@@ -71,7 +71,7 @@ fn empty_namespace<'a>(
         }
 
         let listed = context.discovery.catalog(&executor.client).await?;
-        let (remaining, failures) = context.discovery.contents(&executor.client, &key.name).await?;
+        let (remaining, failures) = listed.contents(&executor.client, &key.name).await?;
         let observed = namespace::Observed { namespace, remaining, failures, now: Timestamp::now() };
         let pods = context.informers.pods.namespace(&key.name);
         let failure = failure.or_else(|| namespace::overdue_pods(&observed, &pods));
@@ -82,7 +82,8 @@ fn empty_namespace<'a>(
         if matches!(actions.last(), Some(Action::Update { subresource: Some("finalize"), .. })) {
             context.discovery.forget();
             let served = context.discovery.catalog(&executor.client).await?;
-            if served.kinds.iter().any(|kind| !listed.kinds.contains(kind)) {
+            let (remaining, failures) = served.added_since(&listed).contents(&executor.client, &key.name).await?;
+            if !remaining.is_empty() || !failures.is_empty() {
                 return Ok(vec![Action::Wake { after: KINDS_CHANGED }]);
             }
         }

@@ -73,7 +73,7 @@ pub(crate) static ENDPOINT_SLICE_MIRROR: Controller = Controller {
             service.map(|name| ObjectKey::new(meta::namespace(slice), name)).into_iter().collect()
         });
     },
-    keys: |context| context.informers.services.keys(),
+    keys: |context| context.informers.services.keys().into_iter().chain(context.informers.endpoints.keys()).collect(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         endpoint::mirror(&endpoint::MirrorObserved {
