@@ -10,8 +10,9 @@ use tokio::time::Instant;
 
 /// Events kept at least per resource, whatever their size.
 const WINDOW_EVENTS_MIN: usize = 128;
-/// Bytes of events kept per resource, whatever their age.
+/// Bytes of events kept per resource, and for how long: the store's history is no longer either.
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
+const WINDOW_AGE_MAX: Duration = Duration::from_secs(300);
 /// Younger events are kept up to the size of the collection itself, which is what a watcher would have to list otherwise.
 const RECENT: Duration = Duration::from_secs(30);
 /// Bytes of events at which a batch is full. A watcher that does not read holds one batch.
@@ -88,9 +89,11 @@ impl Window {
 
     /// Drops the events that are beyond the window's bounds.
     pub(super) fn trim(&mut self) {
-        while self.events.len() > WINDOW_EVENTS_MIN && self.events_bytes > WINDOW_BYTES {
-            let is_over = self.events_bytes > self.objects_bytes;
-            let Some((_, event)) = self.events.pop_front_if(|(at, _)| is_over || at.elapsed() > RECENT) else { break };
+        while self.events.len() > WINDOW_EVENTS_MIN {
+            let age_max = if self.events_bytes > WINDOW_BYTES { RECENT } else { WINDOW_AGE_MAX };
+            let is_over = self.events_bytes > WINDOW_BYTES.max(self.objects_bytes);
+            let Some((_, event)) = self.events.pop_front_if(|(at, _)| is_over || at.elapsed() > age_max) else { break };
+
             self.events_bytes -= event.size_bytes();
             self.first += 1;
             self.oldest = event.revision;

@@ -84,11 +84,6 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
 
 /// Restricts the cursor to one index key, so that the watch skips events that it cannot match.
 fn restrict(request: &ResourceRequest, options: &ListOptions, cache: &Cache, cursor: Cursor) -> Cursor {
-    if projection::is_requested(request) {
-        // All Nodes have this key. Without one, the updates that the projection skips would still wake the watch.
-        return cursor.restricted(IndexKey::namespace(""));
-    }
-
     let name = request.info.name.as_str();
     let namespace = request.info.namespace.as_str();
     let by_name = (!name.is_empty()).then(|| IndexKey::name(name));

@@ -1,5 +1,6 @@
 //! What /metrics shows, under upstream's names and labels.
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -7,6 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::time::Duration;
 
 /// In seconds. The SLO rules of kube-prometheus select the buckets 1, 5 and 30.
@@ -53,6 +55,8 @@ pub struct Metrics {
     registry: Registry,
     requests: Family<ResponseLabels, Counter>,
     terminations: Family<ResponseLabels, Counter>,
+    /// The label sets of `requests`, which a family cannot list.
+    series: Mutex<HashSet<ResponseLabels>>,
     durations: Durations,
     sli_durations: Durations,
     objects: Gauges<2>,
@@ -124,6 +128,7 @@ impl Metrics {
                 Family::default(),
             ),
             watches: register(own, "longrunning_watches", "Watches being served", Gauge::default()),
+            series: Mutex::default(),
             registry,
         }
     }
@@ -153,10 +158,25 @@ impl Metrics {
 
         let labels =
             ResponseLabels { code: outcome.code, dry_run: if outcome.is_dry_run { "All" } else { "" }, request };
-        self.requests.get_or_create(&labels).inc();
+        let before = self.requests.get_or_create(&labels).inc();
+        if before == 0 {
+            self.series.lock().insert(labels.clone());
+        }
+
         // An eviction's 429 is its disruption budget's.
         if matches!(outcome.code, 429 | 504) && labels.request.subresource != "eviction" {
             self.terminations.get_or_create(&labels).inc();
+        }
+    }
+
+    /// Drops the series of the resources that are not served any more.
+    pub fn retain_resources(&self, is_served: impl Fn(&RequestLabels) -> bool) {
+        let is_gone = |labels: &ResponseLabels| !labels.request.resource.is_empty() && !is_served(&labels.request);
+        for labels in self.series.lock().extract_if(is_gone) {
+            self.requests.remove(&labels);
+            self.terminations.remove(&labels);
+            self.durations.remove(&labels.request);
+            self.sli_durations.remove(&labels.request);
         }
     }
 
@@ -170,5 +190,23 @@ impl Metrics {
         let mut text = xebec_metrics::encode(&["aggregator_", "apiserver_", "xebec_"]);
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
         Ok(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_resource_leaves_no_series() {
+        let metrics = Metrics::new();
+        let outcome = Outcome { code: 429, is_dry_run: false, duration: Some(Duration::ZERO), waited: Duration::ZERO };
+        for resource in ["widgets", "gadgets"] {
+            metrics.observe(RequestLabels { resource: resource.to_owned(), ..RequestLabels::default() }, &outcome);
+        }
+
+        metrics.retain_resources(|labels| labels.resource == "gadgets");
+        let text = metrics.render(std::iter::empty()).unwrap();
+        assert!(text.contains("gadgets") && !text.contains("widgets"), "{text}");
     }
 }

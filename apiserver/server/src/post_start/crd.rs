@@ -44,7 +44,11 @@ pub async fn run_crd_controller(app: Arc<App>) {
         }
 
         // Rebuilding the registry ends the watches of CRDs that have changed.
-        app.objects.crd_registry();
+        let defined = app.objects.crd_registry();
+        app.metrics.retain_resources(|labels| {
+            let built_in = app.objects.registry.find(&labels.group, &labels.version, &labels.resource);
+            built_in.or_else(|| defined.find(&labels.group, &labels.version, &labels.resource)).is_some()
+        });
         finalizers.follow(&app, &names);
 
         match settle(&app, &snapshot, &names, revision).await {
