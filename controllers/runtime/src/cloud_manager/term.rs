@@ -71,6 +71,7 @@ pub(super) async fn lead(
 
     let [nodes, services, routes] = ["cloud-node-controller", "service-lb-controller", "node-route-controller"]
         .map(|name| WorkQueue::new(metrics.queue(name)));
+    let _open = [&nodes, &services, &routes].map(WorkQueue::begin_term);
     term.watch(&nodes, &services, &routes);
 
     tokio::join!(
