@@ -138,7 +138,7 @@ impl GroupVersionKind {
 
     /// An object's `apiVersion`.
     pub fn api_version(&self) -> String {
-        self.group_version().to_string()
+        if self.group.is_empty() { self.version.clone() } else { [&self.group, "/", &self.version].concat() }
     }
 
     /// Without the kind.

@@ -3,7 +3,7 @@
 //! The text forms are those of apimachinery `pkg/apis/meta/v1/{time,micro_time,duration}.go`.
 
 use jiff::Timestamp;
-use jiff::tz::Offset;
+use jiff::fmt::temporal::DateTimePrinter;
 
 /// Why a time or duration was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,12 +81,22 @@ pub fn parse_micro_time(text: &str) -> Result<Timestamp, Error> {
 
 /// Prints a `Time`: UTC, whole seconds.
 pub fn format_time(time: Timestamp) -> String {
-    Offset::UTC.to_datetime(time).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    format_utc(time, 0)
 }
 
 /// Prints a `MicroTime`: UTC, six digits of fraction.
 pub fn format_micro_time(time: Timestamp) -> String {
-    Offset::UTC.to_datetime(time).strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
+    format_utc(time, 6)
+}
+
+fn format_utc(time: Timestamp, fraction_digits: u8) -> String {
+    let text = DateTimePrinter::new().precision(Some(fraction_digits)).timestamp_to_string(&time);
+
+    // Go prints a negative year with four digits, not six.
+    match text.strip_prefix("-00") {
+        Some(rest) => format!("-{rest}"),
+        None => text,
+    }
 }
 
 /// Whether this is Go's zero time.
@@ -140,6 +150,15 @@ fn fraction(rest: u64, scale: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fractions_are_cut_and_years_have_four_digits() {
+        let time = |text: &str| text.parse().unwrap();
+        assert_eq!(format_time(time("1969-12-31T23:59:59.9Z")), "1969-12-31T23:59:59Z");
+        assert_eq!(format_time(time("-000001-01-01T00:00:00Z")), "-0001-01-01T00:00:00Z");
+        assert_eq!(format_micro_time(time("0012-01-01T00:00:00Z")), "0012-01-01T00:00:00.000000Z");
+        assert_eq!(format_micro_time(time("2024-01-01T00:00:00.9999999Z")), "2024-01-01T00:00:00.999999Z");
+    }
 
     #[test]
     fn times_are_printed_in_utc_seconds() {

@@ -108,8 +108,15 @@ pub(super) fn open(envelope: &[u8]) -> Result<(&'static Type, &[u8]), Error> {
     if !unknown.content_type.is_empty() {
         return Err(Error::NotProtobuf);
     }
+
+    let schema = built_in_schema();
+    if let Some(id) = schema.kind_id_in(unknown.api_version, unknown.kind) {
+        return Ok((schema.get(id), unknown.raw));
+    }
+
+    // Parsing tells an invalid `apiVersion` from an unknown kind, and accepts `/v1`.
     let gvk = unknown.gvk()?;
-    Ok((built_in_schema().kind(&gvk).ok_or(Error::UnknownKind(gvk))?, unknown.raw))
+    Ok((schema.kind(&gvk).ok_or(Error::UnknownKind(gvk))?, unknown.raw))
 }
 
 fn outline(schema: &Schema, ty: &Type, bytes: &[u8], whole: &[&str], is_top: bool) -> Result<Value, Error> {
@@ -196,7 +203,15 @@ impl<'a> Writer<'a> {
         if !self.read[first..].is_sorted_by_key(|(number, _)| *number) {
             return None;
         }
+
+        // Most fields are absent: this rules out most of them without a search.
+        let present = self.read[first..].iter().fold(0_u64, |present, (number, _)| present | 1 << (number % 64));
         for field in &ty.fields {
+            if present & 1 << (field.number % 64) == 0 && !field.inline {
+                self.absent(field)?;
+                continue;
+            }
+
             let own = &self.read[first..];
             let start = own.partition_point(|(number, _)| *number < field.number);
             let count = own[start..].iter().take_while(|(number, _)| *number == field.number).count();

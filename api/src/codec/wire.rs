@@ -30,7 +30,19 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
+    /// Nearly every tag and length has one byte.
+    #[inline]
     fn varint(&mut self) -> Result<u64, Error> {
+        match self.rest {
+            [byte @ 0..0x80, rest @ ..] => {
+                self.rest = rest;
+                Ok(u64::from(*byte))
+            }
+            _ => self.long_varint(),
+        }
+    }
+
+    fn long_varint(&mut self) -> Result<u64, Error> {
         let mut value = 0_u64;
         for shift in (0..70).step_by(7) {
             let (byte, rest) = self.rest.split_first().ok_or(Error::Protobuf("unexpected EOF"))?;
@@ -46,12 +58,15 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], Error> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or(Error::Protobuf("unexpected EOF"))?;
+        let Some((taken, rest)) = self.rest.split_at_checked(count) else {
+            return Err(Error::Protobuf("unexpected EOF"));
+        };
         self.rest = rest;
         Ok(taken)
     }
 
     /// The next field's number and value, `None` at the end.
+    #[inline]
     pub(super) fn next(&mut self) -> Result<Option<(u32, Wire<'a>)>, Error> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -59,7 +74,7 @@ impl<'a> Reader<'a> {
 
         let key = self.varint()?;
         let number = u32::try_from(key >> 3).ok().filter(|number| *number != 0 && *number < 1 << 29);
-        let number = number.ok_or(Error::Protobuf("illegal tag"))?;
+        let Some(number) = number else { return Err(Error::Protobuf("illegal tag")) };
 
         let value = match key & 7 {
             0 => Wire::Varint(self.varint()?),

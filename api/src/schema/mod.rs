@@ -155,6 +155,8 @@ pub struct Type {
     pub kinds: Box<[(&'static str, &'static str)]>,
     /// Indexes into `fields`, by protobuf number, without those that have none.
     pub(crate) by_number: Box<[u16]>,
+    /// For each protobuf number up to the highest, the index into `fields`.
+    pub(crate) index_of_number: Box<[Option<u16>]>,
     /// Indexes of the fields that Go may print though they are unset, and of inlined structs.
     pub(crate) printed: Box<[u16]>,
 }
@@ -195,11 +197,11 @@ impl Schema {
 
     /// The place of a kind's type.
     pub fn kind_id(&self, gvk: &GroupVersionKind) -> Option<TypeId> {
-        let api_version = gvk.api_version();
-        self.kinds
-            .get(&(api_version.as_str(), gvk.kind.as_str()))
-            .or_else(|| generic(&gvk.kind).and_then(|name| self.names.get(name)))
-            .copied()
+        self.kind_id_in(&gvk.api_version(), &gvk.kind)
+    }
+
+    pub(crate) fn kind_id_in(&self, api_version: &str, kind: &str) -> Option<TypeId> {
+        self.kinds.get(&(api_version, kind)).or_else(|| generic(kind).and_then(|name| self.names.get(name))).copied()
     }
 
     /// The type at a place.
@@ -279,11 +281,8 @@ impl Type {
 
     /// The field with this number in protobuf.
     pub(crate) fn numbered(&self, number: u32) -> Option<&Field> {
-        let field = |index: &u16| &self.fields[usize::from(*index)];
-        self.by_number
-            .binary_search_by_key(&number, |index| field(index).number)
-            .ok()
-            .map(|at| field(&self.by_number[at]))
+        let index = (*self.index_of_number.get(number as usize)?)?;
+        Some(&self.fields[usize::from(index)])
     }
 
     /// All fields as JSON shows them: those of inlined structs in their place.

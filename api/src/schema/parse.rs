@@ -93,6 +93,13 @@ impl Building {
         let mut by_number: Vec<u16> =
             (0..).zip(&self.fields).filter(|(_, field)| field.number != 0).map(|(index, _)| index).collect();
         by_number.sort_by_key(|index| self.fields[usize::from(*index)].number);
+
+        let mut index_of_number = Vec::new();
+        for index in &by_number {
+            index_of_number.resize(self.fields[usize::from(*index)].number as usize, None);
+            index_of_number.push(Some(*index));
+        }
+
         let is_printed = |field: &Field| {
             field.presence == Presence::Keep
                 || (field.container == Container::One && matches!(field.element, Element::Type(_)))
@@ -107,6 +114,7 @@ impl Building {
             fields: self.fields.into_boxed_slice(),
             kinds: self.kinds.into_boxed_slice(),
             by_number: by_number.into_boxed_slice(),
+            index_of_number: index_of_number.into_boxed_slice(),
         }
     }
 }
