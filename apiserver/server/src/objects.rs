@@ -244,7 +244,7 @@ impl Objects {
         self.decode(served, key, &kv).await.map(Some)
     }
 
-    /// [`Self::get`] in a round trip that it shares with the admission of other requests.
+    /// [`Self::get`] in a round trip that it shares with the lookups of other requests.
     pub async fn get_for_admission(
         &self,
         served: &ServedResource,
@@ -327,7 +327,7 @@ impl Objects {
         name: &str,
     ) -> Result<Option<(Value, i64)>, Status> {
         let served = self.served(group, resource)?;
-        Ok(self.get(served, namespace, name).await?.map(|stored| (stored.object, stored.revision)))
+        Ok(self.get_for_admission(served, namespace, name).await?.map(|stored| (stored.object, stored.revision)))
     }
 
     /// All cached objects of a resource in a namespace (empty: everywhere).

@@ -44,7 +44,9 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
         }
     };
 
-    if let Ok(value) = HeaderValue::from_str(audit_id) {
+    if let Ok(mut value) = HeaderValue::from_str(audit_id) {
+        // Keeps it out of the HPACK table, where it would evict headers that do repeat.
+        value.set_sensitive(true);
         reply.headers_mut().insert(AUDIT_ID, value);
     }
     for warning in recorder.warnings() {

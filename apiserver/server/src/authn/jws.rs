@@ -53,6 +53,6 @@ impl<'a> Jws<'a> {
     pub(super) fn is_signed_by(&self, keys: &[VerifyingKey]) -> bool {
         keys.iter()
             .filter(|public| public.key.algorithm() == self.algorithm() && self.may_use_key(&public.id))
-            .any(|public| public.key.verifies(self.algorithm(), self.message, &self.signature))
+            .any(|public| public.verifies(self.message, &self.signature))
     }
 }

@@ -4,20 +4,43 @@ use crate::Error;
 use crate::config_file::file_error;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quick_cache::sync::Cache;
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::path::Path;
+use std::sync::Arc;
 use xebec_jwt::{Components, PublicKey, Signer};
+
+/// Valid signatures that a key remembers.
+const VERIFIED_MAX: usize = 4096;
 
 /// A public key with its `kid`.
 #[derive(Clone, Debug)]
 pub struct VerifyingKey {
     pub(super) id: String,
     pub(super) key: PublicKey,
+    /// The digests of a message and of its valid signature.
+    verified: Arc<Cache<Vec<u8>, ()>>,
 }
 
 impl VerifyingKey {
     fn new(key: PublicKey) -> Self {
-        Self { id: key.id(), key }
+        Self { id: key.id(), key, verified: Arc::new(Cache::new(VERIFIED_MAX)) }
+    }
+
+    /// Whether this key signed the message. A client sends one token many times, so a valid signature is remembered. Expiry
+    /// and revocation are still checked for every request.
+    pub(super) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
+        let digests = [digest(&SHA256, message).as_ref(), digest(&SHA256, signature).as_ref()].concat();
+        if self.verified.get(&digests).is_some() {
+            return true;
+        }
+
+        let is_valid = self.key.verifies(self.key.algorithm(), message, signature);
+        if is_valid {
+            self.verified.insert(digests, ());
+        }
+        is_valid
     }
 
     /// The key as a JSON Web Key (RFC 7517).

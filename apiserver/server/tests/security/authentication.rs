@@ -138,6 +138,13 @@ async fn a_service_account_can_verify_its_token_with_the_published_keys() {
     let (message, signature) = token.rsplit_once('.').unwrap();
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message.as_bytes(), &decode(signature)).unwrap();
     assert_eq!(anonymous.get("/openid/v1/jwks").await.0, StatusCode::FORBIDDEN);
+
+    // Signatures that the server remembers are valid for their own message only.
+    let other = admin.create(&format!("{ACCOUNTS}/a/token"), &json!({"spec": {"expirationSeconds": 700}})).await;
+    let other = other["status"]["token"].as_str().unwrap();
+    assert!(whoami(&bearer(&anonymous, other)).await.is_ok());
+    let mixed = format!("{}.{signature}", other.rsplit_once('.').unwrap().0);
+    assert_eq!(whoami(&bearer(&anonymous, &mixed)).await, Err(401));
 }
 
 #[tokio::test]
