@@ -21,6 +21,9 @@ use super::{
 };
 use crate::log;
 
+/// The binary's jemalloc options suit the store. The other children would fault their pages in again for each batch of requests,
+/// and their futures would miss the thread caches.
+const BATCH_ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:1500,tcache_max:32768";
 /// Also after a package upgrade has replaced the file, so that a master's processes are always of one version.
 const THIS_PROGRAM: &str = "/proc/self/exe";
 
@@ -45,6 +48,9 @@ impl Process {
         command.args(log::is_json().then_some("--json-log"));
         command.args(child.is_verbose(&assignment.master).then_some("--debug-log"));
         systemd.set_environment(&mut command);
+        if !matches!(child, Child::Store) && env::var_os("MALLOC_CONF").is_none() {
+            command.env("MALLOC_CONF", BATCH_ALLOCATOR_OPTIONS);
+        }
 
         let process = command.stdin(OwnedFd::from(input)).spawn()?;
         tracing::info!(child = child.name(), pid = process.id(), "started a child process");
