@@ -12,6 +12,7 @@ mod app;
 mod audit;
 mod authn;
 mod authz;
+mod batching;
 mod cache;
 mod command_line;
 mod config_file;

@@ -239,12 +239,18 @@ impl Objects {
     /// Reads an object from the store.
     pub async fn get(&self, served: &ServedResource, namespace: &str, name: &str) -> Result<Option<Stored>, Status> {
         let key = self.key(served, namespace, name);
-        let (found, _) = self.store.get(&key).await?;
-        let Some(kv) = found else { return Ok(None) };
+        let Some(kv) = self.read(&key).await? else { return Ok(None) };
         self.decode(served, key, &kv).await.map(Some)
     }
 
-    /// [`Self::get`] in a round trip that it shares with the lookups of other requests.
+    async fn read(&self, key: &str) -> Result<Option<Kv>, Status> {
+        if crate::batching::is_deferred() {
+            return Ok(self.admission_reads.get(key).await?);
+        }
+        Ok(self.store.get(key).await?.0)
+    }
+
+    /// [`Self::get`] in a round trip that it shares with the admission of other requests.
     pub async fn get_for_admission(
         &self,
         served: &ServedResource,
@@ -275,7 +281,7 @@ impl Objects {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<Entry>>, Status> {
-        let (found, _) = self.store.get(&self.key(served, namespace, name)).await?;
+        let found = self.read(&self.key(served, namespace, name)).await?;
         let local = served.local_key(namespace, name);
         let cache = self.caches.running(&self.prefix_of(served));
         found.map(|kv| Self::entry(served, cache.as_deref(), &local, &kv)).transpose()
@@ -327,7 +333,7 @@ impl Objects {
         name: &str,
     ) -> Result<Option<(Value, i64)>, Status> {
         let served = self.served(group, resource)?;
-        Ok(self.get_for_admission(served, namespace, name).await?.map(|stored| (stored.object, stored.revision)))
+        Ok(self.get(served, namespace, name).await?.map(|stored| (stored.object, stored.revision)))
     }
 
     /// All cached objects of a resource in a namespace (empty: everywhere).
@@ -375,7 +381,8 @@ impl Objects {
         }
     }
 
-    fn served(&self, group: &str, resource: &str) -> Result<&Arc<ServedResource>, Status> {
+    /// The preferred version of a built-in resource.
+    pub fn served(&self, group: &str, resource: &str) -> Result<&Arc<ServedResource>, Status> {
         self.registry
             .preferred(group, resource)
             .ok_or_else(|| Status::internal_error(&format!("{resource}.{group} is not served")))

@@ -68,11 +68,6 @@ impl Cursor {
             None => self.cache.state.lock().pushed.receiver_count(),
         }
     }
-
-    /// Asks the store for a fresh revision.
-    pub fn request_progress(&self) {
-        self.cache.request_progress();
-    }
 }
 
 impl Drop for Cursor {

@@ -2,6 +2,7 @@
 
 use super::recent_json::RECENT_JSON;
 use super::{Cache, Event, Snapshot, projection};
+use crate::batching::until_tick;
 use crate::store::{Store, StoreError, StoreEvent, StoreWatch, WatchItem, prefix_end};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const DECRYPT_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A watch that does not respond a progress request within this time counts as broken.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// Time without a response after which a watch is sent a progress request.
+/// The tick on which a watch is sent a progress request. All caches share it, so the store is woken once.
 const QUIET_MAX: Duration = Duration::from_secs(10);
 
 /// Why a watch is over.
@@ -155,7 +156,7 @@ async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
     loop {
         tokio::select! {
             item = watch.next() => {
-                (is_asked, due) = (false, Instant::now() + QUIET_MAX);
+                (is_asked, due) = (false, Instant::now() + until_tick(QUIET_MAX));
                 match item {
                     Ok(WatchItem::Events(events)) => apply(cache, events).await,
                     Ok(WatchItem::Progress(revision)) => advance(cache, revision),

@@ -3,15 +3,15 @@
 
 mod deadline;
 mod fairness;
-mod heartbeats;
 mod max_in_flight;
 
 pub use fairness::Fairness;
 
 use crate::app::App;
 use crate::audit::RequestAudit;
+use crate::handlers::FENCE_HEADER;
 use crate::http::{Peer, Reply};
-use crate::{authn, nonresource, router};
+use crate::{authn, batching, nonresource, router};
 use http::Request;
 use hyper::body::Incoming;
 use std::sync::Arc;
@@ -102,13 +102,15 @@ async fn authenticated(
         return Box::pin(nonresource::leadership(app, &user, request.method(), election, query)).await;
     }
 
-    waiting(recorder, heartbeats::wait_for_tick(info, &user)).await;
+    waiting(recorder, batching::delay_renewal(info, &user)).await;
 
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
     app.authorizer.check(&user, info, query, recorder).await?;
 
-    let mut reply = app.fairness.execute(&seat, std::pin::pin!(router::route(exchange, user, request))).await?;
+    let is_deferred = app.batching.defers(info, &user, request.headers().contains_key(FENCE_HEADER));
+    let handler = std::pin::pin!(router::route(exchange, user, request));
+    let mut reply = batching::scope(is_deferred, app.fairness.execute(&seat, handler)).await?;
     seat.describe(reply.headers_mut());
     Ok(reply)
 }

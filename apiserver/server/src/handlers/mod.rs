@@ -53,7 +53,7 @@ pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
 
 /// Field manager of a client without a User-Agent.
 const UNKNOWN_MANAGER: &str = "unknown";
-const FENCE_HEADER: &str = "x-xebec-fence";
+pub const FENCE_HEADER: &str = "x-xebec-fence";
 
 /// One authorized request for a resource.
 pub struct ResourceRequest {

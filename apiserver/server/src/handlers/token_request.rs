@@ -4,6 +4,7 @@ use super::body::Payload;
 use super::{ResourceRequest, respond};
 use crate::admission::Admission;
 use crate::authn::{Audiences, Binding, Claims, ObjectName, sign};
+use crate::cache::Entry;
 use crate::http::Reply;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -135,8 +136,9 @@ async fn bind(
     };
 
     let group_resource = GroupResource::new("", resource);
-    let found = request.app.objects.live("", resource, namespace, name).await?;
-    let (found, _) = found.ok_or_else(|| Status::not_found(&group_resource, name))?;
+    let objects = &request.app.objects;
+    let found = objects.get_entry(objects.served("", resource)?, namespace, name).await?;
+    let found = found.as_deref().map(outline).ok_or_else(|| Status::not_found(&group_resource, name))?;
     if !uid.is_empty() && uid != meta::uid(&found) {
         let why = format!(
             "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
@@ -162,13 +164,22 @@ async fn bind(
     Ok(())
 }
 
+/// The scalars of an object's first two levels, which is all that a token names.
+fn outline(entry: &Entry) -> Value {
+    entry.partial_value(|bytes| xebec_api::codec::decode_outline(bytes, &[]))
+}
+
 async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<ObjectName>, Status> {
     let name = meta::str_at(pod, &["spec", "nodeName"]);
     if name.is_empty() {
         return Ok(None);
     }
 
-    let node = request.app.objects.cached("", "nodes", "", name).await?;
+    let objects = &request.app.objects;
+    let node = match objects.cache(objects.served("", "nodes")?).get(name) {
+        Some(entry) => Some(outline(&entry)),
+        None => objects.cached("", "nodes", "", name).await?,
+    };
     Ok(Some(ObjectName {
         name: name.to_owned(),
         uid: node.map(|node| meta::uid(&node).to_owned()).unwrap_or_default(),

@@ -4,6 +4,7 @@
 //! read therefore holds one batch, and ends with 410 once the window has moved past it.
 
 use super::frame::{EventType, Frame, FrameEncoder};
+use crate::batching::until_tick;
 use crate::cache::{Cursor, Entry, Event};
 use crate::http::{Body, coalesce, fallible_body, paced};
 use crate::objects::Objects;
@@ -19,6 +20,8 @@ use xebec_api::Status;
 const LIFETIME_MAX: Duration = Duration::from_hours(365 * 24);
 /// Interval of bookmarks (upstream: about a minute).
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(55);
+/// Bookmarks are sent on this tick, so that many share a wake-up and a write. It divides their interval.
+const BOOKMARK_TICK: Duration = Duration::from_secs(11);
 /// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 /// Writing an event to a connection costs far more than its bytes. So a node's watch of a whole resource pauses after each
@@ -85,8 +88,9 @@ pub fn body(mut plan: WatchPlan) -> Body {
     let frames = added.chain(initial_end.into_iter().map(move |revision| encoder.bookmark(revision, true)));
     let initial = stream::iter(has_initial.then(|| paced(coalesce(frames.flatten())))).flatten();
 
-    let mut bookmarks = tokio::time::interval_at(Instant::now() + BOOKMARK_INTERVAL, BOOKMARK_INTERVAL);
-    bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let first_bookmark = Instant::now() + (BOOKMARK_INTERVAL - BOOKMARK_TICK) + until_tick(BOOKMARK_TICK);
+    let mut bookmarks = tokio::time::interval_at(first_bookmark, BOOKMARK_INTERVAL);
+    bookmarks.set_missed_tick_behavior(MissedTickBehavior::Skip);
 
     let stop = plan.stop.clone();
     let retired = plan.served.retired.clone();
@@ -176,12 +180,10 @@ impl Watcher {
         Ok(events.iter().map(rebuild).collect())
     }
 
-    /// A bookmark, if the watch has advanced. Also requests progress from the store, so that the next one is fresh even on a
-    /// quiet resource.
+    /// A bookmark, if the watch has advanced. The cache's own progress requests keep a quiet resource's revision fresh.
     fn bookmark(&mut self) -> Vec<Frame> {
         let revision = self.plan.cursor.seen().filter(|revision| *revision > self.bookmarked);
         self.bookmarked = revision.unwrap_or(self.bookmarked);
-        self.plan.cursor.request_progress();
         revision.map(|revision| self.plan.encoder.bookmark(revision, false)).into_iter().collect()
     }
 }
