@@ -402,6 +402,21 @@ fn cluster_with_claim(owner: &str, mode: &str) -> Snapshot {
 }
 
 #[test]
+fn a_reserved_volume_is_chosen_whatever_its_access_modes() {
+    let mut snapshot = cluster(&[node("n", "z", json!({}))]);
+    let class = json!({"provisioner": "disk", "volumeBindingMode": "WaitForFirstConsumer"});
+    snapshot.set_class("late", serde_json::from_value(class).unwrap());
+    let metadata = json!({"namespace": "default", "name": "data"});
+    let claim = json!({"metadata": metadata, "spec": {"storageClassName": "late", "accessModes": ["ReadWriteMany"]}});
+    snapshot.set_claim("default", "data", serde_json::from_value(claim).unwrap());
+    let volume = json!({"spec": {"storageClassName": "late", "claimRef": metadata, "accessModes": ["ReadWriteOnce"]}});
+    snapshot.set_volume("v", serde_json::from_value(volume).unwrap());
+
+    let pod = pod("p", json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}}));
+    assert!(matches!(snapshot.volume_steps(&pod, "n")[..], [crate::volumes::VolumeStep::Reserve { .. }]));
+}
+
+#[test]
 fn an_ephemeral_volume_takes_only_its_pods_own_claim() {
     let pod = pod("p", json!({"spec": {"volumes": [{"name": "data", "ephemeral": {}}]}}));
     for (owner, is_placed) in [("p", true), ("other", false)] {

@@ -343,9 +343,7 @@ impl PodVolumes {
 
         let mut steps = Vec::new();
         for claim in &self.open {
-            let is_reserved =
-                |found: &&Volume| volume::is_for(found, claim) && volume::mismatch(found, claim).is_none();
-            let found = match self.storage.volumes.values().find(is_reserved) {
+            let found = match self.storage.volumes.values().find(|found| is_reserved(found, claim)) {
                 Some(reserved) if is_accessible_from(reserved, node) => Some(reserved.clone()),
                 Some(_) => return Err(Reason::NoVolume),
                 None if selected_node(claim).is_some() => None,
@@ -365,6 +363,18 @@ impl PodVolumes {
         }
         Ok(steps)
     }
+}
+
+/// Whether a volume that names a claim is the one to wait for. As upstream, access modes are left to the binder, so a wrong
+/// one does not get the pod a new, empty volume.
+fn is_reserved(found: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    if !volume::is_for(found, claim) {
+        return false;
+    }
+
+    let mut any_mode = claim.clone();
+    any_mode.spec.get_or_insert_default().access_modes = None;
+    volume::mismatch(found, &any_mode).is_none()
 }
 
 /// Whether a volume can be used on a node.

@@ -56,7 +56,7 @@ pub(crate) async fn volumes(client: &Client, steps: &[VolumeStep], node: &str) -
     let params = PatchParams::default();
     for step in steps {
         match step {
-            VolumeStep::Reserve { volume, claim } if volume::is_for(volume, claim) => {}
+            VolumeStep::Reserve { volume, claim } if volume::is_for(volume, claim) && has_claim_uid(volume) => {}
             VolumeStep::Reserve { volume, claim } => {
                 let volumes: Api<PersistentVolume> = Api::all(client.clone());
                 let name = volume.metadata.name.as_deref().unwrap_or_default();
@@ -74,6 +74,12 @@ pub(crate) async fn volumes(client: &Client, steps: &[VolumeStep], node: &str) -
         }
     }
     Ok(())
+}
+
+/// A `claimRef` that a user wrote usually has none.
+fn has_claim_uid(volume: &PersistentVolume) -> bool {
+    let uid = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_ref());
+    uid.is_some_and(|uid| !uid.is_empty())
 }
 
 fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {

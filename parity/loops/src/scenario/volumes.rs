@@ -19,7 +19,7 @@ fn class(builder: &Builder, number: u64) -> String {
 fn volume(builder: &mut Builder, number: u64) -> Value {
     let node = builder.node_name();
     let claim = json!({"namespace": builder.namespace, "name": format!("claim{}", number % CLAIMS)});
-    let spec = json!({
+    let mut spec = json!({
         "storageClassName": class(builder, number % CLAIMS),
         "capacity": {"storage": format!("{}Gi", number + 2)},
         "accessModes": builder.one_of(json!([["ReadWriteOnce"], ["ReadWriteOnce"], ["ReadWriteOnce", "ReadWriteMany"]])),
@@ -27,6 +27,11 @@ fn volume(builder: &mut Builder, number: u64) -> Value {
         "nodeAffinity": builder.one_of(json!([null, objects::on_node(&node)])),
         "claimRef": builder.one_of(json!([null, null, null, null, claim])),
     });
+
+    // Otherwise the scheduler may wait ten minutes for a binding, which pass only on the simulated clock.
+    if !builder.has_ties && !spec["claimRef"].is_null() {
+        spec["accessModes"] = json!(["ReadWriteOnce", "ReadWriteMany"]);
+    }
 
     let labels = json!({"tier": builder.rng.pick(&["fast", "slow"])});
     object(
