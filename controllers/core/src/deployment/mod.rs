@@ -106,7 +106,9 @@ fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<Pod>]) {
 
     let new = rollout.new_uid().map(str::to_owned);
     let old_runs = all.iter().any(|pod| {
+        // A terminating pod keeps its owner when it is relabelled.
         !pods::is_terminated(pod)
+            && selector::matches(&rollout.spec.selector, pod.metadata.labels.as_ref())
             && meta::controller_of(&pod.metadata)
                 .is_some_and(|owner| rollout.owns(&owner.uid) && Some(&owner.uid) != new.as_ref())
     });

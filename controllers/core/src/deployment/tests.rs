@@ -424,3 +424,33 @@ fn a_set_that_is_not_scaled_keeps_its_size_annotations() {
     world.settle();
     assert_eq!(meta::annotation(world.sets.values().next().unwrap(), MAX_REPLICAS), Some("3"));
 }
+
+#[test]
+fn recreate_waits_only_for_pods_that_its_selector_matches() {
+    let mut world = World::new(1, json!({ "type": "Recreate" }));
+    world.settle();
+    let pods = world.pods.clone();
+    world.change(|spec| spec.replicas = Some(0));
+    world.settle();
+    world.pods = pods;
+    world.roll_out("two");
+
+    world.step_deployment();
+    assert_eq!(world.sets.len(), 1);
+    world.pods.values_mut().next().unwrap().metadata.labels = None;
+    world.step_deployment();
+    assert_eq!(world.sets.len(), 2);
+}
+
+#[test]
+fn a_paused_deployment_does_not_prune_the_set_that_it_scales_up() {
+    let mut world = World::new(0, rolling(1, 0));
+    world.change(|spec| spec.revision_history_limit = Some(0));
+    world.settle();
+    world.change(|spec| spec.paused = Some(true));
+    world.change(|spec| spec.replicas = Some(2));
+    world.roll_out("two");
+
+    world.settle();
+    assert_eq!(world.sizes(), [2]);
+}

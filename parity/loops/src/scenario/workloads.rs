@@ -63,6 +63,8 @@ pub fn deployment(builder: &mut Builder) {
 
     exercise(builder, "Deployment", &spec, |builder, target| match builder.rng.below(10) {
         0..=3 => scale(builder, target),
+        // A known difference: upstream prunes the ReplicaSet that a paused Deployment has just scaled up.
+        4 | 5 if !builder.has_ties && spec["revisionHistoryLimit"] == 0 => scale(builder, target),
         4 | 5 => builder.edit(target, "paused", json!([true, false, false])),
         6 => builder.edit(target, "strategy", deployment_strategies()),
         7 => {
