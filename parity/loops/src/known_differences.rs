@@ -13,20 +13,9 @@ use crate::{
 pub const RESYNCED_KINDS: [&str; 6] =
     ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
 
-const TRIGGER_TIME: &[&str] = &["metadata", "annotations", "endpoints.kubernetes.io/last-change-trigger-time"];
-
-/// By kind. A condition is named by its type.
-const FIELDS: &[(&str, &[&str])] = &[
-    ("Pod", &["status", "conditions", "PodScheduled", "message"]),
-    ("Endpoints", TRIGGER_TIME),
-    ("EndpointSlice", TRIGGER_TIME),
-];
-
 pub fn remove(objects: &Objects, object: &mut Value) {
-    for (kind, path) in FIELDS {
-        if meta::kind(object) == *kind {
-            meta::remove(object, path);
-        }
+    if meta::kind(object) == "Pod" {
+        meta::remove(object, &["status", "conditions", "PodScheduled", "message"]);
     }
 
     // The stock release sets it, and v1.35 does not.

@@ -105,6 +105,11 @@ fn drop_generation(object: &mut Value) {
     }
 }
 
+/// Whether the last write has this time depends on which changes it happened to combine.
+fn drop_trigger_time(object: &mut Value) {
+    meta::remove(object, &["metadata", "annotations", "endpoints.kubernetes.io/last-change-trigger-time"]);
+}
+
 /// A budget that cannot be counted keeps its last numbers, whichever moment they are of.
 fn drop_stale_counts(object: &mut Value) {
     if meta::str_at(object, &["status", "conditions", "DisruptionAllowed", "reason"]) == "SyncFailed" {
@@ -166,6 +171,7 @@ impl Snapshot {
             if meta::kind(&object) == "EndpointSlice" {
                 rename_slice(&mut object);
             }
+            drop_trigger_time(&mut object);
             drop_stale_counts(&mut object);
             unify_progress(&mut object);
             drop_eviction_generation(&mut object);

@@ -5,7 +5,9 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 
-use super::{Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods};
+use super::{
+    Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods, trigger_time,
+};
 use crate::{action::Action, meta, pods, selector};
 
 /// Addresses in one Endpoints object; the rest is in EndpointSlices only (upstream's `maxCapacity`).
@@ -71,7 +73,11 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let subsets: Vec<EndpointSubset> = groups.into_iter().map(subset).collect();
     let subsets = Some(repack(&subsets)).filter(|subsets| !subsets.is_empty());
     let labels = labels(service, spec, &[(MANAGED_BY, MANAGER)]);
-    write(observed, subsets, labels, over_capacity)
+
+    let before = observed.endpoints.as_ref().map(|have| trigger_time::in_subsets(have.subsets.as_deref()));
+    let after = trigger_time::in_subsets(subsets.as_deref());
+    let triggered = trigger_time::of(service, &observed.pods, before.as_ref(), &after);
+    trigger_time::annotate(write(observed, subsets, labels, over_capacity), triggered)
 }
 
 /// Whether this controller wrote the Endpoints. Others may exist without a Service, and are then left alone.

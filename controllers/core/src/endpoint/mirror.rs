@@ -26,7 +26,7 @@ const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
 const ENDPOINTS_PER_SLICE_MAX: usize = 1000;
 /// Annotations that are about the Endpoints object itself.
 const OWN_ANNOTATIONS: [&str; 2] =
-    ["kubectl.kubernetes.io/last-applied-configuration", "endpoints.kubernetes.io/last-change-trigger-time"];
+    ["kubectl.kubernetes.io/last-applied-configuration", super::trigger_time::ANNOTATION];
 
 /// What is seen of one name.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ mod legacy;
 mod mirror;
 mod repack;
 mod slice;
+mod trigger_time;
 
 use std::{collections::BTreeMap, net::IpAddr};
 

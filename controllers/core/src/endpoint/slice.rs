@@ -8,7 +8,9 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 
-use super::{Port, ZONE, addresses, hints, hostname, is_endpoint, labels, ports, reference, selects_pods};
+use super::{
+    Port, ZONE, addresses, hints, hostname, is_endpoint, labels, ports, reference, selects_pods, trigger_time,
+};
 use crate::{action::Action, meta, pods, selector};
 
 /// The label that names a slice's controller.
@@ -46,7 +48,19 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         return Vec::new();
     };
 
-    let mut wanted = wanted(observed, spec);
+    let wanted = wanted(observed, spec);
+    let before = trigger_time::in_slices(observed.slices.iter().flat_map(|slice| &slice.endpoints));
+    let after = trigger_time::in_slices(wanted.values().flat_map(BTreeMap::values));
+    let triggered = trigger_time::of(service, &observed.pods, (!observed.slices.is_empty()).then_some(&before), &after);
+    trigger_time::annotate(writes(observed, spec, wanted), triggered)
+}
+
+fn writes(
+    observed: &Observed,
+    spec: &ServiceSpec,
+    mut wanted: BTreeMap<Group, BTreeMap<(String, String), Endpoint>>,
+) -> Vec<Action> {
+    let service = &*observed.service;
     for family in families(spec) {
         if !wanted.keys().any(|(have, _)| *have == family) {
             wanted.insert((family, Vec::new()), BTreeMap::new());

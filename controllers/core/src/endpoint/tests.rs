@@ -195,3 +195,33 @@ fn an_orphaned_placeholder_stays_until_there_are_endpoints() {
         assert_eq!(world.run(&service, &pods).join(" "), expected);
     }
 }
+
+#[test]
+fn a_write_carries_the_time_of_the_change_behind_it() {
+    let time = |second: i64| meta::wire_time(jiff::Timestamp::from_second(second).unwrap());
+    let since = |index, ready, second| {
+        let mut pod = pod(index, ready, false, 80);
+        Arc::make_mut(&mut pod).status.as_mut().unwrap().conditions.as_mut().unwrap()[0].last_transition_time =
+            Some(time(second));
+        pod
+    };
+    let mut service = service(json!({}));
+    Arc::make_mut(&mut service).metadata.creation_timestamp = Some(time(2));
+
+    let mut slices = Slices { slices: BTreeMap::new(), serial: 0 };
+    let mut endpoints = None;
+    for (pods, wanted) in [
+        (vec![since(0, true, 1), since(1, false, 1)], Some("1970-01-01T00:00:02Z")),
+        (vec![since(0, true, 1), since(1, true, 5), since(2, true, 6)], Some("1970-01-01T00:00:05Z")),
+        (vec![since(0, true, 1)], None),
+    ] {
+        slices.run(&service, &pods);
+        assert_eq!(meta::annotation(&*slices.slices["web-1"], trigger_time::ANNOTATION), wanted);
+        assert!(slices.run(&service, &pods).is_empty());
+
+        let actions = reconcile_legacy(&LegacyObserved { service: service.clone(), pods, endpoints });
+        let [Action::Create { body, .. } | Action::Update { body, .. }] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!(body["metadata"]["annotations"][trigger_time::ANNOTATION].as_str(), wanted);
+        endpoints = Some(Arc::new(serde_json::from_value(body.clone()).unwrap()));
+    }
+}
