@@ -22,6 +22,12 @@ fn a_deployment_in_a_terminating_namespace_stops_writing() {
 }
 
 #[test]
+fn a_budget_is_counted_again_after_discovery_has_failed() {
+    let (passed, output) = simulate(&["--seed=208276,208744"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in ["--seed=2", "--seed=12"] {
         let first = simulate(&[seed]);

@@ -111,7 +111,6 @@ fn count<'a>(
 
         let mut pods = Vec::new();
         let mut owners: BTreeMap<Option<String>, Owner> = BTreeMap::new();
-        let mut retry = None;
         for pod in selected {
             let uid = meta::controller_of(&pod.metadata).map(|reference| reference.uid.clone());
             let found = match owners.entry(uid) {
@@ -120,10 +119,7 @@ fn count<'a>(
                 Entry::Vacant(entry) => match owner(context, executor, &pod).await {
                     Ok(found) => entry.insert(found).clone(),
                     // A budget that cannot be counted must stop allowing evictions.
-                    Err(kube::Error::Api(status)) => {
-                        retry = Some(Action::Wake { after: SCALE_RETRY });
-                        entry.insert(Owner::Unscaled(status.message.clone())).clone()
-                    }
+                    Err(kube::Error::Api(status)) => entry.insert(Owner::Unscaled(status.message.clone())).clone(),
                     Err(error) => return Err(error),
                 },
             };
@@ -133,7 +129,11 @@ fn count<'a>(
         let now = Timestamp::now();
         let mut actions =
             disruption::reconcile(&disruption::Observed { budget, pods, evicted: informers.evicted(key, now), now });
-        actions.extend(retry);
+
+        // No watch tells when discovery or a custom resource's `scale` works again.
+        if owners.values().any(|owner| matches!(owner, Owner::Unscaled(_))) {
+            actions.push(Action::Wake { after: SCALE_RETRY });
+        }
         Ok(actions)
     }
     .boxed()

@@ -86,7 +86,10 @@ fn check(objects: &Objects, object: &Value) -> Result<()> {
         "Job" => {
             let is_finished = has_condition(object, "Complete") || has_condition(object, "Failed");
             let is_idle = is_finished || spec["suspend"] == true || spec["parallelism"] == 0;
-            ensure!(is_idle == pods.is_empty(), "it has {} active pods", pods.len());
+            // After a work queue's first success, its pods run to their end whatever the parallelism.
+            let is_draining =
+                spec["completions"].is_null() && status("succeeded") > 0 && !is_finished && spec["suspend"] != true;
+            ensure!((is_idle && !is_draining) == pods.is_empty(), "it has {} active pods", pods.len());
         }
         "ResourceClaim" => {
             let consumers = meta::list_at(object, &["status", "reservedFor"]);
@@ -125,6 +128,16 @@ fn waits_for_index(objects: &Objects, pod: &Value) -> bool {
     job.is_some_and(|job| !job["spec"]["backoffLimitPerIndex"].is_null() && !is_deleting(job))
 }
 
+/// As upstream, the foreground deletion of a scaled-down StatefulSet pod waits for the claim that it owns, and protects.
+fn waits_for_own_claim(objects: &Objects, pod: &Value) -> bool {
+    let is_mounted = |claim: &Value| {
+        let mut volumes = meta::list_at(pod, &["spec", "volumes"]).iter();
+        volumes.any(|volume| volume["persistentVolumeClaim"]["claimName"] == meta::name(claim))
+    };
+    meta::finalizers(pod).contains(&"foregroundDeletion")
+        && objects.controlled_by("PersistentVolumeClaim", pod).any(|claim| is_mounted(claim))
+}
+
 /// An object stays only for a user's finalizer, or while it is in use.
 fn check_deletion(objects: &Objects, object: &Value) -> Result<()> {
     let is_held =
@@ -133,7 +146,8 @@ fn check_deletion(objects: &Objects, object: &Value) -> Result<()> {
         "PersistentVolume" => object["status"]["phase"] == "Bound",
         "PersistentVolumeClaim" => objects.of("Pod").any(|pod| !pod["spec"]["nodeName"].is_null()),
         "ResourceClaim" => !meta::list_at(object, &["status", "reservedFor"]).is_empty(),
-        "Pod" => waits_for_index(objects, object),
+        "Pod" => waits_for_index(objects, object) || waits_for_own_claim(objects, object),
+        "StatefulSet" | "Namespace" => objects.of("Pod").any(|pod| waits_for_own_claim(objects, pod)),
         _ => false,
     };
     ensure!(is_held || is_in_use, "its deletion is stuck at {:?}", meta::finalizers(object));
