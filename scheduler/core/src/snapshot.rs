@@ -307,7 +307,9 @@ impl Snapshot {
     }
 
     fn count(&mut self, pod: &Arc<PodInfo>, node: &Arc<str>, add: bool) {
-        let mut info = self.nodes.get(node).map_or_else(|| NodeInfo::unknown(node.clone()), |info| (**info).clone());
+        // Changed in place, so that only what another snapshot shares is copied.
+        let info = self.nodes.entry(node.clone()).or_insert_with(|| Arc::new(NodeInfo::unknown(node.clone())));
+        let info = Arc::make_mut(info);
 
         if add {
             info.add_usage(pod);
@@ -324,17 +326,13 @@ impl Snapshot {
 
         if !info.known && info.pods.is_empty() {
             self.nodes.remove(node);
-        } else {
-            self.nodes.insert(node.clone(), Arc::new(info));
         }
 
         let pod_group = PodGroup::of(pod);
-        let mut placement = self.pod_group.get(&pod_group).cloned().unwrap_or_default();
-        tally(&mut placement, node, add);
+        let placement = self.pod_group.entry(pod_group.clone()).or_default();
+        tally(placement, node, add);
         if placement.is_empty() {
             self.pod_group.remove(&pod_group);
-        } else {
-            self.pod_group.insert(pod_group, placement);
         }
 
         for term in &pod.affinity {
