@@ -22,8 +22,8 @@ use super::{
 use crate::log;
 
 /// The binary's jemalloc options suit the store. The other children would fault their pages in again for each batch of requests,
-/// and their futures would miss the thread caches.
-const BATCH_ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:1500,tcache_max:32768";
+/// and their futures would miss the thread caches. Huge pages save them a tenth of their CPU time in a virtual machine.
+const BATCH_ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:5000,tcache_max:32768,thp:always,metadata_thp:always";
 /// Also after a package upgrade has replaced the file, so that a master's processes are always of one version.
 const THIS_PROGRAM: &str = "/proc/self/exe";
 
