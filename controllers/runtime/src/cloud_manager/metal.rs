@@ -2,7 +2,6 @@
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
-use anyhow::{Result, anyhow};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, NodeAddress, Service};
 use parking_lot::Mutex;
 use xebec_client::{Cache, ObjectKey};
@@ -15,7 +14,10 @@ use xebec_controllers_core::{
     meta,
 };
 
-use super::provider::Provider;
+use super::{
+    error::{ProviderError, Result},
+    provider::Provider,
+};
 
 pub(super) struct Metal {
     pool: Vec<Range>,
@@ -60,7 +62,7 @@ impl Provider for Metal {
         let all = services.list();
         let others = all.iter().filter(|other| ObjectKey::of(&***other) != key).flat_map(|other| pool::assigned(other));
         let taken = others.chain(given.values().flatten().copied()).collect();
-        let addresses = pool::allocate(&self.pool, service, &has, &taken).map_err(|reason| anyhow!(reason))?;
+        let addresses = pool::allocate(&self.pool, service, &has, &taken).map_err(ProviderError::Configuration)?;
 
         let ingress = |ip: &IpAddr| LoadBalancerIngress {
             ip: Some(ip.to_string()),

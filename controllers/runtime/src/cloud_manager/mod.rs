@@ -1,6 +1,7 @@
 //! `xebec cloud-controller`: the node, node lifecycle, route and service controllers over one provider.
 
 mod aws;
+mod error;
 mod flags;
 mod metal;
 mod provider;

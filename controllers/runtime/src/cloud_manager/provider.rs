@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{bail, ensure};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use xebec_client::Cache;
 use xebec_controllers_core::cloud_manager::{
@@ -10,7 +10,7 @@ use xebec_controllers_core::cloud_manager::{
     route::{Route, Tables},
 };
 
-use super::{Flags, aws::Aws, metal::Metal};
+use super::{Flags, aws::Aws, error::Result, metal::Metal};
 
 /// Every method may be cancelled and repeated. A provider lives for one leadership term.
 #[async_trait::async_trait]
@@ -48,7 +48,7 @@ pub(super) trait Routes: Send + Sync {
 }
 
 /// The provider that the flags describe. Nothing is sent yet.
-pub(super) fn open(flags: &Flags) -> Result<Box<dyn Provider>> {
+pub(super) fn open(flags: &Flags) -> anyhow::Result<Box<dyn Provider>> {
     ensure!(
         !flags.configure_cloud_routes || !flags.cluster_cidr.is_empty(),
         "--configure-cloud-routes requires --cluster-cidr"

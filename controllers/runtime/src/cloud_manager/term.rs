@@ -17,6 +17,7 @@ use xebec_controllers_core::{
 
 use super::{
     Flags, LEADERSHIP,
+    error::ProviderError,
     provider::{self, Provider, Routes},
 };
 use crate::{engine::panic_events, execute::Executor, key_objects::reference, metrics::Metrics, work_queue::WorkQueue};
@@ -44,8 +45,9 @@ struct Outcome {
 
 impl Outcome {
     /// A failure becomes an Event on the object.
-    fn of(result: Result<Vec<Action>>, event: impl FnOnce(String) -> Action) -> Self {
-        match result {
+    fn of(result: Result<Vec<Action>, ProviderError>, event: impl FnOnce(String) -> Action) -> Self {
+        // The alternate format of `anyhow` prints the sources too.
+        match result.map_err(anyhow::Error::new) {
             Ok(actions) => Self { actions, error: None },
             Err(error) => Self { actions: vec![event(format!("{error:#}"))], error: Some(error) },
         }
@@ -201,8 +203,8 @@ impl Term<'_> {
         let cluster = &self.flags.cluster_cidr;
         let failed =
             |node: &Node, error: &anyhow::Error| Action::warning(node, "FailedToCreateRoute", format!("{error:#}"));
-        let tables =
-            routes.tables().await.inspect_err(|error| events.extend(nodes.iter().map(|node| failed(node, error))))?;
+        let tables = routes.tables().await.map_err(anyhow::Error::new);
+        let tables = tables.inspect_err(|error| events.extend(nodes.iter().map(|node| failed(node, error))))?;
 
         let mut result = Ok(());
         for stale in route::stale(&nodes, &tables, cluster) {

@@ -1,6 +1,5 @@
 //! EC2 instances.
 
-use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::{Node, NodeAddress};
 use serde::Deserialize;
 use xebec_controllers_core::{
@@ -12,6 +11,7 @@ use super::{
     Aws,
     query::{List, parameters},
 };
+use crate::cloud_manager::error::{ProviderError, Result};
 
 /// EC2's limit for the values of one filter.
 const FILTER_VALUES_MAX: usize = 200;
@@ -114,11 +114,10 @@ impl Aws {
             (Some(id), _) => {
                 // In another region the instance would seem gone, and its node would be deleted.
                 let zone = node::provider_id(node).rsplit('/').nth(1).unwrap_or_default();
-                ensure!(
-                    zone.is_empty() || zone.starts_with(&self.ec2.region),
-                    "zone {zone} is not in region {}",
-                    self.ec2.region
-                );
+                if !zone.is_empty() && !zone.starts_with(&self.ec2.region) {
+                    let message = format!("zone {zone} is not in region {}", self.ec2.region);
+                    return Err(ProviderError::Configuration(message));
+                }
                 ("instance-id", id)
             }
             (None, Some(ip)) => ("private-ip-address", ip.as_str()),
@@ -130,11 +129,13 @@ impl Aws {
         let count = found.len();
         if count > 1 {
             found.retain(|instance| instance.tag_set.item.iter().any(|tag| tag.key == self.cluster_tag));
-            ensure!(
-                found.len() == 1,
-                "{count} instances have the {filter} {value}; tag the node's with {}, or give it --provider-id",
-                self.cluster_tag
-            );
+            if found.len() != 1 {
+                let message = format!(
+                    "{count} instances have the {filter} {value}; tag the node's with {}, or give it --provider-id",
+                    self.cluster_tag
+                );
+                return Err(ProviderError::Configuration(message));
+            }
         }
         Ok(found.pop())
     }

@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Service};
 use serde::Deserialize;
 use xebec_controllers_core::meta;
@@ -13,9 +12,10 @@ use xebec_controllers_core::meta;
 use super::{
     Aws,
     instances::{Ec2Instance, instance_id},
-    query::{List, Parameters, Rejection, parameters},
+    query::{List, Parameters, parameters},
     subnets,
 };
+use crate::cloud_manager::error::{ProviderError, Result};
 
 const ANNOTATIONS: &str = "service.beta.kubernetes.io/aws-load-balancer-";
 /// The service proxy's `/healthz`.
@@ -101,7 +101,10 @@ impl Wanted {
                 }
                 (Some("type"), "nlb") | (Some("internal"), "false") | (Some("scheme"), "internet-facing") => {}
                 (None, _) if key != "service.beta.kubernetes.io/load-balancer-source-ranges" => {}
-                _ => bail!("the annotation {key}: {value:?} is not supported"),
+                _ => {
+                    let message = format!("the annotation {key}: {value:?} is not supported");
+                    return Err(ProviderError::Configuration(message));
+                }
             }
         }
 
@@ -113,18 +116,26 @@ impl Wanted {
                 spec.ip_families.is_some_and(|families| families.first().is_some_and(|first| first == "IPv6")),
             ),
         ] {
-            ensure!(!is_set, "spec.{field} is not supported on AWS");
+            if is_set {
+                return Err(ProviderError::Configuration(format!("spec.{field} is not supported on AWS")));
+            }
         }
 
         for port in spec.ports.into_iter().flatten() {
             let number = port.port;
             let protocol = port.protocol.unwrap_or_else(|| "TCP".into());
-            let node_port = port.node_port.with_context(|| format!("port {number} has no node port"))?;
-            ensure!(protocol != "SCTP", "port {number}: network load balancers have no SCTP");
+            let Some(node_port) = port.node_port else {
+                return Err(ProviderError::Configuration(format!("port {number} has no node port")));
+            };
+            if protocol == "SCTP" {
+                let message = format!("port {number}: network load balancers have no SCTP");
+                return Err(ProviderError::Configuration(message));
+            }
 
             let protocol = match wanted.ports.get(&number) {
                 Some((_, other)) if *other != node_port => {
-                    bail!("TCP and UDP on port {number} must have the same node port")
+                    let message = format!("TCP and UDP on port {number} must have the same node port");
+                    return Err(ProviderError::Configuration(message));
                 }
                 Some(_) => "TCP_UDP".to_owned(),
                 None => protocol,
@@ -222,8 +233,14 @@ impl Aws {
                 by_zone.into_values().collect()
             }
         };
-        ensure!(!subnets.is_empty() || !instances.is_empty(), "no node is running, so the load balancer has no subnet");
-        ensure!(!subnets.is_empty(), "the nodes' zones have no public subnet; add one, or set {ANNOTATIONS}internal");
+        if subnets.is_empty() && instances.is_empty() {
+            let message = "no node is running, so the load balancer has no subnet".to_owned();
+            return Err(ProviderError::Configuration(message));
+        }
+        if subnets.is_empty() {
+            let message = format!("the nodes' zones have no public subnet; add one, or set {ANNOTATIONS}internal");
+            return Err(ProviderError::Configuration(message));
+        }
 
         let request = members("Subnets", "", &subnets);
         let Some(balancer) = existing else {
@@ -231,11 +248,11 @@ impl Aws {
                 parameters!["Name" => name(service, NAME_LENGTH), "Type" => "network", "Scheme" => wanted.scheme];
             return self.create("CreateLoadBalancer", service, [settings, request].concat(), "LoadBalancers").await;
         };
-        ensure!(
-            balancer.scheme == wanted.scheme,
-            "the load balancer is {}, which cannot change; create the Service again",
-            balancer.scheme
-        );
+        if balancer.scheme != wanted.scheme {
+            let message =
+                format!("the load balancer is {}, which cannot change; create the Service again", balancer.scheme);
+            return Err(ProviderError::Configuration(message));
+        }
         if subnets != have {
             self.elb
                 .call("SetSubnets", [parameters!["LoadBalancerArn" => balancer.load_balancer_arn], request].concat())
@@ -260,7 +277,7 @@ impl Aws {
             .list(action, [request, tags].concat(), list)
             .await?
             .pop()
-            .with_context(|| format!("{action}: the response is empty"))
+            .ok_or_else(|| ProviderError::request(action, "the response is empty"))
     }
 
     pub(super) async fn set_targets(&self, group: &str, wanted: &BTreeSet<String>) -> Result<()> {
@@ -285,9 +302,7 @@ impl Aws {
             .list("DescribeLoadBalancers", parameters!["Names.member.1" => name(service, NAME_LENGTH)], "LoadBalancers")
             .await
         {
-            Err(error) if error.downcast_ref::<Rejection>().is_some_and(|it| it.code == "LoadBalancerNotFound") => {
-                Ok(None)
-            }
+            Err(ProviderError::Rejected { code, .. }) if code == "LoadBalancerNotFound" => Ok(None),
             found => Ok(found?.pop()),
         }
     }

@@ -12,7 +12,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use object_store::aws::{AmazonS3Builder, AwsCredentialProvider};
 use xebec_client::Cache;
@@ -20,6 +20,7 @@ use xebec_controllers_core::cloud_manager::node::Instance;
 
 use super::{
     Flags,
+    error::Result,
     provider::{Provider, Routes},
 };
 use query::Api;
@@ -32,7 +33,7 @@ pub(super) struct Aws {
 }
 
 impl Aws {
-    pub(super) fn from_flags(flags: &Flags) -> Result<Self> {
+    pub(super) fn from_flags(flags: &Flags) -> anyhow::Result<Self> {
         let region = flags.aws_region.as_deref().context("the provider aws requires --aws-region")?;
         // The library offers its chain of credential sources only through a bucket, which is never contacted.
         let credentials = || {
@@ -52,8 +53,8 @@ impl Aws {
         region: &str,
         endpoint: Option<&str>,
         cluster: &str,
-        credentials: impl FnOnce() -> Result<AwsCredentialProvider>,
-    ) -> Result<Self> {
+        credentials: impl FnOnce() -> anyhow::Result<AwsCredentialProvider>,
+    ) -> anyhow::Result<Self> {
         let is_name = !region.is_empty() && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         ensure!(is_name, "--aws-region: {region:?} is not the name of a region");
 

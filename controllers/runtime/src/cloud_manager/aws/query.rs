@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
 use http::StatusCode;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use serde::{Deserialize, de::DeserializeOwned};
+
+use crate::cloud_manager::error::{Cause, ProviderError, Result};
 
 /// Attempts of one request, and the cap of the pause between them: the SDKs' standard retry mode.
 const ATTEMPTS_MAX: u32 = 3;
@@ -46,13 +47,16 @@ impl<T> Default for List<T> {
 }
 
 /// The `Error` element of a response to a request that AWS rejected.
-#[derive(Debug, Default, Deserialize, thiserror::Error)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[error("{code}: {message}")]
-pub(super) struct Rejection {
-    pub(super) code: String,
+struct Rejection {
+    code: String,
     message: String,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("failed to get AWS credentials")]
+struct CredentialsError(#[source] object_store::Error);
 
 /// One service of AWS.
 pub(super) struct Api {
@@ -67,7 +71,7 @@ pub(super) struct Api {
 }
 
 /// The first element with this name, wherever the service has put it.
-fn element<T: DeserializeOwned>(xml: &str, name: &str) -> Result<Option<T>> {
+fn element<T: DeserializeOwned>(xml: &str, name: &str) -> Result<Option<T>, Cause> {
     let mut reader = quick_xml::Reader::from_str(xml);
     loop {
         let start = usize::try_from(reader.buffer_position())?;
@@ -95,24 +99,25 @@ impl Api {
         for _ in 0..PAGES_MAX {
             let xml = self.call(action, page).await?;
             // Anything else, such as a proxy's page, must not be read as an empty list: nodes would be deleted.
-            anyhow::ensure!(
-                xml.contains(&format!("</{action}Response>")),
-                "{action}: the response is not from AWS, or is cut short"
-            );
+            if !xml.contains(&format!("</{action}Response>")) {
+                return Err(ProviderError::request(action, "the response is not from AWS, or is cut short"));
+            }
 
-            let list = element::<List<T>>(&xml, name).with_context(|| format!("{action}: invalid response"))?;
+            let list = element::<List<T>>(&xml, name)
+                .map_err(|source| ProviderError::InvalidResponse { action: action.to_owned(), source })?;
             items.extend(list.unwrap_or_default().item);
 
-            let Some(next) = element::<String>(&xml, self.paging[1])?.filter(|next| !next.is_empty()) else {
+            let next = element::<String>(&xml, self.paging[1]).map_err(ProviderError::InvalidPageToken)?;
+            let Some(next) = next.filter(|next| !next.is_empty()) else {
                 return Ok(items);
             };
             page = [parameters.clone(), parameters![self.paging[0] => next]].concat();
         }
 
-        bail!("{action}: more than {PAGES_MAX} pages")
+        Err(ProviderError::request(action, format!("more than {PAGES_MAX} pages")))
     }
 
-    /// The response's XML. An error response is a [`Rejection`].
+    /// The response's XML. An error response is [`ProviderError::Rejected`].
     pub(super) async fn call(&self, action: &str, parameters: Parameters) -> Result<String> {
         let own = [("Action", action), ("Version", self.version)];
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(own).extend_pairs(parameters).finish();
@@ -123,19 +128,19 @@ impl Api {
                 Ok(Ok((status, xml))) if status.is_success() => return Ok(xml),
                 Ok(Ok((status, xml))) => {
                     let rejection = element(&xml, "Error").ok().flatten();
-                    let rejection = rejection
+                    let Rejection { code, message } = rejection
                         .unwrap_or(Rejection { code: status.to_string(), message: "no error in the response".into() });
                     let is_transient = status.is_server_error()
                         || status == StatusCode::TOO_MANY_REQUESTS
-                        || TRANSIENT.contains(&&*rejection.code);
-                    (rejection.into(), is_transient)
+                        || TRANSIENT.contains(&code.as_str());
+                    (ProviderError::Rejected { action: action.to_owned(), code, message }, is_transient)
                 }
-                Ok(Err(error)) => (error, true),
-                Err(_) => (anyhow!("no response within {REQUEST_TIMEOUT:?}"), true),
+                Ok(Err(error)) => (ProviderError::request(action, error), true),
+                Err(_) => (ProviderError::request(action, format!("no response within {REQUEST_TIMEOUT:?}")), true),
             };
 
             if !is_transient || attempt == ATTEMPTS_MAX {
-                return Err(error.context(action.to_owned()));
+                return Err(error);
             }
 
             // Full jitter.
@@ -144,8 +149,8 @@ impl Api {
         }
     }
 
-    async fn send(&self, body: &str) -> Result<(StatusCode, String)> {
-        let credential = self.credentials.get_credential().await.context("failed to get AWS credentials")?;
+    async fn send(&self, body: &str) -> Result<(StatusCode, String), Cause> {
+        let credential = self.credentials.get_credential().await.map_err(CredentialsError)?;
         let request =
             http::Request::post(&self.url).header("content-type", "application/x-www-form-urlencoded; charset=utf-8");
         let mut request = request.body(body.to_owned().into())?;

@@ -1,6 +1,5 @@
 //! Routes to pods in the VPC's route tables.
 
-use anyhow::{Result, ensure};
 use serde::Deserialize;
 use xebec_controllers_core::cloud_manager::route::{Route, Tables};
 
@@ -8,7 +7,10 @@ use super::{
     Aws,
     query::{List, Parameters, parameters},
 };
-use crate::cloud_manager::provider::Routes;
+use crate::cloud_manager::{
+    error::{ProviderError, Result},
+    provider::Routes,
+};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -52,7 +54,10 @@ impl Routes for Aws {
             tables.ids.push(table.route_table_id);
         }
 
-        ensure!(!tables.ids.is_empty(), "no route table has the tag {}", self.cluster_tag);
+        if tables.ids.is_empty() {
+            let message = format!("no route table has the tag {}", self.cluster_tag);
+            return Err(ProviderError::Configuration(message));
+        }
         Ok(tables)
     }
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
 use serde::Deserialize;
 
 use super::{
     Aws,
     instances::{Ec2Instance, Tag},
-    query::{List, Rejection, parameters},
+    query::{List, parameters},
 };
+use crate::cloud_manager::error::{ProviderError, Result};
 
 /// Marks a subnet that is meant for internet-facing load balancers.
 const ROLE_TAG: &str = "kubernetes.io/role/elb";
@@ -63,8 +63,8 @@ impl Aws {
     pub(super) async fn public_subnets(&self, instances: &[Ec2Instance]) -> Result<BTreeMap<String, String>> {
         match self.find_public_subnets(instances).await {
             // The role that was documented for release 0.2 may read neither subnets nor route tables.
-            Err(error) if error.downcast_ref::<Rejection>().is_some_and(|it| it.code == "UnauthorizedOperation") => {
-                tracing::warn!(%error, "failed to find public subnets; using the nodes' subnets");
+            Err(ProviderError::Rejected { action, code, .. }) if code == "UnauthorizedOperation" => {
+                tracing::warn!(error = %action, "failed to find public subnets; using the nodes' subnets");
                 Ok(of_instances(instances))
             }
             found => found,

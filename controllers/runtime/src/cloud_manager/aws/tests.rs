@@ -70,6 +70,7 @@ async fn no_failure_is_taken_for_a_missing_instance() {
         ("us-east-1a", "not in region", 5),
     ] {
         let error = aws.instance(&node(json!({"providerID": format!("aws:///{zone}/i-1")}))).await.unwrap_err();
+        let error = anyhow::Error::new(error);
         assert!(format!("{error:#}").contains(expected) && requests.lock().len() == total, "{error:#}");
     }
 }
@@ -78,6 +79,7 @@ async fn no_failure_is_taken_for_a_missing_instance() {
 async fn a_cloud_that_hangs_is_given_up() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let error = aws(&format!("http://{}", silent.local_addr().unwrap())).tables().await.unwrap_err();
+    let error = anyhow::Error::new(error);
     assert!(format!("{error:#}").contains("no response within"), "{error:#}");
 }
 
