@@ -134,6 +134,64 @@ impl NodeConditionType {
 }
 
 string_enum! {
+    /// The conditions of a Deployment.
+    DeploymentConditionType { Available, Progressing, ReplicaFailure }
+}
+
+string_enum! {
+    /// The conditions of a ReplicaSet.
+    ReplicaSetConditionType { ReplicaFailure }
+}
+
+string_enum! {
+    /// The conditions of a Job.
+    JobConditionType { Suspended, SuccessCriteriaMet, Complete, FailureTarget, Failed }
+}
+
+impl JobConditionType {
+    /// Whether a Job for which this condition holds has finished.
+    pub fn is_terminal(self) -> bool {
+        matches!(self, Self::Complete | Self::Failed)
+    }
+}
+
+string_enum! {
+    /// The conditions of a HorizontalPodAutoscaler.
+    HpaConditionType { AbleToScale, ScalingActive, ScalingLimited }
+}
+
+string_enum! {
+    /// The conditions of a PodDisruptionBudget.
+    PdbConditionType { DisruptionAllowed }
+}
+
+string_enum! {
+    /// The conditions of a CertificateSigningRequest.
+    CsrConditionType { Approved, Denied, Failed }
+}
+
+string_enum! {
+    /// The conditions of a ServiceCIDR.
+    ServiceCidrConditionType { Ready }
+}
+
+string_enum! {
+    /// The conditions of a PersistentVolumeClaim that a node reads or sets.
+    ClaimConditionType { FileSystemResizePending, NodeResizeError }
+}
+
+string_enum! {
+    /// The conditions of a terminating Namespace.
+    NamespaceConditionType {
+        NamespaceDeletionDiscoveryFailure,
+        NamespaceDeletionGroupVersionParsingFailure,
+        NamespaceDeletionContentFailure,
+        NamespaceContentRemaining,
+        NamespaceFinalizersRemaining,
+    }
+}
+
+string_enum! {
     /// `effect` of a taint or a toleration.
     TaintEffect { NoSchedule, PreferNoSchedule, NoExecute }
 }

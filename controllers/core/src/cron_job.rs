@@ -14,6 +14,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time},
 };
 use xebec_api::cron::{self, Schedule};
+use xebec_api::typed::enums::JobConditionType;
 
 use crate::{Failure, action::Action, job, meta};
 
@@ -179,11 +180,14 @@ fn surplus(observed: &Observed, spec: &CronJobSpec) -> Vec<Action> {
     };
 
     let mut actions = Vec::new();
-    for (kind, limit) in [("Complete", spec.successful_jobs_history_limit), ("Failed", spec.failed_jobs_history_limit)]
-    {
+    let limits = [
+        (JobConditionType::Complete, spec.successful_jobs_history_limit),
+        (JobConditionType::Failed, spec.failed_jobs_history_limit),
+    ];
+    for (kind, limit) in limits {
         let Some(limit) = limit else { continue };
         let mut jobs: Vec<&Job> = observed.jobs.iter().map(|job| &**job).collect();
-        jobs.retain(|job| job::ended(job).is_some_and(|end| end.type_ == kind));
+        jobs.retain(|job| job::ended(job).is_some_and(|end| kind.is(&end.type_)));
         jobs.sort_by_cached_key(|job| (started(job), job.metadata.name.clone()));
 
         jobs.truncate(jobs.len().saturating_sub(usize::try_from(limit).unwrap_or(0)));

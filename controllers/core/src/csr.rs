@@ -13,7 +13,7 @@ use k8s_openapi::api::{
     },
     core::v1::Node,
 };
-use xebec_api::typed::enums::ConditionStatus;
+use xebec_api::typed::enums::{ConditionStatus, CsrConditionType};
 
 #[allow(deprecated)]
 pub use crate::deprecated::{Order, reconcile_csr as reconcile};
@@ -95,9 +95,9 @@ pub struct Approval {
     pub reserved: Reserved,
 }
 
-fn has_condition(request: &CertificateSigningRequest, kind: &str) -> bool {
+fn has_condition(request: &CertificateSigningRequest, kind: CsrConditionType) -> bool {
     let mut conditions = request.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == kind && ConditionStatus::True.is(&condition.status))
+    conditions.any(|condition| kind.is(&condition.type_) && ConditionStatus::True.is(&condition.status))
 }
 
 fn is_issued(request: &CertificateSigningRequest) -> bool {
@@ -107,7 +107,8 @@ fn is_issued(request: &CertificateSigningRequest) -> bool {
 /// Whether the request has been neither approved nor denied.
 #[must_use]
 pub fn is_pending(request: &CertificateSigningRequest) -> bool {
-    !["Approved", "Denied", "Failed"].iter().any(|kind| has_condition(request, kind))
+    let decisions = [CsrConditionType::Approved, CsrConditionType::Denied, CsrConditionType::Failed];
+    !decisions.into_iter().any(|kind| has_condition(request, kind))
 }
 
 /// For a pending kubelet client request, the subresources of `certificatesigningrequests` of which the requester must
@@ -134,8 +135,15 @@ pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
     }
 
     let mut actions = Vec::new();
-    if !has_condition(request, "Denied") && !has_condition(request, "Failed") && !is_issued(request) {
-        actions.extend(if has_condition(request, "Approved") { sign(observed) } else { approve(observed, approval) });
+    if !has_condition(request, CsrConditionType::Denied)
+        && !has_condition(request, CsrConditionType::Failed)
+        && !is_issued(request)
+    {
+        actions.extend(if has_condition(request, CsrConditionType::Approved) {
+            sign(observed)
+        } else {
+            approve(observed, approval)
+        });
     }
     actions.extend(expiry(observed).and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
     actions
@@ -145,9 +153,9 @@ fn expiry(observed: &Observed) -> Option<Timestamp> {
     let request = &*observed.request;
     let conditions = request.status.iter().flat_map(|s| s.conditions.iter().flatten());
     let deadlines = conditions.filter_map(|condition| {
-        let kept_seconds = match condition.type_.as_str() {
-            "Approved" if !is_issued(request) => KEPT_PENDING_SECONDS,
-            "Approved" | "Denied" | "Failed" => KEPT_DECIDED_SECONDS,
+        let kept_seconds = match CsrConditionType::parse(&condition.type_)? {
+            CsrConditionType::Approved if !is_issued(request) => KEPT_PENDING_SECONDS,
+            CsrConditionType::Approved | CsrConditionType::Denied | CsrConditionType::Failed => KEPT_DECIDED_SECONDS,
             _ => return None,
         };
         Some(meta::after_seconds(condition.last_update_time.as_ref()?.0, kept_seconds))
@@ -203,15 +211,21 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
         _ => return None,
     };
 
-    Some(decide(observed, "approval", "Approved", "AutoApproved", message))
+    Some(decide(observed, "approval", CsrConditionType::Approved, "AutoApproved", message))
 }
 
-fn decide(observed: &Observed, subresource: &'static str, kind: &str, reason: &str, message: &str) -> Action {
+fn decide(
+    observed: &Observed,
+    subresource: &'static str,
+    kind: CsrConditionType,
+    reason: &str,
+    message: &str,
+) -> Action {
     let now = meta::wire_time(observed.now);
     let mut copy = (*observed.request).clone();
     let status: &mut CertificateSigningRequestStatus = copy.status.get_or_insert_default();
     status.conditions.get_or_insert_default().push(CertificateSigningRequestCondition {
-        type_: kind.to_owned(),
+        type_: kind.to_string(),
         status: ConditionStatus::True.to_string(),
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
@@ -231,7 +245,7 @@ fn sign(observed: &Observed) -> Option<Action> {
         Ok(parsed) => validation::problem(spec, parsed),
     };
     if let Some(problem) = problem {
-        return Some(decide(observed, "status", "Failed", "SignerValidationFailure", &problem));
+        return Some(decide(observed, "status", CsrConditionType::Failed, "SignerValidationFailure", &problem));
     }
 
     let asked = spec.expiration_seconds.and_then(|seconds| u64::try_from(seconds).ok());

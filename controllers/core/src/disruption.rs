@@ -15,7 +15,7 @@ use k8s_openapi::{
     },
 };
 use serde_json::json;
-use xebec_api::typed::enums::ConditionStatus;
+use xebec_api::typed::enums::{ConditionStatus, PdbConditionType, PodConditionType};
 
 #[allow(deprecated)]
 pub use crate::deprecated::spare;
@@ -29,8 +29,8 @@ use crate::{
 
 /// Time after which an eviction that deleted no pod no longer counts, and a stale DisruptionTarget condition is reset.
 const DELETION_SECONDS: i64 = 120;
-const ALLOWED: &str = "DisruptionAllowed";
-const TARGET: &str = "DisruptionTarget";
+const ALLOWED: &str = PdbConditionType::DisruptionAllowed.as_str();
+const TARGET: &str = PodConditionType::DisruptionTarget.as_str();
 
 /// A pod's controller, as far as a budget depends on it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
+use xebec_api::typed::enums::NamespaceConditionType;
 
 use crate::{
     Failure,
@@ -137,26 +138,31 @@ pub fn release_job_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Acti
 /// is true, and the reason and message when it is false.
 const CONDITIONS: [[&str; 4]; 5] = [
     [
-        "NamespaceDeletionDiscoveryFailure",
+        NamespaceConditionType::NamespaceDeletionDiscoveryFailure.as_str(),
         "DiscoveryFailed",
         "ResourcesDiscovered",
         "All resources successfully discovered",
     ],
     [
-        "NamespaceDeletionGroupVersionParsingFailure",
+        NamespaceConditionType::NamespaceDeletionGroupVersionParsingFailure.as_str(),
         "GroupVersionParsingFailed",
         "ParsedGroupVersions",
         "All legacy kube types successfully parsed",
     ],
     [
-        "NamespaceDeletionContentFailure",
+        NamespaceConditionType::NamespaceDeletionContentFailure.as_str(),
         "ContentDeletionFailed",
         "ContentDeleted",
         "All content successfully deleted, may be waiting on finalization",
     ],
-    ["NamespaceContentRemaining", "SomeResourcesRemain", "ContentRemoved", "All content successfully removed"],
     [
-        "NamespaceFinalizersRemaining",
+        NamespaceConditionType::NamespaceContentRemaining.as_str(),
+        "SomeResourcesRemain",
+        "ContentRemoved",
+        "All content successfully removed",
+    ],
+    [
+        NamespaceConditionType::NamespaceFinalizersRemaining.as_str(),
         "SomeFinalizersRemain",
         "ContentHasNoFinalizers",
         "All content-preserving finalizers finished",

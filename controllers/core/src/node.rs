@@ -24,13 +24,18 @@ const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 const NO_SCHEDULE: &str = "NoSchedule";
 const NO_EXECUTE: &str = "NoExecute";
 /// The kubelet's conditions, which become Unknown when its heartbeats stop.
-const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+const KUBELET_CONDITIONS: [NodeConditionType; 4] = [
+    NodeConditionType::Ready,
+    NodeConditionType::MemoryPressure,
+    NodeConditionType::DiskPressure,
+    NodeConditionType::PIDPressure,
+];
 /// Conditions that keep new pods away while they hold, and the taint that does it.
-const PRESSURE_TAINTS: [(&str, &str); 4] = [
-    ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
-    ("DiskPressure", "node.kubernetes.io/disk-pressure"),
-    ("PIDPressure", "node.kubernetes.io/pid-pressure"),
-    ("NetworkUnavailable", "node.kubernetes.io/network-unavailable"),
+const PRESSURE_TAINTS: [(NodeConditionType, &str); 4] = [
+    (NodeConditionType::MemoryPressure, "node.kubernetes.io/memory-pressure"),
+    (NodeConditionType::DiskPressure, "node.kubernetes.io/disk-pressure"),
+    (NodeConditionType::PIDPressure, "node.kubernetes.io/pid-pressure"),
+    (NodeConditionType::NetworkUnavailable, "node.kubernetes.io/network-unavailable"),
 ];
 
 /// Labels, each with the deprecated one that follows it.
@@ -171,7 +176,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
     let mut copy = (*observed.node).clone();
     let conditions = copy.status.get_or_insert_default().conditions.get_or_insert_default();
     for kind in KUBELET_CONDITIONS {
-        match conditions.iter_mut().find(|condition| condition.type_ == kind) {
+        match conditions.iter_mut().find(|condition| kind.is(&condition.type_)) {
             Some(condition) if ConditionStatus::Unknown.is(&condition.status) => {}
             Some(condition) => {
                 condition.status = ConditionStatus::Unknown.to_string();
@@ -181,7 +186,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
             }
             None => {
                 conditions.push(NodeCondition {
-                    type_: kind.to_owned(),
+                    type_: kind.to_string(),
                     status: ConditionStatus::Unknown.to_string(),
                     reason: Some("NodeStatusNeverUpdated".to_owned()),
                     message: Some("Kubelet never posted node status.".to_owned()),
@@ -199,9 +204,9 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
 fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
     let node = &*observed.node;
     let present = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
-    let holds = |kind: &str| {
+    let holds = |kind: NodeConditionType| {
         let conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
-        conditions.into_iter().any(|c| c.type_ == kind && ConditionStatus::True.is(&c.status))
+        conditions.into_iter().any(|c| kind.is(&c.type_) && ConditionStatus::True.is(&c.status))
     };
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let executes = eviction == Eviction::Start || (eviction == Eviction::Hold && is_being_evicted(node));

@@ -13,7 +13,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use serde::Serialize;
-use xebec_api::typed::enums::ConditionStatus;
+use xebec_api::typed::enums::{ConditionStatus, ReplicaSetConditionType};
 
 use crate::{
     Failure,
@@ -253,17 +253,17 @@ fn status<O: Replicating>(
 fn conditions<O: Replicating>(observed: &Observed<O>, active: i32) -> Option<Vec<ReplicaSetCondition>> {
     let owner = &*observed.owner;
     let mut conditions = owner.status().conditions.unwrap_or_default();
-    let is_reported = conditions.iter().any(|condition| condition.type_ == "ReplicaFailure");
+    let is_reported = conditions.iter().any(|condition| ReplicaSetConditionType::ReplicaFailure.is(&condition.type_));
 
     if active == owner.replicas() || meta::is_deleting(owner) {
-        conditions.retain(|condition| condition.type_ != "ReplicaFailure");
+        conditions.retain(|condition| !ReplicaSetConditionType::ReplicaFailure.is(&condition.type_));
     } else if let Some(failure) = &observed.failure
         && matches!(failure.reason, "FailedCreate" | "FailedDelete")
         && !is_reported
     {
         let prefix = if failure.reason == "FailedDelete" { "unable to delete pods: " } else { "" };
         conditions.push(ReplicaSetCondition {
-            type_: "ReplicaFailure".to_owned(),
+            type_: ReplicaSetConditionType::ReplicaFailure.to_string(),
             status: ConditionStatus::True.to_string(),
             reason: Some(failure.reason.to_owned()),
             message: Some(format!("{prefix}{}", failure.message)),
@@ -280,7 +280,8 @@ where
 {
     let mut status = owner.status();
     let conditions = status.conditions.as_mut()?;
-    let position = conditions.iter().position(|condition| condition.type_ == "ReplicaFailure")?;
+    let position =
+        conditions.iter().position(|condition| ReplicaSetConditionType::ReplicaFailure.is(&condition.type_))?;
     conditions.remove(position);
     status.conditions.take_if(|conditions| conditions.is_empty());
 

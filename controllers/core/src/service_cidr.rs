@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::{core::v1::Service, networking::v1::ServiceCIDR};
 use serde_json::json;
+use xebec_api::typed::enums::ServiceCidrConditionType;
 
 use crate::{Action, meta, protection};
 
@@ -49,11 +50,13 @@ fn ranges(cidr: &ServiceCIDR) -> Vec<IpNet> {
 
 fn mark_terminating(cidr: &ServiceCIDR, now: Timestamp) -> Option<Action> {
     let conditions = cidr.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let (ready, others): (Vec<_>, Vec<_>) = conditions.partition(|condition| condition.type_ == "Ready");
+    let (ready, others): (Vec<_>, Vec<_>) =
+        conditions.partition(|condition| ServiceCidrConditionType::Ready.is(&condition.type_));
     if ready.iter().any(|condition| condition.reason == TERMINATING) {
         return None;
     }
-    let ready = json!({ "type": "Ready", "status": "False", "reason": TERMINATING, "lastTransitionTime": meta::wire_time(now),
+    let ready = json!({ "type": ServiceCidrConditionType::Ready.as_str(), "status": "False", "reason": TERMINATING,
+        "lastTransitionTime": meta::wire_time(now),
         "message": "Services still have ClusterIPs in this range; delete them, or create a ServiceCIDR that covers them" });
     let conditions: Vec<_> = others.iter().map(|condition| json!(condition)).chain([ready]).collect();
     Some(Action::patch_status(cidr, json!({ "conditions": conditions })))

@@ -8,6 +8,7 @@ use k8s_openapi::api::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
+use xebec_api::typed::enums::ClaimConditionType;
 
 use crate::{pod, resources};
 
@@ -70,8 +71,9 @@ pub fn pending_expansion(claim: &PersistentVolumeClaim) -> Option<(i64, Value)> 
     let status = claim.status.as_ref()?;
     let conditions = status.conditions.as_deref().unwrap_or_default();
     let step = status.allocated_resource_statuses.as_ref().and_then(|all| all.get("storage"));
-    let is_pending = conditions.iter().any(|condition| condition.type_ == "FileSystemResizePending")
-        || step.is_some_and(|step| matches!(step.as_str(), "NodeResizePending" | "NodeResizeInProgress"));
+    let is_pending =
+        conditions.iter().any(|condition| ClaimConditionType::FileSystemResizePending.is(&condition.type_))
+            || step.is_some_and(|step| matches!(step.as_str(), "NodeResizePending" | "NodeResizeInProgress"));
     if !is_pending || step.is_some_and(|step| step == "NodeResizeInfeasible") {
         return None;
     }
@@ -103,9 +105,15 @@ pub fn expansion_step(claim: &PersistentVolumeClaim, step: &str) -> Value {
 /// As [`expansion_step`], with the driver's error as a condition.
 pub fn failed_expansion(claim: &PersistentVolumeClaim, step: &str, error: &str, now: jiff::Timestamp) -> Value {
     let old = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let kept = old.filter(|condition| condition.type_ != "NodeResizeError").map(|condition| json!(condition));
-    let failure =
-        json!({"type": "NodeResizeError", "status": "True", "message": error, "lastTransitionTime": Time(now)});
+    let kept = old
+        .filter(|condition| !ClaimConditionType::NodeResizeError.is(&condition.type_))
+        .map(|condition| json!(condition));
+    let failure = json!({
+        "type": ClaimConditionType::NodeResizeError.as_str(),
+        "status": "True",
+        "message": error,
+        "lastTransitionTime": Time(now),
+    });
 
     let mut patch = expansion_step(claim, step);
     patch["status"]["conditions"] = kept.chain([failure]).collect();

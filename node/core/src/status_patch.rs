@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use serde_json::{Map, Value, json};
-use xebec_api::typed::enums::PodPhase;
+use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
 use crate::{
     status::{RESIZE_IN_PROGRESS, RESIZE_PENDING},
@@ -11,11 +11,11 @@ use crate::{
 };
 
 const OWN_CONDITIONS: [&str; 7] = [
-    "PodReadyToStartContainers",
-    "Initialized",
-    "Ready",
-    "ContainersReady",
-    "PodScheduled",
+    PodConditionType::PodReadyToStartContainers.as_str(),
+    PodConditionType::Initialized.as_str(),
+    PodConditionType::Ready.as_str(),
+    PodConditionType::ContainersReady.as_str(),
+    PodConditionType::PodScheduled.as_str(),
     RESIZE_PENDING,
     RESIZE_IN_PROGRESS,
 ];

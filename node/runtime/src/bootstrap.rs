@@ -14,6 +14,7 @@ use k8s_openapi::{
 };
 use kube::api::{Api, ObjectMeta, PostParams};
 use tokio_util::sync::CancellationToken;
+use xebec_api::typed::enums::CsrConditionType;
 use xebec_machine::files::write_atomically;
 use xebec_pki::{CertificateSummary, Identity, Issued, KeyAndRequest, read_certificates};
 
@@ -306,8 +307,9 @@ async fn request(
     let mut warned = false;
     while begun.elapsed() < SIGNING_MAX && !stop.is_cancelled() {
         let status = api.get(&name).await?.status.unwrap_or_default();
-        let refused =
-            status.conditions.iter().flatten().find(|found| matches!(found.type_.as_str(), "Denied" | "Failed"));
+        let refused = status.conditions.iter().flatten().find(|found| {
+            matches!(CsrConditionType::parse(&found.type_), Some(CsrConditionType::Denied | CsrConditionType::Failed))
+        });
         if let Some(refused) = refused {
             let reason = refused.message.clone().unwrap_or_else(|| refused.type_.clone());
             return Err(BootstrapError::Denied { name, reason });

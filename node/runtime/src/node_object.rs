@@ -281,8 +281,10 @@ impl NodeUpdater {
         let state = config.state.borrow().clone();
 
         let ready = match runtime.not_ready.as_deref().or(state.is_shutting_down.then_some("node is shutting down")) {
-            None => ("Ready", true, "KubeletReady", "kubelet is posting ready status".to_owned()),
-            Some(reason) => ("Ready", false, "KubeletNotReady", reason.to_owned()),
+            None => {
+                (NodeConditionType::Ready.as_str(), true, "KubeletReady", "kubelet is posting ready status".to_owned())
+            }
+            Some(reason) => (NodeConditionType::Ready.as_str(), false, "KubeletNotReady", reason.to_owned()),
         };
         let pressures = [Pressure::Memory, Pressure::Disk, Pressure::Pid].map(|pressure| {
             let holds = state.pressure.contains(&pressure);

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
-use xebec_api::typed::enums::is_sidecar;
+use xebec_api::typed::enums::{PodConditionType, is_sidecar};
 
 /// CPU a container without a request counts as when nodes are scored, in thousandths (upstream `DefaultMilliCPURequest`).
 const DEFAULT_MILLI_CPU: i64 = 100;
@@ -106,10 +106,9 @@ pub(crate) fn held_requests(spec: &PodSpec, status: &PodStatus) -> Resources {
 }
 
 fn held_by_container(status: &PodStatus) -> impl Fn(&Container) -> Resources {
-    let is_infeasible =
-        status.conditions.iter().flatten().any(|condition| {
-            condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible")
-        });
+    let is_infeasible = status.conditions.iter().flatten().any(|condition| {
+        PodConditionType::PodResizePending.is(&condition.type_) && condition.reason.as_deref() == Some("Infeasible")
+    });
     let statuses = [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
     let statuses: BTreeMap<&str, _> = statuses
         .filter_map(|status| {

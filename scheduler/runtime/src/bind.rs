@@ -7,6 +7,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 use serde_json::json;
 use tokio::time::{Duration, Instant};
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType};
 use xebec_api::typed::volume;
 use xebec_client::ObjectKey;
 use xebec_scheduler_core::VolumeStep;
@@ -140,10 +141,9 @@ pub(crate) async fn report(
     nominated: Option<&str>,
 ) -> Result<(), kube::Error> {
     let status = pod.status.as_ref();
-    let conditions = status.and_then(|status| status.conditions.as_ref());
-    let present = conditions.into_iter().flatten().find(|condition| condition.type_ == "PodScheduled");
+    let present = PodConditionType::PodScheduled.find(pod);
     let same = |condition: &PodCondition| {
-        condition.status == "False"
+        ConditionStatus::False.is(&condition.status)
             && condition.reason.as_deref() == Some(reason)
             && condition.message.as_deref() == Some(message)
             && condition.observed_generation == pod.metadata.generation
@@ -154,11 +154,11 @@ pub(crate) async fn report(
     }
     // The transition time tells when the status last changed, not the message (`podutil.UpdatePodCondition`).
     let since = present
-        .filter(|condition| condition.status == "False")
+        .filter(|condition| ConditionStatus::False.is(&condition.status))
         .and_then(|condition| condition.last_transition_time.as_ref().map(|time| time.0))
         .unwrap_or_else(Timestamp::now);
     let mut status = json!({"conditions": [{
-        "type": "PodScheduled",
+        "type": PodConditionType::PodScheduled.as_str(),
         "status": "False",
         "observedGeneration": pod.metadata.generation,
         "reason": reason,
@@ -188,7 +188,7 @@ pub(crate) async fn evict(
 ) -> Result<(), kube::Error> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     let condition = json!({
-        "type": "DisruptionTarget",
+        "type": PodConditionType::DisruptionTarget.as_str(),
         "status": "True",
         "observedGeneration": generation,
         "reason": "PreemptionByScheduler",

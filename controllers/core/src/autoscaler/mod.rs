@@ -18,7 +18,10 @@ use k8s_openapi::api::{
     core::v1::Pod,
 };
 use serde_json::{Value, json};
-use xebec_api::{selector::LabelSelector, typed::enums::ConditionStatus};
+use xebec_api::{
+    selector::LabelSelector,
+    typed::enums::{ConditionStatus, HpaConditionType},
+};
 
 #[allow(deprecated)]
 pub use crate::deprecated::Past;
@@ -90,7 +93,7 @@ pub fn reconcile_with(observed: &Observed, lookups: &Lookups) -> (Vec<Action>, S
         Ok(scale) => plan.scale(scale),
         Err(why) => {
             let message = format!("the HPA controller was unable to get the target's current scale: {why}");
-            plan.set("AbleToScale", false, "FailedGetScale", &message);
+            plan.set(HpaConditionType::AbleToScale, false, "FailedGetScale", &message);
             plan.warn("FailedGetScale", why.clone());
         }
     }
@@ -120,7 +123,7 @@ struct Plan<'a> {
 impl Plan<'_> {
     fn scale(&mut self, scale: &Scale) {
         self.set(
-            "AbleToScale",
+            HpaConditionType::AbleToScale,
             true,
             "SucceededGetScale",
             "the HPA controller was able to get the target's current scale",
@@ -143,7 +146,7 @@ impl Plan<'_> {
         if has_failed && let Some(Failure { message, .. }) = self.lookups.failure.clone() {
             self.warn("FailedRescale", format!("{summary}; error: {message}"));
             let message = format!("the HPA controller was unable to update the target scale: {message}");
-            self.set("AbleToScale", false, "FailedUpdateScale", &message);
+            self.set(HpaConditionType::AbleToScale, false, "FailedUpdateScale", &message);
             return;
         }
 
@@ -154,7 +157,7 @@ impl Plan<'_> {
         self.past.note_change(self.observed.now, current, desired);
 
         let message = format!("the HPA controller was able to update the target scale to {desired}");
-        self.set("AbleToScale", true, "SucceededRescale", &message);
+        self.set(HpaConditionType::AbleToScale, true, "SucceededRescale", &message);
         self.status.desired_replicas = desired;
         self.status.last_scale_time = Some(meta::wire_time(self.observed.now));
     }
@@ -164,7 +167,7 @@ impl Plan<'_> {
         let least = self.spec.min_replicas.unwrap_or(1);
         if current == 0 && least != 0 {
             let why = "scaling is disabled since the replica count of the target is zero";
-            self.set("ScalingActive", false, "ScalingDisabled", why);
+            self.set(HpaConditionType::ScalingActive, false, "ScalingDisabled", why);
             return Some((0, String::new()));
         }
         if current > self.spec.max_replicas {
@@ -182,12 +185,13 @@ impl Plan<'_> {
             }
         };
         let message = format!("the HPA was able to successfully calculate a replica count from {metric}");
-        self.set("ScalingActive", true, "ValidMetricFound", &message);
+        self.set(HpaConditionType::ScalingActive, true, "ValidMetricFound", &message);
 
         let limited = behavior::limit(self.spec, &mut self.past, current, wanted, self.observed.now);
-        for (kind, (holds, reason, message)) in
-            [("AbleToScale", limited.able_to_scale), ("ScalingLimited", limited.scaling_limited)]
-        {
+        for (kind, (holds, reason, message)) in [
+            (HpaConditionType::AbleToScale, limited.able_to_scale),
+            (HpaConditionType::ScalingLimited, limited.scaling_limited),
+        ] {
             self.set(kind, holds, reason, message);
         }
         let reason =
@@ -199,7 +203,12 @@ impl Plan<'_> {
     fn check_selector(&mut self, scale: &Scale) -> Result<(), Unavailable> {
         let text = scale.body["status"]["selector"].as_str().unwrap_or_default();
         if text.is_empty() && self.observed.pods.is_empty() {
-            self.set("ScalingActive", false, "InvalidSelector", "the HPA target's scale is missing a selector");
+            self.set(
+                HpaConditionType::ScalingActive,
+                false,
+                "InvalidSelector",
+                "the HPA target's scale is missing a selector",
+            );
             self.warn("SelectorRequired", "selector is required".to_owned());
             return Err("selector is required".into());
         }
@@ -220,7 +229,7 @@ impl Plan<'_> {
                 format!("couldn't convert selector into a corresponding internal selector object: {error}"),
             ),
         };
-        self.set("ScalingActive", false, reason, &why);
+        self.set(HpaConditionType::ScalingActive, false, reason, &why);
         self.warn(reason, why.clone());
         Err(why.into())
     }
@@ -267,7 +276,12 @@ impl Plan<'_> {
             return Ok(best);
         }
 
-        self.set("ScalingActive", false, reason, &format!("the HPA was unable to compute the replica count: {why}"));
+        self.set(
+            HpaConditionType::ScalingActive,
+            false,
+            reason,
+            &format!("the HPA was unable to compute the replica count: {why}"),
+        );
         let counts = format!("{} invalid out of {}", failures.len(), all.len());
         Err(format!("invalid metrics ({counts}), first error is: failed to get {name} metric value: {why}").into())
     }
@@ -277,14 +291,14 @@ impl Plan<'_> {
     }
 
     /// Sets a condition in place. Its time changes only if its value differs from the stored one.
-    fn set(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
+    fn set(&mut self, kind: HpaConditionType, holds: bool, reason: &str, message: &str) {
         let value = ConditionStatus::from(holds).as_str();
         let stored = self.observed.autoscaler.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let since = stored
-            .filter(|condition| condition.type_ == kind && condition.status == value)
+            .filter(|condition| kind.is(&condition.type_) && condition.status == value)
             .find_map(|condition| condition.last_transition_time.clone());
         let next = HorizontalPodAutoscalerCondition {
-            type_: kind.to_owned(),
+            type_: kind.to_string(),
             status: value.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
@@ -292,7 +306,7 @@ impl Plan<'_> {
         };
 
         let conditions = self.status.conditions.get_or_insert_default();
-        match conditions.iter_mut().find(|condition| condition.type_ == kind) {
+        match conditions.iter_mut().find(|condition| kind.is(&condition.type_)) {
             Some(condition) => *condition = next,
             None => conditions.push(next),
         }

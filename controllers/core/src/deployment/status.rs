@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentSpec, DeploymentStatus, ReplicaSet};
-use xebec_api::typed::enums::ConditionStatus;
+use xebec_api::typed::enums::{ConditionStatus, DeploymentConditionType, ReplicaSetConditionType};
 
 use super::{
     Observed,
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{action::Action, meta};
 
-const PROGRESSING: &str = "Progressing";
+const PROGRESSING: &str = DeploymentConditionType::Progressing.as_str();
 const NEW_AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const CREATE_ERROR: &str = "ReplicaSetCreateError";
@@ -175,7 +175,7 @@ impl Conditions {
         } else {
             ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
         };
-        let condition = self.make("Available", status, reason, message.to_owned());
+        let condition = self.make(DeploymentConditionType::Available.as_str(), status, reason, message.to_owned());
         self.set(condition);
     }
 
@@ -245,12 +245,11 @@ impl Conditions {
 
     /// A ReplicaSet that cannot make pods is the Deployment's failure too.
     pub(super) fn pass_on_failure<'s>(&mut self, sets: impl Iterator<Item = &'s ReplicaSet>) {
-        let failure = sets
-            .filter_map(|set| set.status.as_ref()?.conditions.as_ref())
-            .flatten()
-            .find(|condition| condition.type_ == "ReplicaFailure" && ConditionStatus::True.is(&condition.status));
+        let failure = sets.filter_map(|set| set.status.as_ref()?.conditions.as_ref()).flatten().find(|condition| {
+            ReplicaSetConditionType::ReplicaFailure.is(&condition.type_) && ConditionStatus::True.is(&condition.status)
+        });
         match failure {
-            None => self.remove("ReplicaFailure"),
+            None => self.remove(DeploymentConditionType::ReplicaFailure.as_str()),
             Some(failure) => self.set(DeploymentCondition {
                 type_: failure.type_.clone(),
                 status: failure.status.clone(),

@@ -6,7 +6,7 @@ use k8s_openapi::api::{
     batch::v1::{Job, JobCondition, JobStatus},
     core::v1::Pod,
 };
-use xebec_api::typed::enums::{ConditionStatus, PodPhase, RestartPolicy};
+use xebec_api::typed::enums::{ConditionStatus, JobConditionType, PodPhase, RestartPolicy};
 
 use super::{
     Observed,
@@ -17,7 +17,6 @@ use crate::{action::Action, meta, pods, replicaset::count};
 
 /// `backoffLimit` of a Job that sets none.
 const BACKOFF_LIMIT: i32 = 6;
-const SUSPENDED: &str = "Suspended";
 
 /// The way a Job ends.
 pub(super) struct End {
@@ -41,9 +40,9 @@ impl PodCounts<'_> {
     fn decided(&self) -> Option<End> {
         let conditions = self.job.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.filter(|condition| ConditionStatus::True.is(&condition.status)).find_map(|condition| {
-            let failed = match condition.type_.as_str() {
-                "FailureTarget" => true,
-                "SuccessCriteriaMet" => false,
+            let failed = match JobConditionType::parse(&condition.type_)? {
+                JobConditionType::FailureTarget => true,
+                JobConditionType::SuccessCriteriaMet => false,
                 _ => return None,
             };
             let text = |field: &Option<String>| field.clone().unwrap_or_default();
@@ -127,13 +126,13 @@ impl PodCounts<'_> {
         let positive = |n: i32| Some(n).filter(|n| *n > 0);
 
         let mut conditions = before.conditions.unwrap_or_default();
-        let mut set = |kind: &str, status: &str, reason: &str, message: &str| {
-            if conditions.iter().any(|c| c.type_ == kind && c.status == status) {
+        let mut set = |kind: JobConditionType, status: &str, reason: &str, message: &str| {
+            if conditions.iter().any(|c| kind.is(&c.type_) && c.status == status) {
                 return;
             }
-            conditions.retain(|c| c.type_ != kind);
+            conditions.retain(|c| !kind.is(&c.type_));
             conditions.push(JobCondition {
-                type_: kind.to_owned(),
+                type_: kind.to_string(),
                 status: status.to_owned(),
                 reason: Some(reason.to_owned()),
                 message: Some(message.to_owned()),
@@ -151,8 +150,11 @@ impl PodCounts<'_> {
         let is_deleting = meta::is_deleting(self.job);
         let resumes = !self.is_suspended() && is_suspended(self.job.status.as_ref());
         if let Some(end) = end {
-            let (early, last) =
-                if end.failed { ("FailureTarget", "Failed") } else { ("SuccessCriteriaMet", "Complete") };
+            let (early, last) = if end.failed {
+                (JobConditionType::FailureTarget, JobConditionType::Failed)
+            } else {
+                (JobConditionType::SuccessCriteriaMet, JobConditionType::Complete)
+            };
             set(early, "True", &end.reason, &end.message);
             if settled {
                 set(last, "True", &end.reason, &end.message);
@@ -161,9 +163,9 @@ impl PodCounts<'_> {
                 }
             }
         } else if self.is_suspended() && !is_deleting {
-            set(SUSPENDED, "True", "JobSuspended", "Job suspended");
+            set(JobConditionType::Suspended, "True", "JobSuspended", "Job suspended");
         } else if resumes && !is_deleting {
-            set(SUSPENDED, "False", "JobResumed", "Job resumed");
+            set(JobConditionType::Suspended, "False", "JobResumed", "Job resumed");
             start_time = Some(now.clone());
         }
         if !self.is_suspended() && start_time.is_none() {
@@ -190,19 +192,22 @@ impl PodCounts<'_> {
 
 fn is_suspended(status: Option<&JobStatus>) -> bool {
     let conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.into_iter().any(|condition| condition.type_ == SUSPENDED && ConditionStatus::True.is(&condition.status))
+    conditions.into_iter().any(|condition| {
+        JobConditionType::Suspended.is(&condition.type_) && ConditionStatus::True.is(&condition.status)
+    })
 }
 
 /// The Events for the change from the current status to the next.
 pub(super) fn events(job: &Job, next: &JobStatus) -> Option<Action> {
     match (is_suspended(job.status.as_ref()), is_suspended(Some(next))) {
-        (false, true) => return Some(Action::normal(job, SUSPENDED, "Job suspended".to_owned())),
+        (false, true) => return Some(Action::normal(job, "Suspended", "Job suspended".to_owned())),
         (true, false) => return Some(Action::normal(job, "Resumed", "Job resumed".to_owned())),
         _ => {}
     }
 
-    let last = next.conditions.iter().flatten().find(|c| matches!(c.type_.as_str(), "Complete" | "Failed"))?;
-    if last.type_ == "Complete" {
+    let mut conditions = next.conditions.iter().flatten();
+    let last = conditions.find(|c| JobConditionType::parse(&c.type_).is_some_and(JobConditionType::is_terminal))?;
+    if JobConditionType::Complete.is(&last.type_) {
         return Some(Action::normal(job, "Completed", "Job completed".to_owned()));
     }
 

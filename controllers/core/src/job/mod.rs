@@ -21,7 +21,7 @@ use k8s_openapi::api::{
     core::v1::Pod,
 };
 use serde_json::json;
-use xebec_api::typed::enums::ConditionStatus;
+use xebec_api::typed::enums::{ConditionStatus, JobConditionType};
 
 pub(crate) use self::counts::INDEX_FAILURES;
 use crate::{
@@ -120,9 +120,10 @@ fn track_adopted(mut claimed: Claim<Pod>) -> Vec<Action> {
 #[must_use]
 pub fn ended(job: &Job) -> Option<&JobCondition> {
     let conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions
-        .into_iter()
-        .find(|c| matches!(c.type_.as_str(), "Complete" | "Failed") && ConditionStatus::True.is(&c.status))
+    conditions.into_iter().find(|c| {
+        JobConditionType::parse(&c.type_).is_some_and(JobConditionType::is_terminal)
+            && ConditionStatus::True.is(&c.status)
+    })
 }
 
 fn is_managed_elsewhere(job: &Job) -> bool {

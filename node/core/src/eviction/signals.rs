@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, str::FromStr};
 
+use xebec_api::typed::enums::NodeConditionType;
+
 use super::{Threshold, Thresholds};
 
 /// A resource whose availability is monitored.
@@ -38,9 +40,9 @@ impl Pressure {
     /// The condition's type.
     pub fn condition(self) -> &'static str {
         match self {
-            Self::Memory => "MemoryPressure",
-            Self::Disk => "DiskPressure",
-            Self::Pid => "PIDPressure",
+            Self::Memory => NodeConditionType::MemoryPressure.as_str(),
+            Self::Disk => NodeConditionType::DiskPressure.as_str(),
+            Self::Pid => NodeConditionType::PIDPressure.as_str(),
         }
     }
 }

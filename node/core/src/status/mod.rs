@@ -11,7 +11,7 @@ use k8s_openapi::{
     api::core::v1::{Container as Spec, ContainerState, ContainerStatus, ContainerUser, HostIP, Pod, PodIP, PodStatus},
     apimachinery::pkg::apis::meta::v1::Time,
 };
-use xebec_api::typed::enums::PodPhase;
+use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
 use crate::{
     actual::Actual,
@@ -22,11 +22,11 @@ use crate::{
 };
 
 /// A resize that is granted, and that not all containers have yet.
-pub const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
+pub const RESIZE_IN_PROGRESS: &str = PodConditionType::PodResizeInProgress.as_str();
 /// The reason of a pod that ran longer than `activeDeadlineSeconds`.
 pub const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
 /// A resize that the node cannot grant now.
-pub const RESIZE_PENDING: &str = "PodResizePending";
+pub const RESIZE_PENDING: &str = PodConditionType::PodResizePending.as_str();
 
 /// Facts about the host that a pod's status repeats.
 #[derive(Debug, Clone, Default)]
