@@ -21,8 +21,9 @@ const RELOAD_UNITS: &str = "#!/bin/sh\nset -e\nif [ -d /run/systemd/system ]; th
 const STOP_UNITS: &str = "#!/bin/sh\nset -e\nif [ \"$1\" = remove ] && [ -d /run/systemd/system ]; then\n  \
                           systemctl stop xebec-node.service xebec-master.service\nfi\n";
 const SCRIPTS: [(&str, &str); 3] = [("postinst", RELOAD_UNITS), ("prerm", STOP_UNITS), ("postrm", RELOAD_UNITS)];
-/// The contents of `share/doc/xebec`: the manual, and the top-level pages, which link to each other.
-const DOCS: &[&str] = &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs"];
+/// The contents of `share/doc/xebec`: the manual, its examples, and the top-level pages, which link to each other.
+const DOCS: &[&str] =
+    &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs", "examples"];
 
 /// The paths of the two files.
 pub struct Packages {
