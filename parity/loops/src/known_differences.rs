@@ -56,14 +56,20 @@ pub fn is_left_out(objects: &Objects, object: &Value) -> bool {
     meta::kind(object) == "ControllerRevision" && owner.is_some_and(|owner| is_deleting(owner) || is_stalled(owner))
 }
 
-/// Whether a write changes nothing that is compared. A pending pod's message counts the nodes of all scenarios, and never rests.
+/// Whether the stock side counts as quiet despite a write. Two messages never rest: a pending pod's counts the nodes of all
+/// scenarios, and an autoscaler's names a random pod.
 pub fn is_irrelevant(write: &Write) -> bool {
     match (write.writer.as_str(), &write.old, &write.new) {
         ("resync", ..) => true,
-        ("scheduler", Some(old), Some(new)) => {
+        (writer, Some(old), Some(new)) if writer == "scheduler" || (names_a_pod(old) && names_a_pod(new)) => {
             let is_message = |path: &str| path.ends_with(".message") || path == "metadata.resourceVersion";
             differences(old, new).iter().all(|changed| is_message(&changed.path))
         }
         _ => false,
     }
+}
+
+fn names_a_pod(autoscaler: &Value) -> bool {
+    let mut conditions = meta::list_at(autoscaler, &["status", "conditions"]).iter();
+    conditions.any(|one| one["type"] == "ScalingActive" && meta::str_at(one, &["message"]).contains(" Pod "))
 }
