@@ -4,6 +4,7 @@ use std::{
     cell::{Cell, RefCell},
     fs,
     path::{Path, PathBuf},
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -135,7 +136,7 @@ impl Cluster {
 
         for first in (0..count).step_by(NODES_PER_PROCESS) {
             let name = format!("hollow{}", self.nodes.len());
-            let mut nodes = command(
+            let agent = command(
                 xebec,
                 Some("node"),
                 &[
@@ -146,6 +147,10 @@ impl Cluster {
                     ("ca-cert-hash", &self.credentials.authorities.ca_hash()?),
                 ],
             );
+
+            // Real nodes have CPUs of their own. Starved of CPU time, these would miss their heartbeats.
+            let mut nodes = Command::new("nice");
+            nodes.args(["-n", "-10"]).arg(xebec).args(agent.get_args());
             nodes.arg("--hollow-watches").env("XEBEC_TOKEN", token.trim());
             self.nodes.push(Process::start(&self.dir, &name, &mut nodes)?);
         }
