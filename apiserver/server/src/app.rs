@@ -5,7 +5,7 @@ use crate::aggregation::Aggregator;
 use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
-use crate::batching::Batching;
+use crate::batching::{self, Batching};
 use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
@@ -141,6 +141,7 @@ impl App {
 
     /// Serializes this server's writes to the node port allocation.
     pub async fn lock_node_ports(&self) -> OwnedMutexGuard<()> {
+        batching::stop_deferring();
         Arc::clone(&self.node_ports).lock_owned().await
     }
 
@@ -149,6 +150,7 @@ impl App {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
         let index = hasher.finish() as usize % QUOTA_LOCKS;
+        batching::stop_deferring();
         Arc::clone(&self.quotas[index]).lock_owned().await
     }
 

@@ -4,6 +4,7 @@
 //! reads, Raft entries, fsyncs and watch responses. Each is still a transaction of its own, acknowledged only once it is durable.
 
 use parking_lot::Mutex;
+use std::cell::Cell;
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 use xebec_apiserver_core::User;
@@ -19,7 +20,7 @@ const BUSY_WRITES: usize = 30;
 const BUSY_WINDOW: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
-    static IS_DEFERRED: bool;
+    static IS_DEFERRED: Cell<bool>;
 }
 
 /// Decides which requests wait for a tick. Their seats bound how many do.
@@ -79,12 +80,19 @@ impl Batching {
 
 /// Runs a request's handler, in which [`is_deferred`] then has this value.
 pub fn scope<F: Future>(is_deferred: bool, handler: F) -> impl Future<Output = F::Output> {
-    IS_DEFERRED.scope(is_deferred, handler)
+    IS_DEFERRED.scope(Cell::new(is_deferred), handler)
 }
 
 /// Whether the current request's point reads and commits wait for a tick.
 pub fn is_deferred() -> bool {
-    IS_DEFERRED.try_with(|is_deferred| *is_deferred).unwrap_or(false)
+    IS_DEFERRED.try_with(Cell::get).unwrap_or(false)
+}
+
+/// For a request that takes a lock: its holders would pass at one for each tick, and users would wait behind them.
+pub fn stop_deferring() {
+    if is_deferred() {
+        IS_DEFERRED.with(|is_deferred| is_deferred.set(false));
+    }
 }
 
 /// Waits for the tick of renewals, if the request is one. It holds no seat yet.
