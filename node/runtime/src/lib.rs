@@ -26,6 +26,7 @@ pub mod hollow;
 mod hollow_watches;
 mod kernel;
 pub mod kubelet;
+mod logind;
 mod machine;
 mod masters;
 mod metrics;

@@ -1,15 +1,12 @@
 //! Graceful node shutdown: a delay lock at systemd-logind holds a shutdown back until the pods have stopped.
 
-use std::{fs, io, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
+use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 
-use serde_json::Value;
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    process::{Child, ChildStdin, Command},
-};
+use futures::StreamExt as _;
+use tokio::process::Command;
 use xebec_machine::files::write_atomically;
 
-use crate::{kubelet::Kubelet, process};
+use crate::{kubelet::Kubelet, logind::Logind, process};
 
 /// Pause before logind is asked again after a failure.
 const RETRY: Duration = Duration::from_secs(60);
@@ -17,8 +14,6 @@ const RETRY: Duration = Duration::from_secs(60);
 const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 /// The drop-in that raises logind's limit on delay locks, 5 s by default. The last name wins, and unattended-upgrades has one too.
 const LOGIND_DROP_IN: &str = "/etc/systemd/logind.conf.d/zz-xebec.conf";
-/// The signal that logind sends before a shutdown, and when that is cancelled.
-const SIGNAL: &str = "type='signal',sender='org.freedesktop.login1',member='PrepareForShutdown'";
 
 /// How long pods may delay a shutdown.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +36,8 @@ pub(crate) async fn run(kubelet: Arc<Kubelet>, grace: ShutdownGrace) {
 }
 
 async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Result<std::convert::Infallible> {
-    let limit = raise_delay_limit(grace.total).await?;
+    let logind = Logind::connect().await?;
+    let limit = raise_delay_limit(&logind, grace.total).await?;
     if limit < grace.total {
         tracing::error!(
             ?limit,
@@ -50,68 +46,28 @@ async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Resu
     }
     let grace = ShutdownGrace { total: grace.total.min(limit), critical: grace.critical.min(limit) };
 
-    let mut monitor = spawn(Command::new("busctl").args(["monitor", "--json=short", "--match", SIGNAL]))?;
-    let mut messages = BufReader::new(monitor.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?).lines();
-    let mut lock = Some(take_lock()?);
+    // Subscribe first, so that the lock delays no shutdown that the agent does not see.
+    let mut signals = logind.shutdown_signals().await?;
+    let mut lock = Some(logind.take_delay_lock().await?);
 
-    loop {
-        let line = tokio::select! {
-            line = messages.next_line() => line?.ok_or_else(|| io::Error::other("busctl monitor has exited"))?,
-            Some(status) = async { Some(lock.as_mut()?.0.wait().await) } => {
-                return Err(io::Error::other(format!("systemd-inhibit has exited: {}", status?)));
-            }
-        };
+    while let Some(signal) = signals.next().await {
+        let Ok(is_shutting_down) = signal.body().deserialize::<bool>() else { continue };
 
-        match is_shutdown(&line) {
-            Some(true) => {
-                tracing::info!("the machine is shutting down; stopping pods");
-                kubelet.shut_down(grace).await;
-                lock = None;
-            }
-            Some(false) => {
-                kubelet.set_node_state(|state| state.is_shutting_down = false);
-                lock = Some(take_lock()?);
-            }
-            None => {}
+        if is_shutting_down {
+            tracing::info!("the machine is shutting down; stopping pods");
+            kubelet.shut_down(grace).await;
+            drop(lock.take());
+        } else {
+            kubelet.set_node_state(|state| state.is_shutting_down = false);
+            lock = Some(logind.take_delay_lock().await?);
         }
     }
-}
-
-/// The argument of a `PrepareForShutdown` message from `busctl`.
-fn is_shutdown(line: &str) -> Option<bool> {
-    let message: Value = serde_json::from_str(line).ok()?;
-    if message["member"] != "PrepareForShutdown" {
-        return None;
-    }
-    message["payload"]["data"][0].as_bool()
-}
-
-/// The lock is held until this is dropped, or until the agent dies: then `cat` reads the end of its input.
-fn take_lock() -> io::Result<(Child, Option<ChildStdin>)> {
-    let arguments = ["--what=shutdown", "--mode=delay", "--who=xebec", "--why=Pods need time to stop", "cat"];
-    let mut child = spawn(Command::new("systemd-inhibit").args(arguments))?;
-    // `Child::wait` would close it.
-    let input = child.stdin.take();
-    Ok((child, input))
-}
-
-fn spawn(command: &mut Command) -> io::Result<Child> {
-    let program = command.as_std().get_program().to_string_lossy().into_owned();
-    let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
-    spawned.map_err(|error| io::Error::new(error.kind(), format!("{program}: {error}")))
-}
-
-async fn delay_limit() -> io::Result<Duration> {
-    let mut query = Command::new("busctl");
-    query.args(["get-property", "--json=short", "org.freedesktop.login1", "/org/freedesktop/login1"]);
-    query.args(["org.freedesktop.login1.Manager", "InhibitDelayMaxUSec"]);
-    let limit: Value = serde_json::from_slice(&process::output(&mut query, &[], process::TIMEOUT).await?)?;
-    Ok(Duration::from_micros(limit["data"].as_u64().unwrap_or(0)))
+    Err(io::Error::other("the connection to the system bus has closed"))
 }
 
 /// Returns the limit that is then in effect.
-async fn raise_delay_limit(wanted: Duration) -> io::Result<Duration> {
-    if delay_limit().await? >= wanted {
+async fn raise_delay_limit(logind: &Logind, wanted: Duration) -> io::Result<Duration> {
+    if logind.delay_limit().await? >= wanted {
         return Ok(wanted);
     }
 
@@ -128,19 +84,5 @@ async fn raise_delay_limit(wanted: Duration) -> io::Result<Duration> {
     process::output(reload.args(["kill", "--signal=SIGHUP", "systemd-logind"]), &[], process::TIMEOUT).await?;
 
     tokio::time::sleep(RELOAD_PAUSE).await;
-    delay_limit().await
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn only_the_shutdown_signal_counts() {
-        let message = |member: &str, data: &str| format!(r#"{{"member":"{member}","payload":{{"data":[{data}]}}}}"#);
-        let lines = [
-            message("PrepareForShutdown", "true"),
-            message("PrepareForShutdown", "false"),
-            message("NameLost", "true"),
-        ];
-        assert_eq!(lines.map(|line| super::is_shutdown(&line)), [Some(true), Some(false), None]);
-    }
+    logind.delay_limit().await
 }
