@@ -151,6 +151,20 @@ mod tests {
         assert_eq!(waits(), [false; 3]);
     }
 
+    #[tokio::test]
+    async fn a_request_that_stops_deferring_affects_no_other() {
+        let handler = |stops: bool| async move {
+            if stops {
+                stop_deferring();
+            }
+            tokio::task::yield_now().await;
+            is_deferred()
+        };
+
+        let deferred = tokio::join!(scope(true, handler(true)), scope(true, handler(false)), handler(true));
+        assert_eq!(deferred, (false, true, false));
+    }
+
     #[test]
     fn only_a_nodes_write_of_its_own_lease_is_a_renewal() {
         for (user, method, namespace, expected) in [

@@ -58,8 +58,15 @@ impl KvService {
         Ok((view, range))
     }
 
+    pub fn validated_txn(&self, request: pb::TxnRequest) -> Result<Txn, Status> {
+        convert::check_txn(&request, self.0.limits.txn_ops_max).map_err(IntoStatus::into_status)?;
+        let txn = convert::txn(request)?;
+        validate::txn_overlaps(&txn).map_err(IntoStatus::into_status)?;
+        Ok(txn)
+    }
+
     /// Proposes a write transaction, given the size of its request.
-    async fn write_txn(
+    pub async fn write_txn(
         &self,
         credentials: &Credentials,
         txn: Txn,
@@ -154,10 +161,8 @@ impl Kv for KvService {
         let credentials = Credentials::of(&request);
         let request = request.into_inner();
         let bytes = request.encoded_len();
-        convert::check_txn(&request, self.0.limits.txn_ops_max).map_err(IntoStatus::into_status)?;
         let serializable = convert::is_serializable(&request);
-        let txn = convert::txn(request)?;
-        validate::txn_overlaps(&txn).map_err(IntoStatus::into_status)?;
+        let txn = self.validated_txn(request)?;
         let (response, share) = if txn.is_read_only() {
             let (view, caller) = self.0.view_as(&credentials, serializable).await?;
             metered::read_txn(&self.0, view, caller, txn).await?

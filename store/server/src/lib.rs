@@ -9,6 +9,7 @@ mod access;
 mod auth;
 mod auth_records;
 mod background;
+mod batch;
 mod client_versions;
 mod cluster;
 mod concurrency;

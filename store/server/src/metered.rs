@@ -29,7 +29,7 @@ const RESERVATION_STEP_BYTES: usize = 1 << 20;
 /// Responses below this size are not charged: they are too frequent and too short-lived.
 pub(crate) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 /// A write transaction that returns at most this many key-values is not measured first. None is larger than a request.
-const FEW_KEYS: usize = 16;
+pub(crate) const FEW_KEYS: usize = 16;
 
 /// Reserves budget for a response that is already in memory, unless it is small.
 pub(crate) async fn reserve(context: &Context, bytes: usize) -> Result<Option<Reservation>, Status> {

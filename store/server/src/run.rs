@@ -15,6 +15,7 @@ use xebec_proto::{
     grpc::health::v1::health_server::HealthServer,
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
+    xebec::batch::v1::batch_server::BatchServer,
 };
 use xebec_store_raft::{Member, PeerService, StartError, start};
 
@@ -244,6 +245,7 @@ pub(crate) fn client_router(context: &Context) -> Router {
     // The interceptor enforces the message size with etcd's error: see `message_limit`.
     let none = usize::MAX;
     tonic::service::Routes::new(KvServer::new(KvService(context.clone())).max_decoding_message_size(none))
+        .add_service(BatchServer::new(KvService(context.clone())).max_decoding_message_size(none))
         .add_service(WatchServer(WatchService(context.clone())))
         .add_service(LeaseServer::new(LeaseService(context.clone())).max_decoding_message_size(none))
         .add_service(AuthServer::new(AuthService(context.clone())).max_decoding_message_size(none))

@@ -3,10 +3,7 @@
 use crate::app::App;
 use crate::batching;
 use crate::leadership::Fence;
-use crate::store::{Outcome, Store, StoreError, Txn};
-use std::sync::Arc;
-use tokio_util::task::AbortOnDropHandle;
-use tracing::Instrument as _;
+use crate::store::{Outcome, Timing, Txn};
 use xebec_api::Status;
 use xebec_failpoints::{Failpoint, is_enabled};
 
@@ -26,13 +23,8 @@ pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Co
     let fence = if is_enabled(Failpoint::IgnoreFencingToken) { None } else { fence };
     txn.checks.extend(fence.map(Fence::check));
 
-    let store = &app.objects.store;
-    let outcome = if batching::is_deferred() {
-        commit_at_tick(Arc::clone(store), txn.clone()).await
-    } else {
-        store.commit(&txn).await
-    };
-    let current = match outcome? {
+    let timing = if batching::is_deferred() { Timing::NextTick } else { Timing::Now };
+    let current = match app.objects.store.commit_at(&txn, timing).await? {
         Outcome::Committed(revision) => {
             let keys = txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes);
             for key in keys {
@@ -50,17 +42,6 @@ pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Co
     }
     // All checks may hold by now, if one failed only for a moment: that is the first one's conflict.
     Ok(Commit::Refused((0..txn.checks.len()).find(|index| failed(*index)).unwrap_or(0)))
-}
-
-/// In a task of its own: handlers take turns at the CPUs, and would send their commits a few at a time.
-async fn commit_at_tick(store: Arc<Store>, txn: Txn) -> Result<Outcome, StoreError> {
-    let commit = async move {
-        tokio::time::sleep(batching::until_tick(batching::COMMIT_TICK)).await;
-        store.commit(&txn).await
-    };
-
-    let task = AbortOnDropHandle::new(tokio::spawn(commit.in_current_span()));
-    task.await.map_err(|error| StoreError::Ambiguous(error.to_string()))?
 }
 
 /// 409: the writer does not lead any more.

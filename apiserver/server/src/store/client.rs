@@ -1,6 +1,8 @@
 //! The store's endpoints, reads, and failover.
 
 use super::StoreError;
+use super::attempt::within_timeout;
+use super::batched_commits::BatchedCommits;
 use super::epoch::Epoch;
 use super::txn::{found, op};
 use crate::encryption::Encryption;
@@ -89,6 +91,8 @@ pub struct Page {
 /// The store, reached through any of its members.
 pub struct Store {
     pub(super) endpoints: Vec<Channel>,
+    /// One for each endpoint.
+    pub(super) batches: Vec<Arc<BatchedCommits>>,
     preferred: AtomicUsize,
     exact_progress: OnceCell<bool>,
     pub(super) epoch: Epoch,
@@ -133,6 +137,7 @@ impl Store {
 
         let epoch = Epoch::new(&config.identity);
         Ok(Self {
+            batches: endpoints.iter().cloned().map(BatchedCommits::new).collect(),
             endpoints,
             preferred: AtomicUsize::new(0),
             exact_progress: OnceCell::new(),
@@ -280,12 +285,9 @@ impl Store {
             let (index, channel) = self.channel();
             attempts += 1;
             let client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let mut request = Request::new(message.clone());
-            request.set_timeout(ATTEMPT_TIMEOUT);
-            let status = match tokio::time::timeout(ATTEMPT_TIMEOUT, call(client, request)).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("request timed out"),
+            let status = match within_timeout(message.clone(), |request| call(client, request)).await {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
             };
             if let Some(error) = refusal(&status) {
                 return Err(error);

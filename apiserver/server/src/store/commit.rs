@@ -1,25 +1,22 @@
 //! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
 
 use super::StoreError;
-use super::client::{ATTEMPT_TIMEOUT, Kv, MESSAGE_BYTES_MAX, REQUEST_TIMEOUT, ROUND_PAUSE, Store, refusal};
+use super::attempt::{Attempt, send_alone};
+use super::client::{Kv, REQUEST_TIMEOUT, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
 use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
 use super::write_outcome::WriteOutcome;
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Request, Status};
-use xebec_proto::etcdserverpb::kv_client::KvClient;
+use tonic::Status;
 use xebec_proto::etcdserverpb::{TxnRequest, TxnResponse};
-use xebec_proto::was_not_sent;
 
-/// The result of one attempt.
-enum Attempt {
-    /// The store responded.
-    Answered(TxnResponse),
-    /// The request failed and was certainly not applied.
-    Untouched(Status),
-    /// The outcome is unknown, or another endpoint may succeed.
-    Lost(Status),
+/// When the attempts of a commit are sent.
+#[derive(Clone, Copy)]
+pub enum Timing {
+    /// At once.
+    Now,
+    /// With the others of the next [tick](crate::batching).
+    NextTick,
 }
 
 /// How often and until when one transaction is tried.
@@ -54,12 +51,17 @@ impl Store {
     /// # Errors
     /// [`StoreError::Ambiguous`] if it may have been committed.
     pub async fn commit(&self, txn: &Txn) -> Result<Outcome, StoreError> {
+        self.commit_at(txn, Timing::Now).await
+    }
+
+    /// As [`Self::commit`], with this timing.
+    pub async fn commit_at(&self, txn: &Txn, timing: Timing) -> Result<Outcome, StoreError> {
         // Encrypted once for all attempts: a lost one is recognized by its stored bytes.
         let mut txn = txn.clone();
         for (key, value) in &mut txn.puts {
             *value = self.encryption.encrypt(key, value)?;
         }
-        let mut outcome = self.commit_stored(&txn).await?;
+        let mut outcome = self.commit_stored(&txn, timing).await?;
         if let Outcome::Failed(current) = &mut outcome {
             for kv in current.iter_mut().flatten() {
                 kv.decrypt(&self.encryption).await?;
@@ -68,21 +70,21 @@ impl Store {
         Ok(outcome)
     }
 
-    async fn commit_stored(&self, txn: &Txn) -> Result<Outcome, StoreError> {
+    async fn commit_stored(&self, txn: &Txn, timing: Timing) -> Result<Outcome, StoreError> {
         match txn.retry_strategy() {
-            RetryStrategy::Never => self.commit_at_will(txn, false).await,
-            RetryStrategy::Guarded => self.commit_at_will(txn, true).await,
-            RetryStrategy::UnderEpoch(witness) => self.commit_under_epoch(txn, witness).await,
+            RetryStrategy::Never => self.commit_at_will(txn, timing, false).await,
+            RetryStrategy::Guarded => self.commit_at_will(txn, timing, true).await,
+            RetryStrategy::UnderEpoch(witness) => self.commit_under_epoch(txn, timing, witness).await,
         }
     }
 
-    async fn commit_at_will(&self, txn: &Txn, repeats: bool) -> Result<Outcome, StoreError> {
+    async fn commit_at_will(&self, txn: &Txn, timing: Timing, repeats: bool) -> Result<Outcome, StoreError> {
         let mut tries = Tries::begin();
         let mut lost = false;
 
         loop {
-            let (index, channel) = self.channel();
-            let status = match attempt(channel, encode(txn, None)).await {
+            let (index, attempt) = self.attempt(encode(txn, None), timing).await;
+            let status = match attempt {
                 Attempt::Answered(response) => {
                     let revision = self.revision_of(&response);
                     if response.succeeded {
@@ -108,16 +110,16 @@ impl Store {
         }
     }
 
-    async fn commit_under_epoch(&self, txn: &Txn, witness: Witness<'_>) -> Result<Outcome, StoreError> {
+    async fn commit_under_epoch(&self, txn: &Txn, timing: Timing, witness: Witness<'_>) -> Result<Outcome, StoreError> {
         let mut tries = Tries::begin();
 
         // When an attempt begins, the outcomes of all earlier ones are known.
         loop {
             let epoch = self.epoch.current(self).await?;
             let since = self.seen();
-            let (index, channel) = self.channel();
             let request = encode(txn, Some(&self.epoch.check(epoch)));
-            let (lost, status) = match attempt(channel, request).await {
+            let (index, attempt) = self.attempt(request, timing).await;
+            let (lost, status) = match attempt {
                 Attempt::Answered(response) => {
                     let revision = self.revision_of(&response);
                     if response.succeeded {
@@ -177,22 +179,19 @@ impl Store {
         }
     }
 
+    /// One attempt at the current endpoint, and that endpoint's index.
+    async fn attempt(&self, request: TxnRequest, timing: Timing) -> (usize, Attempt) {
+        let (index, channel) = self.channel();
+        match timing {
+            Timing::Now => (index, send_alone(channel, request).await),
+            Timing::NextTick => (index, self.batches[index].attempt(request).await),
+        }
+    }
+
     fn revision_of(&self, response: &TxnResponse) -> i64 {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         self.saw(revision);
         revision
-    }
-}
-
-async fn attempt(channel: Channel, request: TxnRequest) -> Attempt {
-    let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut request = Request::new(request);
-    request.set_timeout(ATTEMPT_TIMEOUT);
-    match tokio::time::timeout(ATTEMPT_TIMEOUT, client.txn(request)).await {
-        Ok(Ok(response)) => Attempt::Answered(response.into_inner()),
-        Ok(Err(status)) if was_not_sent(&status) => Attempt::Untouched(status),
-        Ok(Err(status)) => Attempt::Lost(status),
-        Err(_) => Attempt::Lost(Status::deadline_exceeded("request timed out")),
     }
 }
 

@@ -1,5 +1,7 @@
 //! The client of the store: etcd v3 gRPC with fail-over among endpoints, compare-and-set transactions, watches, leases.
 
+mod attempt;
+mod batched_commits;
 mod batched_reads;
 mod client;
 mod commit;
@@ -11,6 +13,7 @@ mod write_outcome;
 
 pub use batched_reads::BatchedReads;
 pub use client::{Kv, Store, StoreConfig, prefix_end};
+pub use commit::Timing;
 pub use lease::LeaseHold;
 pub use txn::{Compare, Outcome, Txn};
 pub use watch::{StoreEvent, StoreWatch, WatchItem};

@@ -3,7 +3,10 @@
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
-use xebec_proto::etcdserverpb::{self as pb, *};
+use xebec_proto::{
+    etcdserverpb::{self as pb, *},
+    xebec::batch::v1::{BatchTxnRequest, batch_client::BatchClient},
+};
 
 use crate::{
     auth::identity::{Client, denied, login, nobody, refusal, set_up},
@@ -22,7 +25,7 @@ enum For {
     Admins,
 }
 
-const CALLS: [(&str, For); 38] = [
+const CALLS: [(&str, For); 40] = [
     ("Range a/1", For::Known),
     ("Range secret", For::Admins),
     ("Range all", For::Admins),
@@ -37,6 +40,8 @@ const CALLS: [(&str, For); 38] = [
     ("Txn writing a/1", For::Known),
     ("Txn writing secret", For::Admins),
     ("Txn comparing secret", For::Admins),
+    ("BatchTxn a/1", For::Known),
+    ("BatchTxn secret", For::Admins),
     ("Compact", For::Admins),
     ("LeaseGrant", For::Known),
     ("LeaseRevoke", For::Known),
@@ -96,6 +101,12 @@ async fn kv_call(client: &Client, name: &str) -> Result<(), Status> {
         }
         _ if name.starts_with("Txn writing") => {
             kv.txn(txn(Vec::new(), vec![op(Op::RequestPut(put(key, b"v")))])).await.map(|_| ())
+        }
+        _ if name.starts_with("BatchTxn") => {
+            let mut batches = BatchClient::with_interceptor(client.channel.clone(), client.bearer.clone());
+            let txns = [b"a/1", key].map(|key| txn(Vec::new(), vec![op(Op::RequestPut(put(key, b"v")))])).into();
+            let last = batches.batch_txn(BatchTxnRequest { txns }).await?.into_inner().results.pop().unwrap();
+            last.response.map(drop).ok_or_else(|| Status::new(last.code.into(), last.message))
         }
         _ if name.starts_with("Txn comparing") => {
             let compare = Compare { key: key.to_vec().into(), ..Default::default() };

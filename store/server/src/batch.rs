@@ -1,0 +1,46 @@
+//! The Batch service: independent write transactions in one call (ADR 0114).
+
+use futures::future::join_all;
+use prost::Message as _;
+use tonic::{Request, Response, Status};
+use xebec_proto::{
+    BATCH_TXNS_MAX,
+    etcdserverpb::{TxnRequest, TxnResponse},
+    xebec::batch::v1::{BatchTxnRequest, BatchTxnResponse, TxnResult, batch_server::Batch},
+};
+
+use crate::{auth::Credentials, convert, kv::KvService, metered::FEW_KEYS};
+
+#[tonic::async_trait]
+impl Batch for KvService {
+    async fn batch_txn(&self, request: Request<BatchTxnRequest>) -> Result<Response<BatchTxnResponse>, Status> {
+        let credentials = Credentials::of(&request);
+        let txns = request.into_inner().txns;
+        if txns.len() > BATCH_TXNS_MAX {
+            return Err(Status::invalid_argument(format!("xebec: a batch has at most {BATCH_TXNS_MAX} transactions")));
+        }
+
+        let results = join_all(txns.into_iter().map(|txn| self.batched_txn(&credentials, txn))).await;
+        let results = results.into_iter().map(|result| match result {
+            Ok(response) => TxnResult { response: Some(response), ..TxnResult::default() },
+            Err(status) => TxnResult { response: None, code: status.code().into(), message: status.message().into() },
+        });
+        Ok(Response::new(BatchTxnResponse { results: results.collect() }))
+    }
+}
+
+impl KvService {
+    async fn batched_txn(&self, credentials: &Credentials, request: TxnRequest) -> Result<TxnResponse, Status> {
+        let bytes = request.encoded_len();
+        let txn = self.validated_txn(request)?;
+        // These reserve response budget, and a call must not wait for budget while it holds some.
+        if txn.is_read_only() || txn.answered_keys() > FEW_KEYS {
+            return Err(Status::unimplemented(format!(
+                "xebec: a transaction that is read-only or may return more than {FEW_KEYS} keys needs KV.Txn"
+            )));
+        }
+
+        let (response, _) = self.write_txn(credentials, txn, bytes).await?;
+        Ok(convert::txn_response(Some(self.0.header(response.revision)), response))
+    }
+}
