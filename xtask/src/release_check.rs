@@ -33,7 +33,7 @@ const STEPS: [(&str, &str); 14] = [
     ("chaos-store", "chaos --time 10m --out OUT"),
     ("chaos-cluster", "chaos --reference --time 10m --out OUT"),
     ("chaos-installed", "chaos --installed --time 10m --out OUT"),
-    ("conformance", "conformance --out OUT"),
+    ("conformance", "conformance --procs 12 --out OUT"),
 ];
 /// Hashes the checkout as it is, committed or not, without the pages that no step reads.
 const HASH_SOURCES: &str = "cd \"$0\"; { git ls-files -zco --exclude-standard ':!*.md'; printf 'docs/tutorial.md\\0'; } \
