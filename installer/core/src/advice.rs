@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::{
     manifests,
     report::{Report, RestartingChild},
-    survey::{Local, Member, Survey},
+    survey::{Local, Member, Peer, Survey},
 };
 
 /// Certificates are renewed with 121 days left, so less than this means that renewal is failing, or that a CA is ending.
@@ -77,7 +77,9 @@ impl Advice {
             |name: &str| format!("run the command here that `xebec token create --role master` prints on {name}");
         let restored = survey.peers.iter().find(|peer| survey.is_foreign(peer) && peer.has_quorum());
 
-        let failure = if seen.is_restoring {
+        let failure = if seen.is_restoring && survey.peers.iter().any(Peer::has_quorum) {
+            "A restore was interrupted, and other masters serve: run `xebec restore --abandon`.".into()
+        } else if seen.is_restoring {
             "A restore was interrupted: run it again.".into()
         } else if survey.serving().is_some() && survey.own_member().is_none() {
             format!("This master is no longer a member: {}, or `xebec reset`.", rejoin("a master"))
@@ -238,6 +240,13 @@ mod tests {
             let text = advised(states, |_| {});
             assert!(text.starts_with(expected) && !text.contains("xebec restore"), "{states}: {text}");
         }
+    }
+
+    #[test]
+    fn an_interrupted_restore_is_to_be_finished_only_while_no_other_master_serves() {
+        let advice = |states| advised(states, |seen| seen.is_restoring = true);
+        assert!(advice("corrupt down down").contains("run it again"));
+        assert!(advice("corrupt serving serving").contains("xebec restore --abandon"));
     }
 
     #[test]

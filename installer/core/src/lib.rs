@@ -6,6 +6,8 @@
 pub mod advice;
 pub mod args;
 pub mod encryption;
+#[doc(hidden)]
+pub mod internal;
 pub mod kubeadm;
 pub mod manifests;
 pub mod neighbor;

@@ -23,6 +23,7 @@ use super::{
     status::SECRETS_PATH,
 };
 use crate::{
+    Role,
     backup::archive::STORE_DIR,
     endpoint::Endpoint,
     files::{self, Staging},
@@ -33,7 +34,13 @@ use crate::{
         snapshot::{self, Snapshot},
         source::Source,
     },
-    machine::{Machine, encryption, interface, keys::Keys, preflight, service::ENVIRONMENT_FILE, store_dir},
+    machine::{
+        Machine, encryption, interface,
+        keys::Keys,
+        preflight,
+        service::{ENVIRONMENT_FILE, Service},
+        store_dir,
+    },
     wait::within,
 };
 
@@ -42,7 +49,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECKSUM_FILE: &str = "snapshot-checksum";
 
 /// Whether an earlier run has put this snapshot in place, so that only the steps of any `init` are left.
-pub(super) fn resume(flags: &Init, snapshot: &Path) -> Result<bool> {
+pub(super) async fn resume(flags: &Init, dir: &Path, snapshot: &Path) -> Result<bool> {
     let Some(machine) = Machine::find(&flags.machine.location.config_dir)? else { return Ok(false) };
     let roles = &machine.installation;
     if roles.master.is_none() && roles.node.is_none() {
@@ -55,9 +62,34 @@ pub(super) fn resume(flags: &Init, snapshot: &Path) -> Result<bool> {
         "refused: this machine is in a cluster that was not made from this snapshot; run `xebec reset` first"
     );
     if !flags.plan.dry_run && roles.master.as_ref().is_some_and(|master| !master.has_data) {
+        // A running master answers at the old API server's address, with the same CA.
+        if !Service::new(&machine, Role::Master).is_running() {
+            require_paused(flags, &Source::read(dir)?, snapshot, &machine).await?;
+        }
         move_store_in(&machine)?;
     }
     Ok(true)
+}
+
+fn read_snapshot(source: &Source, path: &Path) -> Result<Snapshot> {
+    Ok(Snapshot::read(path, source.api_server.value("etcd-prefix").unwrap_or("/registry"))?)
+}
+
+/// What tells whether the old cluster has served since the snapshot.
+async fn observe_pause(source: &Source, snapshot: &Snapshot, machine: &Machine) -> Result<Observation> {
+    Ok(Observation {
+        running_servers: running_servers(source, snapshot).await?,
+        holder: interface::find_holder(machine.virtual_ip()).await?,
+        revision: snapshot.revision,
+        last_heartbeat: snapshot.last_heartbeat()?,
+        now: Timestamp::now(),
+        ..Observation::default()
+    })
+}
+
+async fn require_paused(flags: &Init, source: &Source, snapshot: &Path, machine: &Machine) -> Result<()> {
+    let seen = observe_pause(source, &read_snapshot(source, snapshot)?, machine).await?;
+    Ok(from_kubeadm::require_paused(&seen, flags.plan.force)?)
 }
 
 /// One run of the command, with input that has passed all checks.
@@ -76,7 +108,10 @@ pub(super) async fn run(flags: &Init, dir: &Path, snapshot: &Path, check_args: C
 
     carry_out(plan, flags.plan.dry_run, async |step| match step {
         Step::BuildStore { revision } => import.build_store(revision).await,
-        Step::Install => import.install(),
+        Step::Install => {
+            require_paused(flags, &source, snapshot, &import.machine).await?;
+            import.install()
+        }
         Step::Init(step) => flags.perform(&mut import.machine, step).await,
     })
     .await?;
@@ -102,7 +137,7 @@ async fn prepare<'a>(
     check_no_other_keys(source, &machine)?;
 
     let checksum = snapshot::checksum(snapshot_path)?;
-    let snapshot = Snapshot::read(snapshot_path, source.api_server.value("etcd-prefix").unwrap_or("/registry"))?;
+    let snapshot = read_snapshot(source, snapshot_path)?;
     let staging = Staging::temporary()?;
     let (trial, keys) = trial_master(source, &machine, &staging.0)?;
     snapshot.require_ca(&source.pki_file("ca.crt")?)?;
@@ -122,11 +157,7 @@ async fn prepare<'a>(
         minor_version: source.api_server.minor_version(),
         own_minor_version: xebec_api::version::minor(),
         unsupported_flags: verdicts.unsupported.len(),
-        running_servers: running_servers(source, &snapshot).await?,
-        holder: interface::find_holder(machine.virtual_ip()).await?,
-        revision: snapshot.revision,
-        last_heartbeat: snapshot.last_heartbeat()?,
-        now: Timestamp::now(),
+        ..observe_pause(source, &snapshot, &machine).await?
     };
     let mut plan = from_kubeadm::plan(&seen, flags.options(), flags.plan.dry_run)?;
     plan.warnings.extend(warnings(source, &snapshot, &machine)?);

@@ -69,7 +69,7 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
     let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, will_write)?;
     if let Some(dir) = &flags.from_kubeadm
         && let Some(snapshot) = &flags.etcd_snapshot
-        && !from_kubeadm::resume(&flags, snapshot)?
+        && !from_kubeadm::resume(&flags, dir, snapshot).await?
     {
         return Box::pin(from_kubeadm::run(&flags, dir, snapshot, check_args)).await;
     }

@@ -2,6 +2,9 @@
 //!
 //! The new store is built beside the old one. One rename then marks it as staged, and from there on the master does not start
 //! until a restore has put all of it in place. Invariant: a master never runs with one cluster's store and another's keys.
+//!
+//! Building takes minutes for a large store, and an interrupted restore may be resumed days later. The other masters may return
+//! meanwhile, so they are asked again right before the old store is replaced.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,8 +17,10 @@ use jiff::Timestamp;
 use serde::de::IgnoredAny;
 use xebec_installer_core::{
     args::Move,
+    internal::abandon_restore::{self, Progress},
     neighbor::Holder,
     plans::restore::{self, Observation, Source, Step},
+    survey::Member,
 };
 
 use super::{
@@ -51,7 +56,7 @@ const FORMER_MASTERS_LIFETIME: Duration = Duration::from_hours(30 * 24);
 
 /// Flags of `xebec restore`.
 #[derive(Args)]
-#[command(group(ArgGroup::new("source").required(true).args(["archive", "from_this_master"])))]
+#[command(group(ArgGroup::new("source").required(true).args(["archive", "from_this_master", "abandon"])))]
 pub struct Restore {
     #[command(flatten)]
     machine: MachineFlags,
@@ -74,6 +79,11 @@ pub struct Restore {
     /// Give the restored cluster no virtual IP: to test a backup beside the live cluster, or on another subnet
     #[arg(long)]
     without_virtual_ip: bool,
+    /// Give up an interrupted restore, and start the master with its old store
+    #[arg(long)]
+    #[arg(conflicts_with_all = ["identity", "s3_endpoint", "s3_region", "without_virtual_ip"])]
+    #[arg(conflicts_with_all = ["address", "with_node", "force"])]
+    abandon: bool,
 }
 
 /// One run of the command.
@@ -83,6 +93,11 @@ struct Restoring {
     machine: Machine,
     contents: Contents,
     staging: Staging,
+    source: Source,
+    /// The masters that an interrupted restore knew of. It may have deleted this machine's own list.
+    staged_members: Vec<Member>,
+    with_node: bool,
+    force: bool,
     /// Whether this command has stopped a master whose old store is still in place.
     must_start_old_master: bool,
 }
@@ -96,7 +111,10 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, !flags.plan.dry_run)?;
     let installed = flags.machine.machine(None)?;
     let is_master = installed.installation.master.is_some();
-    ensure!(is_master || !flags.from_this_master, "this machine has no master's data");
+    ensure!(is_master || flags.archive.is_some(), "this machine has no master's data");
+    if flags.abandon {
+        return abandon(installed, flags.plan.dry_run).await;
+    }
     ensure!(
         is_master || installed.installation.node.is_none(),
         "this machine is a node; restore on a master or on a new machine"
@@ -118,26 +136,50 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
         .context("the backup lacks a file; put it there first")?;
     preflight::check(&machine, true, flags.machine.with_node).await?;
 
-    let with_node = flags.machine.with_node || installed.installation.node.is_some();
-    let holder = lasting_holder(&machine).await?;
-    let survey = if is_master { Some(survey::thorough(&installed).await) } else { None };
-    let mut seen = Observation { source, survey, holder, with_node, now: Timestamp::now() };
-    if failpoints::is_enabled(failpoints::RESTORE_WITHOUT_ASKING)
-        && let Some(survey) = &mut seen.survey
-    {
-        survey.peers.clear();
-        seen.holder = None;
-    }
-    let plan = restore::plan(&seen, flags.plan.force)?;
-    contents.manifest.members.extend(seen.survey.into_iter().flat_map(|survey| survey.peers).map(|peer| peer.member));
+    let mut restoring = Restoring {
+        with_node: flags.machine.with_node || installed.installation.node.is_some(),
+        staged_members: read_staged(&installed).map(|(_, staged)| staged.manifest.members).unwrap_or_default(),
+        installed,
+        machine,
+        contents,
+        staging,
+        source,
+        force: flags.plan.force,
+        must_start_old_master: false,
+    };
+    let seen = restoring.observe().await?;
+    let plan = restore::plan(&seen, restoring.force)?;
+    let peers = seen.survey.into_iter().flat_map(|survey| survey.peers);
+    restoring.contents.manifest.members.extend(peers.map(|peer| peer.member));
 
-    let mut restoring = Restoring { installed, machine, contents, staging, must_start_old_master: false };
     let result = carry_out(plan, flags.plan.dry_run, async |step| restoring.perform(step).await).await;
     if restoring.must_start_old_master {
         eprintln!("the old store is unchanged; starting the master again");
         return result.and(Service::new(&restoring.installed, Role::Master).start());
     }
     result
+}
+
+async fn abandon(mut installed: Machine, dry_run: bool) -> Result<()> {
+    let plan = abandon_restore::plan(progress(&installed)?)?;
+    carry_out(plan, dry_run, async |step| match step {
+        abandon_restore::Step::DeleteStagedStore => files::remove_dir_atomically(&installed.staged_restore_dir()),
+        abandon_restore::Step::StartMaster => install::start_master(&mut installed).await,
+    })
+    .await
+}
+
+/// [`put_in_place`] moves the old store aside before it changes anything else, and saves the new cluster token before it moves
+/// the new store in.
+fn progress(installed: &Machine) -> Result<Progress> {
+    if !installed.staged_restore_dir().exists() {
+        return Ok(Progress::NothingStaged);
+    }
+
+    let (staged, _) = read_staged(installed)?;
+    let token = |machine: &Machine| machine.installation.master.as_ref().map(|master| master.cluster_token.clone());
+    let has_old_store = store_dir::has_member(&installed.store_dir()) && token(installed) != token(&staged);
+    Ok(if has_old_store { Progress::Staged } else { Progress::Replacing })
 }
 
 async fn lasting_holder(machine: &Machine) -> Result<Option<Holder>> {
@@ -219,6 +261,21 @@ impl Restore {
 }
 
 impl Restoring {
+    async fn observe(&self) -> Result<Observation> {
+        let mut holder = lasting_holder(&self.machine).await?;
+        let mut survey = None;
+        if self.installed.installation.master.is_some() {
+            let survey = survey.insert(survey::thorough(&self.installed).await);
+            survey::ask_new(&self.installed, survey, self.staged_members.clone()).await;
+
+            if failpoints::is_enabled(failpoints::RESTORE_WITHOUT_ASKING) {
+                survey.peers.clear();
+                holder = None;
+            }
+        }
+        Ok(Observation { source: self.source, survey, holder, with_node: self.with_node, now: Timestamp::now() })
+    }
+
     async fn perform(&mut self, step: Step) -> Result<()> {
         match step {
             Step::StopMaster => {
@@ -232,6 +289,7 @@ impl Restoring {
             Step::BuildStore { revision } => self.build_store(revision).await,
             Step::ReplaceStore => {
                 if store_dir::has_member(&self.staging.0.join(STORE_DIR)) {
+                    restore::plan(&self.observe().await?, self.force)?;
                     files::remove_dir_atomically(&self.installed.staged_restore_dir())?;
                     files::move_dir(&self.staging.0, &self.installed.staged_restore_dir())?;
                 }
@@ -319,11 +377,15 @@ mod tests {
         let new_keys = Keys { sealing_key: "new".into(), ..old_keys.clone() };
         fs::create_dir_all(staged.join("store/member/log/new")).unwrap();
         Contents { keys: new_keys.clone(), ..Contents::of(&machine).unwrap() }.write(&staged).unwrap();
-        files::write_json(&staged.join(INSTALLATION_FILE), &machine.installation).unwrap();
+        let mut installation = machine.installation.clone();
+        installation.master = Some(install::first_member(&machine).unwrap());
+        files::write_json(&staged.join(INSTALLATION_FILE), &installation).unwrap();
+        assert_eq!(progress(&machine).unwrap(), Progress::Staged);
 
         // Fails after the keys were replaced.
         fs::create_dir(machine.kubeconfig()).unwrap();
         put_in_place(&machine).unwrap_err();
+        assert_eq!(progress(&machine).unwrap(), Progress::Replacing);
         assert!(Maintenance::prepare(&machine).err().unwrap().to_string().contains("a restore was interrupted"));
 
         fs::remove_dir(machine.kubeconfig()).unwrap();

@@ -149,7 +149,10 @@ async fn with_peers(machine: &Machine, local: Local) -> Survey {
     survey
 }
 
-async fn ask_new(machine: &Machine, survey: &mut Survey, mut members: Vec<Member>) {
+/// Adds the responses of those `members` that were not asked yet.
+pub async fn ask_new(machine: &Machine, survey: &mut Survey, mut members: Vec<Member>) {
+    members.sort_by_key(|member| member.address);
+    members.dedup_by_key(|member| member.address);
     members.retain(|member| {
         member.address != survey.address && survey.peers.iter().all(|peer| peer.member.address != member.address)
     });

@@ -14,6 +14,7 @@ use crate::{
 const MINOR_VERSION_MIN: u32 = 33;
 /// An older snapshot is more likely the dry run's than the one of the pause.
 const SNAPSHOT_AGE_MAX: SignedDuration = SignedDuration::from_mins(30);
+const HOLDER_REMEDY: &str = "stop keepalived or kube-vip";
 
 #[derive(Debug, Default)]
 pub struct Observation {
@@ -53,7 +54,7 @@ pub fn plan(seen: &Observation, options: super::init::Options, dry_run: bool) ->
         plan.require(Err(Refusal::new(reason, remedy)), options.force)?;
     }
 
-    let holder = Holder::require_none(seen.holder, "stop keepalived or kube-vip");
+    let holder = Holder::require_none(seen.holder, HOLDER_REMEDY);
     for precondition in [require_stopped(seen), require_recent(seen), holder] {
         match precondition {
             Err(refusal) if dry_run => plan.warnings.push(format!("a real run would now be {refusal}")),
@@ -61,6 +62,18 @@ pub fn plan(seen: &Observation, options: super::init::Options, dry_run: bool) ->
         }
     }
     Ok(plan)
+}
+
+/// What must still hold when the store is put in place, which is minutes after the plan or, after an interruption, any time later.
+///
+/// # Errors
+/// The old cluster has served since the snapshot, or may have.
+#[doc(hidden)]
+pub fn require_paused(seen: &Observation, force: bool) -> Result<(), Refusal> {
+    let mut plan = Plan::<Step>::of([]);
+    plan.require(require_stopped(seen), force)?;
+    plan.require(require_recent(seen), force)?;
+    plan.require(Holder::require_none(seen.holder, HOLDER_REMEDY), force)
 }
 
 fn require_version(seen: &Observation) -> Result<(), Refusal> {
@@ -119,6 +132,8 @@ mod tests {
         ] {
             assert_refused(plan(&seen, Options::default(), false), "writes would be lost");
             assert_eq!(plan(&seen, Options::default(), true).unwrap().warnings.len(), 1);
+            assert_refused(require_paused(&seen, false), "writes would be lost");
+            require_paused(&seen, true).unwrap();
         }
     }
 

@@ -22,7 +22,8 @@ pub enum Source {
         is_foreign: bool,
     },
     ThisMaster,
-    /// An interrupted restore has built the new store already.
+    /// An interrupted restore has built the new store already. The other masters may have returned since, so it has the
+    /// preconditions of [`Self::ThisMaster`].
     Staged,
 }
 
@@ -56,26 +57,33 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
     let mut plan = Plan::of([]);
 
     match (seen.source, &seen.survey) {
-        (Source::Staged, _) => plan.steps.push(Step::StopMaster),
         (Source::ThisMaster, None | Some(Survey { local: Local::NoData, .. })) => {
             return Err(Refusal::new("this machine has no master's data", "restore a backup instead"));
         }
-        (Source::ThisMaster, Some(survey)) => {
-            plan.require(
-                no_other_serves(survey, "start this master, and remove lost ones with `xebec member remove`"),
-                force,
-            )?;
-            plan.require(is_best_survivor(survey), force)?;
+        (Source::ThisMaster | Source::Staged, survey) => {
+            let is_staged = matches!(seen.source, Source::Staged);
+            if let Some(survey) = survey {
+                let remedy = if is_staged {
+                    "run `xebec restore --abandon` to return to the old store"
+                } else {
+                    "start this master, and remove lost ones with `xebec member remove`"
+                };
+                plan.require(no_other_serves(survey, remedy), force)?;
+                plan.require(is_best_survivor(survey), force)?;
+            }
             plan.require(
                 Holder::require_none(seen.holder, "the other masters may be serving; stop them first"),
                 force,
             )?;
 
-            if survey.members().len() > 1 {
+            if survey.as_ref().is_some_and(|survey| survey.members().len() > 1) {
                 plan.warnings.push("writes that never reached this master are lost".into());
                 plan.warnings.push("masters that are only cut off go on as a separate cluster; keep them off".into());
             }
-            plan.steps.extend([Step::StopMaster, Step::ExportStore, build]);
+            plan.steps.push(Step::StopMaster);
+            if !is_staged {
+                plan.steps.extend([Step::ExportStore, build]);
+            }
         }
         (Source::Backup { taken, is_foreign }, survey) => {
             if is_foreign {
@@ -206,6 +214,7 @@ mod tests {
         ] {
             assert_refused(plan(&seen(Source::ThisMaster, states), false), reason);
             assert!(plan(&seen(Source::ThisMaster, states), true).unwrap().warnings[0].contains(reason));
+            assert_refused(plan(&seen(Source::Staged, states), false), reason);
         }
 
         for states in
@@ -220,6 +229,21 @@ mod tests {
                 ForgetOldMasters,
             ];
             assert_eq!(plan(&seen(Source::ThisMaster, states), false).unwrap().steps, expected, "{states}");
+        }
+    }
+
+    #[test]
+    fn a_resumed_restore_is_refused_once_the_other_masters_have_returned() {
+        for states in ["down serving serving", "empty serving serving"] {
+            assert_refused(plan(&seen(Source::Staged, states), false), "xebec restore --abandon");
+        }
+        let holder = Some(Holder { address: address(100), mac: None });
+        assert_refused(plan(&Observation { holder, ..seen(Source::Staged, "down down down") }, false), "is in use");
+
+        // With the old store in place, and with the old store moved aside.
+        for states in ["down down down", "empty down down"] {
+            let steps = plan(&seen(Source::Staged, states), false).unwrap().steps;
+            assert_eq!(steps, [StopMaster, ReplaceStore, StartMaster, ForgetOldMasters], "{states}");
         }
     }
 

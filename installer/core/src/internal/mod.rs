@@ -1,0 +1,3 @@
+//! What only Xebec's own crates use. It may change in any release.
+
+pub mod abandon_restore;
