@@ -1,7 +1,7 @@
 //! `xebec` with the bug that `XEBEC_PLANTED_BUG` names, for chaos runs to find, or with the crash points of
 //! `XEBEC_CRASH_POINTS`; without these variables it is `xebec` and nothing else. `cargo xtask failpoints` builds it.
 
-use xebec_failpoints::{Failpoint, VARIABLE, crash, enable};
+use xebec_failpoints::{VARIABLE, crash, internal::enable_named};
 
 /// As in `xebec`.
 #[global_allocator]
@@ -9,12 +9,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() {
     if let Ok(name) = std::env::var(VARIABLE) {
-        let Some(bug) = Failpoint::named(&name) else {
+        if !enable_named(&name) {
             eprintln!("no such bug: {name}");
             std::process::exit(2);
-        };
+        }
         eprintln!("{name} is enabled in this process");
-        enable(bug);
     }
 
     if std::env::var_os(crash::VARIABLE).is_some() {

@@ -23,8 +23,9 @@ use tokio::{
 };
 use tokio_util::either::Either;
 
-/// Timeout of a connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of connecting, and of the TLS handshake, as Go's default transport has for the latter. A caller that has another
+/// server to try sets a shorter one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Dials `https://` with TLS and `http://` without; a `tower::Service<Uri>` as hyper and tonic want one.
 #[derive(Clone)]

@@ -7,6 +7,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod internal;
 mod unsent;
 
 pub use unsent::was_not_sent;

@@ -11,6 +11,8 @@ pub mod control_loops;
 pub mod crash;
 mod enabled;
 mod failpoint;
+#[doc(hidden)]
+pub mod internal;
 
 #[cfg(feature = "failpoints")]
 pub use enabled::enable;

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     cluster::{exit_signal::ExitSignal, metadata_file::MemberMetadataFile, reconfiguration::ReconfigurationLimits},
-    failover::{fast_failover::FastFailover, stall::StallMonitor},
+    failover::{campaign::Campaign, fast_failover, stall::StallMonitor},
     gc::GarbageCollector,
     lease::{
         expiry,
@@ -14,7 +14,7 @@ use crate::{
         service::{LeaseService, Renewal},
     },
     membership::{bootstrap::Bootstrap, reconfigurator::Reconfigurator, removal::RemovalMonitor},
-    node::raft_node::RaftNode,
+    node::{leader_watch::follow_leadership, raft_node::RaftNode},
     read::read_index::{ReadIndex, run_rounds},
     types::{MemberId, MemberNode},
     write::{proposer::Proposer, queue::Proposals},
@@ -29,7 +29,7 @@ pub(crate) struct Components {
     pub bootstrap: Bootstrap,
     pub removal: RemovalMonitor,
     pub stall: StallMonitor,
-    pub failover: FastFailover,
+    pub campaign: Campaign,
     pub gc: GarbageCollector,
 }
 
@@ -58,9 +58,9 @@ impl Components {
         };
         let removal = RemovalMonitor { node: node.clone(), metadata_file, exit_signal };
         let stall = StallMonitor { node: node.clone(), reconfigurator: reconfigurator.clone() };
-        let failover = FastFailover { node: node.clone(), stall: stall.clone() };
+        let campaign = Campaign::new(node.clone());
         let gc = GarbageCollector { node: node.clone() };
-        (Self { node, reads, proposer, leases, reconfigurator, bootstrap, removal, stall, failover, gc }, renewal_queue)
+        (Self { node, reads, proposer, leases, reconfigurator, bootstrap, removal, stall, campaign, gc }, renewal_queue)
     }
 
     /// Starts all background tasks. Their order is part of what a simulator seed replays.
@@ -72,14 +72,15 @@ impl Components {
         node.spawn(run_rounds(self.reads.clone()));
         node.spawn(renewals::run(self.leases.clone(), renewal_queue));
         node.spawn(expiry::run(self.leases.clone()));
-        node.spawn(node.clone().follow_leadership());
+        node.spawn(follow_leadership(node.clone()));
         node.spawn(self.leases.clone().follow_leases());
         node.spawn(self.gc.clone().purge_log());
         node.spawn(self.gc.clone().clean_keyspace());
         node.spawn(self.gc.clone().count_keys());
         node.spawn(self.reconfigurator.clone().settle_voters());
         node.spawn(self.stall.clone().yield_when_stalled());
-        node.spawn(self.failover.clone().replace_dead_leaders());
+        node.spawn(fast_failover::detect_dead_leaders(node.clone()));
+        node.spawn(self.campaign.clone().run());
         node.spawn(self.removal.clone().stop_on_exit_signal());
         node.spawn(self.removal.clone().follow_own_entry());
         node.spawn(self.removal.clone().ask_about_removal());

@@ -11,9 +11,7 @@ use bytes::Bytes;
 use futures::Stream;
 use openraft::{
     EntryPayload,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-    },
+    raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse},
 };
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
@@ -34,7 +32,7 @@ use crate::{
     state::snapshot,
     storage::log_store::StoredEntry,
     types::{AppendResult, Batch, Entry, LogId, MemberNode, Outcome, SnapshotMeta, StoredMembership, TypeConfig, Vote},
-    wire,
+    wire::{self, HeartbeatResponse, VoteMessage},
 };
 
 /// Bytes of entries decoded at once.
@@ -68,9 +66,9 @@ pub const WIRE_KINDS: [WireKind; 21] = [
     WireKind { name: "Outcome", read: read::<Outcome> },
     WireKind { name: "Entry", read: read::<Entry> },
     WireKind { name: "AppendEntriesRequest", read: read::<AppendEntriesRequest<TypeConfig>> },
-    WireKind { name: "AppendEntriesResponse", read: read::<AppendEntriesResponse<TypeConfig>> },
+    WireKind { name: "AppendEntriesResponse", read: read::<HeartbeatResponse> },
     WireKind { name: "AppendResult", read: read::<AppendResult> },
-    WireKind { name: "VoteRequest", read: read::<VoteRequest<TypeConfig>> },
+    WireKind { name: "VoteRequest", read: read::<VoteMessage> },
     WireKind { name: "VoteResponse", read: read::<VoteResponse<TypeConfig>> },
     WireKind { name: "TransferLeaderRequest", read: read::<TransferLeaderRequest<TypeConfig>> },
     WireKind { name: "SnapshotResponse", read: read::<SnapshotResponse<TypeConfig>> },
@@ -141,7 +139,7 @@ pub fn wire_seeds(commands: &[Command]) -> Result<Vec<WireSeed>, Box<dyn std::er
         leader_commit: Some(log_id(1)),
     };
     seeds.push((3, wire::encode(&request)?));
-    seeds.push((6, wire::encode(&VoteRequest::<TypeConfig>::new(vote, Some(log_id(7))))?));
+    seeds.push((6, wire::encode(&VoteMessage { vote, last_log_id: Some(log_id(7)), is_leadership_transfer: false })?));
     let add = MembershipChange::Add { peer_urls: vec!["http://m4:2380".to_owned()], is_learner: true };
     seeds.push((10, wire::encode(&add)?));
     seeds.push((12, wire::encode(&membership())?));

@@ -17,6 +17,8 @@ mod failover;
 pub mod fuzzing;
 mod gc;
 mod inspect;
+#[doc(hidden)]
+pub mod internal;
 mod lease;
 mod member;
 mod membership;
@@ -24,6 +26,7 @@ mod metrics;
 mod network;
 mod node;
 mod peer_service;
+mod raft_config;
 mod read;
 mod start;
 mod state;
@@ -31,6 +34,7 @@ mod stopped;
 mod storage;
 #[cfg(test)]
 mod testing;
+mod timing;
 mod transport;
 mod types;
 mod wire;

@@ -1,7 +1,7 @@
 //! openraft's network over the peer service.
 
 use std::{
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -16,40 +16,48 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
         VoteRequest, VoteResponse,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
+use xebec_failpoints::internal::AvailabilityBug;
 use xebec_proto::xebec::peer::v1::{Frame, raft_client::RaftClient};
 
 use crate::{
     metrics::traffic::PeerCounts,
+    node::leader_contact::LeaderContact,
     state::{
         machine::Machine,
         snapshot::{self, SnapshotData},
     },
+    timing::ElectionTimer,
     transport::{
         channel::PeerChannel,
+        heartbeat_headers::{FollowerHeaders, LeaderHeaders},
         peers::{Peers, Purpose},
     },
     types::{AppendResult, MemberId, MemberNode, TypeConfig, Vote, position},
-    wire::{self, frame},
+    wire::{self, HeartbeatResponse, VoteMessage, frame},
     write::queue::Proposals,
 };
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+/// [`AppendResult`] as openraft takes it.
+type Appended = openraft::raft::AppendResult<TypeConfig>;
 
 /// How long a commit index update may wait to be sent with the next entries.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(2);
 /// Closely spaced messages with entries after which another is expected. A client that writes only after a follower
 /// confirmed its last write waits needlessly once per this many.
 const STREAK_MESSAGES_MIN: u32 = 16;
-/// Minimum timeout for opening a stream, which may include a TLS handshake on a busy machine. openraft's own timeout is
-/// one heartbeat, and each retry starts over.
-const SETTING_UP_MIN: Duration = Duration::from_millis(500);
+/// Longest election timeouts for which a response is awaited. Until then a late one counts: a vote waits for two syncs, and a
+/// request that is sent again would be just as late. A dead connection is noticed sooner, by HTTP/2 keep-alive.
+const RESPONSE_TIMEOUTS_MAX: u32 = 6;
+/// A heartbeat counts as missed each time that this share of the election timeout passes without its response.
+const MISSED_HEARTBEAT_PART: u32 = 5;
 /// Timeout for acknowledging entries, after which the stream is broken. A follower with a full disk accepts no entries
 /// but answers everything else, and openraft retains the log for an open stream, which would fill the leader's disk
 /// too.
@@ -66,6 +74,8 @@ pub(crate) struct Network {
     pub proposals: Arc<Proposals>,
     /// Creates the snapshots to send.
     pub machine: Arc<Machine>,
+    pub timer: Arc<ElectionTimer>,
+    pub leader_contact: Arc<LeaderContact>,
 }
 
 /// openraft's client for one peer.
@@ -73,6 +83,8 @@ pub(crate) struct PeerClient {
     peers: Arc<Peers>,
     proposals: Arc<Proposals>,
     machine: Arc<Machine>,
+    timer: Arc<ElectionTimer>,
+    leader_contact: Arc<LeaderContact>,
     to: MemberId,
     node: MemberNode,
     purpose: Purpose,
@@ -103,6 +115,8 @@ impl Network {
             peers: self.peers.clone(),
             proposals: self.proposals.clone(),
             machine: self.machine.clone(),
+            timer: self.timer.clone(),
+            leader_contact: self.leader_contact.clone(),
             to,
             node: node.clone(),
             purpose,
@@ -127,6 +141,34 @@ impl PeerClient {
             self.counts.received(response.get_ref().body.len());
         }
         reply(response)
+    }
+
+    /// Sends a heartbeat, and waits for its response however late it is.
+    async fn heartbeat(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Rpc<HeartbeatResponse> {
+        let mut client = self.client()?;
+        let mut request = Request::new(self.request(rpc)?);
+        let lacks_quorum = self.leader_contact.lacks_quorum() && !AvailabilityBug::LeaderBlocksVotes.is_enabled();
+        LeaderHeaders { election_timeout: self.timer.measured(), lacks_quorum }.write(request.metadata_mut());
+
+        let mut response = pin!(within(&self.timer, async {
+            let response = client.heartbeat(request).await;
+            if let Ok(response) = &response {
+                self.counts.set_sync_time(FollowerHeaders::read(response.metadata()).sync);
+            }
+            self.reply(response)
+        }));
+        loop {
+            match timeout(self.timer.timeout() / MISSED_HEARTBEAT_PART, &mut response).await {
+                Ok(response) => return response,
+                Err(late) => self.heartbeat_failed(&late),
+            }
+        }
+    }
+
+    fn heartbeat_failed(&self, error: &dyn std::error::Error) {
+        if self.counts.heartbeat_failed() {
+            tracing::warn!(member = format!("{:x}", self.to), %error, "peer became inactive");
+        }
     }
 }
 
@@ -210,12 +252,8 @@ fn with_response_timeout(
 }
 
 /// Checks that a peer is reachable, with an empty stream.
-async fn probe(client: &mut RaftClient<PeerChannel>) -> Rpc<()> {
-    match timeout(SETTING_UP_MIN, client.append(stream::empty())).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(status)) => Err(failure(&status)),
-        Err(elapsed) => Err(Unreachable::new(&elapsed).into()),
-    }
+async fn probe(timer: &ElectionTimer, client: &mut RaftClient<PeerChannel>) -> Rpc<()> {
+    within(timer, async { client.append(stream::empty()).await.map(drop).map_err(|status| failure(&status)) }).await
 }
 
 fn append_frame(request: &AppendEntriesRequest<TypeConfig>) -> Result<Frame, wire::WireError> {
@@ -239,47 +277,45 @@ fn failure(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-/// Awaits an RPC within openraft's timeout.
-async fn within<T>(option: &RPCOption, call: impl Future<Output = Rpc<T>>) -> Rpc<T> {
-    match timeout(option.soft_ttl(), call).await {
-        Ok(result) => result,
-        Err(elapsed) => Err(NetworkError::new(&elapsed).into()),
-    }
+/// Awaits an RPC for [`RESPONSE_TIMEOUTS_MAX`].
+pub(crate) async fn within<T>(timer: &ElectionTimer, call: impl Future<Output = Rpc<T>>) -> Rpc<T> {
+    let limit = match AvailabilityBug::ShortPeerDeadlines.is_enabled() {
+        true => timer.floor() / 4,
+        false => timer.ceiling() * RESPONSE_TIMEOUTS_MAX,
+    };
+    timeout(limit, call).await.unwrap_or_else(|elapsed| Err(Unreachable::new(&elapsed).into()))
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        let mut client = self.client()?;
+    /// Only heartbeats come here.
+    async fn append_entries(&mut self, rpc: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Rpc<Appended> {
         self.peers.tell_commit(rpc.leader_commit.as_ref());
-        let request = self.request(&rpc)?;
         let begun = Instant::now();
-        let answer = within(&option, async { self.reply(client.heartbeat(request).await) }).await;
-        match &answer {
-            Ok(_) => {
-                if self.counts.heartbeat_answered(begun.elapsed()) {
-                    tracing::info!(member = format!("{:x}", self.to), "peer became active");
-                }
-            }
-            Err(error) => {
-                if self.counts.heartbeat_failed() {
-                    tracing::warn!(member = format!("{:x}", self.to), %error, "peer became inactive");
-                }
-            }
+        let response = self.heartbeat(&rpc).await.inspect_err(|error| self.heartbeat_failed(error))?;
+
+        let unexpected = || failure(&Status::internal("the response does not match the heartbeat"));
+        let result = response.into_result(rpc.prev_log_id).ok_or_else(unexpected)?;
+        if self.counts.heartbeat_answered(begun.elapsed()) {
+            tracing::info!(member = format!("{:x}", self.to), "peer became active");
         }
-        answer
+        if let Err(AppendError::Conflict { .. }) = &result {
+            let member = format!("{:x}", self.to);
+            tracing::warn!(member, "peer has lost log entries that it acknowledged; sending them again");
+        }
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
+            self.leader_contact.note_answer(self.to);
+            self.timer.record_heartbeat(begun.elapsed());
+        }
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<Appended>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -315,25 +351,30 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 .filter_map(|frame| std::future::ready(frame.ok()));
             // Setting up takes a round trip; a stream that stops answering is noticed by HTTP/2 keep-alive.
             let call = async move { client.append(requests).await.map_err(|status| failure(&status)) };
-            let limit = option.soft_ttl().max(SETTING_UP_MIN);
-            let responses = timeout(limit, call).await.map_err(|elapsed| NetworkError::new(&elapsed))??.into_inner();
+            let responses = within(&self.timer, call).await?.into_inner();
             let results = responses
                 .inspect_ok(move |frame| received.received(frame.body.len()))
                 .map(|response| reply(response.map(Response::new)));
-            Ok(Box::pin(with_response_timeout(results, last_sent)) as BoxStream<'s, _>)
+            let results = with_response_timeout(results, last_sent).map_ok(move |result| {
+                if result.is_ok() {
+                    self.leader_contact.note_answer(self.to);
+                }
+                result.map_err(AppendError::from)
+            });
+            Ok(Box::pin(results) as BoxStream<'s, _>)
         })
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, _: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
         let mut client = self.client()?;
-        let request = self.request(&rpc)?;
-        within(&option, async { self.reply(client.vote(request).await) }).await
+        let request = self.request(&VoteMessage::from(&rpc))?;
+        within(&self.timer, async { self.reply(client.vote(request).await) }).await
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, _: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
         let mut client = self.client()?;
-        let request = self.request(&rpc)?;
-        within(&option, async { self.reply(client.pre_vote(request).await) }).await
+        let request = self.request(&VoteMessage::from(&rpc))?;
+        within(&self.timer, async { self.reply(client.pre_vote(request).await) }).await
     }
 
     async fn full_snapshot(
@@ -345,9 +386,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
         let (machine, peers, counts, to) = (self.machine.clone(), self.peers.clone(), self.counts.clone(), self.to);
+        let timer = self.timer.clone();
         let call = async move {
             // Create the checkpoint only for a reachable peer.
-            probe(&mut client).await?;
+            probe(&timer, &mut client).await?;
             let _sending = machine.counts.snapshots_sending.hold();
             let snapshot = machine.snapshot_to_send().await.map_err(|error| Unreachable::new(&error))?;
             // The checkpoint is newer than the one openraft asked for. A deposed leader must not send a later term's
@@ -379,11 +421,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
         let mut client = self.client()?;
         let request = self.request(&rpc)?;
-        within(&option, async { self.reply(client.transfer_leader(request).await) }).await
+        within(&self.timer, async { self.reply(client.transfer_leader(request).await) }).await
     }
 }
 

@@ -3,10 +3,7 @@
 use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, TryStreamExt};
-use openraft::{
-    errors::RaftError,
-    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
-};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap, service::interceptor::InterceptedService};
@@ -34,10 +31,11 @@ use crate::{
     storage::{disk_space::SNAPSHOT_WAIT_MAX, log_store::wait_for_space},
     transport::{
         channel::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
+        heartbeat_headers::{FollowerHeaders, LeaderHeaders},
         peer_rpc::{REQUESTS_IN_FLIGHT_MAX, refusal},
     },
     types::{AppendResult, MemberId, TypeConfig, log_id},
-    wire::{self, frame},
+    wire::{self, HeartbeatResponse, VoteMessage, frame},
     write::queue::BATCH_COMMANDS_MAX,
 };
 
@@ -86,21 +84,20 @@ fn write<T: Serialize>(message: &T) -> Result<Response<Frame>, Status> {
 }
 
 /// Failpoint: whoever asks for a vote is taken to have the longest log, and nobody who leads is in its way.
-fn request_with_failpoint(request: VoteRequest<TypeConfig>) -> VoteRequest<TypeConfig> {
+fn request_with_failpoint(request: VoteMessage) -> VoteMessage {
     if !is_enabled(Failpoint::VoteForStaleLogs) {
         return request;
     }
     let longest = log_id(&LogPosition { term: request.vote.leader_id.term, node: 0, index: u64::MAX });
-    VoteRequest { last_log_id: Some(longest), leadership_transfer: true, ..request }
+    VoteMessage { last_log_id: Some(longest), is_leadership_transfer: true, ..request }
 }
 
-/// The failpoint's other half: who does not look at logs tells nobody that its own is longer. openraft lets a candidate that
-/// was told so wait longer than the others before it stands again.
+/// The failpoint's other half: who does not look at logs tells nobody that its own is longer.
 fn response_with_failpoint(response: VoteResponse<TypeConfig>) -> VoteResponse<TypeConfig> {
     if is_enabled(Failpoint::VoteForStaleLogs) { VoteResponse { last_log_id: None, ..response } } else { response }
 }
 
-fn stopped<E: std::error::Error>(error: &E) -> Status {
+fn stopped(error: &dyn std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
@@ -147,7 +144,9 @@ impl Raft for PeerService {
             ready(is_news || is_rare)
         });
         let results = news.map(|result| match result {
-            Ok(result) => frame::<AppendResult>(&result).map_err(|error| Status::internal(error.to_string())),
+            Ok(result) => {
+                frame::<AppendResult>(&result.map_err(Into::into)).map_err(|error| Status::internal(error.to_string()))
+            }
             Err(fatal) => Err(stopped(&fatal)),
         });
         Ok(Response::new(Box::pin(results)))
@@ -163,29 +162,48 @@ impl Raft for PeerService {
     }
 
     async fn heartbeat(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+        let node = &self.0.node;
         self.counts(request.metadata()).received(request.get_ref().body.len());
+        let headers = LeaderHeaders::read(request.metadata());
         let request: AppendEntriesRequest<TypeConfig> = read(request.get_ref())?;
-        self.0.node.leader_contact().note(&request.vote);
-        let response = self.0.node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
-        write(&response)
+        node.leader_contact().note_heartbeat(&request.vote, headers.lacks_quorum);
+
+        let result = node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
+        let response = HeartbeatResponse::from(result);
+        match response {
+            HeartbeatResponse::Success => node.timer().set_announced(headers.election_timeout),
+            // A heartbeat names only an entry that this member has synced.
+            HeartbeatResponse::Conflict => tracing::error!(
+                "this member has lost log entries that it acknowledged, as after a return to an older disk image; catching up"
+            ),
+            HeartbeatResponse::PartialSuccess(_) | HeartbeatResponse::HigherVote(_) => {}
+        }
+
+        let mut response = write(&response)?;
+        FollowerHeaders { sync: node.sync_time() }.write(response.metadata_mut());
+        Ok(response)
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let mut request = request_with_failpoint(read(request.get_ref())?);
-        // Ignore a dead leader's lease. This flag is how openraft bypasses it.
-        request.leadership_transfer |= self.0.failover.vote_state_if_leader_dead().await.is_some();
+        let VoteMessage { vote, last_log_id, is_leadership_transfer } =
+            request_with_failpoint(read(request.get_ref())?);
+        let state = self.0.campaign.vote_state().await.ok_or_else(|| stopped(&RequestFailure::Stopped))?;
+
+        // openraft's leader lease outlasts every election timeout. Naming the leader is how a request overrides it.
+        let is_transfer =
+            is_leadership_transfer && vote.leader_id.term.checked_sub(1) == Some(state.vote.leader_id.term);
+        let overrides_lease = is_transfer || !self.0.campaign.has_leader(&state);
+        let request =
+            VoteRequest { vote, last_log_id, leadership_transfer_from: overrides_lease.then_some(state.vote) };
+
         let response = self.0.node.raft().vote(request).await.map_err(|error| stopped(&error))?;
         write(&response_with_failpoint(response))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let request = request_with_failpoint(read(request.get_ref())?);
-        if let Some(response) = self.0.failover.pre_vote_for_successor(&request).await {
-            return write(&response_with_failpoint(response));
-        }
-        let response =
-            self.0.node.raft().pre_vote(request).await.map_err(|error: RaftError<TypeConfig>| stopped(&error))?;
-        write(&response_with_failpoint(response))
+        let VoteMessage { vote, last_log_id, .. } = request_with_failpoint(read(request.get_ref())?);
+        let response = self.0.campaign.pre_vote(&VoteRequest::new(vote, last_log_id)).await;
+        write(&response_with_failpoint(response.ok_or_else(|| stopped(&RequestFailure::Stopped))?))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use openraft::{Config, Raft, SnapshotPolicy};
+use openraft::Raft;
 use parking_lot::Mutex;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
@@ -45,6 +45,7 @@ use crate::{
         leader_contact::LeaderContact,
         raft_node::{NodeState, RaftNode},
     },
+    raft_config::raft_config,
     state::{
         feed::Feed,
         lessor::Lessor,
@@ -60,15 +61,15 @@ use crate::{
         permissions::restrict_permissions,
         reserve::{Reserve, ReservedFiles},
     },
+    timing::ElectionTimer,
     transport::{channel::Dialer, peers::Peers},
     types::{MemberId, MemberNode},
     write::queue::Proposals,
 };
 
 /// Default heartbeat interval in milliseconds: a fifth of the election timeout, the longest that etcd's rule allows.
-/// openraft ticks five times per interval on every member, which is most of an idle store's CPU time.
 pub const HEARTBEAT_MILLIS_DEFAULT: u64 = 80;
-/// Default election timeout in milliseconds.
+/// Default election timeout in milliseconds. The timeout in effect is longer while links or CPUs are slow.
 pub const ELECTION_MILLIS_DEFAULT: u64 = 400;
 /// The keyspace's directory inside the member's.
 pub(crate) const KEYSPACE_DIR: &str = "keyspace";
@@ -78,8 +79,6 @@ pub(crate) const SNAPSHOTS_DIR: &str = "snapshots";
 const RAFT_THREADS_MAX: usize = 2;
 /// Maximum blocking threads of Raft's runtime.
 const BLOCKING_THREADS_MAX: usize = 16;
-/// Maximum entries per AppendEntries message.
-const ENTRIES_PER_MESSAGE_MAX: u64 = 64;
 
 /// The configuration of a member.
 #[derive(Clone)]
@@ -205,11 +204,23 @@ async fn start_on(
         exit_signal.clone(),
     ));
     let proposals = Arc::new(Proposals::default());
+    let timer = Arc::new(ElectionTimer::new(
+        Duration::from_millis(config.election_millis),
+        Duration::from_millis(config.heartbeat_millis),
+    ));
+    let leader_contact = Arc::new(LeaderContact::new(timer.clone()));
+    let network = Network {
+        peers: peers.clone(),
+        proposals: proposals.clone(),
+        machine: machine.clone(),
+        timer: timer.clone(),
+        leader_contact: leader_contact.clone(),
+    };
     let raft = Raft::build(
         member,
         Arc::new(raft_config),
-        Network { peers: peers.clone(), proposals: proposals.clone(), machine: machine.clone() },
-        LogStore::new(machine.log.clone()),
+        network,
+        LogStore::new(machine.log.clone(), timer.clone()),
         StateMachine(machine.clone()),
     )
     .await
@@ -220,8 +231,9 @@ async fn start_on(
         raft: raft.clone(),
         machine,
         peers,
-        leader_contact: LeaderContact::new(),
-        election_timeout: Duration::from_millis(config.election_millis),
+        leader_contact,
+        timer,
+        syncs: Mutex::default(),
         leaders: watch::Sender::new(None),
         callers,
         handle,
@@ -295,38 +307,6 @@ fn initial_members(config: &MemberConfig) -> Result<Joined, StartError> {
     let member = own.ok_or_else(|| StartError::Config(format!("{} is not in --initial-cluster", config.name)))?;
     let cluster = cluster_id(&members.keys().copied().collect::<Vec<_>>());
     Ok(Joined { identity: Identity { member, cluster }, members })
-}
-
-fn raft_config(config: &MemberConfig) -> Result<Config, StartError> {
-    // openraft waits for the leader lease (the maximum) plus a random time between minimum and maximum. In total that
-    // is the election timeout, or up to a quarter more.
-    let election_timeout_max = config.election_millis * 5 / 8;
-    let election_timeout_min = config.election_millis * 3 / 8;
-    Config {
-        cluster_name: config.token.clone(),
-        heartbeat_interval: config.heartbeat_millis,
-        election_timeout_min,
-        election_timeout_max,
-        enable_pre_vote: Some(true),
-        // A restarted leader may lag behind what it had applied: it has to win an election first.
-        enable_leader_restore: Some(false),
-        snapshot_policy: SnapshotPolicy::Never,
-        // The log is purged by size: see `GarbageCollector::purge_log`.
-        max_in_snapshot_log_to_keep: u64::MAX,
-        max_payload_entries: ENTRIES_PER_MESSAGE_MAX,
-        // A snapshot is sent only to those whose entries are purged.
-        replication_lag_threshold: u64::MAX,
-        install_snapshot_timeout: 600_000,
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
-        ..Config::default()
-    }
-    .validate()
-    .map_err(|error| {
-        StartError::Config(format!(
-            "--heartbeat-interval {} and --election-timeout {} are incompatible: {error}",
-            config.heartbeat_millis, config.election_millis
-        ))
-    })
 }
 
 /// Opens the log and the keyspace, and checks that they are consistent.

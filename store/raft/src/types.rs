@@ -58,6 +58,7 @@ pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
+/// A response on the replication stream.
 pub(crate) type AppendResult = StreamAppendResult<TypeConfig>;
 
 /// openraft's log id as the keyspace stores it.

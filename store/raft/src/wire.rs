@@ -3,12 +3,15 @@
 //! bincode is positional, so every change to an encoded type needs a new format version.
 
 use bytes::Bytes;
-use openraft::EntryPayload;
-use serde::{Serialize, de::DeserializeOwned};
+use openraft::{
+    EntryPayload,
+    raft::{AppendError, AppendResult, VoteRequest},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xebec_proto::xebec::peer::v1::Frame;
 use xebec_store_core::{Command, Op, Txn};
 
-use crate::types::Entry;
+use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Version of the encoding, in front of every value.
 pub(crate) const FORMAT: u8 = 3;
@@ -27,6 +30,54 @@ pub enum WireError {
     /// The input is malformed.
     #[error(transparent)]
     Bincode(#[from] bincode::Error),
+}
+
+/// A vote or pre-vote request. openraft's own type names the leader that allows a transfer, which this format does not carry:
+/// it is the leader of the term before the candidate's.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct VoteMessage {
+    pub vote: Vote,
+    pub last_log_id: Option<LogId>,
+    pub is_leadership_transfer: bool,
+}
+
+impl From<&VoteRequest<TypeConfig>> for VoteMessage {
+    fn from(request: &VoteRequest<TypeConfig>) -> Self {
+        let is_leadership_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, is_leadership_transfer }
+    }
+}
+
+/// The response to a heartbeat.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum HeartbeatResponse {
+    Success,
+    /// No release sends it, but it keeps the other variants' numbers.
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for HeartbeatResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl HeartbeatResponse {
+    /// openraft's result for a heartbeat with this `prev_log_id`; `None` if it cannot be the response to that.
+    pub fn into_result(self, prev_log_id: Option<LogId>) -> Option<AppendResult<TypeConfig>> {
+        match self {
+            Self::Success => Some(Ok(prev_log_id)),
+            Self::PartialSuccess(_) => None,
+            Self::Conflict => Some(Err(AppendError::Conflict { log_id: prev_log_id?, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
 }
 
 pub(crate) fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), WireError> {
@@ -116,6 +167,30 @@ mod tests {
     fn nested(levels: usize) -> Command {
         let innermost = Txn::default();
         Command::Txn((0..levels).fold(innermost, |txn, _| Txn { success: vec![Op::Txn(txn)], ..Txn::default() }))
+    }
+
+    /// The bytes are those of release 0.3, whose members must vote with these during an upgrade and on the way back.
+    #[test]
+    fn votes_and_responses_keep_format_3() {
+        let number = u64::to_le_bytes;
+        let vote = Vote::new(4, 2);
+        let vote_bytes = [&number(4)[..], &[1], &number(2), &[0]].concat();
+        let log_id = LogId { leader_id: 3.into(), index: 7 };
+        let log_id_bytes = [number(3), number(7)].concat();
+
+        let leadership_transfer_from = Some(Vote::new_committed(3, 1));
+        let request = VoteRequest { vote, last_log_id: Some(log_id), leadership_transfer_from };
+        let expected = [&[FORMAT][..], &vote_bytes, &[1], &log_id_bytes, &[1]].concat();
+        assert_eq!(encode(&VoteMessage::from(&request)).unwrap(), expected);
+
+        let heartbeat = |result: AppendResult<TypeConfig>| encode(&HeartbeatResponse::from(result)).unwrap();
+        let conflict = || AppendError::Conflict { log_id, hint: None };
+        assert_eq!(heartbeat(Ok(Some(log_id))), [FORMAT, 0, 0, 0, 0]);
+        assert_eq!(heartbeat(Err(conflict())), [FORMAT, 2, 0, 0, 0]);
+        assert_eq!(heartbeat(Err(AppendError::HigherVote(vote))), [&[FORMAT, 3, 0, 0, 0][..], &vote_bytes].concat());
+
+        let rejected: crate::types::AppendResult = Err(conflict().into());
+        assert_eq!(encode(&rejected).unwrap(), [&[FORMAT, 1, 0, 0, 0, 0, 0, 0, 0][..], &log_id_bytes].concat());
     }
 
     #[test]

@@ -206,6 +206,13 @@ impl Context {
         Ok(())
     }
 
+    /// A response whose metadata has this member's latencies, from which Xebec's clients take their timeouts.
+    pub fn with_latencies<T>(&self, message: T) -> tonic::Response<T> {
+        let mut response = tonic::Response::new(message);
+        xebec_store_raft::internal::latencies(&self.member).write(response.metadata_mut());
+        response
+    }
+
     /// Rejects a write whose `added_bytes` would exceed the quota, and raises NOSPACE.
     pub async fn check_quota(&self, added_bytes: usize) -> Result<(), Status> {
         let is_raised = || self.member.keyspace().view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);

@@ -95,7 +95,7 @@ pub struct Flags {
     pub initial_cluster_token: String,
     #[command(flatten)]
     pub membership: MembershipFlags,
-    /// Election timeout, in milliseconds; 1000 if only --heartbeat-interval is given.
+    /// Minimum election timeout, in milliseconds; 1000 if only --heartbeat-interval is given.
     // Declared before --heartbeat-interval: clap tests for that flag's presence before applying its default.
     #[arg(
         long,

@@ -32,6 +32,8 @@ use crate::{
 const REQUIRE_LEADER_KEY: &str = "hasleader";
 /// Election timeouts without a leader after which streams that require one end (etcd `maxNoLeaderCnt`).
 const LEADERLESS_TIMEOUTS: u32 = 3;
+/// Syncs in a row of one election: four saved votes.
+const ELECTION_SYNCS: u32 = 8;
 
 /// Middleware for the client port's gRPC services.
 pub(crate) async fn intercept(State(context): State<Context>, request: Request, next: Next) -> Response {
@@ -86,14 +88,15 @@ async fn ending(context: Context, needs_leader: bool) -> Status {
     }
 }
 
-/// Resolves after three election timeouts without a leader.
+/// Resolves after three election timeouts without a leader, plus the syncs that an election takes.
 async fn leaderless(context: Context) {
-    let patience = context.limits.election_timeout * LEADERLESS_TIMEOUTS;
     let mut leaders = context.member.leaders();
     loop {
         if leaders.wait_for(Option::is_none).await.is_err() {
             return;
         }
+        let latencies = xebec_store_raft::internal::latencies(&context.member);
+        let patience = latencies.election_timeout * LEADERLESS_TIMEOUTS + latencies.sync * ELECTION_SYNCS;
         match tokio::time::timeout(patience, leaders.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(_) => return,

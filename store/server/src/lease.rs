@@ -156,7 +156,7 @@ impl Lease for LeaseService {
         // round.
         let answers = answers.buffered(RENEWALS_AHEAD_MAX);
         // Clients never close this stream, so a stopping server must.
-        Ok(Response::new(Box::pin(answers.take_until(stopped.cancelled_owned()))))
+        Ok(self.0.with_latencies(Box::pin(answers.take_until(stopped.cancelled_owned()))))
     }
 
     async fn lease_time_to_live(

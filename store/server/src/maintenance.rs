@@ -119,7 +119,7 @@ impl Maintenance for MaintenanceService {
         let downgrade = downgrade::info(&view)?;
         let size = DatabaseSize::measure(&self.0).await?;
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        Ok(Response::new(pb::StatusResponse {
+        Ok(self.0.with_latencies(pb::StatusResponse {
             header: Some(self.0.header(view.current_revision())),
             version: SERVER_VERSION.to_owned(),
             db_size: signed(size.total_bytes),

@@ -19,7 +19,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use tonic::transport::Endpoint;
 use tower::Service;
 use xebec_pki::{ClientTls, TlsConnector, TlsIo};
-use xebec_store_raft::{Dialer, PeerTransport, transport};
+use xebec_store_raft::{Dialer, PeerTransport, internal::election_timeout_max, transport};
 use xebec_store_write_coalescing::CoalescingStream;
 
 use crate::{
@@ -28,13 +28,11 @@ use crate::{
     run::Error,
 };
 
-/// Connection timeout per peer URL.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Concurrent DNS lookups per peer URL, so that a hung one blocks no others. Lookups use the blocking threads of Raft's
 /// runtime, which commits also need.
 const LOOKUPS_PER_URL_MAX: usize = 1;
-/// Keep-alive interval and timeout of peer connections.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Silence after which a peer connection is sent a ping.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// HTTP/2 window of peer connections, in bytes.
 const WINDOW_BYTES: u32 = 8 << 20;
 
@@ -58,6 +56,9 @@ pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
         let config = xebec_pki::system_client_config(cert.as_deref().zip(key.as_deref()), &alpn, &policy);
         config.map(TlsConnector::new).map_err(|error| format!("{error}: give --peer-trusted-ca-file"))
     });
+    // For connecting to one URL, and for a ping. Failover does not wait for it, and a new handshake would only add to the load
+    // of a slow peer.
+    let response_timeout = election_timeout_max(Duration::from_millis(flags.election_timeout));
     let lookups = Mutex::new(HashMap::<String, Arc<Semaphore>>::new());
     Ok(Arc::new(move |urls: &[String]| -> Result<PeerTransport, String> {
         let way = |url: &String| {
@@ -75,15 +76,15 @@ pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
         let ways = urls.iter().map(way).collect::<Result<Vec<Way>, String>>()?;
         let count = u32::try_from(ways.len()).map_err(|error| error.to_string())?;
         let endpoint = Endpoint::from(ways.first().ok_or("the member has no peer URL")?.uri.clone())
-            .connect_timeout(CONNECT_TIMEOUT * count)
+            .connect_timeout(response_timeout * count)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
+            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(response_timeout)
             // Detect a dead idle connection before it is needed, such as the one to the next leader.
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
-        Ok(transport(endpoint.connect_with_connector_lazy(Ways::new(ways))))
+        Ok(transport(endpoint.connect_with_connector_lazy(Ways::new(ways, response_timeout))))
     }))
 }
 
@@ -106,11 +107,12 @@ impl Way {
 struct Ways {
     ways: Arc<[Way]>,
     next: Arc<AtomicUsize>,
+    timeout_per_url: Duration,
 }
 
 impl Ways {
-    fn new(ways: Vec<Way>) -> Self {
-        Self { ways: ways.into(), next: Arc::default() }
+    fn new(ways: Vec<Way>, timeout_per_url: Duration) -> Self {
+        Self { ways: ways.into(), next: Arc::default(), timeout_per_url }
     }
 
     /// Fails with a connect error if the last URL refuses. If it is silent, the endpoint's timeout gives a different
@@ -122,7 +124,7 @@ impl Ways {
             let connecting = connector.clone().call(uri.clone());
             let connected = match left {
                 0 => connecting.await,
-                _ => timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|late| Err(late.into())),
+                _ => timeout(self.timeout_per_url, connecting).await.unwrap_or_else(|late| Err(late.into())),
             };
             match connected {
                 Ok(connection) => return Ok(TokioIo::new(CoalescingStream::new(connection.into_inner()))),
@@ -166,7 +168,8 @@ mod tests {
             (listener().await, listener().await, listener().await);
         drop(dead);
         let urls = [&dead_url, &first_url, &second_url];
-        let ways = Ways::new(urls.map(|url| Way::to(url, TlsConnector::plaintext()).unwrap()).into());
+        let ways =
+            Ways::new(urls.map(|url| Way::to(url, TlsConnector::plaintext()).unwrap()).into(), Duration::from_secs(60));
         for listener in [&first, &second, &first] {
             let (connected, accepted) = tokio::join!(ways.clone().connect(), listener.accept());
             connected.unwrap();

@@ -160,7 +160,7 @@ impl ClusterMembers {
 }
 
 fn members(membership: &StoredMembership, mut attributes: BTreeMap<MemberId, Attributes>) -> Vec<MemberInfo> {
-    let raft_learners: BTreeSet<MemberId> = membership.membership().learner_ids().collect();
+    let raft_learners: BTreeSet<MemberId> = membership.membership().non_write_voter_ids().collect();
     let infos = membership.membership().nodes().map(|(id, node)| {
         let Attributes { name, client_urls } = attributes.remove(id).unwrap_or_default();
         let is_learner = raft_learners.contains(id) && !node.is_voter_to_be;
@@ -271,7 +271,7 @@ mod tests {
             let cluster_members =
                 ClusterMembers { membership: membership.clone(), low_on_space, ..ClusterMembers::default() };
             let leader_view = LeaderView::example(&cluster_members, active, matched);
-            (leader_view.successor_with_free_space(|_| true), leader_view.stall_successor())
+            (leader_view.successor_with_free_space(|_| true), leader_view.stall_successor(|_| true))
         };
         let level = [(2, 990), (3, 1_000), (4, 995)];
         assert_eq!(successor(&[1], &[1, 2, 3, 4], &level), (Some(3), Some(3)));

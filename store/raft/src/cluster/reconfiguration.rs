@@ -163,8 +163,8 @@ impl LeaderView<'_> {
     }
 
     /// The transfer target of a leader whose disk is stalled. One without free space is the last resort.
-    pub fn stall_successor(&self) -> Option<MemberId> {
-        self.successor_with_free_space(|_| true).or_else(|| self.successor())
+    pub fn stall_successor(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        self.successor_with_free_space(&is_able).or_else(|| self.longest_log(is_able))
     }
 
     /// The active, eligible voter with the longest log, other than the leader.

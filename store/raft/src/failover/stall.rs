@@ -5,6 +5,8 @@
 //! leadership to the active voter with the longest log, and the member does not campaign until the disk recovers. If
 //! the transfer is lost, the others elect a leader anyway, because openraft sends no heartbeats during a transfer.
 //!
+//! A leader gives way only to a member whose syncs are much quicker. When all disks are slow, an election helps nobody.
+//!
 //! A member with a corrupt keyspace also avoids campaigning. It blocks no requests, though, so it campaigns if no other
 //! member gets elected.
 
@@ -17,8 +19,10 @@ use crate::{
     node::{raft_node::RaftNode, retry::REQUEST_TIMEOUT},
 };
 
-/// One write or fsync of the log that takes longer than this many election timeouts is a stall.
+/// One write or fsync of the log that takes longer than this many configured election timeouts is a stall.
 const STALL_ELECTION_TIMEOUTS: u32 = 5;
+/// A successor's syncs must take less than this share of the stall bound.
+const SUCCESSOR_SYNC_PART: u32 = 2;
 /// Interval of stall checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -55,8 +59,11 @@ impl StallMonitor {
         let mut is_stalled = false;
         let (mut leads, mut transferred_at) = (false, None::<Instant>);
         let (mut may_campaign, mut led_at) = (true, Instant::now());
+        let mut syncs = (0, 0.0);
         loop {
             ticks.tick().await;
+            syncs = self.record_syncs(syncs);
+
             // A new leader also waits out the hold-off before it transfers. An operation that is slow on every member,
             // such as a large deletion, must not rotate leadership.
             if !std::mem::replace(&mut leads, self.node.leads()) && leads {
@@ -87,6 +94,16 @@ impl StallMonitor {
         }
     }
 
+    /// Records the mean of the syncs since `before`. Returns their count and their seconds so far.
+    fn record_syncs(&self, before: (u64, f64)) -> (u64, f64) {
+        let now = self.node.machine().log.fsyncs();
+        if now.count > before.0 {
+            let mean_seconds = (now.sum_seconds - before.1) / (now.count - before.0) as f64;
+            self.node.0.syncs.lock().record(Duration::from_secs_f64(mean_seconds));
+        }
+        (now.count, now.sum_seconds)
+    }
+
     fn waits(&self) -> Waits {
         let machine = self.node.machine();
         Waits {
@@ -97,7 +114,7 @@ impl StallMonitor {
     }
 
     fn stall_bound(&self) -> Duration {
-        self.node.election_timeout() * STALL_ELECTION_TIMEOUTS
+        self.node.timer().floor() * STALL_ELECTION_TIMEOUTS
     }
 
     /// Whether a disk wait is too long for this member to lead.
@@ -109,15 +126,11 @@ impl StallMonitor {
         self.node.keyspace().damage().is_some()
     }
 
-    /// Whether a stalled or corrupt disk excludes this member from fast failover.
-    pub fn is_unfit_to_lead(&self) -> bool {
-        self.is_stalled() || self.is_damaged()
-    }
-
     /// Transfers leadership; returns whether there was a target.
     async fn step_down(&self) -> bool {
         let cluster_members = self.node.cluster_members();
-        let Some(target) = self.reconfigurator.leader_view(&cluster_members).stall_successor() else {
+        let is_quick = |id| self.node.traffic().with(id).sync_time() < self.stall_bound() / SUCCESSOR_SYNC_PART;
+        let Some(target) = self.reconfigurator.leader_view(&cluster_members).stall_successor(is_quick) else {
             // Debug level: the stall is already logged, and this repeats at every check.
             tracing::debug!("no other member can take over leadership");
             return false;
@@ -307,10 +320,11 @@ mod tests {
         // Not `Member::propose`, which could time out before a slow machine detects the stall.
         let writer = member.clone();
         let write = tokio::spawn(async move { writer.0.node.raft().client_write(Batch(Arc::default())).await });
-        until("it is held up", || member.0.stall.is_unfit_to_lead()).await;
+        let may_campaign = || member.0.node.raft().runtime_config().is_elect_enabled();
+        until("it is held up", || !may_campaign()).await;
         assert!(!write.is_finished());
         drop(hanging);
-        until("it is held up no longer", || !member.0.stall.is_unfit_to_lead()).await;
+        until("it is held up no longer", may_campaign).await;
         until("an answer", || write.is_finished()).await;
         assert!(write.await.unwrap().is_ok());
         member.stop().await;

@@ -53,8 +53,8 @@ use crate::{
 const BOOTSTRAP_GRACE: Duration = Duration::from_secs(3);
 /// Pause between handshake rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// Timeout of one handshake or member list request.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of one handshake or member list request. With a new TLS connection that is four round trips.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for registering an incarnation, including a leader change.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a member that is not in the membership yet tries to publish its attributes again.

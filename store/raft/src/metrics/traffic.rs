@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_store_log::Durations;
 
-use crate::{metrics::transfers::Transfers, types::MemberId};
+use crate::{metrics::transfers::Transfers, timing::Recent, types::MemberId};
 
 /// Consecutive missed heartbeats after which a peer is inactive. One may be lost on a busy machine.
 const MISSED_MAX: u32 = 3;
@@ -34,6 +34,9 @@ pub struct PeerCounts {
     received_bytes: AtomicU64,
     heartbeats_failed: AtomicU64,
     round_trips: Durations,
+    recent_round_trips: Mutex<Recent>,
+    /// How long its syncs take, by its last heartbeat response.
+    sync_time: Mutex<Duration>,
     contact: Mutex<Contact>,
     /// Snapshots sent to it.
     pub snapshots_sent: Transfers,
@@ -60,6 +63,8 @@ impl PeerCounts {
             received_bytes: AtomicU64::new(0),
             heartbeats_failed: AtomicU64::new(0),
             round_trips: Durations::of_round_trips(),
+            recent_round_trips: Mutex::default(),
+            sync_time: Mutex::default(),
             contact: Mutex::new(Contact { since: Some(since), missed: 0, ended: 0 }),
             snapshots_sent: Transfers::default(),
             snapshots_received: Transfers::default(),
@@ -82,7 +87,20 @@ impl PeerCounts {
     /// Records a heartbeat response; returns whether the peer became active.
     pub(crate) fn heartbeat_answered(&self, took: Duration) -> bool {
         self.round_trips.observe(took);
+        self.recent_round_trips.lock().record(took);
         self.contact.lock().renew()
+    }
+
+    pub(crate) fn recent_round_trip(&self) -> Option<Duration> {
+        self.recent_round_trips.lock().median()
+    }
+
+    pub(crate) fn sync_time(&self) -> Duration {
+        *self.sync_time.lock()
+    }
+
+    pub(crate) fn set_sync_time(&self, time: Duration) {
+        *self.sync_time.lock() = time;
     }
 
     /// Records a failed heartbeat; returns whether the peer became inactive.

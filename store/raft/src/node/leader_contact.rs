@@ -1,38 +1,67 @@
 //! Leader liveness: a leader's contact with a quorum, and a follower's with its leader.
+//!
+//! A leader that no quorum answers keeps its role and its heartbeats, but says so in them (etcd's CheckQuorum steps down
+//! instead). Such heartbeats do not count as contact. Otherwise the one follower that it still reaches would refuse to vote, and
+//! of five members a connected majority could stay without a leader.
 
-use std::time::Duration;
-
-use openraft::{Instant as _, alias::SerdeInstantOf, metrics::RaftServerMetrics};
-use parking_lot::Mutex;
-use tokio::time::Instant;
-
-use crate::{
-    node::timeout_cause::PastLeaders,
-    types::{MemberId, TypeConfig, Vote},
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
 };
 
-/// Election timeouts of silence after which a follower considers its leader lost. By then it has campaigned (etcd's
-/// followers wait one to two), but openraft keeps reporting the leader while pre-votes fail.
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::Instant};
+
+use crate::{
+    cluster::quorum::is_quorum,
+    node::timeout_cause::PastLeaders,
+    timing::{ElectionTimer, RunningTime},
+    types::{MemberId, Vote},
+};
+
+/// Election timeouts of silence after which a follower reports no leader to its clients. By then it has campaigned (etcd's
+/// followers wait one to two).
 pub(crate) const SILENT_ELECTION_TIMEOUTS: u32 = 2;
 
-/// The last leader heard from, when, and whether it has since been found dead; and the previous leaders.
+/// When this member last heard from its leader, or as the leader from each follower; and the previous leaders.
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
+    timer: Arc<ElectionTimer>,
     last: Mutex<Last>,
+    followers: Mutex<Followers>,
     past: Mutex<PastLeaders>,
+    /// Notified when the leader is found dead.
+    pub leader_died: Notify,
 }
 
-#[derive(Debug)]
+/// The last leader that sent a message.
+#[derive(Debug, Default)]
 struct Last {
-    leader: Option<MemberId>,
-    at: Instant,
+    vote: Option<Vote>,
+    /// Its last message that counts as contact; the member's start before any.
+    at: RunningTime,
+    last_heartbeat: Option<Instant>,
+    lacks_quorum: bool,
     is_gone: bool,
 }
 
+#[derive(Debug, Default)]
+struct Followers {
+    answered: BTreeMap<MemberId, RunningTime>,
+    /// As of the last liveness check, for heartbeats.
+    lack_quorum: bool,
+}
+
 impl LeaderContact {
-    pub fn new() -> Self {
-        let last = Last { leader: None, at: Instant::now(), is_gone: false };
-        Self { last: Mutex::new(last), past: Mutex::default() }
+    pub fn new(timer: Arc<ElectionTimer>) -> Self {
+        Self {
+            timer,
+            last: Mutex::default(),
+            followers: Mutex::default(),
+            past: Mutex::default(),
+            leader_died: Notify::new(),
+        }
     }
 
     /// The leader history as this member saw it.
@@ -48,89 +77,154 @@ impl LeaderContact {
     /// Marks `leader` as dead, unless another leader was heard from since.
     pub fn count_as_gone(&self, leader: MemberId) -> bool {
         let mut last = self.last.lock();
-        last.is_gone = last.leader == Some(leader);
+        last.is_gone = last.vote.is_some_and(|vote| vote.leader_id.voted_for == leader);
+        if last.is_gone {
+            self.leader_died.notify_one();
+        }
         last.is_gone
     }
 
-    /// The last leader heard from, if it is dead.
-    pub fn gone(&self) -> Option<MemberId> {
+    /// The vote of the last leader heard from, if it is dead.
+    pub fn gone(&self) -> Option<Vote> {
         let last = self.last.lock();
-        last.leader.filter(|_| last.is_gone)
+        last.vote.filter(|_| last.is_gone)
     }
 
-    /// Records a message from this vote's leader.
+    /// Records entries or a snapshot from this vote's leader.
     pub fn note(&self, vote: &Vote) {
-        self.note_at(vote.leader_id.voted_for, Instant::now());
-    }
-
-    fn note_at(&self, leader: MemberId, now: Instant) {
-        *self.last.lock() = Last { leader: Some(leader), at: now, is_gone: false };
-    }
-
-    /// How long `leader` has been silent. For one never heard from, such as the leader that a restarted member
-    /// remembers, this counts from the last message of any leader or the start.
-    fn silent_for(&self, leader: MemberId, now: Instant) -> Duration {
+        let now = self.timer.now();
         let mut last = self.last.lock();
-        if last.leader != Some(leader) && last.leader.is_some() {
-            // A newly elected leader; its first message will arrive shortly.
-            *last = Last { leader: Some(leader), at: now, is_gone: false };
+        if last.follow(vote, now) && !last.lacks_quorum {
+            last.at = now;
         }
-        now.saturating_duration_since(last.at)
+    }
+
+    /// Records a heartbeat from this vote's leader.
+    pub fn note_heartbeat(&self, vote: &Vote, lacks_quorum: bool) {
+        let now = self.timer.now();
+        let mut last = self.last.lock();
+        if !last.follow(vote, now) {
+            return;
+        }
+
+        last.lacks_quorum = lacks_quorum;
+        if !lacks_quorum {
+            last.at = now;
+        }
+        if let Some(previous) = last.last_heartbeat.replace(Instant::now()) {
+            self.timer.record_heartbeat(previous.elapsed());
+        }
+    }
+
+    /// When a leader was last heard from.
+    pub fn leader_heard(&self) -> RunningTime {
+        self.last.lock().at
+    }
+
+    /// Records that a follower has accepted this leader's heartbeat or entries.
+    pub fn note_answer(&self, follower: MemberId) {
+        let now = self.timer.now();
+        self.followers.lock().answered.insert(follower, now);
+    }
+
+    /// The latest time since which a quorum has answered the leader `own`.
+    pub fn quorum_heard(&self, own: MemberId, voters: &[BTreeSet<MemberId>]) -> RunningTime {
+        let mut answers: Vec<_> = self.followers.lock().answered.iter().map(|(id, at)| (*at, *id)).collect();
+        answers.push((self.timer.now(), own));
+        answers.sort_unstable();
+
+        let mut answered = BTreeSet::new();
+        let completing = answers.into_iter().rev().find(|(_, id)| {
+            answered.insert(*id);
+            is_quorum(voters, &answered)
+        });
+        completing.map_or(Duration::ZERO, |(at, _)| at)
+    }
+
+    /// Whether this member leads without a quorum, as of the last liveness check.
+    pub fn lacks_quorum(&self) -> bool {
+        self.followers.lock().lack_quorum
+    }
+
+    pub fn set_lacks_quorum(&self, lacks_quorum: bool) {
+        self.followers.lock().lack_quorum = lacks_quorum;
     }
 }
 
-/// The leader, if `own` can reach it. openraft's leader keeps its role when its followers are silent; here it reports
-/// no leader after `election_timeout`, so that clients go elsewhere (etcd's CheckQuorum). A follower reports none after
-/// [`SILENT_ELECTION_TIMEOUTS`]. `last_quorum_acked` is openraft's metric.
-pub(crate) fn reachable_leader(
-    metrics: &RaftServerMetrics<TypeConfig>,
-    last_quorum_acked: Option<SerdeInstantOf<TypeConfig>>,
-    own: MemberId,
-    election_timeout: Duration,
-    leader_contact: &LeaderContact,
-) -> Option<MemberId> {
-    let leader = metrics.current_leader?;
-    if leader != own {
-        return (leader_contact.silent_for(leader, Instant::now()) <= election_timeout * SILENT_ELECTION_TIMEOUTS)
-            .then_some(leader);
+impl Last {
+    /// Makes `vote` the last leader's; `false` if a later leader is known.
+    fn follow(&mut self, vote: &Vote, now: RunningTime) -> bool {
+        match self.vote {
+            Some(known) if known.leader_id.term > vote.leader_id.term => return false,
+            Some(known) if known == *vote => self.is_gone = false,
+            _ => *self = Self { vote: Some(*vote), at: now, ..Self::default() },
+        }
+        true
     }
-    if metrics.membership_config.membership().voter_ids().all(|voter| voter == own) {
-        return Some(leader);
-    }
-    // A new leader has no acknowledgement yet, and never gets one if the network failed right then.
-    let silent = match &last_quorum_acked {
-        Some(acked) => acked.elapsed(),
-        None => leader_contact.silent_for(own, Instant::now()),
-    };
-    (silent <= election_timeout).then_some(leader)
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::advance;
+
     use super::*;
 
-    #[test]
-    fn silence_is_measured_from_the_last_message_and_restarts_with_a_new_leader() {
-        let leader_contact = LeaderContact::new();
-        let begun = leader_contact.last.lock().at;
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        assert_eq!(leader_contact.silent_for(1, at(3)), Duration::from_secs(3), "remembered, never heard");
-        leader_contact.note_at(1, at(3));
-        assert_eq!(leader_contact.silent_for(1, at(5)), Duration::from_secs(2));
-        assert_eq!(leader_contact.silent_for(2, at(5)), Duration::ZERO, "just elected");
-        assert_eq!(leader_contact.silent_for(2, at(6)), Duration::from_secs(1));
+    fn leader_contact() -> LeaderContact {
+        LeaderContact::new(Arc::new(ElectionTimer::new(Duration::from_millis(400), Duration::from_millis(80))))
     }
 
-    #[test]
-    fn a_leader_stays_dead_until_a_leader_is_heard_from() {
-        let leader_contact = LeaderContact::new();
-        assert!(!leader_contact.count_as_gone(1), "never heard");
-        leader_contact.note_at(1, Instant::now());
-        assert!(!leader_contact.count_as_gone(2));
-        assert_eq!(leader_contact.gone(), None);
-        assert!(leader_contact.count_as_gone(1));
-        assert_eq!(leader_contact.gone(), Some(1));
-        leader_contact.note_at(1, Instant::now());
-        assert_eq!(leader_contact.gone(), None);
+    /// Lets one tick pass, and returns the time.
+    async fn later(contact: &LeaderContact) -> RunningTime {
+        advance(contact.timer.tick()).await;
+        contact.timer.now()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn neither_a_leader_without_a_quorum_nor_a_deposed_one_counts_as_contact() {
+        let contact = leader_contact();
+        let leader = Vote::new_committed(3, 1);
+        let first = later(&contact).await;
+        contact.note_heartbeat(&leader, false);
+
+        later(&contact).await;
+        contact.note_heartbeat(&leader, true);
+        contact.note(&leader);
+        contact.note_heartbeat(&Vote::new_committed(2, 9), false);
+        assert_eq!(contact.leader_heard(), first);
+
+        let repaired = later(&contact).await;
+        contact.note_heartbeat(&leader, false);
+        assert_eq!(contact.leader_heard(), repaired);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quorum_was_heard_when_its_slowest_member_was() {
+        let contact = leader_contact();
+        let five = [BTreeSet::from([1, 2, 3, 4, 5])];
+        let first = later(&contact).await;
+        contact.note_answer(2);
+        assert_eq!(contact.quorum_heard(1, &five), Duration::ZERO);
+
+        let second = later(&contact).await;
+        contact.note_answer(3);
+        contact.note_answer(9);
+        assert_eq!(contact.quorum_heard(1, &five), first);
+        assert_eq!(contact.quorum_heard(1, &[BTreeSet::from([1])]), second);
+    }
+
+    #[tokio::test]
+    async fn a_leader_stays_dead_until_a_leader_is_heard_from() {
+        let contact = leader_contact();
+        let vote = Vote::new_committed(3, 1);
+        assert!(!contact.count_as_gone(1), "never heard");
+
+        contact.note(&vote);
+        assert!(!contact.count_as_gone(2));
+        assert_eq!(contact.gone(), None);
+        assert!(contact.count_as_gone(1));
+        assert_eq!(contact.gone(), Some(vote));
+
+        contact.note(&vote);
+        assert_eq!(contact.gone(), None);
     }
 }

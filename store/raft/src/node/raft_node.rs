@@ -1,21 +1,21 @@
 //! The openraft instance with its storage and peers, and the current leader as this member sees it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use openraft::{Raft, ServerState, async_runtime::watch::WatchReceiver, errors::Fatal};
+use openraft::{Raft, ServerState, async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use tokio::{
     runtime::{Handle, Runtime},
     sync::watch,
-    time::{Instant, timeout},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use xebec_proto::xebec::peer::v1::leader_client::LeaderClient;
+use xebec_proto::{internal::Latencies, xebec::peer::v1::leader_client::LeaderClient};
 use xebec_store_disk::Keyspace;
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     error::RequestFailure,
     metrics::{counts::Counts, traffic::Traffic},
     node::{
-        leader_contact::{LeaderContact, reachable_leader},
+        leader_contact::LeaderContact,
         retry::{REQUEST_TIMEOUT, limited, pause},
         timeout_cause::TimeoutContext,
     },
@@ -32,6 +32,7 @@ use crate::{
         lessor::Lessor,
         machine::{Machine, StateMachine},
     },
+    timing::{ElectionTimer, Recent},
     transport::{
         channel::{Dialer, PeerChannel},
         peer_rpc::PeerRequest,
@@ -40,9 +41,6 @@ use crate::{
     types::{MemberId, MemberNode, TypeConfig, Vote},
     wire,
 };
-
-/// Leader liveness checks per election timeout.
-const CHECKS_PER_ELECTION_TIMEOUT: u32 = 16;
 
 /// A running Raft node. Clones share it.
 #[derive(Clone)]
@@ -54,8 +52,10 @@ pub(crate) struct NodeState {
     pub raft: Raft<TypeConfig, StateMachine>,
     pub machine: Arc<Machine>,
     pub peers: Arc<Peers>,
-    pub leader_contact: LeaderContact,
-    pub election_timeout: Duration,
+    pub leader_contact: Arc<LeaderContact>,
+    pub timer: Arc<ElectionTimer>,
+    /// Recent syncs of the log.
+    pub syncs: Mutex<Recent>,
     pub leaders: watch::Sender<Option<MemberId>>,
     /// The runtime that started the member, where callers await their responses.
     pub callers: Handle,
@@ -142,8 +142,27 @@ impl RaftNode {
         &self.0.leader_contact
     }
 
+    pub fn timer(&self) -> &ElectionTimer {
+        &self.0.timer
+    }
+
+    /// The election timeout in effect.
     pub fn election_timeout(&self) -> Duration {
-        self.0.election_timeout
+        self.0.timer.timeout()
+    }
+
+    /// A typical sync of the log, or the write in flight if that has taken longer.
+    pub fn sync_time(&self) -> Duration {
+        self.0.syncs.lock().median().unwrap_or_default().max(self.machine().log.busy_for())
+    }
+
+    pub fn latencies(&self) -> Latencies {
+        let mut round_trips = BTreeMap::new();
+        if self.leads() {
+            let followers = self.traffic().all().into_iter().filter(|(_, counts)| counts.is_in_contact());
+            round_trips.extend(followers.filter_map(|(id, counts)| Some((id, counts.recent_round_trip()?))));
+        }
+        Latencies { election_timeout: self.election_timeout(), sync: self.sync_time(), round_trips }
     }
 
     pub fn peers(&self) -> &Peers {
@@ -295,56 +314,6 @@ impl RaftNode {
                 () = stop.cancelled() => {}
             }
         });
-    }
-
-    /// Publishes the current leader, and stops the member when Raft fails.
-    pub async fn follow_leadership(self) {
-        let (mut all, mut server) = (self.0.raft.metrics(), self.0.raft.server_metrics());
-        let mut is_over = false;
-        loop {
-            let (acked, failed) = {
-                let now = all.borrow_watched();
-                (now.last_quorum_acked, now.running_state.clone().err())
-            };
-            let leader = reachable_leader(
-                &server.borrow_watched(),
-                acked,
-                self.id(),
-                self.0.election_timeout,
-                &self.0.leader_contact,
-            );
-            // `Stopped` is an ordinary shutdown.
-            if let Some(error) = &failed
-                && !matches!(error, Fatal::Stopped)
-            {
-                tracing::error!(%error, "Raft has stopped");
-            }
-            if is_over || failed.is_some() {
-                self.0.leaders.send_replace(None);
-                self.0.stop.cancel();
-                return;
-            }
-            self.0.leaders.send_if_modified(|current| {
-                let changed = *current != leader;
-                if changed {
-                    self.0.leader_contact.note_leader(leader, self.id());
-                    let leader = leader.map(|id| format!("{id:x}"));
-                    tracing::info!(member = format!("{:x}", self.id()), ?leader, "leader changed");
-                }
-                *current = leader;
-                changed
-            });
-            // The full metrics change about fifteen times per entry, too often to watch while there is a leader.
-            let changed = async {
-                match leader {
-                    Some(_) => server.changed().await,
-                    None => all.changed().await,
-                }
-            };
-            // Silence causes no metrics change, so poll as well.
-            let changed = timeout(self.0.election_timeout / CHECKS_PER_ELECTION_TIMEOUT, changed).await;
-            is_over = matches!(changed, Ok(Err(_)));
-        }
     }
 
     /// Lets openraft see snapshots from now on.

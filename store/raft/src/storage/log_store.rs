@@ -4,6 +4,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
+    sync::Arc,
     time::Duration,
 };
 
@@ -12,11 +13,15 @@ use openraft::{
     OptionalSend,
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 use xebec_store_log::{Log, LogEntry, LogError};
 
 use crate::{
     blocking::blocking,
+    timing::ElectionTimer,
     types::{Entry, LogId, TypeConfig, Vote},
     wire,
 };
@@ -58,11 +63,12 @@ impl LogEntry for StoredEntry {
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     log: Log<StoredEntry>,
+    timer: Arc<ElectionTimer>,
 }
 
 impl LogStore {
-    pub fn new(log: Log<StoredEntry>) -> Self {
-        Self { log }
+    pub fn new(log: Log<StoredEntry>, timer: Arc<ElectionTimer>) -> Self {
+        Self { log, timer }
     }
 
     fn id_at(&self, index: u64) -> Result<Option<LogId>, io::Error> {
@@ -163,9 +169,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let begun = Instant::now();
         let (done, wait) = flushed();
         self.log.save_vote(wire::encode(vote).map_err(io::Error::other)?, done)?;
-        wait.await
+        wait.await?;
+
+        self.timer.record_vote_saved(begun.elapsed());
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

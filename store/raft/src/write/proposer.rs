@@ -1,6 +1,6 @@
 //! Submits batches of commands as log entries, locally or through the leader.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc};
 
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::{
@@ -26,8 +26,8 @@ use crate::{
 /// Maximum committed but unapplied entries before proposals are rejected (etcd `server/etcdserver/v3_server.go`,
 /// `maxGapBetweenApplyAndCommitIndex`).
 const UNAPPLIED_ENTRIES_MAX: u64 = 5_000;
-/// How long to wait for a former leader's response after a leader change.
-const CHANGED_GRACE: Duration = Duration::from_millis(300);
+/// How long to wait for a former leader's response after a leader change, in configured election timeouts.
+const CHANGED_GRACE_TIMEOUTS: f64 = 0.75;
 
 /// Why a batch got no outcomes.
 enum Failure {
@@ -191,8 +191,8 @@ async fn watched<T>(
             std::future::pending::<()>().await;
         }
         // A dead process will not respond, even if its kernel is slow to close its connections.
-        if node.leader_contact().gone() != Some(leader) {
-            tokio::time::sleep(CHANGED_GRACE).await;
+        if node.leader_contact().gone().is_none_or(|vote| vote.leader_id.voted_for != leader) {
+            tokio::time::sleep(node.timer().floor().mul_f64(CHANGED_GRACE_TIMEOUTS)).await;
         }
     };
     tokio::select! {

@@ -57,6 +57,11 @@ fn raft(context: &Context, out: &mut Exposition) {
     out.gauge("etcd_server_has_leader", "Whether or not a leader exists.", flag(has_leader));
     out.gauge("etcd_server_is_leader", "Whether or not this member is a leader.", flag(context.member.leads()));
     out.gauge("etcd_server_is_learner", "Whether or not this member is a learner.", flag(status.is_learner));
+    out.gauge(
+        "xebec_store_election_timeout_seconds",
+        "The election timeout in effect; above --election-timeout while links or CPUs are slow.",
+        xebec_store_raft::internal::election_timeout(&context.member).as_secs_f64(),
+    );
     let changes = metrics.leader_changes.get();
     out.counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.", changes);
     let committed = status.committed_index.max(status.applied_index);

@@ -1,0 +1,273 @@
+//! Elections: when this member campaigns, and when it lets another do so (ADR 0115).
+//!
+//! A member is *without a leader* once its leader's process is [dead](super::fast_failover), or has been silent for the
+//! [election timeout in effect](crate::timing). Only then does it grant votes, and only then does it campaign:
+//!
+//! 1. It waits for its turn, by member ID, to avoid a split vote.
+//! 2. It asks each voter for a pre-vote (Raft thesis, 9.6), again and again, until a quorum grants it or a leader appears. So a
+//!    member that is cut off raises no term. No response is too late, and since a member answers only after it has saved its
+//!    last vote, slow disks and links slow the rounds down instead of making them overlap.
+//! 3. If it has granted a pre-vote to a lower ID meanwhile, it gives way, once. On a long link, turns do not prevent a tie.
+//! 4. It has openraft start the election. After each that fails it waits twice as long, up to the ceiling.
+//!
+//! This decides only *when* votes are asked for and considered. Terms, logs and the votes themselves are openraft's, so safety
+//! does not depend on anything here.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{Stream, StreamExt as _, stream};
+use openraft::{
+    ServerState,
+    raft::{VoteRequest, VoteResponse},
+};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    cluster::quorum::is_quorum,
+    network::{reply, within},
+    node::raft_node::RaftNode,
+    transport::peers::Purpose,
+    types::{LogId, MemberId, TypeConfig, Vote},
+    wire::{VoteMessage, frame},
+};
+
+/// Delay between successive voters' campaigns.
+const TURN: Duration = Duration::from_millis(80);
+/// The pause before a voter is asked again. It doubles up to the election timeout: voters lose a leader at nearly the same time.
+const ASK_PAUSE_MIN: Duration = Duration::from_millis(10);
+
+/// What Raft's core knows. Reading it waits for a vote that is being saved.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VoteState {
+    pub vote: Vote,
+    last_log_id: Option<LogId>,
+    leads: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Campaign {
+    node: RaftNode,
+    /// When this member last granted a pre-vote to a lower ID.
+    granted_to_lower: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Campaign {
+    pub fn new(node: RaftNode) -> Self {
+        Self { node, granted_to_lower: Arc::default() }
+    }
+
+    /// Campaigns whenever this member is without a leader.
+    pub async fn run(self) {
+        let mut failed_elections = 0;
+        let mut has_given_way = false;
+
+        while let Some((state, had_leader)) = self.wait_until_due().await {
+            if had_leader {
+                failed_elections = 0;
+                has_given_way = false;
+            }
+
+            let begun = Instant::now();
+            if !self.wins_pre_vote(state).await {
+                continue;
+            }
+
+            let is_tied = self.granted_to_lower.lock().is_some_and(|at| at + self.node.election_timeout() > begun);
+            has_given_way = is_tied && !has_given_way;
+            if has_given_way {
+                self.pause(self.node.election_timeout()).await;
+                continue;
+            }
+
+            let term = state.vote.leader_id.term + 1;
+            if failed_elections == 0 {
+                tracing::info!(term, "starting an election");
+            } else {
+                tracing::warn!(term, failed_elections, "failed to elect a leader; starting another election");
+            }
+            if self.node.raft().trigger().elect(false).await.is_err() {
+                return;
+            }
+
+            let backoff = self.node.election_timeout().saturating_mul(2_u32.saturating_pow(failed_elections));
+            failed_elections = failed_elections.saturating_add(1);
+            self.pause(backoff.min(self.node.timer().ceiling())).await;
+        }
+    }
+
+    /// The response to a pre-vote. It changes no term and saves nothing. `None` if Raft has stopped.
+    pub async fn pre_vote(&self, request: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
+        let state = self.vote_state().await?;
+        let is_granted = !self.has_leader(&state) && would_grant(&state, request);
+
+        if is_granted && request.vote.leader_id.voted_for < self.node.id() {
+            *self.granted_to_lower.lock() = Some(Instant::now());
+        }
+        Some(VoteResponse::new(state.vote, state.last_log_id, is_granted))
+    }
+
+    /// `None` if Raft has stopped.
+    pub async fn vote_state(&self) -> Option<VoteState> {
+        let state = self.node.raft().with_raft_state(|state| VoteState {
+            vote: *state.vote_ref(),
+            last_log_id: state.log_ids.last().copied(),
+            leads: state.server_state == ServerState::Leader,
+        });
+        state.await.ok()
+    }
+
+    /// Whether this member leads with a quorum, or follows a leader that is alive.
+    pub fn has_leader(&self, state: &VoteState) -> bool {
+        let is_former_leader = !state.leads && state.vote.leader_id.voted_for == self.node.id();
+        state.vote.committed && !is_former_leader && !self.time_left(state).is_zero()
+    }
+
+    /// The time until this member gives up on its leader, its quorum, or the election that it has voted in.
+    fn time_left(&self, state: &VoteState) -> Duration {
+        let contact = self.node.leader_contact();
+        if contact.gone() == Some(state.vote) {
+            return Duration::ZERO;
+        }
+
+        let heard = match state.leads {
+            true => contact.quorum_heard(self.node.id(), &self.node.voter_sets()),
+            false => contact.leader_heard(),
+        };
+        self.node.timer().time_left(heard, 1)
+    }
+
+    fn is_due(&self, state: &VoteState) -> bool {
+        !state.leads && self.node.raft().runtime_config().is_elect_enabled() && self.time_left(state).is_zero()
+    }
+
+    /// Waits until it is this member's turn to campaign. Also returns whether there was a leader meanwhile; `None` if Raft has
+    /// stopped.
+    async fn wait_until_due(&self) -> Option<(VoteState, bool)> {
+        let mut had_leader = false;
+        loop {
+            let state = self.vote_state().await?;
+            had_leader |= state.vote.committed;
+
+            if self.is_due(&state)
+                && let Some(turn) = self.turn(&state)
+            {
+                sleep(TURN * turn).await;
+                let state = self.vote_state().await?;
+                if self.is_due(&state) {
+                    return Some((state, had_leader));
+                }
+            } else {
+                let time_left = self.time_left(&state);
+                self.pause(if time_left.is_zero() { self.node.timer().floor() } else { time_left }).await;
+            }
+        }
+    }
+
+    /// Sleeps, unless the leader dies sooner.
+    async fn pause(&self, time: Duration) {
+        tokio::select! {
+            biased;
+            () = self.node.leader_contact().leader_died.notified() => {}
+            () = sleep(time) => {}
+        }
+    }
+
+    /// This member's place among the voters, without the lost leader; `None` if it is no voter.
+    fn turn(&self, state: &VoteState) -> Option<u32> {
+        let lost = state.vote.committed.then_some(state.vote.leader_id.voted_for);
+        let voters: BTreeSet<MemberId> = self.node.voter_sets().into_iter().flatten().collect();
+
+        let mut candidates = voters.into_iter().filter(|voter| *voter == self.node.id() || Some(*voter) != lost);
+        u32::try_from(candidates.position(|voter| voter == self.node.id())?).ok()
+    }
+
+    /// Asks for pre-votes until a quorum has granted them; `false` once there is a leader, or a vote was cast.
+    async fn wins_pre_vote(&self, begun: VoteState) -> bool {
+        let voters = self.node.voter_sets();
+        let others: BTreeSet<_> = voters.iter().flatten().filter(|voter| **voter != self.node.id()).collect();
+        let mut answers = stream::select_all(others.into_iter().map(|voter| Box::pin(self.keep_asking(*voter))));
+        let mut granted = BTreeSet::from([self.node.id()]);
+
+        loop {
+            let is_current = |state: VoteState| state.vote == begun.vote && self.is_due(&state);
+            if !self.vote_state().await.is_some_and(is_current) || self.node.voter_sets() != voters {
+                return false;
+            }
+            if is_quorum(&voters, &granted) {
+                return true;
+            }
+
+            match timeout(self.node.timer().floor(), answers.next()).await {
+                Ok(Some((voter, true))) => drop(granted.insert(voter)),
+                Ok(Some((voter, false))) => drop(granted.remove(&voter)),
+                Ok(None) => return false,
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// A voter's answers, with one request in flight. One that has granted is asked again too, since it may hear from a leader.
+    fn keep_asking(&self, voter: MemberId) -> impl Stream<Item = (MemberId, bool)> {
+        stream::unfold(Duration::ZERO, move |pause| async move {
+            sleep(pause).await;
+            let is_granted = self.ask(voter).await.unwrap_or(false);
+            Some(((voter, is_granted), (pause * 2).max(ASK_PAUSE_MIN).min(self.node.election_timeout())))
+        })
+    }
+
+    async fn ask(&self, voter: MemberId) -> Option<bool> {
+        let state = self.vote_state().await?;
+        let request = VoteRequest::new(Vote::new(state.vote.leader_id.term + 1, self.node.id()), state.last_log_id);
+        let message = frame(&VoteMessage::from(&request)).ok()?;
+
+        let mut client = self.node.peers().raft(voter, &self.node.node_of(voter)?, Purpose::Heartbeat).ok()?;
+        let response = within(self.node.timer(), async { reply(client.pre_vote(message).await) }).await.ok()?;
+        Some(counts_as_granted(&request, &response))
+    }
+}
+
+/// Raft's voting rule.
+fn would_grant(state: &VoteState, request: &VoteRequest<TypeConfig>) -> bool {
+    request.last_log_id >= state.last_log_id && request.vote.leader_id.term > state.vote.leader_id.term
+}
+
+/// A voter that rejects only the term counts as well. The election then fails without disturbing it, and teaches the candidate
+/// that term. Otherwise the member with the longest log and the one with the highest term would reject each other for ever.
+fn counts_as_granted(request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) -> bool {
+    let is_term_too_low = response.vote.leader_id.term >= request.vote.leader_id.term;
+    response.vote_granted || (is_term_too_low && request.last_log_id >= response.last_log_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_store_core::LogPosition;
+
+    use super::*;
+    use crate::types::log_id;
+
+    fn at(term: u64, index: u64) -> Option<LogId> {
+        Some(log_id(&LogPosition { term, node: 0, index }))
+    }
+
+    #[test]
+    fn a_candidate_needs_an_up_to_date_log_and_a_newer_term() {
+        let voter = VoteState { vote: Vote::new_committed(3, 1), last_log_id: at(3, 10), leads: false };
+        for (term, last, expected) in
+            [(4, at(3, 10), true), (4, at(3, 11), true), (4, at(2, 99), false), (4, None, false), (3, at(3, 10), false)]
+        {
+            let request = VoteRequest::new(Vote::new(term, 2), last);
+            assert_eq!(would_grant(&voter, &request), expected, "{request}");
+        }
+    }
+
+    #[test]
+    fn the_member_with_the_longest_log_campaigns_although_its_term_is_behind() {
+        let request = VoteRequest::new(Vote::new(6, 1), at(5, 10));
+        let rejection = |vote, last| counts_as_granted(&request, &VoteResponse::new(vote, last, false));
+
+        assert!(rejection(Vote::new(10, 2), at(5, 9)));
+        assert!(!rejection(Vote::new(10, 2), at(5, 11)), "its log is behind too");
+        assert!(!rejection(Vote::new_committed(5, 2), at(5, 10)), "the voter has a leader");
+    }
+}
