@@ -11,9 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
-#[cfg(feature = "failpoints")]
-use xebec_failpoints::Failpoint;
-use xebec_store_sim::simulation::{self, Outcome, Plan};
+use xebec_store_sim::simulation::{self, Outcome, Plan, Schedule};
 
 /// The poll interval for running processes.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -37,6 +35,9 @@ pub struct Arguments {
     /// Simulated milliseconds with faults
     #[arg(long, default_value_t = 20_000)]
     steps: u64,
+    /// Instead of random faults: slow disks, links and CPUs on all members, and partitions of the leader, 20 s each. Writes must go on
+    #[arg(long)]
+    sustained: bool,
     /// Parallel processes
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -56,7 +57,7 @@ pub struct Arguments {
     #[arg(long)]
     twice: bool,
     /// Inject a bug (skip-fsync, acknowledge-before-quorum, stale-read, drop-watch-event, forget-lease,
-    /// reuse-revision, vote-for-stale-logs); needs the feature failpoints
+    /// reuse-revision, vote-for-stale-logs; with --sustained: short-peer-deadlines, leader-blocks-votes); needs the feature failpoints
     #[arg(long, alias = "plant")]
     failpoint: Option<String>,
     /// Run one seed in this process and print its outcome as JSON
@@ -72,7 +73,11 @@ impl Arguments {
     fn replay(&self, seed: u64) -> String {
         let failpoint = self.failpoint.as_ref().map(|bug| format!(" --failpoint {bug}")).unwrap_or_default();
         let members = self.members.map(|members| format!(" --members {members}")).unwrap_or_default();
-        format!("cargo xtask sim --seed {seed} --seeds 1 --steps {}{members}{failpoint} --verbose", self.steps)
+        let sustained = if self.sustained { " --sustained" } else { "" };
+        format!(
+            "cargo xtask sim --seed {seed} --seeds 1 --steps {}{members}{sustained}{failpoint} --verbose",
+            self.steps
+        )
     }
 }
 
@@ -126,6 +131,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 fn spawn(arguments: &Arguments, seed: u64) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--one", "--seed", &seed.to_string(), "--steps", &arguments.steps.to_string()]);
+    command.args(arguments.sustained.then_some("--sustained"));
     if let Some(members) = arguments.members {
         command.args(["--members", &members.to_string()]);
     }
@@ -151,12 +157,13 @@ fn one(arguments: &Arguments) -> Result<()> {
         directory: if memory.is_dir() { memory } else { std::env::temp_dir() },
     };
     let bug = arguments.failpoint.clone();
+    let schedule = if arguments.sustained { Schedule::Sustained } else { Schedule::Random };
     // A new thread, which has not drawn any randomness yet.
     let run = move || {
         if let Some(bug) = &bug {
             enable_failpoint(bug)?;
         }
-        simulation::run(&plan)
+        simulation::run_schedule(&plan, schedule)
     };
     let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run)?;
     let outcome = thread.join().map_err(|_| anyhow::anyhow!("the simulation panicked"))??;
@@ -169,7 +176,7 @@ fn one(arguments: &Arguments) -> Result<()> {
 
 #[cfg(feature = "failpoints")]
 fn enable_failpoint(name: &str) -> Result<()> {
-    xebec_failpoints::enable(Failpoint::named(name).with_context(|| format!("no such bug: {name}"))?);
+    anyhow::ensure!(xebec_failpoints::internal::enable_named(name), "no such bug: {name}");
     Ok(())
 }
 

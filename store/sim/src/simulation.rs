@@ -31,6 +31,8 @@ use crate::{
     trace::Trace,
 };
 
+mod sustained;
+
 /// Clients that send requests.
 const CLIENTS: usize = 4;
 /// Machines without a member at first, for members that join.
@@ -123,10 +125,30 @@ struct World {
 /// # Errors
 /// If the host fails. Store bugs are reported in the outcome.
 pub fn run(plan: &Plan) -> Result<Outcome> {
+    run_schedule(plan, Schedule::Random)
+}
+
+/// Which faults a run has.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Schedule {
+    /// Short faults of every kind that overlap, and membership changes.
+    Random,
+    /// Long faults that leave a healthy majority, under which availability is checked.
+    Sustained,
+}
+
+/// As [`run`], with this schedule.
+#[doc(hidden)]
+pub fn run_schedule(plan: &Plan, schedule: Schedule) -> Result<Outcome> {
     entropy::seed_this_thread(plan.seed);
     let directory = tempfile::Builder::new().prefix("xebec-sim-").tempdir_in(&plan.directory)?;
-    let mut world = World::new(plan, directory.path())?;
-    let violation = world.live(plan.millis)?;
+    let mut world = World::new(plan, schedule, directory.path())?;
+    let violation = match schedule {
+        Schedule::Random => world.run_random_faults(plan.millis)?,
+        Schedule::Sustained => world.run_sustained_faults(plan.millis, plan.members)?,
+    };
+    let violation = if violation.is_some() { violation } else { world.quiesce()? };
     let seen = space::seen(&world.history.operations(), &world.faults.shortages);
     let tail = if violation.is_some() { world.trace.tail(TAIL_LINES) } else { Vec::new() };
     Ok(Outcome {
@@ -151,7 +173,7 @@ pub fn run(plan: &Plan) -> Result<Outcome> {
 }
 
 impl World {
-    fn new(plan: &Plan, directory: &std::path::Path) -> Result<Self> {
+    fn new(plan: &Plan, schedule: Schedule, directory: &std::path::Path) -> Result<Self> {
         let trace = Trace::new(plan.verbose, plan.messages);
         let mut rng = SeededRng::new(plan.seed);
         // The clients' host comes after the machines.
@@ -192,20 +214,27 @@ impl World {
             done: done.clone(),
             trace: trace.clone(),
         };
-        clients.spawn(operator.work(rng.split()));
+        if schedule == Schedule::Random {
+            clients.spawn(operator.work(rng.split()));
+        }
         let told = directory.display().to_string();
         let faults = Faults::new(count, plan.members, board.clone(), rng.split(), trace.clone(), told, rumour);
         let checks = RaftChecks::default();
         Ok(Self { now: 0, network, machines, faults, clients, served, history, board, checks, rng, done, trace })
     }
 
-    /// Runs the cluster under faults, lets it quiesce, and checks it.
-    fn live(&mut self, millis: u64) -> Result<Option<Violation>> {
+    fn run_random_faults(&mut self, millis: u64) -> Result<Option<Violation>> {
         while self.now < millis {
             if let Some(violation) = self.step(false)? {
                 return Ok(Some(violation));
             }
         }
+        Ok(None)
+    }
+
+    /// Ends all faults, lets the cluster quiesce, and checks it.
+    fn quiesce(&mut self) -> Result<Option<Violation>> {
+        let millis = self.now;
         self.faults.heal_all(self.now, &mut self.machines, &self.network);
         self.done.store(true, Ordering::Relaxed);
         let limit = self.now + REST_MILLIS_MAX;

@@ -1,5 +1,6 @@
 //! The invariants that must hold under any faults.
 
+pub(crate) mod availability;
 pub mod leases;
 pub mod operations;
 pub mod raft;

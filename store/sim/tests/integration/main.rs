@@ -5,3 +5,4 @@
 #[cfg(feature = "failpoints")]
 mod failpoints;
 mod seeds;
+mod sustained;
