@@ -17,13 +17,14 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::socket;
 
-/// How long connecting to a backend may take.
+/// How long connecting to a backend may take at first.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for a client to send its first bytes, so that silent ones cannot use up the connection limit.
 const FIRST_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for a backend to respond to a TLS ClientHello before another is tried.
+/// Time for a backend to respond to a TLS ClientHello before another is tried, at first.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long a backend that failed is tried last.
 const PENALTY: Duration = Duration::from_secs(2);
@@ -124,6 +125,8 @@ pub async fn serve(
 struct Pool {
     backends: Vec<Backend>,
     next: AtomicUsize,
+    connect_timeout: AdaptiveTimeout,
+    first_response_timeout: AdaptiveTimeout,
 }
 
 struct Backend {
@@ -135,7 +138,12 @@ struct Backend {
 impl Pool {
     fn new(backends: Vec<SocketAddr>) -> Self {
         let backends = backends.into_iter().map(|address| Backend { address, failed: Mutex::default() }).collect();
-        Self { backends, next: AtomicUsize::new(0) }
+        Self {
+            backends,
+            next: AtomicUsize::new(0),
+            connect_timeout: AdaptiveTimeout::new(CONNECT_TIMEOUT),
+            first_response_timeout: AdaptiveTimeout::new(FIRST_RESPONSE_TIMEOUT),
+        }
     }
 
     /// All backends in the order in which to try them: round robin, those that failed lately last.
@@ -160,8 +168,8 @@ impl Backend {
         }
     }
 
-    async fn connect(&self) -> std::io::Result<TcpStream> {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await;
+    async fn connect(&self, timeout: &AdaptiveTimeout) -> std::io::Result<TcpStream> {
+        let connected = timeout.run(TcpStream::connect(self.address)).await;
         let stream = connected.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         let stream = stream.inspect_err(|_| self.mark(false))?;
         socket::notice_vanished_peer(&stream)?;
@@ -195,7 +203,7 @@ async fn establish(flight: &[u8], pool: &Pool) -> std::io::Result<(TcpStream, Ve
             tokio::time::sleep(ROUND_PAUSE).await;
         }
         for backend in pool.order() {
-            match attempt(flight, backend).await {
+            match attempt(flight, backend, pool).await {
                 Ok(established) => {
                     backend.mark(true);
                     return Ok(established);
@@ -207,8 +215,8 @@ async fn establish(flight: &[u8], pool: &Pool) -> std::io::Result<(TcpStream, Ve
     Err(failure)
 }
 
-async fn attempt(flight: &[u8], backend: &Backend) -> std::io::Result<(TcpStream, Vec<u8>)> {
-    let mut server = backend.connect().await?;
+async fn attempt(flight: &[u8], backend: &Backend, pool: &Pool) -> std::io::Result<(TcpStream, Vec<u8>)> {
+    let mut server = backend.connect(&pool.connect_timeout).await?;
     let mut response = Vec::new();
     let exchange = async {
         server.write_all(flight).await?;
@@ -221,7 +229,7 @@ async fn attempt(flight: &[u8], backend: &Backend) -> std::io::Result<(TcpStream
         Ok::<(), std::io::Error>(())
     };
 
-    let exchanged = tokio::time::timeout(FIRST_RESPONSE_TIMEOUT, exchange).await;
+    let exchanged = pool.first_response_timeout.run(exchange).await;
     exchanged.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())).inspect_err(|_| backend.mark(false))?;
     Ok((server, response))
 }

@@ -19,12 +19,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::single_flight::SingleFlight;
 use crate::socket;
 
-/// Bound on resolving and connecting to one server.
+/// The first bound on resolving and connecting to one server.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Bound on the TLS handshake with one server. A stopped process still accepts connections (its kernel does), so this
+/// The first bound on the TLS handshake with one server. A stopped process still accepts connections (its kernel does), so this
 /// is what notices it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
 
@@ -67,7 +68,8 @@ pub(crate) struct Dial {
     /// Which server is tried first by the next connection.
     next: Arc<AtomicUsize>,
     tls: Arc<ClientConfig>,
-    handshake_timeout: Duration,
+    connect_timeout: Arc<AdaptiveTimeout>,
+    handshake_timeout: Arc<AdaptiveTimeout>,
     flight: Arc<SingleFlight>,
 }
 
@@ -79,7 +81,8 @@ impl Dial {
             servers: servers.into(),
             next: Arc::new(next.into()),
             tls,
-            handshake_timeout: HANDSHAKE_TIMEOUT,
+            connect_timeout: Arc::new(AdaptiveTimeout::new(CONNECT_TIMEOUT)),
+            handshake_timeout: Arc::new(AdaptiveTimeout::new(HANDSHAKE_TIMEOUT)),
             flight: Arc::default(),
         }
     }
@@ -93,7 +96,7 @@ impl Dial {
 
     /// A dialer for the same servers that waits longer for a handshake.
     pub(crate) fn with_handshake_timeout(&self, timeout: Duration) -> Self {
-        Self { handshake_timeout: timeout.max(HANDSHAKE_TIMEOUT), ..self.clone() }
+        Self { handshake_timeout: Arc::new(AdaptiveTimeout::new(timeout.max(HANDSHAKE_TIMEOUT))), ..self.clone() }
     }
 
     /// A dialer for a new pool of connections.
@@ -110,7 +113,7 @@ impl Dial {
         }
 
         // The pool gives the request that other connection, unless this dial fails first.
-        tokio::time::sleep(self.handshake_timeout).await;
+        tokio::time::sleep(self.handshake_timeout.get()).await;
         Err(DialError::Timeout { server: "the API server".to_owned() })
     }
 
@@ -143,7 +146,9 @@ impl Dial {
         let io = |source| DialError::Io { server: name(), source };
 
         let connecting = TcpStream::connect((server.host.as_str(), server.port));
-        let tcp = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
+        let tcp = self
+            .connect_timeout
+            .run(connecting)
             .await
             .map_err(|_| DialError::Timeout { server: name() })?
             .map_err(io)?;
@@ -153,7 +158,9 @@ impl Dial {
             return Ok(Link { io: TokioIo::new(Box::new(tcp)), h2: false });
         };
         let handshake = TlsConnector::from(self.tls.clone()).connect(tls_name, tcp);
-        let stream = tokio::time::timeout(self.handshake_timeout, handshake)
+        let stream = self
+            .handshake_timeout
+            .run(handshake)
             .await
             .map_err(|_| DialError::Timeout { server: name() })?
             .map_err(io)?;

@@ -9,15 +9,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::connect::{ConnectError, Connection};
+use crate::connect::{CONTROL_LOOP_PING_TIMEOUT, ConnectError, Connection};
 use crate::failure;
 use crate::fence::Fence;
 use crate::lease;
 
-/// Time without a heartbeat after which a leader steps down. The server sends one every 400 ms, and its lease lasts 2 s.
-pub const SILENCE_MAX: Duration = Duration::from_millis(1_500);
-/// Time without a heartbeat after which a candidate reconnects.
-const CANDIDATE_SILENCE_MAX: Duration = Duration::from_millis(3_000);
+/// Time without a heartbeat after which a leader steps down, and a candidate reconnects: the duration of its lease. The server
+/// sends one every 400 ms. A successor does not wait for this, since the leader's writes are fenced.
+pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Pause between two campaigns, so that a server that rejects is not flooded.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(200);
 /// How long cancelled work may take to end by itself before it is dropped. Its writes are rejected from the start.
@@ -65,7 +64,7 @@ pub(crate) enum CampaignEnd {
     #[error("leadership lost")]
     Lost,
     /// The server's heartbeats stopped.
-    #[error("no election heartbeat from the API server for 1.5 s")]
+    #[error("no election heartbeat from the API server for {} s", SILENCE_MAX.as_secs())]
     Silent,
     /// The work ended by itself.
     #[error("the leader's task exited")]
@@ -144,7 +143,7 @@ where
     let token = loop {
         let line = tokio::select! {
             () = stop.cancelled() => return CampaignEnd::Finished,
-            line = next_line(&mut lines, CANDIDATE_SILENCE_MAX) => line,
+            line = next_line(&mut lines) => line,
         };
         match line {
             Ok(Line::Leading { fence }) => break fence,
@@ -158,7 +157,7 @@ where
     let fence = Fence::leading(Some(&token));
     let watch = async {
         loop {
-            match next_line(&mut lines, SILENCE_MAX).await {
+            match next_line(&mut lines).await {
                 Ok(Line::Lost) => return CampaignEnd::Lost,
                 Ok(_) => {}
                 Err(ended) => return ended,
@@ -226,7 +225,7 @@ impl Drop for Term {
 type Lines = (futures::stream::BoxStream<'static, std::io::Result<String>>, Instant);
 
 async fn open(campaign: &Campaign) -> Result<Lines, CampaignEnd> {
-    let client = campaign.connection.separate().client()?;
+    let client = campaign.connection.with_ping_timeout(CONTROL_LOOP_PING_TIMEOUT).client()?;
     let path = format!("/xebec.io/v1/leaderships/{}?identity={}", campaign.name, encode(&campaign.identity));
     let request = Request::builder()
         .method(Method::POST)
@@ -251,11 +250,11 @@ fn is_unsupported(error: &kube::Error) -> bool {
         || matches!(error, kube::Error::Api(status) if status.code == 403 && names_nothing(status))
 }
 
-async fn next_line((lines, heard): &mut Lines, silence_max: Duration) -> Result<Line, CampaignEnd> {
-    let line = tokio::time::timeout_at(*heard + silence_max, lines.next()).await;
+async fn next_line((lines, heard): &mut Lines) -> Result<Line, CampaignEnd> {
+    let line = tokio::time::timeout_at(*heard + SILENCE_MAX, lines.next()).await;
     let now = Instant::now();
     // After this process was paused, lines from before may still be buffered: they prove nothing about now.
-    if now.duration_since(*heard) > silence_max {
+    if now.duration_since(*heard) > SILENCE_MAX {
         return Err(CampaignEnd::Silent);
     }
     *heard = now;

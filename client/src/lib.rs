@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod adaptive_timeout;
 pub mod balancer;
 pub mod cache;
 pub mod connect;

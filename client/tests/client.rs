@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, ConnectOptions, Connection, balancer, failure, run_while_leading};
 
 /// Bound on everything that is waited for.
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(40);
 
 type Body = BoxBody<Bytes, Infallible>;
 
