@@ -88,7 +88,7 @@ pub struct App {
     /// Takes the server out of load balancers and of the `kubernetes` Service, before `stop`.
     pub draining: CancellationToken,
     /// Whether the store is reachable.
-    pub store_health: StoreHealth,
+    pub store_health: Arc<StoreHealth>,
     /// Routes to aggregated API servers.
     pub aggregator: Aggregator,
     /// The kubelets' usage figures, for the metrics API.
@@ -126,7 +126,7 @@ impl App {
             metrics: Metrics::new(),
             fairness,
             batching: Batching::default(),
-            store_health: StoreHealth::new(stop.clone()),
+            store_health: Arc::new(StoreHealth::new(stop.clone())),
             draining: stop.child_token(),
             stop,
             aggregator: parts.aggregator,

@@ -115,7 +115,7 @@ async fn serve_on(line: CommandLine, listener: TcpListener, signal: Cancellation
     let monitored = Arc::clone(&app);
     tasks.spawn(async move {
         let store = &monitored.objects.store;
-        monitored.store_health.follow(|| async move { store.current_revision().await.is_ok() }).await;
+        monitored.store_health.follow(&store.timeouts, || async move { store.current_revision().await.is_ok() }).await;
     });
 
     let handled = Arc::clone(&app);

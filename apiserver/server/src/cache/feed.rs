@@ -3,7 +3,7 @@
 use super::recent_json::RECENT_JSON;
 use super::{Cache, Event, Snapshot, projection};
 use crate::batching::until_tick;
-use crate::store::{Store, StoreError, StoreEvent, StoreWatch, WatchItem, prefix_end};
+use crate::store::{Store, StoreError, StoreEvent, StoreWatch, Timeouts, WatchItem, prefix_end};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,8 +19,6 @@ pub(super) const HISTORY_REVISIONS: i64 = 1000;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Pause before reading again a collection in which an object cannot be decrypted.
 const DECRYPT_RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// A watch that does not respond a progress request within this time counts as broken.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The tick on which a watch is sent a progress request. All caches share it, so the store is woken once.
 const QUIET_MAX: Duration = Duration::from_secs(10);
 
@@ -78,7 +76,7 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
 /// revisions for other changes.
 async fn was_restored(cache: &Cache, store: &Store) -> bool {
     let seen = cache.state.lock().revision;
-    let now = tokio::time::timeout(SILENCE_MAX, store.current_revision()).await;
+    let now = tokio::time::timeout(store.timeouts.silence(), store.current_revision()).await;
     matches!(now, Ok(Ok(now)) if now < seen)
 }
 
@@ -142,19 +140,22 @@ pub(super) async fn follow(cache: &Cache, store: &Store) -> Ended {
     if cache.is_exact() {
         watch.request_progress();
     }
-    let ended = pump(cache, &mut watch).await;
+    let ended = pump(cache, &mut watch, &store.timeouts).await;
     if matches!(ended, Ended::Broken(StoreError::Unavailable(_))) {
         store.watch_failed(&watch);
     }
     ended
 }
 
-async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
+/// A watch that does not respond to a progress request within the tolerated silence counts as broken.
+async fn pump(cache: &Cache, watch: &mut StoreWatch, timeouts: &Timeouts) -> Ended {
     let mut is_asked = cache.is_exact();
-    let mut due = Instant::now() + if is_asked { SILENCE_MAX } else { QUIET_MAX };
+    let mut due = Instant::now() + if is_asked { timeouts.silence() } else { QUIET_MAX };
 
     loop {
         tokio::select! {
+            // After a stall of this process, a response that has arrived counts before the timer.
+            biased;
             item = watch.next() => {
                 (is_asked, due) = (false, Instant::now() + until_tick(QUIET_MAX));
                 match item {
@@ -179,7 +180,7 @@ async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
         }
         watch.request_progress();
         if !is_asked {
-            (is_asked, due) = (true, Instant::now() + SILENCE_MAX);
+            (is_asked, due) = (true, Instant::now() + timeouts.silence());
         }
     }
 }

@@ -59,7 +59,7 @@ async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written(
         _ = feed::follow(&cache, &store) => panic!("the first watch ended"),
         reached = cache.wait(last, Duration::from_secs(10)) => assert!(reached),
     }
-    let resumed = tokio::time::timeout(feed::SILENCE_MAX + PROGRESS_INTERVAL, feed::follow(&cache, &store));
+    let resumed = tokio::time::timeout(store.timeouts.silence() + PROGRESS_INTERVAL, feed::follow(&cache, &store));
     assert!(resumed.await.is_err() || !cache.is_exact(), "the second watch ended");
 }
 

@@ -28,6 +28,8 @@ impl From<StoreError> for Status {
             }
             StoreError::Compacted => expired(),
             StoreError::TooLarge(message) => Self::request_entity_too_large(&message),
+            // As upstream, which passes etcd's message on.
+            StoreError::NoSpace => Self::internal_error(&error.to_string()),
             StoreError::Refused(message) | StoreError::Encryption(message) => Self::internal_error(&message),
         }
     }

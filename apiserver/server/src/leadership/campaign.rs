@@ -1,12 +1,18 @@
 //! One candidate's campaign, as long as its connection lasts.
+//!
+//! The lease is long, so that a leader outlasts a slow or absent store; fencing makes that safe. Failover is fast all the same,
+//! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
+//! server cannot serve stops renewing, and so gives way, but only if another one is able to take over.
 
 use super::Fence;
-use super::failure_detector::revoke_when_server_exits;
+use super::failure_detector::revoke_when_failed;
 use super::fence::Holder;
 use super::renewals::Renewals;
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
+use crate::store_health::StoreHealth;
 use serde::Serialize;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -14,15 +20,17 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// TTL of a candidate's lease, in seconds.
-pub(super) const LEASE_SECONDS: i64 = 2;
-/// Interval of `alive` lines; clients tolerate three missing ones.
+/// TTL of a candidate's lease, in seconds: upstream's default lease duration.
+pub(super) const LEASE_SECONDS: i64 = 15;
+/// A candidate whose lease was not renewed for this long gives up, as upstream's does. On slow hardware it waits longer.
+const RENEW_DEADLINE_MIN: Duration = Duration::from_secs(10);
+/// Interval of `alive` lines. Clients of release 0.3 tolerate three missing ones.
 const ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 /// Age at which a waiting candidate's lease is renewed. A leader's is renewed at every tick: it has more to lose.
 const RENEW_AFTER: Duration = Duration::from_millis(600);
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
-/// Time that a read of the candidates may take.
-const READ_TIMEOUT: Duration = Duration::from_millis(700);
+/// Pause before a candidate is told that the store is full. It would campaign again at once.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Candidates of one election read at once.
@@ -46,7 +54,7 @@ pub enum Line {
 }
 
 /// A candidate in an election, and the API server that holds its lease.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Candidacy {
     /// The election's name.
     pub name: String,
@@ -54,6 +62,8 @@ pub struct Candidacy {
     pub identity: String,
     /// This API server's address, which the other servers' failure detectors probe while the candidate leads.
     pub server: SocketAddr,
+    /// Whether this API server can serve the candidate.
+    pub store_health: Arc<StoreHealth>,
 }
 
 /// Campaigns until leadership is lost or the receiver of `lines` is gone; then the lease is revoked, so that the next
@@ -74,23 +84,21 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         Ok(lease) => lease,
         Err(error) => {
             tracing::warn!(election = name, identity, %error, "failed to grant an election lease");
+            if matches!(error, StoreError::NoSpace) {
+                tokio::time::sleep(NO_SPACE_PAUSE).await;
+            }
             finish(&lines);
             return;
         }
     };
 
-    let mut candidate = Candidate {
-        store: &store,
-        candidacy: &candidacy,
-        lease,
-        renewals: Renewals::since(asked),
-        last_read: asked,
-        fence: None,
-        failure_detector: None,
-    };
+    // Side by side, so that a slow read or write delays neither a renewal nor a heartbeat.
+    let candidate = Candidate { store: &store, candidacy: &candidacy, lease, leads: AtomicBool::new(false) };
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
-        ended = candidate.run(&lines) => ended,
+        () = lines.closed() => Ok(()),
+        ended = candidate.keep_alive(Renewals::since(asked), &lines) => ended,
+        ended = candidate.follow_election(&lines) => ended,
     };
     match ended {
         Ok(()) => tracing::debug!(election = name, identity, "candidate left the election"),
@@ -115,11 +123,7 @@ struct Candidate<'a> {
     store: &'a Arc<Store>,
     candidacy: &'a Candidacy,
     lease: LeaseHold,
-    renewals: Renewals,
-    last_read: Instant,
-    fence: Option<Fence>,
-    /// The failure detector for the leader's API server, if that is another one.
-    failure_detector: Option<(Holder, AbortOnDropHandle<()>)>,
+    leads: AtomicBool,
 }
 
 /// The campaigns of a process tick together, so that the store confirms their renewals in one round.
@@ -134,8 +138,72 @@ fn ticks() -> Interval {
 }
 
 impl Candidate<'_> {
-    async fn run(&mut self, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
-        let Candidacy { name, identity, server } = self.candidacy;
+    /// Renews the lease and sends heartbeats, until the client stops reading them or the renewals fail.
+    async fn keep_alive(&self, mut renewals: Renewals, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
+        let mut ticks = ticks();
+        loop {
+            ticks.tick().await;
+            let age = renewals.age()?;
+            if age >= RENEW_DEADLINE_MIN.max(self.store.timeouts.silence()) {
+                return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
+            }
+
+            let is_due = self.leads.load(Ordering::Relaxed) || age >= RENEW_AFTER;
+            if is_due && self.candidacy.store_health.is_reachable() {
+                let store = Arc::clone(self.store);
+                let id = self.lease.id;
+                renewals.start(async move { store.lease_renew(id, LEASE).await });
+            }
+            if lines.try_send(Line::Alive).is_err() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Enters the election and follows it, until the client disconnects or the candidate's key is gone.
+    async fn follow_election(&self, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
+        let Candidacy { name, server, .. } = self.candidacy;
+        let ours = self.enter().await?;
+        let mut watch = None;
+        let mut failure_detector: Option<(Holder, AbortOnDropHandle<()>)> = None;
+
+        loop {
+            let Some((leader, revision)) = self.read_leader(&ours).await? else {
+                tokio::time::sleep(ALIVE_INTERVAL).await;
+                continue;
+            };
+
+            let leads = leader.create_revision == ours.create_revision;
+            let rival = Holder::of(&leader).filter(|_| !leads);
+            if failure_detector.as_ref().map(|(watched, _)| *watched) != rival {
+                let begin = |holder| tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, *server));
+                failure_detector = rival.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
+            }
+
+            if leads && !self.leads.swap(true, Ordering::Relaxed) {
+                tracing::info!(election = name, fence = ours.token(), "leader elected");
+                if lines.send(Line::Leading { fence: ours.token() }).await.is_err() {
+                    return Ok(());
+                }
+            }
+
+            if watch.is_none() {
+                watch = self.store.watch(&Fence::prefix(name), revision + 1).await.ok();
+            }
+            // A leader need not poll: its leadership ends with its lease, which the next renewal reports.
+            let polls = !leads || watch.is_none();
+            tokio::select! {
+                () = tokio::time::sleep(POLL_INTERVAL), if polls => {}
+                is_open = next(&mut watch) => if !is_open {
+                    watch = None;
+                    tokio::time::sleep(ALIVE_INTERVAL).await;
+                },
+            }
+        }
+    }
+
+    async fn enter(&self) -> Result<Fence, StoreError> {
+        let Candidacy { name, identity, server, .. } = self.candidacy;
         let key = Fence::candidate_key(name, self.lease.id);
         let enter = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
@@ -143,103 +211,23 @@ impl Candidate<'_> {
             lease: self.lease.id,
             ..Txn::default()
         };
-        let create_revision = match self.store.commit(&enter).await? {
-            Outcome::Committed(revision) => revision,
-            Outcome::Failed(_) => return Err(StoreError::Refused("the candidate's key exists".into())),
-        };
 
-        let fence = Fence { key, create_revision };
-        let mut watch = self.store.watch(&Fence::prefix(name), create_revision + 1).await.ok();
-        if !self.check_leader(&fence, lines).await? {
-            return Ok(());
-        }
-
-        let mut ticks = ticks();
-        loop {
-            tokio::select! {
-                () = lines.closed() => return Ok(()),
-                _ = ticks.tick() => {
-                    if !self.tick(lines)? {
-                        return Ok(());
-                    }
-                    let had_no_watch = watch.is_none();
-                    if had_no_watch {
-                        watch = self.store.watch(&Fence::prefix(name), create_revision + 1).await.ok();
-                    }
-                    // Leading ends with the key, which the lease guards and the watch reports.
-                    let is_due = had_no_watch || self.last_read.elapsed() >= POLL_INTERVAL;
-                    if self.fence.is_some() || !is_due {
-                        continue;
-                    }
-                }
-                changed = next(&mut watch) => {
-                    if !changed {
-                        watch = None;
-                        continue;
-                    }
-                }
-            }
-
-            if !self.check_leader(&fence, lines).await? {
-                return Ok(());
-            }
+        match self.store.commit(&enter).await? {
+            Outcome::Committed(create_revision) => Ok(Fence { key, create_revision }),
+            Outcome::Failed(_) => Err(StoreError::Refused("the candidate's key exists".into())),
         }
     }
 
-    /// Renews the lease if that is due, and sends a heartbeat; `false` if the client has disconnected.
-    fn tick(&mut self, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
-        let age = self.renewals.age()?;
-        if age >= LEASE {
-            return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
-        }
-
-        if self.fence.is_some() || age >= RENEW_AFTER {
-            let store = Arc::clone(self.store);
-            let id = self.lease.id;
-            self.renewals.start(async move { store.lease_renew(id, LEASE).await });
-        }
-        Ok(lines.try_send(Line::Alive).is_ok())
-    }
-
-    /// Reads who leads; `false` if the client has disconnected.
-    async fn check_leader(&mut self, ours: &Fence, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
+    /// The oldest candidate's key and the revision of the read; `None` if the store did not respond.
+    async fn read_leader(&self, ours: &Fence) -> Result<Option<(Kv, i64)>, StoreError> {
         let prefix = Fence::prefix(&self.candidacy.name);
         let end = prefix_end(prefix.as_bytes());
-        let listed = self.store.list(prefix.as_bytes(), &end, CANDIDATES_MAX, 0);
-        let Ok(Ok(page)) = tokio::time::timeout(READ_TIMEOUT, listed).await else { return Ok(true) };
-        self.last_read = Instant::now();
+        let Ok(page) = self.store.list(prefix.as_bytes(), &end, CANDIDATES_MAX, 0).await else { return Ok(None) };
 
-        let Some(leader) = page.kvs.iter().min_by_key(|kv| kv.create_revision) else {
-            return Err(StoreError::Refused("the candidate's key is gone".into()));
-        };
         if !page.kvs.iter().any(|kv| kv.create_revision == ours.create_revision) {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
         }
-
-        if leader.create_revision != ours.create_revision {
-            self.monitor_leader(leader);
-            return Ok(true);
-        }
-
-        self.failure_detector = None;
-        if self.fence.is_some() {
-            return Ok(true);
-        }
-
-        self.fence = Some(ours.clone());
-        tracing::info!(election = self.candidacy.name, fence = ours.token(), "leader elected");
-        Ok(lines.send(Line::Leading { fence: ours.token() }).await.is_ok())
-    }
-
-    /// Starts a failure detector for the leader's API server, unless one runs or the leader campaigns through this server.
-    fn monitor_leader(&mut self, leader: &Kv) {
-        let holder = Holder::of(leader).filter(|holder| holder.server != self.candidacy.server);
-        if self.failure_detector.as_ref().map(|(watched, _)| *watched) == holder {
-            return;
-        }
-
-        let begin = |holder| tokio::spawn(revoke_when_server_exits(Arc::clone(self.store), holder));
-        self.failure_detector = holder.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
+        Ok(page.kvs.into_iter().min_by_key(|kv| kv.create_revision).map(|leader| (leader, page.revision)))
     }
 }
 

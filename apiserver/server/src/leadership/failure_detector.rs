@@ -1,8 +1,13 @@
-//! Failure detector: notices that the API server holding the leader's lease has exited, before that lease expires (ADR 0019).
+//! Failure detector: a waiting candidate ends the leadership of a leader that has failed, long before its lease expires.
+//!
+//! There are two kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). A lease that
+//! is not renewed proves nothing if the store was out of reach, or if all masters are slow. So that counts only after the
+//! [silence](crate::store::Timeouts::silence) that the store's latencies allow, during which this server's own requests were
+//! answered (ADR 0115).
 
 use super::campaign::LEASE_SECONDS;
 use super::fence::Holder;
-use crate::store::Store;
+use crate::store::{Store, StoreError, Timeouts};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,14 +19,22 @@ use xebec_apiserver_core::failure_detector::{FailureDetector, ProbeResult, Step}
 
 /// Time that the probed server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The bounds of the pause between two reads of the leader's lease.
+const AGE_POLL_MIN: Duration = Duration::from_millis(200);
+const AGE_POLL_MAX: Duration = Duration::from_secs(3);
+/// The store reports a lease's age in whole seconds.
+const AGE_RESOLUTION: Duration = Duration::from_secs(1);
 /// Pause between two attempts to revoke, while the store has no leader.
 const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Waits until the API server that holds this lease has exited, then revokes the lease. Lease IDs are not reused, so a false
-/// positive costs that leader its leadership and nothing else.
-pub(super) async fn revoke_when_server_exits(store: Arc<Store>, holder: Holder) {
-    wait_for_exit(holder.server).await;
-    tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), "the leader's API server has exited; revoking its lease");
+/// Waits until the leader that holds this lease has failed, then revokes the lease. Lease IDs are not reused, so a false positive
+/// costs that leader its leadership and nothing else. `own` is this API server's address.
+pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, own: SocketAddr) {
+    let reason = tokio::select! {
+        () = wait_for_exit(holder.server), if holder.server != own => "its API server has exited",
+        () = wait_for_silence(&store.timeouts, || store.lease_age(holder.lease)) => "its lease is not renewed",
+    };
+    tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), reason, "the leader has failed; revoking its lease");
 
     // After that the lease has expired anyway.
     let until = Instant::now() + Duration::from_secs(LEASE_SECONDS.unsigned_abs());
@@ -31,6 +44,35 @@ pub(super) async fn revoke_when_server_exits(store: Arc<Store>, holder: Holder) 
             return;
         }
         tokio::time::sleep(REVOKE_PAUSE).await;
+    }
+}
+
+/// `read_age` gives the time since the lease was renewed, or `None` if it is gone, which the candidates' watch reports.
+async fn wait_for_silence<Read>(timeouts: &Timeouts, read_age: impl Fn() -> Read)
+where
+    Read: Future<Output = Result<Option<Duration>, StoreError>>,
+{
+    let mut answered_since = Instant::now();
+    loop {
+        let asked = Instant::now();
+        let age = read_age().await;
+        let silence = timeouts.silence();
+        if age.is_err() || asked.elapsed() > silence / 2 {
+            answered_since = Instant::now();
+        }
+
+        let age = age.ok().flatten().unwrap_or_default();
+        if age.as_secs() >= silence.as_secs() && answered_since.elapsed() >= silence {
+            return;
+        }
+
+        let pause = silence.saturating_sub(age + AGE_RESOLUTION).clamp(AGE_POLL_MIN, AGE_POLL_MAX);
+        let slept = Instant::now();
+        tokio::time::sleep(pause).await;
+        // This process was stalled, and perhaps the leader's was too.
+        if slept.elapsed() > pause + silence / 2 {
+            answered_since = Instant::now();
+        }
     }
 }
 
@@ -61,6 +103,27 @@ async fn probe(server: SocketAddr) -> ProbeResult {
 mod tests {
     use super::*;
     use tokio::net::TcpListener;
+
+    /// The seconds until a leader that renews until `last_renewal` counts as failed, with a store that fails until `store_back`.
+    async fn seconds_until_failed(last_renewal: u64, store_back: u64) -> u64 {
+        let start = Instant::now();
+        let read_age = || async move {
+            let now = start.elapsed().as_secs();
+            if now < store_back {
+                return Err(StoreError::Unavailable("no leader".into()));
+            }
+            Ok(Some(Duration::from_secs(now.saturating_sub(last_renewal))))
+        };
+
+        wait_for_silence(&Timeouts::default(), read_age).await;
+        start.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_leader_has_failed_only_after_the_store_has_answered_for_as_long() {
+        assert_eq!(seconds_until_failed(60, 0).await, 62);
+        assert_eq!(seconds_until_failed(0, 9).await, 10, "the last failure was at 8 s");
+    }
 
     #[tokio::test]
     async fn a_server_is_dead_when_it_hangs_up_and_refuses() {

@@ -1,5 +1,6 @@
 use super::*;
 use crate::store::{Outcome, Store};
+use crate::store_health::StoreHealth;
 use crate::testing::RunningStore;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,8 +19,18 @@ async fn until_leading(lines: &mut mpsc::Receiver<Line>) -> Fence {
 }
 
 fn enter(store: &Arc<Store>, identity: &str, server: SocketAddr, stop: &CancellationToken) -> mpsc::Receiver<Line> {
+    enter_with(store, identity, server, stop, Arc::new(StoreHealth::new(stop.clone())))
+}
+
+fn enter_with(
+    store: &Arc<Store>,
+    identity: &str,
+    server: SocketAddr,
+    stop: &CancellationToken,
+    store_health: Arc<StoreHealth>,
+) -> mpsc::Receiver<Line> {
     let (sender, receiver) = mpsc::channel(64);
-    let candidacy = Candidacy { name: "kube-scheduler".into(), identity: identity.into(), server };
+    let candidacy = Candidacy { name: "kube-scheduler".into(), identity: identity.into(), server, store_health };
     tokio::spawn(campaign(Arc::clone(store), candidacy, sender, stop.clone()));
     receiver
 }
@@ -47,6 +58,26 @@ async fn the_next_candidate_leads_as_soon_as_the_leader_hangs_up() {
         ..Default::default()
     };
     assert!(matches!(store.commit(&stale).await, Ok(Outcome::Failed(_))));
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() {
+    let (_running, store) = RunningStore::start().await;
+    let stop = CancellationToken::new();
+    let serving = CancellationToken::new();
+    let mut first = enter_with(&store, "a", SERVER, &stop, Arc::new(StoreHealth::new(serving.clone())));
+    let fence = until_leading(&mut first).await;
+
+    // Twice the silence after which a successor takes over.
+    serving.cancel();
+    for _ in 0..10 {
+        assert_eq!(first.recv().await, Some(Line::Alive));
+    }
+
+    let mut second = enter(&store, "b", SERVER, &stop);
+    assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
+    while first.recv().await.expect("it is told") != Line::Lost {}
     stop.cancel();
 }
 

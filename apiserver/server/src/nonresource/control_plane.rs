@@ -3,7 +3,7 @@
 
 use crate::flags::Flags;
 use crate::http::{Reply, json_reply};
-use crate::store::{Store, StoreConfig, prefix_end};
+use crate::store::{Store, StoreConfig, Timeouts, prefix_end};
 use futures::future::join_all;
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use xebec_proto::etcdserverpb::cluster_client::ClusterClient;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use xebec_proto::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
+use xebec_proto::internal::Latencies;
 use xebec_proto::mvccpb::KeyValue;
 
 /// The path, as RBAC's `nonResourceURLs` name it.
@@ -26,10 +27,8 @@ pub const PATH: &str = "/xebec.io/v1/controlplane";
 const CANDIDATES_PREFIX: &str = "/xebec.io/leadership/";
 /// Followed by a master's name: what an installed master reports of itself (ADR 50).
 const REPORTS_PREFIX: &str = "/xebec/masters/";
-/// Time after which a member counts as not responding; short, since the whole response waits for it.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(600);
-/// Timeout of the reads from this server's own endpoint.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// The share of the tolerated silence after which a member counts as not responding; small, since the whole response waits.
+const STATUS_TIMEOUT_PART: u32 = 3;
 /// Keys read below one prefix.
 const KEYS_MAX: i64 = 1000;
 
@@ -66,10 +65,10 @@ impl ControlPlane {
     }
 
     /// The status, by the first of `--etcd-servers` that responds.
-    pub async fn serve(&self) -> Result<Reply, Status> {
+    pub async fn serve(&self, timeouts: &Timeouts) -> Result<Reply, Status> {
         let mut failure = String::new();
         for server in &self.store.servers {
-            match self.status_by(server).await {
+            match self.status_by(server, timeouts).await {
                 Ok(status) => return Ok(json_reply(StatusCode::OK, &status)),
                 Err(error) => failure = error,
             }
@@ -77,19 +76,20 @@ impl ControlPlane {
         Err(Status::service_unavailable(format!("failed to list the store's members: {failure}")))
     }
 
-    async fn status_by(&self, server: &str) -> Result<Value, String> {
+    async fn status_by(&self, server: &str, timeouts: &Timeouts) -> Result<Value, String> {
         let channel = self.channel(server)?;
         let mut cluster = ClusterClient::new(channel.clone());
         let (list, candidates, reports) = tokio::try_join!(
-            within(READ_TIMEOUT, cluster.member_list(MemberListRequest { linearizable: false })),
-            keys_below(&channel, CANDIDATES_PREFIX),
-            keys_below(&channel, REPORTS_PREFIX),
+            within(timeouts.attempt(), cluster.member_list(MemberListRequest { linearizable: false })),
+            keys_below(&channel, CANDIDATES_PREFIX, timeouts),
+            keys_below(&channel, REPORTS_PREFIX, timeouts),
         )?;
+        let list = list.into_inner();
 
         let is_member = |url: &String| list.members.iter().any(|member| member.client_ur_ls.contains(url));
         self.channels.lock().retain(|url, _| is_member(url) || self.store.servers.contains(url));
 
-        let members = join_all(list.members.iter().map(|member| self.member(member, &reports))).await;
+        let members = join_all(list.members.iter().map(|member| self.member(member, &reports, timeouts))).await;
         Ok(json!({
             "servedBy": id(list.header.map_or(0, |header| header.member_id)),
             "members": members,
@@ -98,13 +98,14 @@ impl ControlPlane {
         }))
     }
 
-    async fn member(&self, member: &Member, reports: &[KeyValue]) -> Value {
+    async fn member(&self, member: &Member, reports: &[KeyValue], timeouts: &Timeouts) -> Value {
         let url = member.client_ur_ls.first();
         let mut entry = json!({"id": id(member.id), "name": member.name, "url": url, "isLearner": member.is_learner});
 
         let status = async {
             let channel = self.channel(url.ok_or("the member has not started yet")?)?;
-            within(STATUS_TIMEOUT, MaintenanceClient::new(channel).status(StatusRequest {})).await
+            within(timeouts.silence() / STATUS_TIMEOUT_PART, MaintenanceClient::new(channel).status(StatusRequest {}))
+                .await
         };
         match status.await {
             Ok(status) => entry["raft"] = raft(&status),
@@ -131,7 +132,7 @@ impl ControlPlane {
     }
 }
 
-async fn keys_below(channel: &Channel, prefix: &'static str) -> Result<Vec<KeyValue>, String> {
+async fn keys_below(channel: &Channel, prefix: &'static str, timeouts: &Timeouts) -> Result<Vec<KeyValue>, String> {
     let request = RangeRequest {
         key: prefix.into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
@@ -139,15 +140,15 @@ async fn keys_below(channel: &Channel, prefix: &'static str) -> Result<Vec<KeyVa
         serializable: true,
         ..RangeRequest::default()
     };
-    Ok(within(READ_TIMEOUT, KvClient::new(channel.clone()).range(request)).await?.kvs)
+    Ok(within(timeouts.attempt(), KvClient::new(channel.clone()).range(request)).await?.into_inner().kvs)
 }
 
 async fn within<T>(
     limit: Duration,
     rpc: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-) -> Result<T, String> {
+) -> Result<tonic::Response<T>, String> {
     let response = tokio::time::timeout(limit, rpc).await.map_err(|_| format!("no response within {limit:?}"))?;
-    response.map(tonic::Response::into_inner).map_err(|status| {
+    response.map_err(|status| {
         // A transport error's own text is only "transport error".
         let causes = std::iter::successors(std::error::Error::source(&status), |cause| cause.source());
         causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)
@@ -159,8 +160,9 @@ fn id(member: u64) -> String {
     format!("{member:x}")
 }
 
-fn raft(status: &StatusResponse) -> Value {
-    json!({
+fn raft(response: &tonic::Response<StatusResponse>) -> Value {
+    let status = response.get_ref();
+    let mut raft = json!({
         "leader": (status.leader != 0).then(|| id(status.leader)),
         "term": status.raft_term,
         "committedIndex": status.raft_index,
@@ -168,7 +170,15 @@ fn raft(status: &StatusResponse) -> Value {
         "sizeBytes": status.db_size,
         "quotaBytes": status.db_size_quota,
         "alarms": status.errors,
-    })
+    });
+
+    if let Some(latencies) = Latencies::read(response.metadata()) {
+        let round_trips = latencies.round_trips.iter().map(|(member, time)| (id(*member), json!(time.as_millis())));
+        raft["electionTimeoutMillis"] = json!(latencies.election_timeout.as_millis());
+        raft["syncMillis"] = json!(latencies.sync.as_millis());
+        raft["roundTripMillis"] = round_trips.collect();
+    }
+    raft
 }
 
 /// The identity of each election's oldest candidate.

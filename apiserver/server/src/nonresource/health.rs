@@ -3,11 +3,7 @@
 use crate::app::App;
 use crate::http::{Reply, bytes_reply, text_reply};
 use http::StatusCode;
-use std::time::Duration;
 use xebec_apiserver_core::request::Query;
-
-/// Timeout of the store's health check.
-const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name of a check and its result.
 type Check = (&'static str, Result<(), &'static str>);
@@ -16,7 +12,8 @@ type Check = (&'static str, Result<(), &'static str>);
 async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
     let mut checks = vec![("ping", Ok(()))];
     if probe != "livez" {
-        let answer = tokio::time::timeout(STORE_TIMEOUT, app.objects.store.current_revision()).await;
+        let store = &app.objects.store;
+        let answer = tokio::time::timeout(store.timeouts.silence(), store.current_revision()).await;
         checks.push(("etcd", if matches!(answer, Ok(Ok(_))) { Ok(()) } else { Err("the store is unreachable") }));
     }
     if probe != "livez"

@@ -16,8 +16,8 @@ use xebec_apiserver_core::rbac::Attributes;
 use xebec_apiserver_core::request::Query;
 
 const PREFIX: &str = "/xebec.io/v1/leaderships/";
-/// Lines waiting for a slow client; a client this far behind counts its leadership as lost anyway.
-const LINES_QUEUED_MAX: usize = 4;
+/// Lines waiting for a slow client: a lease's worth. A client this far behind counts its leadership as lost anyway.
+const LINES_QUEUED_MAX: usize = 40;
 /// Longest identity, in bytes.
 const IDENTITY_BYTES_MAX: usize = 256;
 
@@ -52,7 +52,8 @@ pub async fn leadership(
     let store = Arc::clone(&app.objects.store);
     let stop = app.stop.clone();
     let server = SocketAddr::new(app.settings.advertise_address, app.settings.port);
-    let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server };
+    let store_health = Arc::clone(&app.store_health);
+    let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server, store_health };
     // The campaign notices by itself when the client goes: its receiver is dropped with the body.
     tokio::spawn(campaign(store, candidacy, sender, stop));
 

@@ -63,7 +63,7 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
     match path {
         "" => Ok(root(&Discovery::now(app).await?)),
         "/version" => Ok(version()),
-        control_plane::PATH => app.settings.control_plane.serve().await,
+        control_plane::PATH => app.settings.control_plane.serve(&app.objects.store.timeouts).await,
         "/metrics" => metrics(app),
         "/metrics/slis" => Ok(health::slis(app).await),
         "/api" | "/apis" => Discovery::now(app).await?.groups(path, headers),

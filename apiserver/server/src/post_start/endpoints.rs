@@ -15,14 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::{GroupVersionKind, Status, codec, known_masters, meta};
 
-/// Time to live of a master's key, in seconds.
+/// Time to live of a master's key, in seconds. It allows for two late or lost renewals.
 const LEASE_SECONDS: i64 = 10;
 /// Interval of renewals.
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// Renewals after which the objects are reconciled even if the set of masters is unchanged.
 const REPAIR_ROUNDS: u32 = 5;
-/// Time a renewal may take.
-const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
 /// Masters read at once.
 const MASTERS_MAX: i64 = 100;
 const LEASES: &str = "masterleases/";
@@ -73,7 +71,7 @@ async fn step(
     published: Option<&BTreeSet<IpAddr>>,
 ) -> Result<BTreeSet<IpAddr>, Status> {
     let renewed = match *lease {
-        Some(id) => app.objects.store.lease_renew(id, RENEW_TIMEOUT).await?,
+        Some(id) => app.objects.store.lease_renew(id, app.objects.store.timeouts.silence()).await?,
         None => false,
     };
     if !renewed {

@@ -1,6 +1,7 @@
 //! One attempt at a write, and what its failure says about the store.
 
-use super::client::{ATTEMPT_TIMEOUT, MESSAGE_BYTES_MAX};
+use super::Timeouts;
+use super::client::MESSAGE_BYTES_MAX;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
@@ -24,13 +25,14 @@ impl Attempt {
 }
 
 /// Sends a transaction in a call of its own.
-pub(super) async fn send_alone(channel: Channel, txn: TxnRequest) -> Attempt {
+pub(super) async fn send_alone(timeouts: &Timeouts, channel: Channel, txn: TxnRequest) -> Attempt {
     let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    within_timeout(txn, |request| client.txn(request)).await.map_or_else(Attempt::failed, Attempt::Answered)
+    within_timeout(timeouts, txn, |request| client.txn(request)).await.map_or_else(Attempt::failed, Attempt::Answered)
 }
 
-/// Makes a call that both sides give up after [`ATTEMPT_TIMEOUT`].
+/// Makes a call that both sides give up after the time for one attempt.
 pub(super) async fn within_timeout<Message, Answer, Call>(
+    timeouts: &Timeouts,
     message: Message,
     call: impl FnOnce(Request<Message>) -> Call,
 ) -> Result<Answer, Status>
@@ -38,9 +40,10 @@ where
     Call: Future<Output = Result<Response<Answer>, Status>>,
 {
     let mut request = Request::new(message);
-    request.set_timeout(ATTEMPT_TIMEOUT);
+    let limit = timeouts.attempt();
+    request.set_timeout(limit);
 
-    match tokio::time::timeout(ATTEMPT_TIMEOUT, call(request)).await {
+    match tokio::time::timeout(limit, call(request)).await {
         Ok(response) => response.map(Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("request timed out")),
     }

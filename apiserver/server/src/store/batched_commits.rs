@@ -1,5 +1,6 @@
 //! The [deferred](crate::batching) transactions of one tick, sent to one endpoint in one call (ADR 0114).
 
+use super::Timeouts;
 use super::attempt::{Attempt, send_alone, within_timeout};
 use super::client::MESSAGE_BYTES_MAX;
 use crate::batching;
@@ -21,6 +22,7 @@ const BATCH_BYTES_MAX: usize = 500 * 1024;
 
 pub(super) struct BatchedCommits {
     channel: Channel,
+    timeouts: Arc<Timeouts>,
     /// At most one for each request that was in flight during this tick.
     waiting: Mutex<Vec<Waiter>>,
     /// Set once the endpoint turns out to be etcd, or an earlier release.
@@ -33,8 +35,8 @@ struct Waiter {
 }
 
 impl BatchedCommits {
-    pub(super) fn new(channel: Channel) -> Arc<Self> {
-        Arc::new(Self { channel, waiting: Mutex::default(), lacks_batches: AtomicBool::new(false) })
+    pub(super) fn new(channel: Channel, timeouts: Arc<Timeouts>) -> Arc<Self> {
+        Arc::new(Self { channel, timeouts, waiting: Mutex::default(), lacks_batches: AtomicBool::new(false) })
     }
 
     /// Sends the transaction at the next tick, unless the caller is cancelled before.
@@ -67,7 +69,7 @@ impl BatchedCommits {
         let unsent = if is_batched { self.send_batch(batch).await } else { batch };
 
         let singles = unsent.into_iter().map(|Waiter { txn, result }| async move {
-            drop(result.send(send_alone(self.channel.clone(), txn).await));
+            drop(result.send(send_alone(&self.timeouts, self.channel.clone(), txn).await));
         });
         join_all(singles).await;
     }
@@ -77,8 +79,8 @@ impl BatchedCommits {
         let mut client = BatchClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let txns = batch.iter().map(|waiter| waiter.txn.clone()).collect();
 
-        let attempts: Vec<_> = match within_timeout(BatchTxnRequest { txns }, |request| client.batch_txn(request)).await
-        {
+        let response = within_timeout(&self.timeouts, BatchTxnRequest { txns }, |request| client.batch_txn(request));
+        let attempts: Vec<_> = match response.await {
             Ok(response) => response.results.into_iter().map(attempt_of).collect(),
             Err(status) if status.code() == Code::Unimplemented => {
                 self.lacks_batches.store(true, Ordering::Relaxed);

@@ -1,10 +1,10 @@
 //! The store's endpoints, reads, and failover.
 
-use super::StoreError;
 use super::attempt::within_timeout;
 use super::batched_commits::BatchedCommits;
 use super::epoch::Epoch;
 use super::txn::{found, op};
+use super::{NO_SPACE, StoreError, Timeouts};
 use crate::encryption::Encryption;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
@@ -26,15 +26,11 @@ use xebec_store_write_coalescing::CoalescingStream;
 
 /// Largest message accepted from the store, in bytes; a page of 500 objects of 1.5 MiB would be more, so pages are small.
 pub(super) const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Time one attempt of a request may take.
-pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time a request may take with all its attempts.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two rounds over all endpoints.
 pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(50);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// For connecting, and for a ping. A request turns to another endpoint sooner, and a broken connection ends all watches.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How to reach the store.
 #[derive(Clone, Debug)]
@@ -97,6 +93,8 @@ pub struct Store {
     exact_progress: OnceCell<bool>,
     pub(super) epoch: Epoch,
     seen: AtomicI64,
+    /// They follow the store's latencies.
+    pub timeouts: Arc<Timeouts>,
     /// Encryption at rest, applied to every value that is written or read.
     pub encryption: Arc<Encryption>,
 }
@@ -110,9 +108,9 @@ impl Store {
             let refused = |error: &dyn std::fmt::Display| StoreError::Refused(format!("{url}: {error}"));
             let endpoint = Endpoint::from_shared(url.clone())
                 .map_err(|error| refused(&error))?
-                .connect_timeout(CONNECT_TIMEOUT)
+                .connect_timeout(CONNECTION_TIMEOUT)
                 .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-                .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+                .keep_alive_timeout(CONNECTION_TIMEOUT)
                 .keep_alive_while_idle(true)
                 .tcp_nodelay(true);
             let connector = if url.starts_with("https://") {
@@ -136,8 +134,10 @@ impl Store {
         }
 
         let epoch = Epoch::new(&config.identity);
+        let timeouts = Arc::<Timeouts>::default();
         Ok(Self {
-            batches: endpoints.iter().cloned().map(BatchedCommits::new).collect(),
+            batches: endpoints.iter().map(|channel| BatchedCommits::new(channel.clone(), timeouts.clone())).collect(),
+            timeouts,
             endpoints,
             preferred: AtomicUsize::new(0),
             exact_progress: OnceCell::new(),
@@ -184,7 +184,7 @@ impl Store {
         }
         let success = keys.iter().map(|key| op(Op::RequestRange(range(key)))).collect();
         let request = TxnRequest { success, ..Default::default() };
-        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let deadline = Instant::now() + self.timeouts.request();
         let answer =
             self.ask(&request, deadline, |mut client, request| async move { client.txn(request).await }).await?;
         self.saw(answer.header.as_ref().map_or(0, |header| header.revision));
@@ -220,7 +220,7 @@ impl Store {
         let (index, channel) = self.channel();
         let mut client = KvClient::new(channel);
         let request = CompactionRequest { revision, ..Default::default() };
-        match tokio::time::timeout(REQUEST_TIMEOUT, client.compact(request)).await {
+        match tokio::time::timeout(self.timeouts.request(), client.compact(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) if status.code() == Code::OutOfRange => Ok(()),
             Ok(Err(status)) => {
@@ -231,6 +231,15 @@ impl Store {
         }
     }
 
+    /// Whether the store has raised NOSPACE.
+    pub async fn is_full(&self) -> Result<bool, StoreError> {
+        let mut client = MaintenanceClient::new(self.channel().1);
+        let status = within_timeout(&self.timeouts, StatusRequest {}, |request| client.status(request)).await;
+
+        let alarms = status.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?.errors;
+        Ok(alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE")))
+    }
+
     /// Whether a progress notification means that all events up to it have been sent. etcd before 3.4.25 and 3.5.8 sends it
     /// too early (etcd issue 15220), and upstream does not rely on those versions' either.
     pub async fn has_exact_progress(&self) -> Result<bool, StoreError> {
@@ -238,7 +247,7 @@ impl Store {
             let (index, channel) = self.channel();
             let mut client = MaintenanceClient::new(channel);
             let status = client.status(StatusRequest {});
-            match tokio::time::timeout(ATTEMPT_TIMEOUT, status).await {
+            match tokio::time::timeout(self.timeouts.attempt(), status).await {
                 Ok(Ok(status)) => Ok(exact_progress_since(&status.into_inner().version)),
                 Ok(Err(status)) => {
                     self.turn_from(index);
@@ -262,7 +271,7 @@ impl Store {
     }
 
     async fn range_encrypted(&self, request: RangeRequest) -> Result<Page, StoreError> {
-        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let deadline = Instant::now() + self.timeouts.request();
         let answer =
             self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await?;
         let page = page(answer);
@@ -285,7 +294,7 @@ impl Store {
             let (index, channel) = self.channel();
             attempts += 1;
             let client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let status = match within_timeout(message.clone(), |request| call(client, request)).await {
+            let status = match within_timeout(&self.timeouts, message.clone(), |request| call(client, request)).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) => status,
             };
@@ -356,6 +365,7 @@ pub(super) fn refusal(status: &Status) -> Option<StoreError> {
         Code::ResourceExhausted if status.message().contains("larger than max") => {
             Some(StoreError::TooLarge(message()))
         }
+        Code::ResourceExhausted if status.message() == NO_SPACE => Some(StoreError::NoSpace),
         Code::FailedPrecondition
         | Code::NotFound
         | Code::PermissionDenied

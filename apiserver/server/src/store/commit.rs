@@ -2,7 +2,7 @@
 
 use super::StoreError;
 use super::attempt::{Attempt, send_alone};
-use super::client::{Kv, REQUEST_TIMEOUT, ROUND_PAUSE, Store, refusal};
+use super::client::{Kv, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
 use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
 use super::write_outcome::WriteOutcome;
@@ -26,8 +26,8 @@ struct Tries {
 }
 
 impl Tries {
-    fn begin() -> Self {
-        Self { deadline: Instant::now() + REQUEST_TIMEOUT, count: 0 }
+    fn begin(store: &Store) -> Self {
+        Self { deadline: Instant::now() + store.timeouts.request(), count: 0 }
     }
 
     fn are_over(&self) -> bool {
@@ -79,7 +79,7 @@ impl Store {
     }
 
     async fn commit_at_will(&self, txn: &Txn, timing: Timing, repeats: bool) -> Result<Outcome, StoreError> {
-        let mut tries = Tries::begin();
+        let mut tries = Tries::begin(self);
         let mut lost = false;
 
         loop {
@@ -111,7 +111,7 @@ impl Store {
     }
 
     async fn commit_under_epoch(&self, txn: &Txn, timing: Timing, witness: Witness<'_>) -> Result<Outcome, StoreError> {
-        let mut tries = Tries::begin();
+        let mut tries = Tries::begin(self);
 
         // When an attempt begins, the outcomes of all earlier ones are known.
         loop {
@@ -183,7 +183,7 @@ impl Store {
     async fn attempt(&self, request: TxnRequest, timing: Timing) -> (usize, Attempt) {
         let (index, channel) = self.channel();
         match timing {
-            Timing::Now => (index, send_alone(channel, request).await),
+            Timing::Now => (index, send_alone(&self.timeouts, channel, request).await),
             Timing::NextTick => (index, self.batches[index].attempt(request).await),
         }
     }

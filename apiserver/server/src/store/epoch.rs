@@ -8,13 +8,13 @@
 //! (`client/v3/retry_interceptor.go`) retries only what was certainly not sent.
 
 use super::StoreError;
-use super::client::{ATTEMPT_TIMEOUT, MESSAGE_BYTES_MAX, ROUND_PAUSE, Store, refusal};
+use super::attempt::within_timeout;
+use super::client::{MESSAGE_BYTES_MAX, ROUND_PAUSE, Store, refusal};
 use super::txn::Compare;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tonic::{Request, Status};
 use xebec_proto::etcdserverpb::PutRequest;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 
@@ -99,18 +99,15 @@ impl Epoch {
             attempts += 1;
             // Unconditional: if it is applied late, other writes merely read the epoch again.
             let put = PutRequest { key: Bytes::copy_from_slice(self.key.as_bytes()), ..Default::default() };
-            let mut attempt = Request::new(put);
-            attempt.set_timeout(ATTEMPT_TIMEOUT);
             let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let status = match tokio::time::timeout(ATTEMPT_TIMEOUT, client.put(attempt)).await {
-                Ok(Ok(response)) => {
-                    let revision = response.into_inner().header.map_or(0, |header| header.revision);
+            let status = match within_timeout(&store.timeouts, put, |request| client.put(request)).await {
+                Ok(response) => {
+                    let revision = response.header.map_or(0, |header| header.revision);
                     store.saw(revision);
                     self.revision.store(revision, Ordering::Release);
                     return Ok(revision);
                 }
-                Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("request timed out"),
+                Err(status) => status,
             };
             if let Some(error) = refusal(&status) {
                 return Err(error);

@@ -1,16 +1,19 @@
 //! Leases: presence of a master, leadership of a client.
 
 use super::StoreError;
-use super::client::{ATTEMPT_TIMEOUT, Store, refusal};
+use super::attempt::within_timeout;
+use super::client::{Store, refusal};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use xebec_proto::etcdserverpb::lease_client::LeaseClient;
-use xebec_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
+use xebec_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
+use xebec_proto::internal::Latencies;
 
-/// A renewal that takes longer sends later requests to the next endpoint, in time for an election's lease of 2 s.
-const RENEWAL_SLOW: Duration = Duration::from_millis(700);
+/// A renewal that takes this share of the tolerated silence sends later requests to the next endpoint, in time to keep a
+/// leadership.
+const RENEWAL_SLOW_PART: u32 = 3;
 
 /// A granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +31,9 @@ impl Store {
         for _ in 0..self.endpoints.len() {
             let (index, channel) = self.channel();
             let request = LeaseGrantRequest { ttl: ttl_seconds, ..Default::default() };
-            match within(LeaseClient::new(channel).lease_grant(request)).await {
-                Ok(response) => {
-                    let granted = response.into_inner();
-                    return Ok(LeaseHold { id: granted.id, ttl_seconds: granted.ttl });
-                }
+            let mut client = LeaseClient::new(channel);
+            match within_timeout(&self.timeouts, request, |request| client.lease_grant(request)).await {
+                Ok(granted) => return Ok(LeaseHold { id: granted.id, ttl_seconds: granted.ttl }),
                 Err(status) => {
                     if let Some(error) = refusal(&status) {
                         return Err(error);
@@ -54,16 +55,17 @@ impl Store {
                 .send(LeaseKeepAliveRequest { id })
                 .await
                 .map_err(|_| Status::unavailable("keep-alive stream closed"))?;
-            let mut answers =
-                LeaseClient::new(channel).lease_keep_alive(ReceiverStream::new(receiver)).await?.into_inner();
-            let answer = answers.message().await?;
+            let response = LeaseClient::new(channel).lease_keep_alive(ReceiverStream::new(receiver)).await?;
+            self.timeouts.observe(Latencies::read(response.metadata()).as_ref());
+
+            let answer = response.into_inner().message().await?;
             drop(sender);
             Ok::<_, Status>(answer.is_some_and(|answer| answer.ttl > 0))
         };
 
         let answer = async {
             let mut renewal = std::pin::pin!(renewal);
-            if let Ok(answer) = tokio::time::timeout(RENEWAL_SLOW, &mut renewal).await {
+            if let Ok(answer) = tokio::time::timeout(self.timeouts.silence() / RENEWAL_SLOW_PART, &mut renewal).await {
                 return answer;
             }
             self.turn_from(index);
@@ -80,10 +82,24 @@ impl Store {
         Err(StoreError::Unavailable(status.message().to_owned()))
     }
 
+    /// The time for which a lease has certainly not been renewed, in whole seconds; `None` if it does not exist. A new leader of
+    /// the store counts from its own election.
+    pub async fn lease_age(&self, id: i64) -> Result<Option<Duration>, StoreError> {
+        let mut client = LeaseClient::new(self.channel().1);
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let response = within_timeout(&self.timeouts, request, |request| client.lease_time_to_live(request)).await;
+        let lease = response.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?;
+
+        // The time to live is rounded down.
+        let seconds = u64::try_from(lease.granted_ttl - lease.ttl - 1).unwrap_or(0);
+        Ok((lease.ttl >= 0).then(|| Duration::from_secs(seconds)))
+    }
+
     /// Revokes a lease and so deletes its keys; a lease already gone is fine.
     pub async fn lease_revoke(&self, id: i64) -> Result<(), StoreError> {
         let (index, channel) = self.channel();
-        match within(LeaseClient::new(channel).lease_revoke(LeaseRevokeRequest { id })).await {
+        let mut client = LeaseClient::new(channel);
+        match within_timeout(&self.timeouts, LeaseRevokeRequest { id }, |request| client.lease_revoke(request)).await {
             Ok(_) => Ok(()),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
             Err(status) => {
@@ -92,10 +108,4 @@ impl Store {
             }
         }
     }
-}
-
-async fn within<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    tokio::time::timeout(ATTEMPT_TIMEOUT, call)
-        .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")))
 }

@@ -7,6 +7,7 @@ mod client;
 mod commit;
 mod epoch;
 mod lease;
+mod timeouts;
 mod txn;
 mod watch;
 mod write_outcome;
@@ -15,8 +16,12 @@ pub use batched_reads::BatchedReads;
 pub use client::{Kv, Store, StoreConfig, prefix_end};
 pub use commit::Timing;
 pub use lease::LeaseHold;
+pub use timeouts::Timeouts;
 pub use txn::{Compare, Outcome, Txn};
 pub use watch::{StoreEvent, StoreWatch, WatchItem};
+
+/// etcd's message for a write under its NOSPACE alarm.
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// Failure of a store request, by what the caller may do next.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -36,6 +41,9 @@ pub enum StoreError {
     /// The store rejected the request, and would reject a retry.
     #[error("the store rejected the request: {0}")]
     Refused(String),
+    /// The store has raised NOSPACE. Nothing was changed.
+    #[error("{NO_SPACE}")]
+    NoSpace,
     /// A value could not be encrypted or decrypted. Nothing was changed.
     #[error("{0}")]
     Encryption(String),

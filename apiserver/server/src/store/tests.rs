@@ -150,7 +150,7 @@ async fn a_restored_store_that_has_forgotten_the_epoch_refuses_no_creation() {
         assert!(matches!(store.commit(&put("/r/a", value, revision)).await, Ok(Outcome::Committed(_))));
     }
     let before = store.epoch.current(&store).await.expect("an epoch");
-    let deadline = || tokio::time::Instant::now() + super::client::REQUEST_TIMEOUT;
+    let deadline = || tokio::time::Instant::now() + super::Timeouts::default().request();
     let lost = store.epoch.move_on(&store, before, deadline()).await.expect("moved");
     running.lose_everything().await;
     assert!(store.current_revision().await.expect("answer") < lost);
@@ -180,7 +180,7 @@ async fn an_epoch_that_moved_on_refuses_nobody() {
     assert!(matches!(store.commit(&put("/r/d", "1", 0)).await, Ok(Outcome::Committed(_))));
     // Another process with the same address had something to cut off.
     let other = client(vec![running.url.clone()]);
-    let deadline = tokio::time::Instant::now() + super::client::REQUEST_TIMEOUT;
+    let deadline = tokio::time::Instant::now() + super::Timeouts::default().request();
     assert_eq!(other.epoch.current(&other).await.expect("an epoch"), 0);
     other.epoch.move_on(&other, 0, deadline).await.expect("moved");
     assert!(matches!(store.commit(&put("/r/e", "1", 0)).await, Ok(Outcome::Committed(_))));

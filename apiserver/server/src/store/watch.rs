@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
@@ -18,8 +17,6 @@ use xebec_proto::mvccpb::event::EventType;
 
 /// Requests waiting to be sent on one watch stream; progress requests beyond it are pointless.
 const REQUESTS_QUEUED_MAX: usize = 8;
-/// Time the store may take to confirm a new watch.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One change in the store.
 #[derive(Clone, Debug)]
@@ -75,7 +72,7 @@ impl Store {
         // With this metadata etcd ends the watch when its member has no leader, instead of leaving it idle.
         request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
 
-        let opened = tokio::time::timeout(CREATE_TIMEOUT, client.watch(request)).await;
+        let opened = tokio::time::timeout(self.timeouts.attempt(), client.watch(request)).await;
         let responses = match opened {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => {
