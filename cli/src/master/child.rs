@@ -1,10 +1,14 @@
 //! `xebec master-child`: what runs in each child process of a master.
 //!
 //! Standard input is a datagram socket. The supervisor sends the [`Assignment`] on it, and after that its own metrics.
+//! The child sends heartbeats.
 
 use std::{
     env, fs, io,
-    os::{fd::AsFd as _, unix::net::UnixDatagram},
+    os::{
+        fd::{AsFd as _, AsRawFd as _},
+        unix::net::UnixDatagram,
+    },
     path::PathBuf,
     process, thread,
     time::Duration,
@@ -12,18 +16,27 @@ use std::{
 
 use anyhow::{Context as _, Error, Result, ensure};
 use clap::{Args, ValueEnum};
-use nix::sys::{prctl, signal::Signal};
+use nix::sys::{
+    prctl,
+    signal::Signal,
+    socket::{MsgFlags, send},
+};
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpStream, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{components::Components, memory};
+use super::{
+    components::{self, ControlLoops},
+    memory,
+};
 use crate::shared_flags;
 
 /// The exit code of a child whose flags, files or ports are unusable: `EX_CONFIG` of sysexits.h.
 pub(super) const CANNOT_START: i32 = 78;
 /// More than a socket's default buffer lets the supervisor send.
 const DATAGRAM_BYTES_MAX: usize = 256 * 1024;
+/// Heartbeats come from the runtime that does the child's work, so a child that is stopped or deadlocked sends none.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the control loops wait for the API server's port, and the pause between two tries.
 const PORT_WAIT: Duration = Duration::from_secs(5);
 const PORT_POLL: Duration = Duration::from_millis(20);
@@ -111,11 +124,20 @@ async fn run_components(flags: &Flags, stop: CancellationToken) -> Result<()> {
         tracing::debug!(%error, "failed to lock the data directory");
     }
 
-    let components = Components::configure(&master, env::vars_os())?;
+    // Each child reads only its own files, so that one component's missing file does not keep another from restarting.
+    let store = components::store(&master, env::vars_os())?;
     match flags.child {
-        Child::Store => Ok(xebec_store::run(components.store, stop).await?),
-        Child::Apiserver => Ok(components.apiserver.run(stop).await?),
-        Child::ControlLoops => run_control_loops(components, stop).await,
+        Child::Store => {
+            components::check_data_dir(&master, &store)?;
+            Ok(xebec_store::run(store, stop).await?)
+        }
+        Child::Apiserver => Ok(components::apiserver(&master, &store)?.run(stop).await?),
+        Child::ControlLoops => {
+            let apiserver = components::apiserver(&master, &store)?.flags;
+            let loops = ControlLoops::configure(&master, &apiserver)?;
+            stop.run_until_cancelled(wait_for_port(&apiserver)).await;
+            run_control_loops(loops, stop).await
+        }
     }
 }
 
@@ -132,6 +154,7 @@ fn attach_to_supervisor() -> Result<super::Flags> {
     // It may have died before the signal was set.
     ensure!(std::os::unix::process::parent_id() == assignment.supervisor_pid, "the supervisor has exited");
 
+    tokio::spawn(send_heartbeats(socket.try_clone()?));
     thread::Builder::new().name("metrics-relay".to_owned()).spawn(move || {
         while let Ok(length) = socket.recv(&mut datagram) {
             xebec_metrics::set_relayed(String::from_utf8_lossy(&datagram[..length]).into_owned());
@@ -140,9 +163,17 @@ fn attach_to_supervisor() -> Result<super::Flags> {
     Ok(assignment.master)
 }
 
-async fn run_control_loops(components: Components, stop: CancellationToken) -> Result<()> {
-    stop.run_until_cancelled(wait_for_port(&components.apiserver.flags)).await;
+async fn send_heartbeats(socket: UnixDatagram) {
+    loop {
+        // Without waiting: the queue is full while the supervisor is stopped.
+        if let Err(error) = send(socket.as_raw_fd(), &[0], MsgFlags::MSG_DONTWAIT) {
+            tracing::debug!(%error, "failed to send a heartbeat to the supervisor");
+        }
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
 
+async fn run_control_loops(components: ControlLoops, stop: CancellationToken) -> Result<()> {
     let caches = xebec_client::SharedCaches::default();
     let mut loops = JoinSet::new();
     let scheduler =

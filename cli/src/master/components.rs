@@ -26,9 +26,16 @@ const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The flags that each component would get as a process of its own.
 #[derive(Debug)]
+#[cfg_attr(not(test), expect(dead_code, reason = "the supervisor only checks them"))]
 pub(super) struct Components {
     pub(super) store: xebec_store::Flags,
     pub(super) apiserver: xebec_apiserver::CommandLine,
+    pub(super) loops: ControlLoops,
+}
+
+/// The flags of the components that share the third child.
+#[derive(Debug)]
+pub(super) struct ControlLoops {
     pub(super) scheduler: xebec_scheduler::Flags,
     pub(super) controllers: xebec_controllers::Flags,
     pub(super) cloud_controller: Option<cloud_manager::Flags>,
@@ -47,8 +54,16 @@ impl Components {
         let apiserver = apiserver(master, &store)?;
         let data_dir = &master.data_dir;
         fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
-        let scheduler = scheduler(master, &apiserver.flags)?;
-        let controllers = controllers(master, &apiserver.flags)?;
+        let loops = ControlLoops::configure(master, &apiserver.flags)?;
+        Ok(Self { store, apiserver, loops })
+    }
+}
+
+impl ControlLoops {
+    /// Also writes their kubeconfig files.
+    pub(super) fn configure(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<Self> {
+        let scheduler = scheduler(master, apiserver)?;
+        let controllers = controllers(master, apiserver)?;
         let has_cloud = !master.cloud_controller_arg.is_empty();
         let cloud_controller = has_cloud.then(|| cloud_controller(master, &controllers)).transpose()?;
 
@@ -56,7 +71,7 @@ impl Components {
             Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?.over_defaults()?;
         let controllers_limit =
             Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?.over_defaults()?;
-        Ok(Self { store, apiserver, scheduler, controllers, cloud_controller, scheduler_limit, controllers_limit })
+        Ok(Self { scheduler, controllers, cloud_controller, scheduler_limit, controllers_limit })
     }
 }
 
@@ -76,7 +91,7 @@ pub(crate) fn check(master: &Flags) -> Result<()> {
 }
 
 /// A new store must not start beside a store's files, as it would after a snapshot was restored into the master's own directory.
-fn check_data_dir(master: &Flags, store: &xebec_store::Flags) -> Result<()> {
+pub(super) fn check_data_dir(master: &Flags, store: &xebec_store::Flags) -> Result<()> {
     let names =
         |dir: &std::path::Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let Some(store_dir) = store.data_dir.as_ref().filter(|dir| names(dir).next().is_none()) else { return Ok(()) };
@@ -97,7 +112,10 @@ fn check_data_dir(master: &Flags, store: &xebec_store::Flags) -> Result<()> {
     }
 }
 
-fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<xebec_store::Flags> {
+pub(super) fn store(
+    master: &Flags,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<xebec_store::Flags> {
     let overrides = Overrides::new::<xebec_store::Flags>("store", &master.store_arg)?;
     if let Some(field) = STORE_LOG_FLAGS.iter().find(|field| overrides.has(field)) {
         bail!("--store-arg {}: a master has one log for all components; set XEBEC_LOG", field.replace('_', "-"));
@@ -136,7 +154,7 @@ fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsStri
     Ok(flags)
 }
 
-fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::CommandLine> {
+pub(super) fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::CommandLine> {
     let overrides = Overrides::new::<shared_flags::Apiserver>("apiserver", &master.apiserver_arg)?;
     let mut line: xebec_apiserver::CommandLine = overrides.over_defaults()?;
     anyhow::ensure!(

@@ -33,6 +33,8 @@ pub(super) struct Process {
     socket: UnixDatagram,
     started: Instant,
     relayed_metrics: String,
+    /// Calls of [`Self::kill_if_silent_for`] since its last heartbeat.
+    silent_polls: u32,
     killed_for: Option<Exit>,
 }
 
@@ -54,7 +56,12 @@ impl Process {
 
         let process = command.stdin(OwnedFd::from(input)).spawn()?;
         tracing::info!(child = child.name(), pid = process.id(), "started a child process");
-        Ok(Self { process, socket, started: Instant::now(), relayed_metrics: String::new(), killed_for: None })
+        Ok(Self::new(process, socket))
+    }
+
+    fn new(process: process::Child, socket: UnixDatagram) -> Self {
+        let started = Instant::now();
+        Self { process, socket, started, relayed_metrics: String::new(), silent_polls: 0, killed_for: None }
     }
 
     pub(super) fn uptime(&self) -> Duration {
@@ -74,6 +81,18 @@ impl Process {
         Ok(())
     }
 
+    /// Kills a child that has sent no heartbeat during the last `polls_max` calls.
+    pub(super) fn kill_if_silent_for(&mut self, polls_max: u32) -> Result<()> {
+        let has_spoken = self.socket.recv(&mut [0]).is_ok();
+        self.silent_polls = if has_spoken { 0 } else { self.silent_polls.saturating_add(1) };
+
+        if self.silent_polls >= polls_max {
+            self.killed_for = Some(Exit::NoProgress);
+            self.signal(Signal::SIGKILL)?;
+        }
+        Ok(())
+    }
+
     /// Does nothing after the exit, when the PID may be another process's.
     pub(super) fn signal(&mut self, signal: Signal) -> Result<()> {
         match self.exit()? {
@@ -87,5 +106,27 @@ impl Process {
         if metrics != self.relayed_metrics && self.socket.send(metrics.as_bytes()).is_ok() {
             self.relayed_metrics = metrics;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_is_killed_once_its_heartbeats_stop() {
+        let (socket, childs_end) = UnixDatagram::pair().unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let mut process = Process::new(Command::new("cat").stdin(process::Stdio::piped()).spawn().unwrap(), socket);
+
+        for _ in 0..3 {
+            childs_end.send(&[0]).unwrap();
+            (0..3).for_each(|_| process.kill_if_silent_for(3).unwrap());
+        }
+        assert!(process.exit().unwrap().is_none());
+
+        process.kill_if_silent_for(3).unwrap();
+        let exit = xebec_machine::process::wait_for(Duration::from_secs(60), "the exit", || Ok(process.exit()?));
+        assert!(matches!(exit.unwrap(), Exit::NoProgress));
     }
 }

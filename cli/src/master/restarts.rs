@@ -23,6 +23,8 @@ pub(super) enum Exit {
     MemoryLimit {
         limit_bytes: u64,
     },
+    /// The supervisor killed it, since its runtime had stopped running tasks.
+    NoProgress,
     /// No process could be created, for lack of memory or process IDs.
     NotSpawned(std::io::ErrorKind),
 }
@@ -32,6 +34,7 @@ impl fmt::Display for Exit {
         match self {
             Self::Status(status) => write!(out, "{status}"),
             Self::MemoryLimit { limit_bytes } => write!(out, "exceeded its memory limit of {} MiB", limit_bytes >> 20),
+            Self::NoProgress => write!(out, "made no progress"),
             Self::NotSpawned(error) => write!(out, "failed to create the process: {error}"),
         }
     }
@@ -69,7 +72,7 @@ impl Restarts {
             // unless that member itself is removed or corrupt.
             Exit::Status(status) if status.code() == Some(CANNOT_START) => is_first_run || self.child == Child::Store,
             Exit::NotSpawned(_) => is_first_run,
-            Exit::Status(_) | Exit::MemoryLimit { .. } => false,
+            Exit::Status(_) | Exit::MemoryLimit { .. } | Exit::NoProgress => false,
         };
         if stops_master {
             return Decision::StopMaster;

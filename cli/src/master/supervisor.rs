@@ -29,9 +29,12 @@ use super::{
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two notifications of the watchdog, and two updates of the metrics.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Polls without a child's heartbeat after which it is killed: 80 s, as kubeadm's liveness probes allow. Counted in polls, so that
+/// time in which the whole master did not run is not held against it.
+const SILENT_POLLS_MAX: u32 = 800;
 /// Time for the children of a killed supervisor to exit.
 const PREVIOUS_CHILDREN_WAIT: Duration = Duration::from_secs(10);
-/// Clients stop before their servers. The time is that between SIGTERM and SIGKILL; the sum stays below the unit's watchdog.
+/// Clients stop before their servers. The time is that between SIGTERM and SIGKILL.
 const STOP_ORDER: [(&[Child], Duration); 2] =
     [(&[Child::ControlLoops], Duration::from_secs(3)), (&[Child::Apiserver, Child::Store], Duration::from_secs(40))];
 /// Time for a killed child to exit.
@@ -73,7 +76,7 @@ pub(super) fn run(master: Flags, shutdown_delay: Duration, stop: &CancellationTo
     let mut children = Child::ALL.map(Supervised::new);
     let result = supervise(&mut children, &settings, reporter, stop);
     let shutdown_delay = if result.is_ok() { shutdown_delay } else { Duration::ZERO };
-    result.and(stop_in_order(&mut children, shutdown_delay))
+    result.and(stop_in_order(&mut children, shutdown_delay, &settings.systemd))
 }
 
 fn supervise(
@@ -121,6 +124,7 @@ impl Supervised {
                 if let Some(exit) = process.exit()? {
                     return self.exited(&exit);
                 }
+                process.kill_if_silent_for(SILENT_POLLS_MAX)?;
                 if self.child == Child::ControlLoops {
                     process.kill_if_larger_than(settings.loops_memory_bytes_max)?;
                 }
@@ -143,7 +147,7 @@ impl Supervised {
     }
 }
 
-fn stop_in_order(children: &mut [Supervised], shutdown_delay: Duration) -> Result<()> {
+fn stop_in_order(children: &mut [Supervised], shutdown_delay: Duration, systemd: &Systemd) -> Result<()> {
     let mut order = STOP_ORDER.to_vec();
     if !shutdown_delay.is_zero() {
         // The API server needs the store for as long as it serves.
@@ -164,7 +168,12 @@ fn stop_in_order(children: &mut [Supervised], shutdown_delay: Duration) -> Resul
         let deadline = Instant::now() + grace;
         for (child, process) in stopping {
             let left = deadline.saturating_duration_since(Instant::now());
-            if wait_for(left, child, || Ok(process.exit()?)).is_err() {
+            // When the master restarts itself, systemd's watchdog keeps running.
+            let exit = || {
+                systemd.notify();
+                Ok(process.exit()?)
+            };
+            if wait_for(left, child, exit).is_err() {
                 tracing::warn!(child, ?grace, "child process did not stop in time; killing it");
                 process.signal(Signal::SIGKILL)?;
                 wait_for(KILL_WAIT, &format!("{child} to exit"), || Ok(process.exit()?))?;

@@ -42,8 +42,8 @@ fn components_are_configured_from_the_masters_flags() {
     assert_eq!(all.apiserver.flags.etcd_servers, ["https://192.0.2.1:2379"]);
     assert_eq!(all.apiserver.flags.tls_cert_file, dir.path().join("certs/apiserver.crt"));
     assert_eq!(all.apiserver.flags.etcd_prefix, "/registry");
-    assert_eq!(all.controllers.node_monitor_grace_period, Duration::from_secs(90));
-    assert!(fs::read_to_string(all.scheduler.kubeconfig).unwrap().contains("https://127.0.0.1:6443"));
+    assert_eq!(all.loops.controllers.node_monitor_grace_period, Duration::from_secs(90));
+    assert!(fs::read_to_string(all.loops.scheduler.kubeconfig).unwrap().contains("https://127.0.0.1:6443"));
 }
 
 #[test]
@@ -64,9 +64,9 @@ fn an_operators_flags_reach_their_component_and_take_precedence() {
     assert_eq!((all.store.quota_backend_bytes, all.store.data_dir), (1024, Some("/srv/store".into())));
     assert_eq!((all.apiserver.flags.etcd_prefix.as_str(), all.apiserver.flags.secure_port), ("/a=b", 7443));
     assert_eq!(all.apiserver.flags.service_account_key_file, ["old.pub", "new.pub"].map(std::path::PathBuf::from));
-    assert_eq!(all.scheduler.scheduler_name, "mine");
-    assert!(!all.controllers.allocate_node_cidrs);
-    assert!(fs::read_to_string(all.controllers.kubeconfig).unwrap().contains("https://127.0.0.1:7443"));
+    assert_eq!(all.loops.scheduler.scheduler_name, "mine");
+    assert!(!all.loops.controllers.allocate_node_cidrs);
+    assert!(fs::read_to_string(all.loops.controllers.kubeconfig).unwrap().contains("https://127.0.0.1:7443"));
 }
 
 #[test]
