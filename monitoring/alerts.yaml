@@ -38,6 +38,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An fsync of the Raft log takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+      - alert: XebecSlowLink
+        expr: histogram_quantile(0.5, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~"xebec-store|kube-etcd"}[5m])) > 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A heartbeat from {{ $labels.instance }} to the member {{ $labels.To }} takes {{ $value | humanizeDuration }}. Check the link and both CPUs."
       - alert: XebecStoreAlarm
         expr: etcd_debugging_server_alarms{job=~"xebec-store|kube-etcd"} > 0
         for: 1m

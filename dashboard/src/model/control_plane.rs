@@ -11,6 +11,9 @@ use super::health::{Health, State};
 const CERTIFICATE_WARNING_SECONDS: i64 = 90 * 24 * 3600;
 /// Entries that a member may be behind before it needs attention; a member rejects writes at five times as many.
 const LAG_WARNING_ENTRIES: u64 = 1000;
+/// From these times on, `xebec status` warns of a disk or a link too.
+const SLOW_SYNC_MILLIS: u64 = 100;
+const SLOW_ROUND_TRIP_MILLIS: u64 = 150;
 /// The elections of a master's components, and what people call them.
 pub const ELECTIONS: [(&str, &str); 3] =
     [("kube-scheduler", "scheduler"), ("kube-controller-manager", "controllers"), ("xebec-virtual-ip", "virtual IP")];
@@ -52,6 +55,10 @@ pub struct Raft {
     pub size_bytes: i64,
     pub quota_bytes: i64,
     pub alarms: Vec<String>,
+    /// A typical sync of its Raft log.
+    pub sync_millis: u64,
+    /// The leader's typical heartbeat to each follower, by ID.
+    pub round_trip_millis: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -176,6 +183,11 @@ impl Status {
             State::new(Health::Failed, "Restarting").because(restarts)
         } else if self.lag(raft) > LAG_WARNING_ENTRIES {
             State::new(Health::Warning, "Lagging").because(format!("{} entries behind", self.lag(raft)))
+        } else if raft.sync_millis >= SLOW_SYNC_MILLIS {
+            State::new(Health::Warning, "Slow disk").because(format!("A sync takes {} ms.", raft.sync_millis))
+        } else if let Some((leader, millis)) = self.slow_round_trip(member) {
+            State::new(Health::Warning, "Slow link")
+                .because(format!("A round trip from {leader} takes {millis} ms. Busy CPUs also cause that."))
         } else if member.is_learner {
             State::new(Health::Progressing, "Learner")
         } else {
@@ -208,6 +220,13 @@ impl Status {
         problems.extend(self.certificates.iter().filter_map(|one| Some((one.name.clone(), expiry(one.expires)?))));
         problems.retain(|(_, state)| state.health.needs_attention());
         problems
+    }
+
+    /// The leader's name, and its round trip to this member if that is slow.
+    fn slow_round_trip(&self, member: &Member) -> Option<(&str, u64)> {
+        let (leader, _) = self.leader()?;
+        let millis = *leader.raft.as_ref()?.round_trip_millis.get(&member.id)?;
+        (millis >= SLOW_ROUND_TRIP_MILLIS).then_some((&leader.name, millis))
     }
 
     fn rafts(&self) -> impl Iterator<Item = &Raft> {
@@ -268,6 +287,17 @@ pub(super) mod tests {
         let problems = status.problems(Timestamp::UNIX_EPOCH);
         let found: Vec<_> = problems.iter().map(|(what, state)| format!("{what}: {}", state.word)).collect();
         assert_eq!(found, ["Master m1: Backup failed", "Master m1: Certificate expires", "Master m3: Lagging"]);
+    }
+
+    #[test]
+    fn a_slow_disk_and_a_slow_link_are_problems() {
+        let mut status = status(&[Some(("m1", 2)); 3]);
+        status.members[0].raft.as_mut().unwrap().round_trip_millis = [("m2".into(), 1), ("m3".into(), 300)].into();
+        status.members[1].raft.as_mut().unwrap().sync_millis = 500;
+
+        let problems = status.problems(Timestamp::UNIX_EPOCH);
+        let found: Vec<_> = problems.iter().map(|(what, state)| format!("{what}: {}", state.word)).collect();
+        assert_eq!(found, ["Master m2: Slow disk", "Master m3: Slow link"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, BufRead as _, BufReader},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
     thread,
@@ -78,6 +78,22 @@ impl Directory {
             paths.await?.into_iter().filter_map(|path| Archive::parse(&self.master, path)).collect();
         archives.sort();
         Ok(archives)
+    }
+
+    /// The scheduled archives that are on this device, with their sizes; oldest first.
+    pub async fn scheduled_on(&self, device: u64) -> Result<Vec<(PathBuf, u64)>> {
+        let scheduled = self.list().await?.into_iter().filter(|archive| archive.is_scheduled);
+        let measure = move |_: &Path| {
+            let mut found = Vec::new();
+            for archive in scheduled {
+                let metadata = archive.path.metadata()?;
+                if metadata.dev() == device {
+                    found.push((archive.path, metadata.len()));
+                }
+            }
+            Ok(found)
+        };
+        self.call(LIST_TIMEOUT, measure).await
     }
 
     /// Copies an archive in. It gets its name only when it is synced and has been read back.

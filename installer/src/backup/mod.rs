@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod bucket;
 pub mod directory;
+mod space;
 mod take;
 
 pub use take::{Kind, take, take_now};

@@ -14,6 +14,7 @@ use super::{
     archive::{self, Contents, SNAPSHOT_FILE},
     bucket::Bucket,
     directory::Directory,
+    space::make_space,
 };
 use crate::{
     files::{self, Staging},
@@ -41,6 +42,8 @@ impl Kind {
 /// Writes and verifies an archive, and returns its path.
 pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Result<PathBuf> {
     let staging = Staging::create(kind.staging_dir(machine))?;
+    make_space(machine, directory).await?;
+
     let contents = Contents::of(machine)?;
     let named = contents.files.complete(&machine.with_config(contents.config.clone()));
     named.require_for_master(false).context("the archive could not be restored")?;

@@ -18,8 +18,8 @@ use crate::{
     endpoint::Endpoint,
     files, kubeadm,
     machine::{
-        Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys, named_files::NamedFiles,
-        preflight,
+        Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys, latency,
+        named_files::NamedFiles, preflight,
     },
     manifests::ingress,
 };
@@ -100,6 +100,9 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
     }
 
     let plan = init::plan(installed, holder, flags.options())?;
+    if installed == Installed::Nothing && !flags.plan.dry_run {
+        latency::report(&machine, None).await;
+    }
     carry_out(plan, flags.plan.dry_run, async |step| flags.perform(&mut machine, step).await).await
 }
 

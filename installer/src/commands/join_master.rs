@@ -19,7 +19,7 @@ use super::{
 use crate::{
     Role, files,
     machine::{
-        Machine, MasterInstallation, STORE_PEER_PORT, keys::Keys, preflight, service::Service,
+        Machine, MasterInstallation, STORE_PEER_PORT, keys::Keys, latency, preflight, service::Service,
         store_client::StoreClient, store_dir, survey, url,
     },
     maintenance::join_server::{self, Grant, Preview, Rejection, Request},
@@ -141,6 +141,7 @@ impl Joining {
         grant.files.complete(&self.machine).require_for_master(self.with_node)?;
         install::check_no_data(&self.machine)?;
         preflight::check(&self.machine, true, self.with_node).await?;
+        latency::report(&self.machine, Some(self.target.master)).await;
         self.grant = Some(grant);
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 mod certs;
 mod config;
+mod control_plane;
 mod from_kubeadm;
 mod init;
 mod install;

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 use xebec_installer_core::{
     advice::{self, Observation},
     args::{self, KUBELET_INSECURE_FLAG},
@@ -16,7 +15,9 @@ use xebec_installer_core::{
 use xebec_machine::supervision;
 
 use super::{
-    CheckArgs, config, member,
+    CheckArgs, config,
+    control_plane::{ControlPlane, check_reconciling},
+    member,
     output::{one_line, table},
 };
 use crate::{
@@ -34,12 +35,14 @@ use crate::{
     wait::{retry, within},
 };
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+/// As long as a client waits for a write.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which the virtual IP moves, or a new leader of the control loops begins. A probe that fails is repeated for so long.
+const FAILOVER_MAX: Duration = Duration::from_secs(3);
 /// Time in which a master notices a change of its files, and reports it.
 pub(super) const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Time for a master to come back from a restart that an interrupted command caused.
 const RESTART_MAX: Duration = Duration::from_secs(10);
-pub(super) const CONTROL_PLANE_PATH: &str = "/xebec.io/v1/controlplane";
 /// Needs every Secret decrypted, and returns none.
 pub(super) const SECRETS_PATH: &str = "/api/v1/secrets?labelSelector=xebec.io/status-probe";
 const LEADERSHIPS: [(&str, &str); 3] =
@@ -69,7 +72,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         now: Timestamp::now(),
         ..Observation::default()
     };
-    let leaders = probe_cluster(machine, &survey, &mut seen).await;
+    let Probed { control_plane, reconcile_error } = probe_cluster(machine, &survey, &mut seen).await;
 
     let own = seen.reports.entry(seen.name.clone()).or_default();
     if let Err(error) = config_check::check_files(&machine.dir, check_args).and_then(|machine| machine.check_address())
@@ -87,11 +90,19 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         own.restarting_children = report::children(restarting);
     }
 
-    let advice = advice::advise(&survey, &seen);
+    let mut advice = advice::advise(&survey, &seen);
+    advice
+        .failures
+        .extend(reconcile_error.map(|error| format!("Nothing reconciles ({error}): read the masters' logs.")));
+    advice.warnings.extend(control_plane.slowness());
+
     let is_degraded = !advice.failures.is_empty();
     let lines = [advice.failures, advice.warnings].concat();
     let conclusion = if lines.is_empty() { "Nothing needs attention.".into() } else { lines.join("\n") };
-    Status { text: format!("{}\n{conclusion}", masters_table(&survey, &seen.reports, &leaders)), is_degraded }
+    Status {
+        text: format!("{}\n{conclusion}", masters_table(&survey, &seen.reports, &control_plane.leaders)),
+        is_degraded,
+    }
 }
 
 /// The state from which a rolling restart is planned.
@@ -120,11 +131,17 @@ fn failure<T>(result: Result<T>) -> Option<String> {
     result.err().as_ref().map(one_line)
 }
 
-/// Completes `seen` if the store has a quorum, and returns the leaders by leadership.
-async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observation) -> Value {
+#[derive(Default)]
+struct Probed {
+    control_plane: ControlPlane,
+    reconcile_error: Option<String>,
+}
+
+/// Completes `seen` if the store has a quorum.
+async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observation) -> Probed {
     let mut healthy: Vec<_> = survey.members().iter().filter(|member| survey.is_healthy(member)).collect();
     healthy.sort_by_key(|member| member.address != survey.address);
-    let Some(nearest) = healthy.first() else { return Value::Null };
+    let Some(nearest) = healthy.first() else { return Probed::default() };
 
     let use_store = async {
         let store = StoreClient::at(machine, nearest.address)?;
@@ -135,10 +152,10 @@ async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observatio
     seen.write_error = failure(within(PROBE_TIMEOUT, use_store).await);
 
     let (virtual_ip, servers, former_masters, control_plane) = tokio::join!(
-        within(PROBE_TIMEOUT, retry(PROBE_TIMEOUT / 2, async || probe_virtual_ip(machine, survey).await)),
+        within(PROBE_TIMEOUT, retry(FAILOVER_MAX, async || probe_virtual_ip(machine, survey).await)),
         join_all(healthy.iter().map(|member| probe_api_server(machine, member.address))),
         within(PROBE_TIMEOUT, running_former_masters(machine, survey, nearest.address)),
-        within(PROBE_TIMEOUT, control_plane(machine, nearest.address)),
+        within(PROBE_TIMEOUT, ControlPlane::read(machine, nearest.address)),
     );
 
     seen.virtual_ip_error = failure(virtual_ip);
@@ -156,7 +173,15 @@ async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observatio
             }
         }
     }
-    control_plane.unwrap_or_default()["leaders"].clone()
+
+    let mut reconcile_error = None;
+    let ready = healthy.iter().filter(|member| !seen.api_errors.contains_key(&member.label()));
+    let ready: Vec<_> = ready.map(|member| member.address).collect();
+    if !ready.is_empty() {
+        let reconciling = retry(FAILOVER_MAX, async || check_reconciling(machine, &ready).await);
+        reconcile_error = failure(within(PROBE_TIMEOUT, reconciling).await);
+    }
+    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error }
 }
 
 struct ReadyServer {
@@ -175,17 +200,13 @@ async fn probe_api_server(machine: &Machine, address: IpAddr) -> Result<ReadySer
     })
 }
 
-async fn control_plane(machine: &Machine, address: IpAddr) -> Result<Value> {
-    Ok(serde_json::from_str(&machine.get(address, CONTROL_PLANE_PATH).await?)?)
-}
-
 async fn probe_virtual_ip(machine: &Machine, survey: &Survey) -> Result<()> {
     let settings = config_check::cluster_settings(machine)?.unwrap_or_else(|| machine.config_file().settings());
     let Some(address) = settings.0.get(VIRTUAL_IP) else { return Ok(()) };
 
     // A restored copy has the same CA.
-    let response = control_plane(machine, address.parse()?).await?;
-    let is_own = survey.members().iter().any(|member| response["servedBy"] == format!("{:x}", member.id));
+    let response = ControlPlane::read(machine, address.parse()?).await?;
+    let is_own = survey.members().iter().any(|member| response.served_by == format!("{:x}", member.id));
     ensure!(is_own, "a master of another cluster answers at {address}");
     Ok(())
 }
@@ -203,14 +224,17 @@ async fn running_former_masters(machine: &Machine, survey: &Survey, store: IpAdd
     Ok(former.iter().zip(&responses).filter(|(_, response)| is_other(response)).map(|(old, _)| old.label()).collect())
 }
 
-fn masters_table(survey: &Survey, reports: &BTreeMap<String, Report>, leaders: &Value) -> String {
+fn masters_table(survey: &Survey, reports: &BTreeMap<String, Report>, leaders: &BTreeMap<String, String>) -> String {
     let applied = |member: &Member| survey.status_of(member).map(|status| status.applied_index);
     let newest = survey.members().iter().filter_map(applied).max().unwrap_or(0);
 
     let row = |member: &Member| {
         let report = reports.get(&member.name).cloned().unwrap_or_default();
-        let leads: Vec<_> =
-            LEADERSHIPS.iter().filter(|(_, name)| leaders[name] == member.name).map(|(what, _)| *what).collect();
+        let leads: Vec<_> = LEADERSHIPS
+            .iter()
+            .filter(|(_, name)| leaders.get(*name) == Some(&member.name))
+            .map(|(what, _)| *what)
+            .collect();
         let cells = [
             Some(member.label()),
             Some(member::role(survey, member).to_owned()),

@@ -106,7 +106,7 @@ async fn master_parts(machine: &Machine, check_args: CheckArgs) -> Vec<Part> {
     vec![
         ("status.txt", Ok(status::read(machine, check_args).await.text)),
         ("certificates.txt", certs::list(machine)),
-        ("control-plane.json", api(status::CONTROL_PLANE_PATH).await),
+        ("control-plane.json", api(super::control_plane::CONTROL_PLANE_PATH).await),
         ("metrics-apiserver.txt", api("/metrics").await),
         ("metrics-store.txt", within(PART_TIMEOUT, store_metrics(machine)).await),
         ("metrics-scheduler.txt", within(PART_TIMEOUT, plain(&entries.scheduler, "127.0.0.1:10259")).await),

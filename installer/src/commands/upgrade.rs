@@ -12,6 +12,7 @@ use xebec_installer_core::{
 
 use super::{
     CheckArgs, Location, certs,
+    control_plane::{check_reconciling, wait_for_reconciling},
     output::{PlanFlags, carry_out},
     status,
 };
@@ -53,9 +54,17 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
     let (survey, reports) = status::before_restarts(machine, check_args).await?;
     let plan = upgrade::plan(&survey, &reports, version, flags.plan.force)?;
 
+    // A new package may be the remedy, so `--force` goes on, and then cannot require it of the restarted masters either.
+    let servers: Vec<_> = survey.members().iter().map(|member| member.address).collect();
+    let reconciling = retry(STABLE_MIN, async || check_reconciling(machine, &servers).await).await;
+    let must_reconcile = reconciling.is_ok();
+    if !flags.plan.force {
+        reconciling.context("refused: nothing reconciles; see `xebec status` (--force overrides this check)")?;
+    }
+
     carry_out(plan, flags.plan.dry_run, async |step| match step {
         Step::Backup => backup::take_now(machine).await.context("failed to take a backup, so no master was restarted"),
-        Step::Restart(member) => restart(machine, &member, limit).await.context(STOPPED),
+        Step::Restart(member) => restart(machine, &member, limit, must_reconcile).await.context(STOPPED),
         Step::RestartThroughKeyring => {
             certs::restart_masters(machine, limit * u32::try_from(survey.members().len())?).await.context(STOPPED)
         }
@@ -90,7 +99,7 @@ fn run_id(report: &Report) -> String {
     report.program.as_ref().map(|program| program.run_id.clone()).unwrap_or_default()
 }
 
-async fn restart(machine: &Machine, member: &Member, limit: Duration) -> Result<()> {
+async fn restart(machine: &Machine, member: &Member, limit: Duration, must_reconcile: bool) -> Result<()> {
     let name = &member.name;
     let survey = survey::thorough(machine).await;
     survey.require_all_healthy()?;
@@ -116,7 +125,11 @@ async fn restart(machine: &Machine, member: &Member, limit: Duration) -> Result<
             store.delete(&request).await?;
             return Ok(Err(anyhow!("it would not start again: {error}")));
         }
-        check_stable(machine, member, &run_id(&report)).await.map(Ok)
+        check_stable(machine, member, &run_id(&report)).await?;
+        if must_reconcile {
+            wait_for_reconciling(machine, member.address).await?;
+        }
+        Ok(Ok(()))
     });
     healthy.await.flatten().with_context(|| format!("{name} did not become healthy"))
 }

@@ -15,7 +15,10 @@ use nix::{
     sys::socket::{LinkAddr, MsgFlags, SockaddrStorage, bind, sendto},
 };
 use socket2::{Domain, Protocol, Socket, Type};
-use xebec_installer_core::neighbor::{self, Holder, Mac};
+use xebec_installer_core::{
+    internal::virtual_ip,
+    neighbor::{self, Holder, Mac},
+};
 
 const ETH_P_ARP: u16 = 0x0806;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
@@ -43,6 +46,15 @@ pub struct Interface {
 pub struct Neighbors {
     interface: Interface,
     socket: Socket,
+}
+
+/// What other hosts have sent about the address.
+#[derive(Default)]
+pub struct Messages {
+    /// A host that says that it has the address.
+    pub claim: Option<Holder>,
+    /// Whether a host has probed it, as a master does that wants it.
+    pub is_probed: bool,
 }
 
 fn ip(address: Option<SockaddrStorage>) -> Option<IpAddr> {
@@ -121,30 +133,34 @@ impl Neighbors {
             self.send_probe()?;
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
-        self.take_claim()
+        Ok(self.take_messages()?.claim)
     }
 
     pub fn send_probe(&self) -> Result<()> {
-        self.send(&neighbor::probe(self.interface.mac, self.interface.address), neighbor::solicited_node)
+        self.send(&virtual_ip::probe(self.interface.mac, self.interface.address), neighbor::solicited_node)
     }
 
     pub fn announce(&self) -> Result<()> {
         self.send(&neighbor::announcement(self.interface.mac, self.interface.address), |_| ALL_NODES)
     }
 
-    /// Another host that has claimed the address since the last call.
-    pub fn take_claim(&self) -> Result<Option<Holder>> {
-        let is_other = |holder: &Holder| holder.mac.is_none_or(|mac| !self.interface.own_macs.contains(&mac));
-        let mut message = [0; MESSAGE_BYTES];
-        let mut claim = None;
+    /// What has arrived since the last call.
+    pub fn take_messages(&self) -> Result<Messages> {
+        let address = self.interface.address;
+        let is_other = |mac: Mac| !self.interface.own_macs.contains(&mac);
+        let mut buffer = [0; MESSAGE_BYTES];
+        let mut messages = Messages::default();
 
         for _ in 0..MESSAGES_MAX {
-            match (&self.socket).read(&mut message) {
+            let message = match (&self.socket).read(&mut buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                length => claim = Holder::of(&message[..length?], self.interface.address).filter(is_other).or(claim),
-            }
+                length => &buffer[..length?],
+            };
+            let claim = Holder::of(message, address).filter(|holder| holder.mac.is_none_or(is_other));
+            messages.claim = claim.or(messages.claim);
+            messages.is_probed |= virtual_ip::prober(message, address).is_some_and(is_other);
         }
-        Ok(claim)
+        Ok(messages)
     }
 
     fn send(&self, message: &[u8], group: fn(Ipv6Addr) -> Ipv6Addr) -> Result<()> {

@@ -6,6 +6,7 @@ pub(crate) mod config_file;
 pub(crate) mod encryption;
 pub(crate) mod interface;
 pub(crate) mod keys;
+pub(crate) mod latency;
 pub(crate) mod named_files;
 pub(crate) mod pod_network;
 pub(crate) mod preflight;

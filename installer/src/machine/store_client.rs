@@ -30,6 +30,7 @@ use super::{Machine, STORE_CLIENT_PORT, address_of, url};
 
 /// Above the store's own limit for a proposal, so that its error is the one reported.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// For a TCP connection, which the peer's kernel accepts however busy the member is.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEYS_PER_PAGE: i64 = 50;
 /// A page of the largest values.
@@ -61,7 +62,7 @@ impl StoreClient {
 
     pub fn at(machine: &Machine, address: IpAddr) -> Result<Self> {
         let url = url(address, STORE_CLIENT_PORT);
-        let endpoint = Endpoint::from_shared(url.clone())?.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
+        let endpoint = Endpoint::from_shared(url.clone())?.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
         let connector = TlsConnector::new(client_config(&tls(machine, b"h2"))?);
         Ok(Self { channel: endpoint.connect_with_connector_lazy(connector), url })
     }

@@ -21,7 +21,8 @@ use crate::{
     wait::{retry, within},
 };
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// As etcdctl's default. A member that is slower counts as running and not healthy, never as absent.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A master that keeps failing holds its data's lock for a moment at each start.
 const INSPECT_MAX: Duration = Duration::from_secs(2);
 /// Surveys that are repeated while an election is in progress, and the pause before each.

@@ -1,4 +1,10 @@
 //! The virtual IP. Masters whose link has a carrier campaign for it; the leader probes it, adds it to its interface and announces it.
+//!
+//! A holder gives way to a successor, never to silence: without a leadership, as while the store is slow, full or without a
+//! quorum, it keeps the address until another host probes or claims it. A holder that has not learnt of its successor yet is
+//! probed too, and gives way if its own store member has no quorum.
+//!
+//! A full store elects nobody, and its way out is through the API. So there any master takes an address that nobody announces.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -8,24 +14,34 @@ use std::{
 use anyhow::{Result, ensure};
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
 use rtnetlink::{AddressMessageBuilder, Handle};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, run_while_leading};
-use xebec_installer_core::{neighbor::Holder, settings::VIRTUAL_IP};
+use xebec_installer_core::{
+    internal::virtual_ip::Lifetime,
+    neighbor::Holder,
+    settings::VIRTUAL_IP,
+    survey::{MemberStatus, Response},
+};
 
 use super::State;
-use crate::machine::interface::{Interface, Neighbors};
+use crate::machine::{
+    interface::{Interface, Neighbors},
+    survey,
+};
 
 /// The name of the leadership, and of its Lease in `kube-system`.
 const LEADERSHIP: &str = "xebec-virtual-ip";
-/// The kernel removes the address this long after its last renewal, so a killed or paused master does not keep it. As long as
-/// the leadership's own lease.
-const ADDRESS_LIFETIME_SECONDS: u32 = 2;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 /// A host that answers for longer than this is not the previous leader, whose address has expired by then.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);
 /// After a conflict, the other host must be silent for longer than a failover of its own cluster takes.
 const QUIET_MIN: Duration = Duration::from_secs(8);
+/// Without an announcement for between once and twice this time, a master of a full store takes the address.
+const VACANCY_MIN: Duration = Duration::from_secs(3);
 /// Two clusters can both hold the address when a partition heals. Each defends it against so many claims for each of its
 /// masters, so the smaller one gives way.
 const DEFENSES_PER_MASTER: usize = 3;
@@ -40,7 +56,7 @@ pub(super) async fn run(state: &State, stop: &CancellationToken) -> Result<()> {
     tokio::spawn(connection);
     let identity = state.machine.installation.name.clone();
     let campaign = Campaign { connection: state.machine.connection().await?, name: LEADERSHIP.into(), identity };
-    let virtual_ip = &VirtualIp { state, netlink, address };
+    let virtual_ip = &VirtualIp { state, netlink, address, is_elected: watch::Sender::new(false) };
 
     while stop.run_until_cancelled(virtual_ip.wait_until_eligible()).await.is_some() {
         let resign = stop.child_token();
@@ -50,7 +66,17 @@ pub(super) async fn run(state: &State, stop: &CancellationToken) -> Result<()> {
             }
             resign.cancel();
         };
-        tokio::join!(watch, run_while_leading(campaign.clone(), resign.clone(), |_, lost| virtual_ip.lead(lost)));
+        let hold = async {
+            let held = virtual_ip.hold(&resign).await;
+            // This also ends a leadership, which lets another master try.
+            resign.cancel();
+            if let Err(error) = held {
+                tracing::warn!(%address, error = format!("{error:#}"), "failed to hold the virtual IP");
+                stop.run_until_cancelled(sleep(RENEWAL_INTERVAL)).await;
+            }
+        };
+        let campaign = run_while_leading(campaign.clone(), resign.clone(), |_, lost| virtual_ip.lead(lost));
+        tokio::join!(watch, hold, campaign);
     }
     Ok(())
 }
@@ -59,6 +85,7 @@ struct VirtualIp<'a> {
     state: &'a State,
     netlink: Handle,
     address: IpAddr,
+    is_elected: watch::Sender<bool>,
 }
 
 impl VirtualIp<'_> {
@@ -85,35 +112,89 @@ impl VirtualIp<'_> {
         }
     }
 
-    /// One term. An error ends it, which lets another master try.
+    /// One term.
     async fn lead(&self, lost: CancellationToken) {
-        if let Err(error) = self.hold(&lost).await {
-            tracing::warn!(address = %self.address, error = format!("{error:#}"), "failed to hold the virtual IP");
-        }
-        self.report(None);
+        self.is_elected.send_replace(true);
+        lost.cancelled().await;
+        self.is_elected.send_replace(false);
     }
 
-    async fn hold(&self, lost: &CancellationToken) -> Result<()> {
+    fn is_elected(&self) -> bool {
+        *self.is_elected.borrow()
+    }
+
+    /// Takes the address whenever it is this master's turn, until `resign`.
+    async fn hold(&self, resign: &CancellationToken) -> Result<()> {
         let interface = Interface::of(self.address)?;
         let index = interface.index();
         let neighbors = interface.listen()?;
 
-        while let Some(probed) = lost.run_until_cancelled(self.wait_until_unused(&neighbors)).await {
-            probed?;
+        while let Some(acquired) = resign.run_until_cancelled(self.acquire(&neighbors)).await {
+            acquired?;
             self.report(None);
+            tracing::info!(address = %self.address, is_elected = self.is_elected(), "holding the virtual IP");
 
-            let renewed = lost.run_until_cancelled(self.renew_until_conflict(index, &neighbors)).await;
+            let kept = resign.run_until_cancelled(self.keep(index, &neighbors)).await;
             let released = self.release(index).await;
-            self.report(renewed.transpose()?.map(|holder| holder.to_string()));
+            tracing::info!(address = %self.address, "released the virtual IP");
+            let conflict = kept.transpose()?.flatten();
+            self.report(conflict.map(|holder| holder.to_string()));
             released?;
 
             // Clusters of one size may give way together, and must not come back together.
-            lost.run_until_cancelled(sleep(rand::random_range(Duration::ZERO..HANDOVER_MAX))).await;
+            resign.run_until_cancelled(sleep(rand::random_range(RENEWAL_INTERVAL..HANDOVER_MAX))).await;
         }
         Ok(())
     }
 
+    /// Returns when this master may add the address.
+    async fn acquire(&self, neighbors: &Neighbors) -> Result<()> {
+        let mut is_elected = self.is_elected.subscribe();
+        loop {
+            if *is_elected.borrow_and_update() {
+                tokio::select! {
+                    unused = self.wait_until_unused(neighbors) => return unused,
+                    _ = is_elected.changed() => {}
+                }
+            } else {
+                self.report(None);
+                tokio::select! {
+                    vacant = self.wait_until_vacant_and_full(neighbors) => return vacant,
+                    _ = is_elected.changed() => {}
+                }
+            }
+        }
+    }
+
+    /// It listens before it probes, since a probe would make a holder without a leadership give way.
+    async fn wait_until_vacant_and_full(&self, neighbors: &Neighbors) -> Result<()> {
+        loop {
+            sleep(rand::random_range(VACANCY_MIN..VACANCY_MIN * 2)).await;
+            if neighbors.take_messages()?.claim.is_some() {
+                continue;
+            }
+
+            let is_full = |status: MemberStatus| status.alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE"));
+            if self.store_with_quorum().await.is_some_and(is_full)
+                && self.state.machine.check_ready().await.is_ok()
+                && neighbors.take_messages()?.claim.is_none()
+                && neighbors.probe().await?.is_none()
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn store_with_quorum(&self) -> Option<MemberStatus> {
+        match survey::ask(&self.state.machine, Ipv4Addr::LOCALHOST.into()).await {
+            Response::Status(status) if status.has_quorum => Some(status),
+            _ => None,
+        }
+    }
+
     async fn wait_until_unused(&self, neighbors: &Neighbors) -> Result<()> {
+        // Announcements from before the election say nothing about now.
+        neighbors.take_messages()?;
         let started = Instant::now();
         let mut quiet_until = started;
         loop {
@@ -129,25 +210,53 @@ impl VirtualIp<'_> {
         }
     }
 
-    /// Returns the host to which this master gives way.
-    async fn renew_until_conflict(&self, index: u32, neighbors: &Neighbors) -> Result<Holder> {
+    /// Keeps the address until this master gives way. Returns the host that it was in conflict with, if that is no successor.
+    async fn keep(&self, index: u32, neighbors: &Neighbors) -> Result<Option<Holder>> {
+        let probed = Notify::new();
+        let replaced = async {
+            loop {
+                probed.notified().await;
+                if self.store_with_quorum().await.is_none() {
+                    return;
+                }
+            }
+        };
+
+        tokio::select! {
+            conflict = self.renew(index, neighbors, &probed) => conflict,
+            () = replaced => Ok(None),
+        }
+    }
+
+    async fn renew(&self, index: u32, neighbors: &Neighbors, probed: &Notify) -> Result<Option<Holder>> {
+        let mut lifetime = Lifetime::default();
         let mut claims = 0;
         let mut last_claim = Instant::now();
 
         loop {
-            self.add(index).await?;
+            let renewed = Instant::now();
+            self.add(index, lifetime.seconds()).await?;
             // With every renewal: one lost announcement must not leave a neighbor with the old master's MAC.
             neighbors.announce()?;
             // A host that was given the address by hand does not announce it.
             neighbors.send_probe()?;
             sleep(RENEWAL_INTERVAL).await;
+            lifetime.record_renewal(renewed.elapsed().saturating_sub(RENEWAL_INTERVAL));
 
-            if let Some(holder) = neighbors.take_claim()? {
+            let messages = neighbors.take_messages()?;
+            if !self.is_elected() && (messages.is_probed || messages.claim.is_some()) {
+                return Ok(None);
+            }
+            if messages.is_probed {
+                probed.notify_one();
+            }
+
+            if let Some(holder) = messages.claim {
                 self.report(Some(holder.to_string()));
                 claims += 1;
                 last_claim = Instant::now();
                 if claims > DEFENSES_PER_MASTER * self.state.cluster.borrow().members.len() {
-                    return Ok(holder);
+                    return Ok(Some(holder));
                 }
             } else if last_claim.elapsed() > HANDOVER_MAX {
                 self.report(None);
@@ -156,11 +265,11 @@ impl VirtualIp<'_> {
         }
     }
 
-    async fn add(&self, index: u32) -> Result<()> {
+    async fn add(&self, index: u32, lifetime_seconds: u32) -> Result<()> {
         let mut lifetime = CacheInfo::default();
-        lifetime.ifa_valid = ADDRESS_LIFETIME_SECONDS;
+        lifetime.ifa_valid = lifetime_seconds;
         // An IPv6 address that is not preferred is never the source of the master's own connections, which its peers would reject.
-        lifetime.ifa_preferred = if self.address.is_ipv4() { ADDRESS_LIFETIME_SECONDS } else { 0 };
+        lifetime.ifa_preferred = if self.address.is_ipv4() { lifetime_seconds } else { 0 };
 
         let prefix_length = if self.address.is_ipv4() { 32 } else { 128 };
         let mut request = self.netlink.address().add(index, self.address, prefix_length).replace();
