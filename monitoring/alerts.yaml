@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: "The store's leader changes often. Check the masters' network and disks."
       - alert: XebecSlowFsync
-        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"xebec-store|kube-etcd"}[5m])) > 0.5
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"xebec-store|kube-etcd"}[5m])) > 0.5 or histogram_quantile(0.5, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"xebec-store|kube-etcd"}[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
