@@ -31,8 +31,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The [ping timeout](Connection::with_ping_timeout) of the scheduler and the controllers. Their server is most often the one of
 /// their own master, and a lost connection can cost them a list of all pods.
 pub const CONTROL_LOOP_PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Default timeout for a response's headers. Watches and log streams send theirs at once too.
-pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Default timeout for a response's headers: more than the API server's own 60 s for a request. A dead server is found by pings.
+pub const HEAD_TIMEOUT: Duration = Duration::from_secs(65);
 /// Idle connections kept for reuse, per server.
 const IDLE_CONNECTIONS_MAX: usize = 8;
 /// How long an idle connection is kept.

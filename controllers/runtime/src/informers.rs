@@ -51,7 +51,7 @@ use crate::{
 /// Namespace of the nodes' Leases.
 const NODE_LEASES: &str = "kube-node-lease";
 /// How long a new leader waits for its caches.
-const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(5);
+const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(30);
 /// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
 const LATEST_PAGE_OBJECTS: u32 = 2000;
 /// Addresses of API servers that are remembered; at the limit, only the current ones are kept.

@@ -17,7 +17,7 @@ use crate::{
     wait::within,
 };
 
-const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `xebec config`.
 #[derive(Args)]

@@ -44,7 +44,8 @@ use crate::{
     wait::within,
 };
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A server that takes longer counts as stopped, so this is as long as a client waits for a handshake.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The checksum of the snapshot that this machine's store was built from.
 const CHECKSUM_FILE: &str = "snapshot-checksum";
 

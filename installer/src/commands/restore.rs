@@ -50,7 +50,7 @@ use crate::{
 };
 
 /// Time in which a master that was just killed loses the virtual IP, or one without a quorum gives way to the probes.
-const ADDRESS_EXPIRY_MAX: Duration = Duration::from_secs(4);
+const ADDRESS_EXPIRY_MAX: Duration = Duration::from_secs(12);
 /// Time for which `xebec status` looks out for the old masters.
 const FORMER_MASTERS_LIFETIME: Duration = Duration::from_hours(30 * 24);
 

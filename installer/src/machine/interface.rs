@@ -27,6 +27,8 @@ const HOP_LIMIT: u32 = 255;
 /// As many as RFC 5227 sends, but much closer, since they delay every failover.
 const PROBES: usize = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(70);
+/// A command is in no hurry, and listens for so many rounds of probes: longer than a round trip of 1 s.
+const COMMAND_PROBE_ROUNDS: usize = 6;
 /// What is read of a message, and the messages that are read at once.
 const MESSAGE_BYTES: usize = 64;
 const MESSAGES_MAX: usize = 4096;
@@ -74,7 +76,15 @@ pub async fn find_holder(virtual_ip: Option<IpAddr>) -> Result<Option<Holder>> {
         eprintln!("warning: {error}; the master probes the virtual IP when it has one");
         return Ok(None);
     }
-    interface.listen()?.probe().await.with_context(|| format!("failed to probe the virtual IP {address}"))
+    let neighbors = interface.listen()?;
+
+    for _ in 0..COMMAND_PROBE_ROUNDS {
+        let holder = neighbors.probe().await.with_context(|| format!("failed to probe the virtual IP {address}"))?;
+        if holder.is_some() {
+            return Ok(holder);
+        }
+    }
+    Ok(None)
 }
 
 impl Interface {

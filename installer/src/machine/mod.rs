@@ -258,7 +258,7 @@ impl Machine {
             component: "cluster".into(),
             ..ConnectOptions::default()
         };
-        Ok(Connection::open(options).await?)
+        Ok(Connection::open(options).await?.with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT))
     }
 
     pub(crate) async fn client(&self) -> Result<kube::Client> {

@@ -37,8 +37,10 @@ const REQUIRE_LEADER_KEY: &str = "hasleader";
 const RANGE_TURNS_PER_CORE: usize = 4;
 /// Approximate disk bytes of deleting a long key: four small records that contain it.
 const KEY_END_BYTES: u64 = 1024;
-/// Maximum wait for this member to apply an acknowledged revision: a few round trips on a slow network.
-const CATCH_UP_MAX: Duration = Duration::from_millis(300);
+/// Syncs that this member may need to apply an acknowledged revision: the one in progress, and its own.
+const CATCH_UP_SYNCS: u32 = 2;
+/// How often a wait for the local apply checks for a full disk.
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Limits a server enforces.
 #[derive(Debug, Clone, Copy)]
@@ -137,7 +139,7 @@ impl Context {
         let mut applied = pin!(self.member.linearizable());
         // This very change may be what is waiting for disk space.
         while !self.member.is_out_of_space() {
-            match timeout(CATCH_UP_MAX, &mut applied).await {
+            match timeout(SPACE_POLL_INTERVAL, &mut applied).await {
                 Ok(Ok(())) => return,
                 Ok(Err(failure)) => {
                     return tracing::debug!(%failure, "change acknowledged before this member applied it");
@@ -178,7 +180,9 @@ impl Context {
         }
         // The revision is committed, and the commit index will arrive shortly.
         let mut revisions = self.member.feed().revisions();
-        if !matches!(timeout(CATCH_UP_MAX, revisions.wait_for(|revision| revision.0 >= told)).await, Ok(Ok(_))) {
+        let latencies = xebec_store_raft::internal::latencies(&self.member);
+        let limit = latencies.election_timeout + latencies.sync * CATCH_UP_SYNCS;
+        if !matches!(timeout(limit, revisions.wait_for(|revision| revision.0 >= told)).await, Ok(Ok(_))) {
             // Without a leader the wait is unbounded, so later requests do not repeat it.
             self.told.compare_exchange(told, applied(), Ordering::Relaxed, Ordering::Relaxed).ok();
         }

@@ -20,7 +20,7 @@ use xebec_api::Status;
 
 const KEY: &str = "/xebec.io/admission-revision";
 /// Time a request waits for a cache to fill or catch up.
-const CACHE_WAIT: Duration = Duration::from_secs(5);
+const CACHE_WAIT: Duration = Duration::from_secs(15);
 /// Time without an announcement after which writes assume that none comes. A wrong assumption wastes a Raft entry.
 const QUIET_MIN: Duration = Duration::from_secs(1);
 

@@ -13,8 +13,8 @@ use xebec_api::Status;
 use xebec_apiserver_core::request::{ListOptions, ResourceVersionMatch};
 use xebec_failpoints::{Failpoint, is_enabled};
 
-/// Time a consistent read waits for the cache before it goes to the store itself.
-const CACHE_WAIT: Duration = Duration::from_millis(1000);
+/// Time a consistent read waits for the cache before it goes to the store itself, as upstream.
+const CACHE_WAIT: Duration = Duration::from_secs(3);
 /// Time a reader waits for a revision that is not there yet (upstream: 3 s).
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
 /// Objects read from the store at once.

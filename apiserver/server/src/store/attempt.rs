@@ -2,6 +2,7 @@
 
 use super::Timeouts;
 use super::client::MESSAGE_BYTES_MAX;
+use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
@@ -27,12 +28,14 @@ impl Attempt {
 /// Sends a transaction in a call of its own.
 pub(super) async fn send_alone(timeouts: &Timeouts, channel: Channel, txn: TxnRequest) -> Attempt {
     let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    within_timeout(timeouts, txn, |request| client.txn(request)).await.map_or_else(Attempt::failed, Attempt::Answered)
+    within_timeout(timeouts.attempt(), txn, |request| client.txn(request))
+        .await
+        .map_or_else(Attempt::failed, Attempt::Answered)
 }
 
-/// Makes a call that both sides give up after the time for one attempt.
+/// Makes a call that both sides give up after `limit`.
 pub(super) async fn within_timeout<Message, Answer, Call>(
-    timeouts: &Timeouts,
+    limit: Duration,
     message: Message,
     call: impl FnOnce(Request<Message>) -> Call,
 ) -> Result<Answer, Status>
@@ -40,7 +43,6 @@ where
     Call: Future<Output = Result<Response<Answer>, Status>>,
 {
     let mut request = Request::new(message);
-    let limit = timeouts.attempt();
     request.set_timeout(limit);
 
     match tokio::time::timeout(limit, call(request)).await {

@@ -79,7 +79,8 @@ impl BatchedCommits {
         let mut client = BatchClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let txns = batch.iter().map(|waiter| waiter.txn.clone()).collect();
 
-        let response = within_timeout(&self.timeouts, BatchTxnRequest { txns }, |request| client.batch_txn(request));
+        let response =
+            within_timeout(self.timeouts.attempt(), BatchTxnRequest { txns }, |request| client.batch_txn(request));
         let attempts: Vec<_> = match response.await {
             Ok(response) => response.results.into_iter().map(attempt_of).collect(),
             Err(status) if status.code() == Code::Unimplemented => {

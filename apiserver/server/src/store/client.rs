@@ -234,7 +234,7 @@ impl Store {
     /// Whether the store has raised NOSPACE.
     pub async fn is_full(&self) -> Result<bool, StoreError> {
         let mut client = MaintenanceClient::new(self.channel().1);
-        let status = within_timeout(&self.timeouts, StatusRequest {}, |request| client.status(request)).await;
+        let status = within_timeout(self.timeouts.attempt(), StatusRequest {}, |request| client.status(request)).await;
 
         let alarms = status.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?.errors;
         Ok(alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE")))
@@ -293,8 +293,14 @@ impl Store {
         loop {
             let (index, channel) = self.channel();
             attempts += 1;
+
+            // Once every member has been tried, the request itself may be slow, and gets all the time that is left.
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let is_first_round = attempts <= self.endpoints.len();
+            let limit = if is_first_round { self.timeouts.attempt() } else { time_left.max(self.timeouts.attempt()) };
+
             let client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let status = match within_timeout(&self.timeouts, message.clone(), |request| call(client, request)).await {
+            let status = match within_timeout(limit, message.clone(), |request| call(client, request)).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) => status,
             };

@@ -100,7 +100,7 @@ impl Epoch {
             // Unconditional: if it is applied late, other writes merely read the epoch again.
             let put = PutRequest { key: Bytes::copy_from_slice(self.key.as_bytes()), ..Default::default() };
             let mut client = KvClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let status = match within_timeout(&store.timeouts, put, |request| client.put(request)).await {
+            let status = match within_timeout(store.timeouts.attempt(), put, |request| client.put(request)).await {
                 Ok(response) => {
                     let revision = response.header.map_or(0, |header| header.revision);
                     store.saw(revision);

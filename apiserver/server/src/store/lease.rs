@@ -32,7 +32,7 @@ impl Store {
             let (index, channel) = self.channel();
             let request = LeaseGrantRequest { ttl: ttl_seconds, ..Default::default() };
             let mut client = LeaseClient::new(channel);
-            match within_timeout(&self.timeouts, request, |request| client.lease_grant(request)).await {
+            match within_timeout(self.timeouts.attempt(), request, |request| client.lease_grant(request)).await {
                 Ok(granted) => return Ok(LeaseHold { id: granted.id, ttl_seconds: granted.ttl }),
                 Err(status) => {
                     if let Some(error) = refusal(&status) {
@@ -87,7 +87,8 @@ impl Store {
     pub async fn lease_age(&self, id: i64) -> Result<Option<Duration>, StoreError> {
         let mut client = LeaseClient::new(self.channel().1);
         let request = LeaseTimeToLiveRequest { id, keys: false };
-        let response = within_timeout(&self.timeouts, request, |request| client.lease_time_to_live(request)).await;
+        let response =
+            within_timeout(self.timeouts.attempt(), request, |request| client.lease_time_to_live(request)).await;
         let lease = response.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?;
 
         // The time to live is rounded down.
@@ -99,7 +100,9 @@ impl Store {
     pub async fn lease_revoke(&self, id: i64) -> Result<(), StoreError> {
         let (index, channel) = self.channel();
         let mut client = LeaseClient::new(channel);
-        match within_timeout(&self.timeouts, LeaseRevokeRequest { id }, |request| client.lease_revoke(request)).await {
+        match within_timeout(self.timeouts.attempt(), LeaseRevokeRequest { id }, |request| client.lease_revoke(request))
+            .await
+        {
             Ok(_) => Ok(()),
             Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
             Err(status) => {

@@ -117,10 +117,13 @@ impl Campaign {
         state.await.ok()
     }
 
-    /// Whether this member leads with a quorum, or follows a leader that is alive.
+    /// Whether this member leads with a quorum, or follows a leader that is alive and has one.
     pub fn has_leader(&self, state: &VoteState) -> bool {
         let is_former_leader = !state.leads && state.vote.leader_id.voted_for == self.node.id();
-        state.vote.committed && !is_former_leader && !self.time_left(state).is_zero()
+        // That leader has waited for an election timeout already, so a vote need not wait for another.
+        let follows_without_quorum = !state.leads && self.node.leader_contact().leader_lacks_quorum();
+
+        state.vote.committed && !is_former_leader && !follows_without_quorum && !self.time_left(state).is_zero()
     }
 
     /// The time until this member gives up on its leader, its quorum, or the election that it has voted in.

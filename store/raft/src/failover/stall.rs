@@ -113,8 +113,9 @@ impl StallMonitor {
         }
     }
 
+    /// A throttled CPU delays the log's thread too, and has extended the timeout in effect.
     fn stall_bound(&self) -> Duration {
-        self.node.timer().floor() * STALL_ELECTION_TIMEOUTS
+        (self.node.timer().floor() * STALL_ELECTION_TIMEOUTS).max(self.node.election_timeout())
     }
 
     /// Whether a disk wait is too long for this member to lead.

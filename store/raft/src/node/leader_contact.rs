@@ -90,6 +90,11 @@ impl LeaderContact {
         last.vote.filter(|_| last.is_gone)
     }
 
+    /// Whether the last leader heard from has said that no quorum answers it.
+    pub fn leader_lacks_quorum(&self) -> bool {
+        self.last.lock().lacks_quorum
+    }
+
     /// Records entries or a snapshot from this vote's leader.
     pub fn note(&self, vote: &Vote) {
         let now = self.timer.now();

@@ -135,9 +135,8 @@ impl ElectionTimer {
         self.floor / TOLERATED_PART
     }
 
-    /// A delay beyond the ceiling was an outage, which no timeout would have outlasted.
     fn record_delay(&self, delay: Duration) {
-        if delay > self.tolerance() && delay < self.ceiling() {
+        if delay > self.tolerance() {
             self.state.lock().delay.record(Instant::now(), delay);
         }
     }

@@ -192,7 +192,7 @@ async fn watched<T>(
         }
         // A dead process will not respond, even if its kernel is slow to close its connections.
         if node.leader_contact().gone().is_none_or(|vote| vote.leader_id.voted_for != leader) {
-            tokio::time::sleep(node.timer().floor().mul_f64(CHANGED_GRACE_TIMEOUTS)).await;
+            tokio::time::sleep(node.timer().floor().mul_f64(CHANGED_GRACE_TIMEOUTS) + node.sync_time()).await;
         }
     };
     tokio::select! {

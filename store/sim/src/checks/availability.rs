@@ -4,6 +4,8 @@ use crate::checks::Violation;
 
 /// The longest time without an acknowledged write, in simulated milliseconds.
 const GAP_MILLIS_MAX: u64 = 10_000;
+/// The longest time until the first one. Founding a cluster takes some thirty syncs in a row.
+const FOUNDING_MILLIS_MAX: u64 = 20_000;
 
 /// A stretch of a run with one set of conditions.
 #[derive(Debug)]
@@ -23,14 +25,16 @@ pub(crate) fn check(phases: &[Phase], acknowledged: &[u64]) -> Result<(), Violat
     let end = last.ok_or_else(undecided)?.ended_millis;
 
     let mut previous = phases[0].began_millis;
+    let mut bound = FOUNDING_MILLIS_MAX;
     for time in acknowledged.iter().copied().filter(|time| *time < end).chain([end]) {
-        if time.saturating_sub(previous) > GAP_MILLIS_MAX {
+        if time.saturating_sub(previous) > bound {
             let during = phases.iter().filter(|phase| phase.began_millis < time && phase.ended_millis > previous);
             let during: Vec<_> = during.map(|phase| phase.name.as_str()).collect();
             let detail = format!("no write from {previous} to {time} ms, during: {}", during.join("; "));
             return Err(Violation::new("a healthy majority takes writes", detail));
         }
         previous = previous.max(time);
+        bound = GAP_MILLIS_MAX;
     }
 
     match phases.iter().find(|phase| phase.elections > phase.elections_max) {
@@ -55,6 +59,7 @@ mod tests {
     #[test]
     fn a_gap_an_extra_election_and_a_short_run_do_not_pass() {
         assert_eq!(violated(25, 1, &[9_000, 18_000]), None);
+        assert!(violated(25, 1, &[21_000]).unwrap().starts_with("no write from 0 to 21000 ms"));
         assert!(violated(25, 1, &[9_000, 20_000]).unwrap().starts_with("no write from 9000 to 20000 ms"));
         assert!(violated(25, 1, &[9_000]).unwrap().starts_with("no write from 9000 to 25000 ms"));
         assert!(violated(25, 2, &[9_000, 18_000]).unwrap().starts_with("2 leaders"));

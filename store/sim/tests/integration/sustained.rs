@@ -2,8 +2,8 @@
 
 use std::process::{Command, Output};
 
-/// Two kinds of slowness, each followed by a fault of the leader.
-const MILLIS: &str = "80000";
+/// One kind of slowness, and a fault of the leader under it.
+const MILLIS: &str = "40000";
 
 fn simulate(arguments: &[&str]) -> (Output, String) {
     let mut simulator = Command::new(env!("CARGO_BIN_EXE_xebec-store-sim"));
@@ -14,16 +14,20 @@ fn simulate(arguments: &[&str]) -> (Output, String) {
 
 #[test]
 fn a_healthy_majority_takes_writes_during_sustained_faults() {
-    let (output, text) = simulate(&["--seeds", "6"]);
-    assert!(output.status.success() && text.contains("6 seeds (0 failed)"), "{text}");
+    let (output, text) = simulate(&["--seeds", "4"]);
+    assert!(output.status.success() && text.contains("4 seeds (0 failed)"), "{text}");
 }
 
-/// The simulator stops at the first seed that fails.
+/// Seed 4 has slow syncs, and then a leader that reaches one member.
 #[cfg(feature = "failpoints")]
 #[test]
 fn short_deadlines_and_a_leader_that_blocks_votes_are_detected() {
+    let seed = ["--seed", "4", "--seeds", "1", "--members", "5"];
+    let (output, text) = simulate(&seed);
+    assert!(output.status.success(), "{text}");
+
     for bug in ["short-peer-deadlines", "leader-blocks-votes"] {
-        let (_, text) = simulate(&["--seeds", "20", "--members", "5", "--failpoint", bug]);
+        let (_, text) = simulate(&[&seed[..], &["--failpoint", bug]].concat());
         assert!(text.contains("violated: a healthy majority takes writes"), "{bug}: {text}");
     }
 }

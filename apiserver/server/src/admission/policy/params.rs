@@ -15,7 +15,7 @@ use xebec_apiserver_core::admission::policy::{Binding, ParamQuery, param_kind};
 use xebec_apiserver_core::cel::AccessCheck;
 
 /// Time a request waits for the cache of a param kind.
-const CACHE_WAIT: Duration = Duration::from_secs(5);
+const CACHE_WAIT: Duration = Duration::from_secs(15);
 /// Params that one binding may select: each is one evaluation of the policy.
 const SELECTED_PARAMS_MAX: usize = 1000;
 
