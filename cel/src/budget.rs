@@ -78,7 +78,7 @@ impl Budget {
             Some(known) => known,
             None => {
                 self.charge_shared(PATTERN_COMPILE_TICKS + text.len() * UNIT)?;
-                let compiled = Pattern::cached(text);
+                let compiled = Pattern::cached_within(text, usize::try_from(self.ticks.get()).unwrap_or(usize::MAX));
                 self.charge_shared(compiled.as_ref().map_or_else(|error| error.work, |pattern| pattern.work()))?;
                 let compiled = compiled.map_err(|error| error.message);
                 self.patterns.borrow_mut().insert(text.to_owned(), compiled.clone());

@@ -198,6 +198,22 @@ mod tests {
     }
 
     #[test]
+    fn lists_and_strings_that_the_expression_builds_are_estimated() {
+        let digits = "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]";
+        let nested = |range: &str| format!("{}true{}", format!("{range}.all(x, ").repeat(7), ")".repeat(7));
+        let grown = format!("{}a.size() > 0{}", "cel.bind(a, a + a + a + a, ".repeat(14), ")".repeat(14));
+
+        for expression in [
+            format!("cel.bind(l, {digits}, {})", nested("l")),
+            nested(&format!("({digits} + [])")),
+            nested(&format!("{digits}.map(y, y)")),
+            format!("cel.bind(a, 'xx', {grown})"),
+        ] {
+            assert!(DeviceSelector::compile(&expression).unwrap().is_too_complex(), "{expression}");
+        }
+    }
+
+    #[test]
     fn cost_is_estimated_and_limited() {
         let nested =
             |range: &str, depth| format!("{}true{}", format!("{range}.all(x, ").repeat(depth), ")".repeat(depth));

@@ -4,6 +4,7 @@
 //! mean, and in where a brace is a literal.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::iter::Peekable;
 use std::str::Chars;
 use std::sync::{Arc, LazyLock};
@@ -11,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 use parking_lot::Mutex;
 use regex_automata::meta::{Config, Regex};
 use regex_automata::nfa::thompson::WhichCaptures;
-use regex_syntax::ast::{self, Ast};
+use regex_syntax::ast::{self, Ast, ClassSetItem};
 use regex_syntax::hir::translate::Translator;
 use regex_syntax::hir::{Hir, HirKind};
 
@@ -27,6 +28,11 @@ const DFA_BYTES_MAX: usize = 128 * 1024;
 const DFA_BYTES_TYPICAL: usize = 16 * 1024;
 /// Ticks for translating one Unicode class, which may have to be case-folded.
 const UNICODE_CLASS_TICKS: usize = 1000 * UNIT;
+/// Ticks for case-folding one code point of a class. The regex crates look each one up.
+const FOLD_TICKS: usize = 2;
+/// The code points of a negated class, and of a named one such as `\p{L}`.
+const ALL_CODE_POINTS: usize = 0x11_0000;
+const NAMED_CODE_POINTS: usize = 200_000;
 /// Positions of a pattern that one tick pays for, for each byte of text. Matching is linear in both at worst.
 const POSITIONS_PER_TICK: usize = 8;
 /// `findAll` may scan the rest of the text for each match, but hardly ever does: it pays this fraction of that.
@@ -66,11 +72,16 @@ impl PatternError {
 impl Pattern {
     /// Compiles a pattern, or takes it from the cache of the process.
     pub fn cached(text: &str) -> Result<Arc<Self>, PatternError> {
+        Self::cached_within(text, usize::MAX)
+    }
+
+    /// As [`Self::cached`], but it does not begin a compilation that would take more than `ticks_max`.
+    pub(super) fn cached_within(text: &str, ticks_max: usize) -> Result<Arc<Self>, PatternError> {
         if let Some(known) = CACHE.lock().patterns.get(text) {
             return Ok(Arc::clone(known));
         }
 
-        let pattern = Arc::new(Self::compile(text)?);
+        let pattern = Arc::new(Self::compile_within(text, ticks_max)?);
         let bytes = text.len() + pattern.regex.memory_usage() + DFA_BYTES_TYPICAL;
 
         let mut cache = CACHE.lock();
@@ -87,13 +98,17 @@ impl Pattern {
         parse(text).map(drop)
     }
 
-    fn compile(text: &str) -> Result<Self, PatternError> {
+    fn compile_within(text: &str, ticks_max: usize) -> Result<Self, PatternError> {
         let (translated, ast) = parse(text)?;
 
         // With flags such as `(?i)`, any range may have to be case-folded.
         let has_flags = text.split("(?").skip(1).any(|group| !group.starts_with([':', 'P', '<']));
-        let ranges = if has_flags { text.matches('-').count() } else { 0 };
-        let work = (text.matches(r"\p").count() + text.matches(r"\P").count() + ranges) * UNICODE_CLASS_TICKS;
+        let Ok(folded) = if has_flags { ast::visit(&ast, ClassWidths(0)) } else { Ok(0) };
+        let work =
+            (text.matches(r"\p").count() + text.matches(r"\P").count()) * UNICODE_CLASS_TICKS + folded * FOLD_TICKS;
+        if work > ticks_max {
+            return Err(PatternError::new("expression too large: its classes are too costly", work));
+        }
 
         let hir =
             Translator::new().translate(&translated, &ast).map_err(|error| PatternError::new(error.kind(), work))?;
@@ -134,6 +149,38 @@ impl Pattern {
             matches.extend(text.get(found.range()));
         }
         Ok(matches)
+    }
+}
+
+/// Sums the code points of a pattern's classes.
+struct ClassWidths(usize);
+
+impl ast::Visitor for ClassWidths {
+    type Output = usize;
+    type Err = Infallible;
+
+    fn finish(self) -> Result<usize, Infallible> {
+        Ok(self.0)
+    }
+
+    fn visit_pre(&mut self, ast: &Ast) -> Result<(), Infallible> {
+        if matches!(ast, Ast::ClassUnicode(_)) {
+            self.0 += NAMED_CODE_POINTS;
+        }
+        Ok(())
+    }
+
+    /// A whole class is negated after it is folded, and a member of one before.
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        self.0 += match item {
+            ClassSetItem::Range(range) => (range.end.c as usize).saturating_sub(range.start.c as usize) + 1,
+            ClassSetItem::Bracketed(class) if class.negated => ALL_CODE_POINTS,
+            ClassSetItem::Ascii(class) if class.negated => ALL_CODE_POINTS,
+            ClassSetItem::Unicode(class) if class.is_negated() => ALL_CODE_POINTS,
+            ClassSetItem::Unicode(_) => NAMED_CODE_POINTS,
+            _ => 0,
+        };
+        Ok(())
     }
 }
 
@@ -280,6 +327,17 @@ fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
 mod tests {
     use super::*;
 
+    fn compile(text: &str) -> Result<Pattern, PatternError> {
+        Pattern::compile_within(text, usize::MAX)
+    }
+
+    #[test]
+    fn wide_ranges_that_ignore_case_are_charged_before_they_are_folded() {
+        let wide = format!("(?i){}", "[ -\u{10ffff}]".repeat(300));
+        assert_eq!(Budget::default().pattern(&wide).unwrap_err(), Error::BudgetExhausted);
+        assert!(Budget::new(10_000).pattern("(?i)^[a-z0-9]+[^/]$").is_ok());
+    }
+
     #[test]
     fn expressions_mean_what_they_mean_in_go() {
         for (pattern, good, bad) in [
@@ -300,18 +358,18 @@ mod tests {
             (r"^(?:[-A-Za-z0-9/._~!$&'()*+,;=:]|[%][0-9a-fA-F]{2})+$", "/a%2F~b", "%zz"),
             (r"^(\d+|\*)(/\d+)?(\s+(\d+|\*)(/\d+)?){4}$", "* * * * */5", "* *"),
         ] {
-            let compiled = Pattern::compile(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
+            let compiled = compile(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
             assert!(compiled.regex.is_match(good), "{pattern} {good}");
             assert!(!compiled.regex.is_match(bad), "{pattern} {bad}");
         }
-        assert!(Pattern::compile("a(").is_err() && Pattern::compile("[a").is_err());
+        assert!(compile("a(").is_err() && compile("[a").is_err());
     }
 
     #[test]
     fn patterns_past_a_limit_are_rejected() {
-        let error = |pattern: &str| Pattern::compile(pattern).unwrap_err().message;
+        let error = |pattern: &str| compile(pattern).unwrap_err().message;
         assert!(error(&r"\Q\E".repeat(100_000)).contains("exceeds 16384 bytes"));
-        assert!(Pattern::compile(&r"\Q\E".repeat(4000)).is_ok());
+        assert!(compile(&r"\Q\E".repeat(4000)).is_ok());
         assert!(error(&format!("{}a{}", "(".repeat(200), ")".repeat(200))).contains("nested"));
         assert!(error("((a{1000}){1000}){1000}").contains("when compiled"));
     }
