@@ -22,6 +22,16 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
+    /// With the values of a configuration file, which take precedence. Zero is unset there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overridden(self, qps: Option<f64>, burst: Option<u32>) -> Self {
+        Self {
+            kube_api_qps: qps.filter(|qps| *qps != 0.0).or(self.kube_api_qps),
+            kube_api_burst: burst.filter(|burst| *burst != 0).or(self.kube_api_burst),
+        }
+    }
+
     /// `None` without a limit, which a negative rate also means in client-go.
     pub(crate) fn bucket(self) -> Option<Bucket> {
         let qps = self.kube_api_qps.filter(|qps| *qps > 0.0)?;

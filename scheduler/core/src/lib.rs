@@ -13,6 +13,7 @@ mod config;
 mod decide;
 mod devices;
 mod filter;
+mod hints;
 mod nomination;
 mod pod;
 mod preempt;
@@ -36,6 +37,12 @@ pub use queue::{SchedulingQueue, Waiting};
 pub use resources::{Resources, quantity_milli, quantity_units};
 pub use snapshot::{NodeInfo, Snapshot};
 pub use volumes::VolumeStep;
+
+/// For Xebec's own crates; it may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::hints::{ClusterEvent, NodeRoom, QueueingHint};
+}
 
 #[cfg(test)]
 mod filter_tests;

@@ -1,9 +1,14 @@
-//! The order in which pods are tried: the most important first, and one that fitted nowhere only when something
-//! changed, with growing pauses (upstream `backend/queue`). Time comes in as an argument.
+//! The order in which pods are tried (upstream `backend/queue`). Time comes in as an argument.
+//!
+//! Pods are ordered by priority, and then by when they became due. So a pod that is tried again queues behind those that were
+//! waiting, and no backlog starves a pod of its priority. A pod that fitted nowhere becomes due only after an
+//! [event that could help it](crate::hints), and after a pause that grows with its attempts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
+
+use crate::hints::{ClusterEvent, QueueingHint};
 
 /// Pause after the first failed attempt (upstream `podInitialBackoffSeconds`).
 pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -27,6 +32,8 @@ pub enum Waiting {
 
 struct Entry {
     priority: i32,
+    /// The queue's round in which it last became due.
+    due: u64,
     created: i64,
     /// Orders the pods that were created in the same second.
     arrival: u64,
@@ -38,13 +45,15 @@ struct Entry {
     tried: Duration,
     /// When its first attempt began.
     first_tried: Option<Duration>,
+    /// Without one, every event may help it.
+    hint: Option<QueueingHint>,
 }
 
-type Turn = (Reverse<i32>, i64, u64, String);
+type Turn = (Reverse<i32>, u64, i64, u64, String);
 
 impl Entry {
     fn turn(&self, key: &str) -> Turn {
-        (Reverse(self.priority), self.created, self.arrival, key.to_owned())
+        (Reverse(self.priority), self.due, self.created, self.arrival, key.to_owned())
     }
 }
 
@@ -56,6 +65,8 @@ pub struct SchedulingQueue {
     /// Unschedulable pods in back-off, by the time of their last attempt. An idle scheduler retries them after
     /// `backoff_min` (KEP-5142); a pod whose attempt ended in an error waits its full time.
     early: BTreeSet<(Duration, String)>,
+    /// Advances with each attempt and each event. Pods that become due in one round are tried from the oldest on.
+    round: u64,
     arrivals: u64,
     changes: u64,
     backoff_min: Duration,
@@ -81,6 +92,7 @@ impl SchedulingQueue {
             active: BTreeSet::new(),
             timed: BTreeMap::new(),
             early: BTreeSet::new(),
+            round: 0,
             arrivals: 0,
             changes: 0,
             backoff_min,
@@ -99,7 +111,7 @@ impl SchedulingQueue {
         Some((entry.attempts, entry.first_tried?))
     }
 
-    /// Adds a pod, or one whose spec changed: it is tried at its next turn. `created` orders pods of equal priority.
+    /// Adds a pod, or one whose spec changed: it is tried at its next turn. `created` orders pods that are added together.
     pub fn add(&mut self, key: &str, priority: i32, created: i64) {
         let (attempts, first_tried) =
             self.entries.get(key).map_or((0, None), |entry| (entry.attempts, entry.first_tried));
@@ -108,6 +120,7 @@ impl SchedulingQueue {
 
         let entry = Entry {
             priority,
+            due: self.round,
             created,
             arrival: self.entries.get(key).map_or(self.arrivals, |entry| entry.arrival),
             attempts,
@@ -115,6 +128,7 @@ impl SchedulingQueue {
             seen: self.changes,
             tried: Duration::ZERO,
             first_tried,
+            hint: None,
         };
         self.active.insert(entry.turn(key));
         self.entries.insert(key.to_owned(), entry);
@@ -133,17 +147,37 @@ impl SchedulingQueue {
 
     /// A cluster event that may make pods schedulable: unschedulable pods are retried once their back-off has expired.
     pub fn changed(&mut self, now: Duration) {
+        self.observe(&ClusterEvent::Any, now);
+    }
+
+    /// As [`Self::changed`], for the pods that this event could help.
+    #[doc(hidden)]
+    pub fn observe(&mut self, event: &ClusterEvent<'_>, now: Duration) {
         self.changes += 1;
-        let is_stuck =
-            |key: &&String| self.entries.get(*key).is_some_and(|entry| matches!(entry.waiting, Waiting::Change(_)));
-        let stuck: Vec<String> = self.timed.keys().map(|(_, key)| key).filter(is_stuck).cloned().collect();
-        for key in stuck {
+        self.round += 1;
+
+        let is_helped = |entry: &Entry| {
+            matches!(entry.waiting, Waiting::Change(_)) && entry.hint.as_ref().is_none_or(|hint| event.may_help(hint))
+        };
+        let helped = self.entries.iter().filter(|(_, entry)| is_helped(entry));
+        let helped: Vec<String> = helped.map(|(key, _)| key.clone()).collect();
+
+        for key in helped {
             self.retry_unschedulable(&key, now);
+        }
+    }
+
+    /// Records what the pod waits for, before its attempt is reported as [failed](Self::failed).
+    #[doc(hidden)]
+    pub fn set_hint(&mut self, key: &str, hint: Option<QueueingHint>) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.hint = hint;
         }
     }
 
     /// The next pod to try, if any is due. It stays known until [`Self::failed`] or [`Self::remove`].
     pub fn pop(&mut self, now: Duration) -> Option<String> {
+        self.round += 1;
         while let Some(((at, key), ())) = self.timed.first_key_value().filter(|((at, _), ())| *at <= now) {
             let due = (*at, key.clone());
             self.timed.remove(&due);
@@ -163,6 +197,7 @@ impl SchedulingQueue {
             entry.attempts = entry.attempts.saturating_add(1);
             entry.seen = changes;
             entry.tried = now;
+            entry.hint = None;
             entry.first_tried.get_or_insert(now);
         }
         Some(key)
@@ -240,6 +275,7 @@ impl SchedulingQueue {
         self.leave(key);
         if let Some(entry) = self.entries.get_mut(key) {
             entry.waiting = Waiting::Active;
+            entry.due = self.round;
             self.active.insert(entry.turn(key));
         }
     }
@@ -306,6 +342,26 @@ mod tests {
         assert_eq!(queue.pop(s(101)).as_deref(), Some("a"));
         queue.failed("a", true, s(101));
         assert_eq!(queue.next_due(), Some(s(105)), "an error's pause is never shortened");
+    }
+
+    #[test]
+    fn a_new_pod_waits_for_at_most_one_round_over_a_backlog_that_is_always_due() {
+        const BACKLOG: u64 = 30;
+        let mut queue = SchedulingQueue::new();
+        (0..BACKLOG).for_each(|index| queue.add(&format!("old-{index}"), 0, 0));
+
+        // Each attempt takes a second and meets a change, so a round outlasts the longest back-off.
+        let attempt = |queue: &mut SchedulingQueue, second| {
+            let key = queue.pop(s(second)).unwrap();
+            queue.changed(s(second));
+            queue.failed(&key, false, s(second));
+            key
+        };
+        (0..BACKLOG * 2).for_each(|second| drop(attempt(&mut queue, second)));
+
+        queue.add("new", 0, 1);
+        let next_round: Vec<_> = (BACKLOG * 2..=BACKLOG * 3).map(|second| attempt(&mut queue, second)).collect();
+        assert!(next_round.contains(&"new".to_owned()), "{next_round:?}");
     }
 
     #[test]

@@ -254,6 +254,12 @@ impl Snapshot {
         self.count(&pod, &node.into(), true);
     }
 
+    /// The node on which a pod is counted.
+    #[doc(hidden)]
+    pub fn node_of_pod(&self, uid: &str) -> Option<Arc<str>> {
+        self.placed.get(uid).cloned()
+    }
+
     /// Takes a pod off its node.
     pub fn remove_pod(&mut self, uid: &str) {
         let Some(node) = self.placed.get(uid).cloned() else { return };

@@ -90,7 +90,7 @@ async fn run_until(flags: Flags, limit: RateLimit, caches: SharedCaches, stop: C
         ..ConnectOptions::default()
     })
     .await?
-    .with_rate_limit(limit)
+    .with_rate_limit(limit.overridden(config.qps, config.burst))
     .with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let client = connection.client()?;
     let stop = stop.child_token();

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_client::cache::{Cache, Cached, Change, by_node};
 use xebec_client::{ObjectKey, SharedCaches};
+use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint};
 use xebec_scheduler_core::{
     DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name,
 };
@@ -98,6 +99,16 @@ struct Inner {
     awaiting_pods: HashSet<String>,
     /// Our pods that have scheduling gates.
     gated: HashSet<String>,
+}
+
+/// When a pod whose attempt has failed is tried again.
+pub(crate) enum Retry {
+    /// The failure was transient, such as a rejected write.
+    AfterBackoff,
+    /// After an event that frees something, and that the hint allows.
+    AfterEvent(Option<Box<QueueingHint>>),
+    /// Another pod's arrival may help it too.
+    AfterAnyPodEvent,
 }
 
 /// What a pod is to the scheduler.
@@ -197,7 +208,7 @@ impl State {
             let now = state.now();
             let mut inner = state.inner.lock();
             set(&mut inner.snapshot, change);
-            inner.queue.changed(now);
+            inner.queue.observe(&ClusterEvent::NoRoom, now);
             drop(inner);
             state.wake.notify_one();
         });
@@ -207,7 +218,7 @@ impl State {
     pub(crate) fn update_devices(&self, change: impl FnOnce(&mut DeviceInventory)) {
         let mut inner = self.inner.lock();
         change(inner.snapshot.devices_mut());
-        inner.queue.changed(self.now());
+        inner.queue.observe(&ClusterEvent::NoRoom, self.now());
         drop(inner);
         self.wake.notify_one();
     }
@@ -265,9 +276,11 @@ impl State {
                     .old
                     .as_deref()
                     .filter(|old| old.metadata.uid == pod.metadata.uid && matches!(self.role(old), PodState::Assigned));
+                let was_nominated = inner.snapshot.clear_nomination(&uid);
                 let frees = matches!(finished, Some("Succeeded" | "Failed"))
-                    | old.is_some_and(|old| affects_scheduling(Some(old), pod))
-                    | inner.snapshot.clear_nomination(&uid);
+                    || old.is_some_and(|old| affects_scheduling(Some(old), pod))
+                    || was_nominated;
+                let counted_on = inner.snapshot.node_of_pod(&uid);
 
                 inner.assumed.remove(&uid);
                 inner.queue.remove(&key);
@@ -278,8 +291,14 @@ impl State {
                 if frees || recounts || old.is_some_and(|old| affects_preemption(old, pod)) {
                     inner.snapshot.set_pod(pod);
                 }
-                if frees || (recounts && !inner.awaiting_pods.is_empty()) {
+                // A pod that was assumed elsewhere, and bound by someone else, frees that node.
+                let has_moved = counted_on.is_some() && counted_on != inner.snapshot.node_of_pod(&uid);
+                if was_nominated {
                     inner.queue.changed(now);
+                } else if frees || has_moved {
+                    inner.freed(pod, counted_on.as_deref(), now);
+                } else if recounts && !inner.awaiting_pods.is_empty() {
+                    inner.queue.observe(&ClusterEvent::NoRoom, now);
                 }
             }
             PodState::Gated => {
@@ -404,16 +423,21 @@ impl State {
         self.wake.notify_one();
     }
 
-    /// The pod fits nowhere, or its attempt failed (`transient`).
-    pub(crate) fn failed(&self, key: &str, transient: bool, awaiting_pods: bool) {
+    /// The pod fits nowhere, or its attempt failed.
+    pub(crate) fn failed(&self, key: &str, retry: Retry) {
         let now = self.now();
         let mut inner = self.inner.lock();
-        if awaiting_pods && inner.queue.contains(key) {
+        if matches!(retry, Retry::AfterAnyPodEvent) && inner.queue.contains(key) {
             inner.awaiting_pods.insert(key.to_owned());
         } else {
             inner.awaiting_pods.remove(key);
         }
-        inner.queue.failed(key, transient, now);
+
+        let is_transient = matches!(retry, Retry::AfterBackoff);
+        if let Retry::AfterEvent(hint) = retry {
+            inner.queue.set_hint(key, hint.map(|hint| *hint));
+        }
+        inner.queue.failed(key, is_transient, now);
         drop(inner);
         self.wake.notify_one();
     }
@@ -465,9 +489,18 @@ impl Inner {
         self.assumed.remove(&uid);
         self.queue.remove(key);
         self.awaiting_pods.remove(key);
-        self.snapshot.clear_nomination(&uid);
+
+        let counted_on = self.snapshot.node_of_pod(&uid);
         self.snapshot.remove_pod(&uid);
-        self.queue.changed(now);
+        if self.snapshot.clear_nomination(&uid) {
+            self.queue.changed(now);
+        } else {
+            self.freed(pod, counted_on.as_deref(), now);
+        }
+    }
+
+    fn freed(&mut self, pod: &Pod, node: Option<&str>, now: Duration) {
+        self.queue.observe(&ClusterEvent::of_freed_pod(&self.snapshot, pod, node), now);
     }
 }
 

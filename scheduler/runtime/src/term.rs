@@ -11,6 +11,7 @@ use tracing::Instrument as _;
 use xebec_client::cache::Cache;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
+use xebec_scheduler_core::internal::QueueingHint;
 use xebec_scheduler_core::{
     ClaimProblem, Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name,
 };
@@ -18,11 +19,13 @@ use xebec_scheduler_core::{
 use crate::bind::{self, BindError};
 use crate::devices::Devices;
 use crate::metrics::Metrics;
-use crate::state::State;
+use crate::state::{Retry, State};
 
 const COMPONENT: &str = "scheduler";
 /// Bindings and status writes in flight at a time.
 const WRITES_MAX: usize = 64;
+/// The time for one pod's search for devices, as upstream's filter timeout. Other pods wait meanwhile.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -68,7 +71,7 @@ impl Term {
             }
             match self.state.next() {
                 Ok((name, snapshot)) => {
-                    if let Some((write, is_slow)) = self.attempt(&name, &snapshot) {
+                    if let Some((write, is_slow)) = self.attempt(&name, &snapshot, &cancel) {
                         if is_slow { &mut waits } else { &mut writes }.spawn(write);
                     }
                     // Decisions are computation: others on this thread get their turn between them.
@@ -87,7 +90,12 @@ impl Term {
     }
 
     /// Decides about one pod, and returns the writes that are left to do, and whether they wait for volumes.
-    fn attempt(&self, name: &str, snapshot: &Snapshot) -> Option<(BoxFuture<'static, ()>, bool)> {
+    fn attempt(
+        &self,
+        name: &str,
+        snapshot: &Snapshot,
+        cancel: &CancellationToken,
+    ) -> Option<(BoxFuture<'static, ()>, bool)> {
         let (namespace, pod_name) = name.split_once('/')?;
         let key = ObjectKey::new(namespace, pod_name);
         let pod = self.pods.get(&key);
@@ -100,7 +108,7 @@ impl Term {
         let attempt = Attempt { term: self.clone(), profile, key, pod, started: Instant::now() };
 
         let span = tracing::info_span!("scheduling_attempt", pod = name);
-        match span.in_scope(|| panics::catch_sync(COMPONENT, || attempt.clone().decide(name, snapshot))) {
+        match span.in_scope(|| panics::catch_sync(COMPONENT, || attempt.clone().decide(name, snapshot, cancel))) {
             Ok(decided) => {
                 let (writes, is_slow) = decided?;
                 let isolated = async move {
@@ -119,7 +127,12 @@ impl Term {
 }
 
 impl Attempt {
-    fn decide(self, name: &str, snapshot: &Snapshot) -> Option<(BoxFuture<'static, ()>, bool)> {
+    fn decide(
+        self,
+        name: &str,
+        snapshot: &Snapshot,
+        cancel: &CancellationToken,
+    ) -> Option<(BoxFuture<'static, ()>, bool)> {
         xebec_failpoints::crash::at_object(&self.key.name, || true);
 
         let allocates = self.profile.0.allocates_devices();
@@ -127,11 +140,17 @@ impl Attempt {
             if problem != ClaimProblem::NotReady {
                 self.event(&self.pod, EventType::Warning, "FailedScheduling", problem.to_string());
             }
-            self.term.state.failed(name, false, false);
+            self.term.state.failed(name, Retry::AfterEvent(None));
             return None;
         }
 
-        let decision = self.profile.0.schedule(snapshot, &self.pod);
+        // Not for `claim_steps`, which repeats a search that has succeeded.
+        let deadline = self.started + SEARCH_TIME_MAX;
+        let cancel = cancel.clone();
+        let mut timed = snapshot.clone();
+        timed.devices_mut().end_searches_when(move || Instant::now() > deadline || cancel.is_cancelled());
+
+        let decision = self.profile.0.schedule(&timed, &self.pod);
         self.term.metrics.algorithm_duration.observe(self.started.elapsed().as_secs_f64());
 
         match decision {
@@ -147,10 +166,10 @@ impl Attempt {
             }
             Decision::Unfit(unfit) => {
                 let Some(claim) = snapshot.claim_to_deallocate(&self.pod, &unfit) else {
-                    return Some((self.unschedulable(name, snapshot, &unfit), false));
+                    return Some((self.unschedulable(name, &timed, &unfit), false));
                 };
 
-                self.term.state.failed(name, false, false);
+                self.term.state.failed(name, Retry::AfterEvent(None));
                 self.finish("unschedulable");
                 let deallocated = self.term.devices.deallocate(self.key, claim);
                 let logged =
@@ -165,7 +184,7 @@ impl Attempt {
         self.finish("error");
         self.event(&self.pod, EventType::Warning, Panic::REASON, format!("{COMPONENT}: {panic}"));
 
-        self.term.state.failed(&self.key.to_string(), true, false);
+        self.term.state.failed(&self.key.to_string(), Retry::AfterBackoff);
         self.term.state.forget(&self.key, &self.pod, true);
     }
 
@@ -220,11 +239,15 @@ impl Attempt {
 
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
-        term.state.failed(
-            name,
-            false,
-            awaits_pods || plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"),
-        );
+        let retry = if awaits_pods || plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread") {
+            Retry::AfterAnyPodEvent
+        } else if nominated.is_some() {
+            Retry::AfterEvent(None)
+        } else {
+            Retry::AfterEvent(QueueingHint::of(&self.profile.0, &self.pod).map(Box::new))
+        };
+        term.state.failed(name, retry);
+
         let (result, reason) =
             if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
         self.finish(result);
@@ -277,7 +300,7 @@ impl Attempt {
                 Err(error) if failure::is_not_found(&error) => {}
                 Err(error) => {
                     tracing::warn!(victim = %key, %error, "failed to preempt pod");
-                    return term.state.failed(&self.key.to_string(), true, false);
+                    return term.state.failed(&self.key.to_string(), Retry::AfterBackoff);
                 }
             }
         }

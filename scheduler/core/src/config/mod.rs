@@ -17,6 +17,17 @@ use crate::queue::{BACKOFF_MAX, BACKOFF_MIN};
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
 
+/// Fields that cannot be changed here, with upstream's defaults. Generated files spell those out, and get what they ask for: the
+/// default behaviour.
+const FIXED_FIELDS: [(&str, &str); 6] = [
+    ("/parallelism", "16"),
+    ("/leaderElection/leaseDuration", "15s"),
+    ("/leaderElection/renewDeadline", "10s"),
+    ("/leaderElection/retryPeriod", "2s"),
+    ("/leaderElection/resourceLock", "leases"),
+    ("/leaderElection/resourceNamespace", "kube-system"),
+];
+
 /// Why a configuration is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
@@ -37,6 +48,32 @@ fn decode<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T, ConfigEr
     T::deserialize(value).map_err(|error| invalid(field, format!("invalid or unsupported: {error}")))
 }
 
+/// Removes the keys without a value, as are left when their entries are commented out. Go reads them as unset.
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(map) => {
+            map.retain(|_, value| !value.is_null());
+            map.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
+    }
+}
+
+fn drop_fixed_fields(file: &mut Value) -> Result<(), ConfigError> {
+    for (pointer, default) in FIXED_FIELDS {
+        let (section, key) = pointer.rsplit_once('/').expect("a pointer begins with a slash");
+        let Some(given) = file.pointer_mut(section).and_then(|section| section.as_object_mut()?.remove(key)) else {
+            continue;
+        };
+
+        let given = given.as_str().map_or_else(|| given.to_string(), str::to_owned);
+        let field = pointer[1..].replace('/', ".");
+        require(given == default, &field, &format!("only the default, {default}, is supported"))?;
+    }
+    Ok(())
+}
+
 /// A validated configuration.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -51,6 +88,12 @@ pub struct Config {
     pub leader_election_name: Option<String>,
     /// `clientConnection.kubeconfig`.
     pub kubeconfig: Option<String>,
+    /// `clientConnection.qps`.
+    #[doc(hidden)]
+    pub qps: Option<f64>,
+    /// `clientConnection.burst`.
+    #[doc(hidden)]
+    pub burst: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -82,6 +125,8 @@ struct LeaderElection {
 #[serde(deny_unknown_fields)]
 struct ClientConnection {
     kubeconfig: Option<String>,
+    qps: Option<f64>,
+    burst: Option<u32>,
 }
 
 #[derive(Default, Deserialize)]
@@ -102,6 +147,8 @@ impl Config {
             leader_elect: None,
             leader_election_name: None,
             kubeconfig: None,
+            qps: None,
+            burst: None,
         }
     }
 
@@ -110,7 +157,11 @@ impl Config {
     /// # Errors
     /// Returns an error that names the first field that is invalid, unknown or not supported.
     pub fn from_value(value: &Value) -> Result<Self, ConfigError> {
-        let mut file: File = decode(value, KIND)?;
+        let mut value = value.clone();
+        drop_nulls(&mut value);
+        drop_fixed_fields(&mut value)?;
+
+        let mut file: File = decode(&value, KIND)?;
         require(file.api_version == API_VERSION, "apiVersion", &format!("must be {API_VERSION}"))?;
         require(file.kind == KIND, "kind", &format!("must be {KIND}"))?;
         require(file.extenders.is_empty(), "extenders", "scheduler extenders are not supported")?;
@@ -142,6 +193,8 @@ impl Config {
             leader_elect: file.leader_election.leader_elect,
             leader_election_name: file.leader_election.resource_name.filter(|name| !name.is_empty()),
             kubeconfig: file.client_connection.kubeconfig.filter(|path| !path.is_empty()),
+            qps: file.client_connection.qps,
+            burst: file.client_connection.burst,
         })
     }
 }

@@ -23,13 +23,27 @@ fn an_empty_configuration_is_the_default() {
 }
 
 #[test]
+fn keys_without_a_value_and_spelled_out_defaults_are_taken() {
+    let fields = json!({
+        "profiles": [{"plugins": {"score": {"enabled": null}}}],
+        "leaderElection": {"resourceNamespace": "kube-system", "leaseDuration": "15s"},
+        "clientConnection": {"qps": 100},
+        "extenders": null,
+    });
+    assert_eq!(
+        config(fields).unwrap(),
+        Config { qps: Some(100.0), ..Config::with_default_profile("default-scheduler") }
+    );
+}
+
+#[test]
 fn what_cannot_be_honoured_is_rejected_by_name() {
     let of_profile = |entry: Value| json!({"profiles": [entry]});
     let plugins =
         |point: &str, list: &str, name: &str| of_profile(json!({"plugins": {point: {list: [{"name": name}]}}}));
     for (fields, expected) in [
         (json!({"extenders": [{"urlPrefix": "x"}]}), "extenders: scheduler extenders are not supported"),
-        (json!({"parallelism": 8}), "`parallelism`"),
+        (json!({"parallelism": 8}), "parallelism: only the default, 16"),
         (json!({"percentageOfNodesToScore": 101}), "percentageOfNodesToScore: must be between"),
         (json!({"podInitialBackoffSeconds": 20}), "podMaxBackoffSeconds: must be at least"),
         (json!({"profiles": [{"schedulerName": "a"}, {"schedulerName": "a"}]}), "profiles[1].schedulerName: another"),

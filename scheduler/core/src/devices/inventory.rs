@@ -1,6 +1,6 @@
 //! Device classes, published devices, and the claims that hold them.
 
-use std::sync::Arc;
+use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
 use imbl::OrdMap;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
@@ -25,6 +25,17 @@ pub struct DeviceInventory {
     pub(super) taken: OrdMap<DeviceId, u32>,
     /// By the UID of the claim.
     assumed: OrdMap<String, Assumed>,
+    deadline: Option<Deadline>,
+}
+
+/// Tells whether searches must end. The caller has the clock.
+#[derive(Clone)]
+struct Deadline(Arc<dyn Fn() -> bool + Send + Sync + RefUnwindSafe>);
+
+impl fmt::Debug for Deadline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Deadline")
+    }
 }
 
 /// A change of a claim's allocation that the watch has not shown yet.
@@ -51,6 +62,16 @@ impl DeviceInventory {
     /// Allows allocation, once every claim is known.
     pub fn mark_synced(&mut self) {
         self.is_synced = true;
+    }
+
+    /// Makes searches in this copy time out once `is_over` holds. Their steps are bounded anyway, but a step's time is not.
+    #[doc(hidden)]
+    pub fn end_searches_when(&mut self, is_over: impl Fn() -> bool + Send + Sync + RefUnwindSafe + 'static) {
+        self.deadline = Some(Deadline(Arc::new(is_over)));
+    }
+
+    pub(super) fn is_past_deadline(&self) -> bool {
+        self.deadline.as_ref().is_some_and(|deadline| deadline.0())
     }
 
     /// Adds, changes or removes a DeviceClass.

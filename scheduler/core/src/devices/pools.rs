@@ -1,6 +1,9 @@
 //! The devices that drivers publish in ResourceSlices.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::{
@@ -58,6 +61,13 @@ fn is_allocatable(device: &Device) -> bool {
         && device.binding_conditions.as_ref().is_none_or(Vec::is_empty)
 }
 
+/// A driver replaces a pool's slices one by one, and only the newest generation counts. Returns whether that is complete.
+fn keep_newest(slices: &mut Vec<&ResourceSliceSpec>) -> bool {
+    let generation = slices.iter().map(|slice| slice.pool.generation).max();
+    slices.retain(|slice| Some(slice.pool.generation) == generation);
+    slices.iter().all(|slice| usize::try_from(slice.pool.resource_slice_count) == Ok(slices.len()))
+}
+
 impl Slices {
     pub(super) fn set(&mut self, name: &str, slice: Option<Arc<ResourceSlice>>) {
         let node_of = |slice: &ResourceSlice| slice.spec.node_name.clone().unwrap_or_default();
@@ -80,18 +90,22 @@ impl Slices {
 
     pub(super) fn reachable_from(&self, node: &NodeInfo) -> Reachable<'_> {
         let nearby = [&*node.name, ""].into_iter().flat_map(|name| self.indexed(&self.by_node, name.to_owned()));
-        let pools: BTreeSet<_> = nearby.filter(|slice| reaches(node, slice)).map(pool_of).collect();
+        let mut pools: BTreeMap<PoolId, Vec<_>> = BTreeMap::new();
+        for slice in nearby.filter(|slice| reaches(node, slice)) {
+            pools.entry(pool_of(slice)).or_default().push(slice);
+        }
 
         let mut reachable = Reachable::default();
-        for pool in pools {
-            // A driver replaces a pool's slices one by one, and only the newest generation counts.
-            let mut slices = self.indexed(&self.by_pool, pool.clone());
-            let generation = slices.iter().map(|slice| slice.pool.generation).max();
-            slices.retain(|slice| Some(slice.pool.generation) == generation);
+        for (pool, mut slices) in pools {
+            // Other nodes' slices are read only to complete a pool, or any node could hide another's devices (upstream's
+            // `GatherPools`).
+            let mut is_complete = keep_newest(&mut slices);
+            if !is_complete {
+                slices = self.indexed(&self.by_pool, pool.clone());
+                is_complete = keep_newest(&mut slices);
+                slices.retain(|slice| reaches(node, slice));
+            }
 
-            let is_complete =
-                slices.iter().all(|slice| usize::try_from(slice.pool.resource_slice_count) == Ok(slices.len()));
-            slices.retain(|slice| reaches(node, slice));
             let devices = slices
                 .iter()
                 .flat_map(|&slice| slice.devices.iter().flatten().map(move |device| PoolDevice { slice, device }));

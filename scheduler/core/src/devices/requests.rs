@@ -1,8 +1,12 @@
 //! What a pod's unallocated claims ask for, with their classes looked up.
 
-use std::{cell::OnceCell, collections::BTreeMap, rc::Rc};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+};
 
-use k8s_openapi::api::resource::v1::{DeviceClass, DeviceRequest, DeviceSelector, ResourceClaim};
+use k8s_openapi::api::resource::v1::{Device, DeviceClass, DeviceRequest, DeviceSelector, ResourceClaim};
 use serde_json::Value;
 
 use super::{DeviceInventory, pools::PoolDevice};
@@ -49,6 +53,8 @@ pub(super) struct Alternative<'a> {
 pub(super) struct Selector<'a> {
     expression: &'a str,
     compiled: OnceCell<Result<xebec_cel::DeviceSelector, xebec_cel::CompileError>>,
+    /// By the device's address. A pool that many nodes reach is evaluated once in an attempt.
+    results: RefCell<BTreeMap<*const Device, bool>>,
 }
 
 impl Request<'_> {
@@ -69,17 +75,26 @@ impl Request<'_> {
         AllocationError::Invalid(format!("claim {namespace}/{name}, request {}: {problem}", self.name))
     }
 
-    /// Whether a selector matches a device, and the CEL cost of finding out. `json` is the device's.
+    /// Whether a selector matches a device, and the CEL cost of finding out. `json` caches the device's.
     pub(super) fn evaluate(
         &self,
         selector: &Selector<'_>,
         device: PoolDevice<'_>,
-        json: &Value,
+        json: &OnceCell<Value>,
     ) -> (Result<bool, AllocationError>, u64) {
+        let address = std::ptr::from_ref(device.device);
+        if let Some(matches) = selector.results.borrow().get(&address) {
+            return (Ok(*matches), 1);
+        }
+
+        let json = json.get_or_init(|| serde_json::json!(device.device));
         let compile_cost = if selector.compiled.get().is_none() { selector.expression.len() as u64 } else { 0 };
         match selector.compiled.get_or_init(|| xebec_cel::DeviceSelector::compile(selector.expression)) {
             Ok(compiled) => {
                 let (matches, cost) = compiled.matches_with_cost(&device.slice.driver, json);
+                if let Ok(matches) = matches {
+                    selector.results.borrow_mut().insert(address, matches);
+                }
                 (matches.map_err(|error| self.invalid(&format!("CEL runtime error: {error}"))), compile_cost + cost)
             }
             Err(error) => (Err(self.invalid(&format!("CEL compile error: {error}"))), compile_cost),
@@ -158,10 +173,9 @@ impl<'a> Resolver<'a> {
         for selector in class.spec.selectors.iter().chain(own_selectors).flatten() {
             // A selector of a type that is unknown here fails to compile, and so selects nothing.
             let expression = selector.cel.as_ref().map_or("", |cel| &cel.expression);
-            let shared = self
-                .selectors
-                .entry(expression)
-                .or_insert_with(|| Rc::new(Selector { expression, compiled: OnceCell::new() }));
+            let shared = self.selectors.entry(expression).or_insert_with(|| {
+                Rc::new(Selector { expression, compiled: OnceCell::new(), results: RefCell::default() })
+            });
             selectors.push(Rc::clone(shared));
         }
         Ok(Alternative { name, class, count, admin_access: false, selectors })

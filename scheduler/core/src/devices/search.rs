@@ -1,13 +1,10 @@
 //! A depth-first search for devices on one node. It finds upstream's solution: the first in the order of requests,
-//! alternatives and devices.
+//! alternatives and devices. Selectors are evaluated as it advances, so the first free device of a large pool costs little.
 
 use std::{
     cell::{Cell, OnceCell},
     collections::BTreeMap,
-    rc::Rc,
 };
-
-use serde_json::{Value, json};
 
 use super::{
     DeviceInventory,
@@ -20,6 +17,11 @@ use crate::snapshot::NodeInfo;
 const STEPS_PER_NODE_MAX: u64 = 2_000_000;
 /// Steps on all nodes in one scheduling attempt, during which other pods wait.
 pub(super) const STEPS_PER_ATTEMPT_MAX: u64 = 20_000_000;
+
+/// Comparisons of request names that cost one step.
+const NAMES_PER_STEP: usize = 8;
+/// Steps between two looks at the attempt's deadline.
+const STEPS_PER_CLOCK_READ: u64 = 4_096;
 
 /// One device for one request.
 #[derive(Clone, Copy)]
@@ -39,12 +41,20 @@ impl<'r> Pick<'r> {
 /// A device that an alternative selects. An error of a selector counts only if the search gets as far as its device.
 type Candidate<'r> = Result<Pick<'r>, AllocationError>;
 
+/// The candidates of one alternative that have been found so far.
+#[derive(Default)]
+struct Selection<'r> {
+    candidates: Vec<Candidate<'r>>,
+    /// The reachable devices that have been looked at.
+    scanned: usize,
+}
+
 struct Search<'r> {
     inventory: &'r DeviceInventory,
     requests: &'r [Request<'r>],
     reachable: Reachable<'r>,
     /// By the positions of a request and its alternative.
-    candidates: BTreeMap<(usize, usize), Rc<[Candidate<'r>]>>,
+    selections: BTreeMap<(usize, usize), Selection<'r>>,
     picks: Vec<Pick<'r>>,
     steps_left: Cell<u64>,
 }
@@ -60,12 +70,16 @@ pub(super) fn allocate<'r>(
         return Ok(Vec::new());
     }
 
+    if inventory.is_past_deadline() {
+        return Err(AllocationError::SearchTooLong);
+    }
+
     let granted = steps_left.get().min(STEPS_PER_NODE_MAX);
     let mut search = Search {
         inventory,
         requests,
         reachable: inventory.slices.reachable_from(node),
-        candidates: BTreeMap::new(),
+        selections: BTreeMap::new(),
         picks: Vec::new(),
         steps_left: Cell::new(granted),
     };
@@ -77,7 +91,12 @@ pub(super) fn allocate<'r>(
 
 impl<'r> Search<'r> {
     fn spend(&self, steps: u64) -> Result<(), AllocationError> {
-        let left = self.steps_left.get().checked_sub(steps);
+        let before = self.steps_left.get();
+        let is_late = |left: &u64| {
+            left / STEPS_PER_CLOCK_READ != before / STEPS_PER_CLOCK_READ && self.inventory.is_past_deadline()
+        };
+
+        let left = before.checked_sub(steps).filter(|left| !is_late(left));
         self.steps_left.set(left.unwrap_or(0));
         left.map(drop).ok_or(AllocationError::SearchTooLong)
     }
@@ -89,35 +108,38 @@ impl<'r> Search<'r> {
         let count_max = (DEVICES_PER_CLAIM_MAX - of_claim).min(DEVICES_PER_POD_MAX - self.picks.len());
 
         for (choice, alternative) in request.alternatives.iter().enumerate() {
-            if !self.candidates.contains_key(&(position, choice)) {
-                self.candidates.insert((position, choice), self.select(request, choice)?.into());
-            }
-            let candidates = Rc::clone(&self.candidates[&(position, choice)]);
-
-            let count = alternative.count.unwrap_or(candidates.len());
-            if (1..=count_max).contains(&count) && self.pick(position, &candidates, count)? {
+            let count = match alternative.count {
+                Some(count) => count,
+                None => self.select_all(position, choice)?,
+            };
+            if (1..=count_max).contains(&count) && self.pick((position, choice), 0, count)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Picks `count` more of the candidates, in their order: another order would be the same solution.
-    fn pick(&mut self, position: usize, candidates: &[Candidate<'r>], count: usize) -> Result<bool, AllocationError> {
+    /// Picks `count` more of an alternative's candidates, from `first` on and in their order: another order would be the same
+    /// solution.
+    fn pick(&mut self, alternative: (usize, usize), first: usize, count: usize) -> Result<bool, AllocationError> {
         if count == 0 {
-            return self.satisfy_from(position + 1);
+            return self.satisfy_from(alternative.0 + 1);
         }
 
-        for (index, candidate) in candidates.iter().enumerate() {
+        let mut index = first;
+        while let Some(candidate) = self.candidate(alternative, index)? {
+            index += 1;
             // A candidate is compared with every earlier pick.
             self.spend(1 + self.picks.len() as u64)?;
-            let pick = candidate.clone()?;
-            if candidates.len() - index < count || self.is_picked(pick) || !self.meets_constraints(pick)? {
+            let pick = candidate?;
+
+            let are_enough_left = self.candidate(alternative, index + count - 2)?.is_some();
+            if !are_enough_left || self.is_picked(pick) || !self.meets_constraints(pick)? {
                 continue;
             }
 
             self.picks.push(pick);
-            if self.pick(position, &candidates[index + 1..], count - 1)? {
+            if self.pick(alternative, index, count - 1)? {
                 return Ok(true);
             }
             self.picks.pop();
@@ -125,10 +147,42 @@ impl<'r> Search<'r> {
         Ok(false)
     }
 
-    fn select(&self, request: &'r Request<'r>, choice: usize) -> Result<Vec<Candidate<'r>>, AllocationError> {
-        let alternative = &request.alternatives[choice];
-        let wants_all = alternative.count.is_none();
-        if wants_all && let Some(pool) = &self.reachable.unusable_pool {
+    /// An alternative's candidate at `index`; `None` if it has fewer.
+    fn candidate(
+        &mut self,
+        alternative: (usize, usize),
+        index: usize,
+    ) -> Result<Option<Candidate<'r>>, AllocationError> {
+        let (position, choice) = alternative;
+        let request = &self.requests[position];
+
+        loop {
+            let selection = self.selections.entry(alternative).or_default();
+            if let Some(candidate) = selection.candidates.get(index) {
+                return Ok(Some(candidate.clone()));
+            }
+            let Some(&device) = self.reachable.devices.get(selection.scanned) else { return Ok(None) };
+            selection.scanned += 1;
+
+            self.spend(1)?;
+            let pick = Pick { request, choice, device };
+            if self.is_taken(pick) {
+                continue;
+            }
+
+            let candidate = self.is_selected(pick).map(|is_selected| is_selected.then_some(pick)).transpose();
+            self.selections.entry(alternative).or_default().candidates.extend(candidate);
+        }
+    }
+
+    /// Selects the candidates of an alternative that wants all matching devices, and counts them. It has none if one is taken.
+    fn select_all(&mut self, position: usize, choice: usize) -> Result<usize, AllocationError> {
+        if let Some(selection) = self.selections.get(&(position, choice)) {
+            return Ok(selection.candidates.len());
+        }
+
+        let request = &self.requests[position];
+        if let Some(pool) = &self.reachable.unusable_pool {
             return Err(
                 request.invalid(&format!("asks for all devices, but resource pool {pool} is incomplete or invalid"))
             );
@@ -137,28 +191,30 @@ impl<'r> Search<'r> {
         let mut candidates = Vec::new();
         for &device in &self.reachable.devices {
             self.spend(1)?;
-            let is_taken = !alternative.admin_access && self.inventory.taken.contains_key(&device.id());
-            if is_taken && !wants_all {
+            let pick = Pick { request, choice, device };
+            if !self.is_selected(pick)? {
                 continue;
             }
-
-            let pick = Pick { request, choice, device };
-            match self.is_selected(pick) {
-                Ok(false) => {}
-                Ok(true) if is_taken => return Ok(Vec::new()),
-                Ok(true) => candidates.push(Ok(pick)),
-                Err(error) if wants_all => return Err(error),
-                Err(error) => candidates.push(Err(error)),
+            if self.is_taken(pick) {
+                candidates.clear();
+                break;
             }
+            candidates.push(Ok(pick));
         }
-        Ok(candidates)
+
+        let count = candidates.len();
+        self.selections.insert((position, choice), Selection { candidates, scanned: self.reachable.devices.len() });
+        Ok(count)
+    }
+
+    fn is_taken(&self, pick: Pick<'r>) -> bool {
+        !pick.alternative().admin_access && self.inventory.taken.contains_key(&pick.device.id())
     }
 
     fn is_selected(&self, pick: Pick<'r>) -> Result<bool, AllocationError> {
-        let json = OnceCell::<Value>::new();
+        let json = OnceCell::new();
         for selector in &pick.alternative().selectors {
-            let (matches, cost) =
-                pick.request.evaluate(selector, pick.device, json.get_or_init(|| json!(pick.device.device)));
+            let (matches, cost) = pick.request.evaluate(selector, pick.device, &json);
             self.spend(cost)?;
             if !matches? {
                 return Ok(false);
@@ -176,7 +232,10 @@ impl<'r> Search<'r> {
     fn meets_constraints(&self, pick: Pick<'r>) -> Result<bool, AllocationError> {
         let claim = pick.request.claim;
         for constraint in claim.spec.devices.iter().flat_map(|devices| devices.constraints.iter().flatten()) {
-            self.spend(1)?;
+            // Its list of requests is searched for this pick, and at worst for each earlier one.
+            let listed = constraint.requests.as_ref().map_or(0, Vec::len);
+            self.spend(1 + (listed * (1 + self.picks.len()) / NAMES_PER_STEP) as u64)?;
+
             let name =
                 constraint.match_attribute.as_ref().ok_or_else(|| pick.request.invalid("unsupported constraint"))?;
             let applies = |pick: &Pick<'r>| pick.request.is_listed(pick.alternative(), constraint.requests.as_ref());

@@ -200,3 +200,27 @@ fn a_claim_on_a_lost_node_is_deallocated_unless_another_pod_uses_it() {
         assert_eq!(snapshot.claim_to_deallocate(&user_of("c"), &unfit).is_some(), is_deallocated);
     }
 }
+
+#[test]
+fn another_nodes_slice_under_the_same_pool_name_hides_no_device() {
+    let snapshot = &mut cluster(1);
+    let pool = json!({"name": "n1", "generation": 9, "resourceSliceCount": 1});
+    snapshot.devices.set_slice("t", parse(json!({"spec": {"driver": DRIVER, "nodeName": "n2", "pool": pool}})));
+
+    assert_eq!(outcome(snapshot, any(1)), "a=d0");
+}
+
+#[test]
+fn selectors_run_only_as_far_as_the_search_gets() {
+    // On all devices together it would cost more than a node's steps.
+    let costly = format!("index >= 0 && {}true{}", "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9].all(x, ".repeat(4), ")".repeat(4));
+    assert_eq!(outcome(&mut cluster(1_000), json!({"requests": [exactly("a", 2, &costly)]})), "a=d0 a=d1");
+}
+
+#[test]
+fn a_search_ends_at_its_deadline() {
+    let snapshot = &mut cluster(1);
+    snapshot.devices.end_searches_when(|| true);
+
+    assert_eq!(outcome(snapshot, any(1)), "0/3 nodes are available: 3 timed out trying to allocate devices.");
+}
