@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use xebec_api::meta;
 use xebec_apiserver_core::custom::{Definition, Kind, is_true};
 
@@ -17,24 +17,38 @@ struct ParsedCrd {
     revision: i64,
     /// Hash of the fields that affect serving.
     content: u64,
+    is_terminating: bool,
     versions: Vec<Arc<ServedResource>>,
     stored: Option<Arc<ServedResource>>,
     /// Closes the watches that began under this version of the CRD (apiextensions-apiserver `customresource_handler.go`,
-    /// `removeStorage_locked`).
-    _watches: Arc<DropGuard>,
+    /// `removeStorage_locked`). A deletion does not: those watches end with their cache, after the objects' last events.
+    watches: CancellationToken,
 }
 
 impl ParsedCrd {
-    fn read(definition: &Value, revision: i64, content: u64) -> Self {
+    /// Parses a CRD unless it is served as `known` is, and closes the watches that cannot go on.
+    fn read(definition: &Value, revision: i64, known: Option<&Self>) -> Self {
+        let content = content(definition);
+        let is_terminating = meta::deletion_timestamp(definition).is_some();
+        let watches = match known {
+            Some(known) if known.content != content => {
+                known.watches.cancel();
+                CancellationToken::new()
+            }
+            Some(known) if known.is_terminating == is_terminating => return Self { revision, ..known.clone() },
+            Some(known) => known.watches.clone(),
+            None => CancellationToken::new(),
+        };
+
         let read = Definition::parse(definition);
-        let watches = CancellationToken::new();
         let served = |kind: &Arc<Kind>| Arc::new(ServedResource::defined(kind, watches.clone()));
         Self {
             revision,
             content,
+            is_terminating,
             versions: read.kinds.iter().map(served).collect(),
             stored: read.stored.as_ref().map(served),
-            _watches: Arc::new(watches.drop_guard()),
+            watches,
         }
     }
 }
@@ -44,7 +58,7 @@ fn content(definition: &Value) -> u64 {
     let mut hasher = DefaultHasher::new();
     definition["spec"].to_string().hash(&mut hasher);
     definition["status"]["acceptedNames"].to_string().hash(&mut hasher);
-    (is_true(definition, "Established"), meta::deletion_timestamp(definition).is_some()).hash(&mut hasher);
+    (is_true(definition, "Established"), meta::uid(definition)).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -69,15 +83,7 @@ impl CrdRegistry {
         for (name, entry) in snapshot {
             let known = match self.definitions.get(name) {
                 Some(known) if known.revision == entry.revision => known.clone(),
-                known => {
-                    let definition = entry.value();
-                    let revision = entry.revision;
-                    let content = content(&definition);
-                    match known.filter(|known| known.content == content) {
-                        Some(known) => ParsedCrd { revision, ..known.clone() },
-                        None => ParsedCrd::read(&definition, revision, content),
-                    }
-                }
+                known => ParsedCrd::read(&entry.value(), entry.revision, known),
             };
 
             for served in &known.versions {

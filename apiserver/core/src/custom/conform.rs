@@ -9,6 +9,7 @@ use xebec_cel::formats;
 
 use super::limits::{ERRORS_MAX, cost_exceeded, path_key};
 use super::lists::OldItems;
+use super::pruning::EXACT_MAX;
 use super::schema::{Additional, Schema};
 use crate::cel::{self, Budget};
 use crate::limits::Extent;
@@ -85,7 +86,6 @@ fn child(path: &str, name: &str) -> String {
 
 /// Upstream reads what does not fit into 64 signed bits as a float, and takes a float for an integer only where it is exact.
 fn is_whole(number: &Number) -> bool {
-    const EXACT_MAX: f64 = (1u64 << 53) as f64;
     number.is_i64() || number.as_f64().is_some_and(|n| n.fract() == 0.0 && n.abs() < EXACT_MAX)
 }
 

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
+use x509_parser::pem::Pem;
 use xebec_api::field::{Path, aggregate};
 use xebec_api::{GroupVersionKind, meta};
 
@@ -207,6 +209,15 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
         }
     }
     Ok(())
+}
+
+/// Whether a CRD's conversion webhook has a `caBundle` without a certificate, such as the placeholder `Cg==` of many manifests.
+pub(crate) fn has_invalid_ca_bundle(definition: &Value) -> bool {
+    let bundle = meta::str_at(definition, &["spec", "conversion", "webhook", "clientConfig", "caBundle"]);
+    let pem = STANDARD.decode(bundle).unwrap_or_default();
+    let mut blocks = Pem::iter_from_buffer(&pem).map_while(Result::ok);
+
+    !bundle.is_empty() && !blocks.any(|block| block.parse_x509().is_ok())
 }
 
 #[cfg(test)]

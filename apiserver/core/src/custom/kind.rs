@@ -89,6 +89,8 @@ impl Kind {
             return Err("json: cannot unmarshal into Go value of type map[string]interface {}".into());
         }
 
+        pruning::normalize_numbers(&mut object);
+
         let mut unknown = Vec::new();
         // One budget for the metadata of the object and of all that it embeds.
         let budget = Budget::new(Budget::OBJECT);
@@ -125,6 +127,7 @@ impl Kind {
         }
         self.fit(object, self.schema.as_deref());
         self.default(object);
+        pruning::normalize_numbers(object);
     }
 
     /// Prunes an object for the storage version.

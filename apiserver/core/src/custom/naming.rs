@@ -131,7 +131,13 @@ fn settle_one(definition: &mut Value, all: &[Value], now: &str) {
     let (reason, message) = conflict.unwrap_or(("NoConflicts", "no conflicts found".to_owned()));
     update(definition, "NamesAccepted", is_accepted, (reason, &message), now);
     if is_accepted && !is_true(definition, "Established") {
-        update(definition, "Established", true, ("InitialNamesAccepted", "the initial names have been accepted"), now);
+        let is_usable = !super::has_invalid_ca_bundle(definition);
+        let why = if is_usable {
+            ("InitialNamesAccepted", "the initial names have been accepted")
+        } else {
+            ("InvalidCABundle", "The conversion webhook CABundle is invalid")
+        };
+        update(definition, "Established", is_usable, why, now);
     } else if condition(definition, "Established").is_none() {
         update(definition, "Established", false, ("NotAccepted", "not all names are accepted"), now);
     }

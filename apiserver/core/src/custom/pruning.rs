@@ -10,6 +10,9 @@ use crate::limits::{BODY_BYTES_MAX, BODY_MAPS_MAX, BODY_VALUES_MAX, Extent};
 /// Fields that every object has, whatever its schema says.
 pub(super) const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
+/// Below this, a float holds every integer exactly.
+pub(super) const EXACT_MAX: f64 = (1u64 << 53) as f64;
+
 /// The paths of pruned fields.
 #[derive(Debug, Default)]
 pub(crate) struct Unknown {
@@ -99,6 +102,20 @@ pub(super) fn drop_nulls(value: &mut Value, schema: Option<&Schema>) {
             let below = schema.and_then(|schema| schema.items.as_deref());
             for item in items {
                 drop_nulls(item, below);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Writes whole numbers without a fraction, as Go does. A Go client cannot decode `80.0` into an integer, and fails its whole list.
+pub(super) fn normalize_numbers(value: &mut Value) {
+    match value {
+        Value::Object(map) => map.values_mut().for_each(normalize_numbers),
+        Value::Array(items) => items.iter_mut().for_each(normalize_numbers),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < EXACT_MAX) {
+                *value = Value::from(whole as i64);
             }
         }
         _ => {}

@@ -73,6 +73,7 @@ pub fn custom_resource_definition_update(new: &Value, old: &Value) -> Vec<Error>
     if custom::is_true(old, "Established") {
         errors.extend(immutable(new, old, &["spec", "scope"]));
         errors.extend(immutable(new, old, &["spec", "names", "kind"]));
+        errors.extend(ca_bundle_update(new, old));
     }
     errors.extend(immutable(new, old, &["spec", "group"]));
     errors.extend(immutable(new, old, &["spec", "names", "plural"]));
@@ -91,6 +92,15 @@ pub fn custom_resource_definition_update(new: &Value, old: &Value) -> Vec<Error>
         }
     }
     errors
+}
+
+/// A manifest that is applied again must not replace an injected bundle with its placeholder (kubernetes#123835).
+fn ca_bundle_update(new: &Value, old: &Value) -> Option<Error> {
+    let bundle = meta::str_at(new, &["spec", "conversion", "webhook", "clientConfig", "caBundle"]);
+    let path = Path::new("spec.conversion.webhookClientConfig.caBundle");
+
+    (custom::has_invalid_ca_bundle(new) && !custom::has_invalid_ca_bundle(old))
+        .then(|| Error::invalid(&path, bundle, "unable to load root certificates: unable to parse bytes as PEM block"))
 }
 
 fn enumerated(object: &Value, key: &str, supported: &[&str], path: &Path) -> Option<Error> {

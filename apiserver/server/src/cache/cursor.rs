@@ -4,6 +4,7 @@ use super::window::{Batch, CursorLost, SubscriptionId};
 use super::{Cache, IndexKey};
 use std::sync::Arc;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The place of one watcher in the window.
 pub struct Cursor {
@@ -52,6 +53,11 @@ impl Cursor {
         if let Err(lost) = self.next().await {
             tracing::debug!(%lost, "a controller's watch fell behind");
         }
+    }
+
+    /// Cancelled when the cache gets no further event.
+    pub fn ended(&self) -> CancellationToken {
+        self.cache.ended.clone()
     }
 
     /// Everything up to this revision has been handed out, unless events wait.

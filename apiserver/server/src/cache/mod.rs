@@ -33,6 +33,9 @@ use window::Window;
 /// Interval of progress requests while a reader waits.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Time for which a cache that is about to end may catch up.
+const LAST_EVENTS_WAIT: Duration = Duration::from_secs(3);
+
 /// Snapshots kept for the further pages of lists, and for how long. Other pages are read from the store.
 const PAGED_SNAPSHOTS_MAX: usize = 8;
 const PAGED_SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(30);
@@ -58,6 +61,8 @@ pub struct Cache {
     progress_wanted: Notify,
     exact: AtomicBool,
     is_projection: bool,
+    /// Cancelled when no further event will come.
+    ended: CancellationToken,
 }
 
 impl Cache {
@@ -71,6 +76,7 @@ impl Cache {
             progress_wanted: Notify::new(),
             exact: AtomicBool::new(false),
             is_projection: false,
+            ended: CancellationToken::new(),
         }
     }
 
@@ -126,11 +132,15 @@ impl Cache {
         (known != Some(number)).then(|| (state.snapshot.clone(), number))
     }
 
-    /// Drops all objects and ends all watches.
+    /// Drops all objects. If there are none, watchers first get the events that they have not read yet.
     fn end(&self) {
+        self.ended.cancel();
+
         let mut state = self.state.lock();
         let revision = state.revision;
-        state.reset(Snapshot::default(), revision);
+        if !state.snapshot.is_empty() {
+            state.reset(Snapshot::default(), revision);
+        }
         drop(state);
         self.revision.send_replace(revision);
     }
@@ -231,8 +241,13 @@ impl Caches {
         self.running.lock().get(prefix).map(|running| Arc::clone(&running.cache))
     }
 
-    /// Ends the cache of a prefix that nothing will be stored under any more, and its watches.
-    pub fn end(&self, prefix: &str) {
+    /// Ends the cache of a prefix that nothing will be stored under any more, and its watches. It first waits for the deletions
+    /// up to `revision`.
+    pub async fn end(&self, prefix: &str, revision: i64) {
+        if let Some(cache) = self.running(prefix).filter(|cache| !cache.snapshot().0.is_empty()) {
+            cache.wait(revision, LAST_EVENTS_WAIT).await;
+        }
+
         let ended = self.running.lock().remove(prefix);
         if let Some(Running { cache, stop }) = ended {
             stop.cancel();

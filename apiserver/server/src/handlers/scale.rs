@@ -6,7 +6,7 @@ use super::patch_body::PatchBody;
 use super::update::writer;
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, check_name, update_object};
+use crate::storage::{ObjectUpdater, check_name, scale_to_update, update_object};
 use http::StatusCode;
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
@@ -14,6 +14,9 @@ use xebec_apiserver_core::patch::apply::{apply, track_update};
 use xebec_apiserver_core::patch::{PatchType, json_patch, merge_patch, strategic_merge_patch};
 use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::subresource::{apply_scale, scale_statement};
+
+/// Stands for the replicas of a custom resource that has none, to tell whether a patch sets them.
+const REPLICAS_UNSET: i32 = i32::MIN;
 
 fn scale_gvk() -> GroupVersionKind {
     GroupVersionKind::new("autoscaling", "v1", "Scale")
@@ -99,14 +102,21 @@ impl Scale<'_> {
 
 impl ObjectUpdater for Scale<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
-        let current = scale_of(self.request, stored)?;
+        let descriptor = &self.request.served.descriptor;
+        let current = scale_to_update(descriptor, stored, REPLICAS_UNSET).ok_or_else(Status::path_not_found)?;
         let (wanted, warnings) = self.wanted(&current)?;
         self.request.recorder.warn_all(warnings);
 
-        let descriptor = &self.request.served.descriptor;
+        let place = descriptor.replicas_path();
+        if wanted["spec"]["replicas"] == REPLICAS_UNSET {
+            return Err(Status::bad_request(format!(
+                "the spec replicas field \".{}\" cannot be empty",
+                place.join(".")
+            )));
+        }
+
         let ctx = &self.request.ctx;
         let writer = writer(self.request);
-        let place = descriptor.replicas_path();
         let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
             // The manager that applies a scale owns the workload's replicas (apimachinery `managedfields/scalehandler.go`).

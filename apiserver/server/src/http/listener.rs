@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
+use xebec_client::connection_shares::{ConnectionShares, Slot};
 use xebec_store_write_coalescing::CoalescingStream;
 
 /// Time a TLS handshake may take.
@@ -38,7 +39,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Bytes of one system call: three TLS records. A pod's event is buffered for it, a full frame of a list is not.
 const COALESCED_BYTES_MAX: usize = 48 * 1024;
 const WRITE_THROUGH_BYTES_MIN: usize = 12 * 1024;
-/// Connections open at once.
+/// Connections open at once. Beyond that, a new one displaces one of the client that holds the most.
 const CONNECTIONS_MAX: usize = 16_384;
 /// Pause after the system refused to accept a connection (file descriptors used up).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -71,7 +72,7 @@ pub async fn serve<H, F>(
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
     let mut graceful = GracefulShutdown::new();
     let mut leaving = JoinSet::new();
-    let connections = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
+    let connections = ConnectionShares::new(CONNECTIONS_MAX);
 
     loop {
         let accepted = tokio::select! {
@@ -92,17 +93,14 @@ pub async fn serve<H, F>(
             }
         };
 
-        let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else {
-            tracing::warn!(%address, "listener: too many connections");
-            continue;
-        };
-
+        let slot = connections.admit(address.ip());
         let acceptor = acceptor.clone();
         let handle = handle.clone();
         let watcher = graceful.watcher();
         tokio::spawn(async move {
-            connection(acceptor, stream, address, handle, watcher).await;
-            drop(permit);
+            if slot.serve(connection(acceptor, stream, address, &slot, handle, watcher)).await.is_none() {
+                tracing::warn!(%address, "too many connections; closed the oldest of the client that holds the most");
+            }
         });
     }
 
@@ -117,6 +115,7 @@ async fn connection<H, F>(
     acceptor: tokio_rustls::TlsAcceptor,
     stream: TcpStream,
     address: SocketAddr,
+    slot: &Slot,
     handle: H,
     watcher: Watcher,
 ) where
@@ -137,6 +136,9 @@ async fn connection<H, F>(
     };
 
     let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
+    if let Some(certificate) = &certificate {
+        slot.assign_to(&certificate.identity.common_name);
+    }
     let peer = Arc::new(Peer { address, certificate });
 
     let first_request = CancellationToken::new();

@@ -39,7 +39,7 @@ pub async fn run_crd_controller(app: Arc<App>) {
         let (snapshot, revision, mut cursor) = cache.snapshot_and_cursor();
         for gone in names.follow(&app, &snapshot) {
             if let Some(prefix) = prefix_of_objects(&app, &gone) {
-                app.objects.caches.end(&prefix);
+                app.objects.caches.end(&prefix, revision).await;
             }
         }
 

@@ -12,7 +12,7 @@ mod written;
 pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
 pub use own_writes::OwnWrites;
-pub use update::{ObjectUpdater, update_object};
+pub use update::{ObjectUpdater, scale_to_update, update_object};
 pub use written::{Written, WrittenObject};
 
 use crate::handlers::ResourceRequest;

@@ -37,6 +37,12 @@ pub(super) fn applies_to(request: &ResourceRequest) -> bool {
     is_report && request.served.is_served_as_stored()
 }
 
+/// Whether two partial objects differ only in fields that were not decoded. Defaulting fills those in again, and
+/// [`Undecoded::join`] discards that.
+pub(super) fn is_same_where_decoded(first: &[u8], second: &[u8]) -> bool {
+    matches!((UNREAD.strip(first), UNREAD.strip(second)), (Ok(first), Ok(second)) if first == second)
+}
+
 /// The part of a stored object that an update does not decode.
 pub(super) struct Undecoded {
     stored: Bytes,

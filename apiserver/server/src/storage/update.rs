@@ -171,7 +171,7 @@ async fn attempt(
     let may_be_equal = served.converts() || stored.size_bytes.abs_diff(encoded.len()) <= ADDED_BYTES_MAX;
     let is_unchanged = !stored.is_stale
         && (ResourceDescriptor::is_unchanged(&new, old)
-            || (may_be_equal && encoded == objects.encode(served, old).await?));
+            || (may_be_equal && is_same_at_rest(&encoded, &objects.encode(served, old).await?, partial.as_ref())));
     if is_unchanged || options.dry_run {
         return Ok(Attempt::NotStored(WrittenObject::Decoded(new)));
     }
@@ -214,6 +214,10 @@ async fn attempt(
     }
 }
 
+fn is_same_at_rest(new: &[u8], old: &[u8], partial: Option<&Partial<'_>>) -> bool {
+    new == old || (partial.is_some() && partial::is_same_where_decoded(new, old))
+}
+
 /// Defaults, mutating admission, the strategy's preparation and validation, validating admission.
 async fn admit(
     request: &ResourceRequest,
@@ -250,5 +254,14 @@ async fn admit(
 
 /// The Scale that admission sees in place of the object, for a request to `scale`.
 fn scale_of(request: &ResourceRequest, object: &Value) -> Option<Value> {
-    (request.info.subresource == "scale").then(|| request.served.descriptor.scale_of(object)).flatten()
+    (request.info.subresource == "scale").then(|| scale_to_update(&request.served.descriptor, object, 0)).flatten()
+}
+
+/// The Scale of an object that is being scaled. A custom resource may lack its replicas, and then has `unset`.
+pub fn scale_to_update(descriptor: &ResourceDescriptor, object: &Value, unset: i32) -> Option<Value> {
+    descriptor.scale_of(object).or_else(|| {
+        let mut object = object.clone();
+        meta::set(&mut object, &descriptor.replicas_path(), unset.into());
+        descriptor.scale_of(&object)
+    })
 }

@@ -62,16 +62,24 @@ pub struct WatchPlan {
     pub _guard: Box<dyn Send + Sync>,
 }
 
+enum End {
+    Now,
+    /// Its CRD is gone. The client could not list what it has missed.
+    AfterLastEvent,
+}
+
 struct Watcher {
     plan: WatchPlan,
     bookmarks: Interval,
     /// Completes when the server ends the watch. Made once: a waiter and a timer cost more to register than an event to send.
-    end: BoxFuture<'static, ()>,
+    end: BoxFuture<'static, End>,
     /// When the last bookmark is due; `None` once it is sent.
     last_bookmark: Option<Instant>,
     bookmarked: i64,
     /// Time in which the next batch of events gathers.
     pause: Duration,
+    /// Whether it only sends the events that are left.
+    is_draining: bool,
     ended: bool,
 }
 
@@ -96,11 +104,14 @@ pub fn body(mut plan: WatchPlan) -> Body {
     let retired = plan.served.retired.clone();
     let lifetime = plan.lifetime.min(LIFETIME_MAX);
     let deadline = Instant::now() + lifetime;
+    let cache_ended = plan.cursor.ended();
     let end = Box::pin(async move {
         tokio::select! {
-            () = stop.cancelled() => {}
-            () = retired.cancelled() => {}
-            () = tokio::time::sleep_until(deadline) => {}
+            biased;
+            () = stop.cancelled() => End::Now,
+            () = retired.cancelled() => End::Now,
+            () = tokio::time::sleep_until(deadline) => End::Now,
+            () = cache_ended.cancelled() => End::AfterLastEvent,
         }
     });
 
@@ -109,7 +120,16 @@ pub fn body(mut plan: WatchPlan) -> Body {
         _ => None,
     };
 
-    let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, pause: Duration::ZERO, ended: false };
+    let watcher = Watcher {
+        plan,
+        bookmarks,
+        end,
+        last_bookmark,
+        bookmarked: 0,
+        pause: Duration::ZERO,
+        is_draining: false,
+        ended: false,
+    };
     let changes = stream::unfold(Box::new(watcher), |mut watcher| async move {
         let frames = watcher.next_frames().await?;
         let chunks: Vec<_> = coalesce(frames.into_iter().flatten()).map(Ok).collect();
@@ -126,9 +146,19 @@ impl Watcher {
         }
 
         while !self.ended {
+            if self.is_draining && self.plan.cursor.seen().is_some() {
+                return None;
+            }
+
             let frames = tokio::select! {
                 biased;
-                () = &mut self.end => return None,
+                end = &mut self.end, if !self.is_draining => match end {
+                    End::Now => return None,
+                    End::AfterLastEvent => {
+                        self.is_draining = true;
+                        continue;
+                    }
+                },
                 batch = self.plan.cursor.next() => match batch {
                     Ok(batch) => self.frames(batch.events).await,
                     Err(lost) => {

@@ -202,3 +202,23 @@ async fn an_admission_webhook_for_another_version_sees_converted_objects() {
     assert_eq!(api.post(V1, &v1("a", "denied:1")).await.0, StatusCode::BAD_REQUEST);
     api.create(V1, &v1("a", "allowed:1")).await;
 }
+
+#[tokio::test]
+async fn a_placeholder_neither_replaces_a_ca_bundle_nor_establishes_a_definition() {
+    let world = World::new();
+    let (api, _mock) = set_up(&world).await;
+    let path = format!("{}/widgets.example.com", super::DEFINITIONS);
+    let placeholder = json!({"spec": {"conversion": {"webhook": {"clientConfig": {"caBundle": "Cg=="}}}}});
+    assert_eq!(api.merge(&path, &placeholder).await.0, StatusCode::UNPROCESSABLE_ENTITY);
+
+    let mut other = json!({"metadata": {"name": "widgets.example.org"}, "spec": api.get(&path).await.1["spec"]});
+    other["spec"]["group"] = "example.org".into();
+    other["spec"]["conversion"]["webhook"]["clientConfig"]["caBundle"] = "Cg==".into();
+    api.create(super::DEFINITIONS, &other).await;
+
+    let path = format!("{}/widgets.example.org", super::DEFINITIONS);
+    crate::world::eventually("it has a reason", async || {
+        super::condition(&api.get(&path).await.1, "Established")["reason"] == "InvalidCABundle"
+    })
+    .await;
+}

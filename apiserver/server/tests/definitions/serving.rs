@@ -214,3 +214,39 @@ async fn versions_without_conversion_differ_in_their_schemas_alone() {
     .await;
     assert_eq!(api.get(&format!("{WIDGETS}/a")).await.1["apiVersion"], "example.com/v1");
 }
+
+#[tokio::test]
+async fn a_watch_reports_the_objects_of_a_deleted_definition_before_it_ends() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    establish(&api, &definition(&open())).await;
+    for name in ["a", "b"] {
+        api.create(WIDGETS, &widget(name, &json!({}))).await;
+    }
+    let mut watch = api.lines(http::Method::GET, &format!("{WIDGETS}?watch=1")).await;
+
+    api.delete(&format!("{DEFINITIONS}/widgets.example.com")).await;
+
+    let mut types = Vec::new();
+    while let Some(event) = watch.next().await {
+        types.push(event["type"].clone());
+    }
+    assert_eq!(types, ["ADDED", "ADDED", "DELETED", "DELETED"]);
+}
+
+#[tokio::test]
+async fn an_object_without_replicas_can_be_scaled_and_a_whole_float_is_an_integer() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let mut defined = definition(&open());
+    defined["spec"]["versions"][0]["subresources"] =
+        json!({"scale": {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}});
+    establish(&api, &defined).await;
+    api.create(WIDGETS, &widget("a", &json!({"port": 80.0, "share": 0.5}))).await;
+
+    let scale = format!("{WIDGETS}/a/scale");
+    assert_eq!(api.merge(&scale, &json!({"spec": {}})).await.0, StatusCode::BAD_REQUEST);
+    assert_eq!(api.merge(&scale, &json!({"spec": {"replicas": 2}})).await.0, StatusCode::OK);
+
+    assert_eq!(api.get(WIDGETS).await.1["items"][0]["spec"], json!({"port": 80, "share": 0.5, "replicas": 2}));
+}

@@ -86,3 +86,15 @@ async fn a_renewal_follows_what_admission_was_told_through_another_server() {
     configure(&other, "validating", &[webhook("deny", &mock, "/deny", &["leases"])]).await;
     assert_eq!(renew(6).await, StatusCode::FORBIDDEN);
 }
+
+#[tokio::test]
+async fn a_status_update_that_changes_nothing_keeps_the_resource_version() {
+    let (_world, api, _) = setup().await;
+    let pods = format!("{HERE}/pods");
+    let created = api.create(&pods, &pod("p", "n1")).await;
+
+    sync_cache(&api, &pods).await;
+    let (code, patched) = api.merge(&format!("{pods}/p/status"), &json!({"status": {}})).await;
+
+    assert_eq!((code, patched), (StatusCode::OK, created));
+}
