@@ -3,6 +3,7 @@
 pub mod control_plane;
 pub mod discovery;
 pub mod drain;
+pub mod escape_limits;
 pub mod event;
 pub mod health;
 pub mod log;

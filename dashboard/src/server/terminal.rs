@@ -27,6 +27,7 @@ use crate::{
     client::Api,
     model::{
         discovery::pod_path,
+        escape_limits::EscapeLimits,
         screen::Frame,
         url::{ObjectRef, Parameters, with_query},
     },
@@ -109,6 +110,7 @@ async fn serve(api: &Api, url: &str, mut browser: Socket) {
 /// Returns how the command ended.
 async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
     let mut terminal = vt100::Parser::new(24, 80, SCROLLBACK_ROWS);
+    let mut limits = EscapeLimits::default();
     let mut is_changed = true;
     let mut frames = interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -132,7 +134,13 @@ async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn
             },
             output = exec.next() => match output.transpose()?.as_ref().map(channel) {
                 Some(Some((STDOUT, bytes))) => {
-                    terminal.process(bytes);
+                    // Off the runtime, which serves all users: the container decides how long this takes.
+                    let output = limits.apply(bytes, terminal.screen().size());
+                    terminal = tokio::task::spawn_blocking(move || {
+                        terminal.process(&output);
+                        terminal
+                    })
+                    .await?;
                     is_changed = true;
                 }
                 Some(Some((STATUS, status))) if !status.is_empty() => {
