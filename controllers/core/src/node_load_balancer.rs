@@ -1,4 +1,7 @@
-//! LoadBalancer Services on the nodes' own addresses (ADR 105). The service proxy serves whatever the status lists.
+//! LoadBalancer Services on the nodes' own addresses (ADR 105).
+//!
+//! The status lists the addresses with the ports that were granted, and the service proxy serves only those. So an edit of the
+//! spec takes no port by itself, and a Service keeps its ports against any other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +14,7 @@ use std::{
 use jiff::Timestamp;
 use k8s_openapi::{
     api::{
-        core::v1::{LoadBalancerIngress, Node, Service},
+        core::v1::{LoadBalancerIngress, Node, PortStatus, Service},
         discovery::v1::EndpointSlice,
     },
     apimachinery::pkg::apis::meta::v1::Condition,
@@ -87,6 +90,10 @@ pub fn reconcile(
     services.sort_by_key(|each| (ingress(each).is_empty(), meta::created(*each), meta::uid(*each)));
 
     let mut owners = BTreeMap::new();
+    for &service in services.iter().rev().filter(|each| wants_load_balancer(each) && foreign_ingress(each).is_empty()) {
+        owners.extend(ports(service).filter(|port| is_granted(service, *port)).map(|port| (port, service)));
+    }
+
     let mut actions = Vec::new();
     for service in services {
         if actions.len() >= ACTIONS_MAX {
@@ -98,10 +105,30 @@ pub fn reconcile(
             let found = claim_ports(service, &mut owners).and_then(|()| addresses(service, &targets, &slices_of));
             actions.extend(publish(service, found, now));
         } else if condition(service).is_some() {
-            actions.push(Action::update_status(&with_condition(service, None)));
+            actions.push(withdraw(service));
         }
     }
     actions
+}
+
+/// Removes the condition, and the addresses unless they are another controller's.
+fn withdraw(service: &Service) -> Action {
+    let mut updated = with_condition(service, None);
+    if foreign_ingress(service).is_empty() {
+        updated.status.get_or_insert_default().load_balancer.get_or_insert_default().ingress = None;
+    }
+    Action::update_status(&updated)
+}
+
+/// The numbers and protocols that the spec asks for.
+fn ports(service: &Service) -> impl Iterator<Item = (i32, &str)> {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    ports.map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP")))
+}
+
+fn is_granted(service: &Service, port: (i32, &str)) -> bool {
+    let granted = ingress(service).first().and_then(|entry| entry.ports.as_ref());
+    granted.into_iter().flatten().any(|granted| (granted.port, granted.protocol.as_str()) == port)
 }
 
 fn condition(service: &Service) -> Option<&Condition> {
@@ -119,14 +146,13 @@ pub fn foreign_ingress(service: &Service) -> &[LoadBalancerIngress] {
 }
 
 fn claim_ports<'a>(service: &'a Service, owners: &mut BTreeMap<(i32, &'a str), &'a Service>) -> Result<(), Pending> {
-    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    let ports: Vec<_> = ports.map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP"))).collect();
+    let ports: Vec<_> = ports(service).collect();
 
     for port @ (number, protocol) in &ports {
         if RESERVED_PORTS.iter().any(|range| range.contains(number)) {
             return Err(Pending { reason: "PortReserved", message: format!("port {number} is reserved on the nodes") });
         }
-        if let Some(&owner) = owners.get(port) {
+        if let Some(&owner) = owners.get(port).filter(|owner| !std::ptr::eq(**owner, service)) {
             let owner = format!("{}/{}", meta::namespace(owner), meta::name(owner));
             let message = format!("port {number}/{protocol} of the nodes is in use by Service {owner}");
             return Err(Pending { reason: "PortInUse", message });
@@ -171,9 +197,12 @@ fn nodes_with_ready_endpoints(slices: &[Arc<EndpointSlice>]) -> BTreeSet<String>
 }
 
 fn publish(service: &Service, found: Result<Vec<IpAddr>, Pending>, now: Timestamp) -> Vec<Action> {
+    let granted = ports(service).map(|(port, protocol)| PortStatus { port, protocol: protocol.into(), error: None });
+    let granted: Vec<_> = granted.collect();
     let entry = |address: &IpAddr| LoadBalancerIngress {
         ip: Some(address.to_string()),
         ip_mode: Some("VIP".into()),
+        ports: Some(granted.clone()).filter(|granted| !granted.is_empty()),
         ..LoadBalancerIngress::default()
     };
     let entries: Vec<_> = found.iter().flatten().map(entry).collect();
@@ -253,7 +282,8 @@ mod tests {
     #[test]
     fn addresses_follow_the_ready_nodes_and_stay_if_none_is() {
         let served = written(&[service("a", 80)], &["True", "True"]);
-        assert_eq!(served[0]["status"]["loadBalancer"]["ingress"][1], json!({"ip": "192.0.2.2", "ipMode": "VIP"}));
+        let second = json!({"ip": "192.0.2.2", "ipMode": "VIP", "ports": [{"port": 80, "protocol": "TCP"}]});
+        assert_eq!(served[0]["status"]["loadBalancer"]["ingress"][1], second);
 
         assert!(written(&served, &["Unknown", "Unknown"]).is_empty());
         assert_eq!(message(&served, &["True", "Unknown", "True"]), "192.0.2.1,192.0.2.3");
@@ -281,6 +311,23 @@ mod tests {
             "port 80/TCP of the nodes is in use by Service ns/b"
         );
         assert_eq!(message(&[service("a", 22)], &["True"]), "port 22 is reserved on the nodes");
+    }
+
+    #[test]
+    fn an_older_service_that_is_edited_takes_no_port_from_its_holder() {
+        let mut served = written(&[service("a", 8080), service("b", 443)], &["True"]);
+        served[0]["spec"]["ports"][0]["port"] = 443.into();
+
+        assert_eq!(message(&served, &["True"]), "port 443/TCP of the nodes is in use by Service ns/b");
+        assert_eq!(written(&served, &["True"]).len(), 1);
+    }
+
+    #[test]
+    fn a_deleted_service_loses_its_addresses() {
+        let mut served = written(&[service("a", 80)], &["True"]);
+        served[0]["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+
+        assert_eq!(written(&served, &["True"])[0]["status"], json!({"conditions": [], "loadBalancer": {}}));
     }
 
     #[test]

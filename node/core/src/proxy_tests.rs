@@ -186,6 +186,23 @@ fn invalid_source_ranges_close_the_load_balancer() {
 }
 
 #[test]
+fn a_nodes_address_serves_only_the_ports_that_were_granted() {
+    let ports = json!([{"name": "granted", "port": 80}, {"name": "ssh", "port": 22}]);
+    let mut edited = service("a", json!({"clusterIP": "10.96.1.2", "ports": ports}));
+    edited.status = serde_json::from_value(json!({
+        "conditions": [{"type": "xebec.io/NodeAddresses", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
+        "loadBalancer": {"ingress": [{"ip": "192.0.2.8", "ports": [{"port": 80, "protocol": "TCP"}]}]},
+    }))
+    .unwrap();
+
+    let served = service_ports(&options(), [&edited], []);
+    assert_eq!(
+        served.iter().map(|port| (port.port, port.load_balancer_ips.len())).collect::<Vec<_>>(),
+        [(80, 1), (22, 0)]
+    );
+}
+
+#[test]
 fn external_ips_take_nothing_that_belongs_to_another() {
     let mut api = service("kubernetes", json!({"clusterIP": "10.96.0.1"}));
     let mut masters = slice("kubernetes", &[("192.0.2.1", "m1", json!({}))]);
@@ -202,6 +219,7 @@ fn external_ips_take_nothing_that_belongs_to_another() {
         ("192.0.2.7", 81, true),
         ("192.0.2.8", 80, false),
         ("192.0.2.1", 8080, false),
+        ("192.0.2.100", 8080, false),
         ("192.0.2.1", 2380, false),
         ("192.0.2.1", 80, true),
     ] {

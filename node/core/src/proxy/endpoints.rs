@@ -286,6 +286,7 @@ fn build<A: Family>(
     let ingress = ingress.and_then(|status| status.ingress.as_ref()).into_iter().flatten();
     // "Proxy" addresses belong to a balancer that sends to node ports itself (KEP-1860).
     let ingress = ingress.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
+    let ingress = ingress.filter(|ingress| super::ownership::is_granted(service, ingress, port));
 
     let metadata = &service.metadata;
     let name = format!(
