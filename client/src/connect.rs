@@ -116,7 +116,7 @@ impl Connection {
             urls.iter().map(|url| server(url, config.tls_server_name.as_deref())).collect::<Result<Vec<_>, _>>()?;
         let dial = Dial::new(servers, tls);
 
-        let user_agent = HeaderValue::from_str(&format!("xebec-{}/{}", options.component, env!("CARGO_PKG_VERSION")))
+        let user_agent = HeaderValue::from_str(&user_agent(&options.component))
             .map_err(|_| ConnectError::Header("the component's name"))?;
         Ok(Self {
             http: http_client(dial.clone(), PING_TIMEOUT),
@@ -258,6 +258,19 @@ fn server(url: &str, tls_server_name: Option<&str>) -> Result<Server, ConnectErr
     let tls_name =
         if secure { Some(ServerName::try_from(name).map_err(|_| invalid("no valid host name"))?) } else { None };
     Ok(Server { port: uri.port_u16().unwrap_or(default_port), host, tls_name })
+}
+
+/// The API server takes a writer's field manager from the first word, and other tools match on upstream's names.
+fn user_agent(component: &str) -> String {
+    let own = format!("xebec-{component}/{}", env!("CARGO_PKG_VERSION"));
+    let upstream = match component {
+        "controllers" => "kube-controller-manager",
+        "scheduler" => "kube-scheduler",
+        "cloud-controller" => "cloud-controller-manager",
+        "node" => "kubelet",
+        _ => return own,
+    };
+    format!("{upstream}/{} {own}", env!("CARGO_PKG_VERSION"))
 }
 
 fn http_client(dial: Dial, ping_timeout: Duration) -> HttpClient<Dial, Body> {

@@ -79,8 +79,8 @@ pub struct DeleteOptions {
     pub propagation: Option<Propagation>,
 }
 
-/// One thing a controller wants done. Actions of one reconciliation are carried out in order; the first that fails
-/// ends it, and the key is tried again later.
+/// One thing a controller wants done. Actions of one reconciliation are carried out in order. One that fails holds up
+/// those that may depend on it, and the key is tried again later.
 #[derive(Clone, PartialEq)]
 pub enum Action {
     /// Continue only if a live read finds the object with this UID, and not being deleted.

@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{Method, Request};
@@ -10,11 +10,14 @@ use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::{
     accounts::{self, Delegation},
+    dependencies::{Independent, Step, stages},
     pod_conditions, write_events,
 };
 
 /// Writes of one key in flight at once.
 const WRITES_AT_ONCE_MAX: usize = 16;
+/// Upstream's writes under its own name, which GitOps tools are told to ignore.
+const AGGREGATION_CONTROLLER: &str = "clusterrole-aggregation-controller";
 /// Life of a ServiceAccount token in a Secret, seconds: such tokens are meant to last as long as the Secret.
 const SECRET_TOKEN_SECONDS: i64 = 10 * 365 * 24 * 3600;
 
@@ -69,6 +72,9 @@ pub(crate) struct Executor {
     pub(crate) client: Client,
     delegate: Option<(Delegation, Client)>,
     update_only: &'static [&'static str],
+    independent: Independent,
+    /// Overrides the one that follows from the user agent.
+    field_manager: Option<&'static str>,
     recorder: Recorder,
     authority: Option<Arc<Authority>>,
 }
@@ -77,7 +83,26 @@ pub(crate) struct Executor {
 pub(crate) struct Execution {
     pub(crate) written: Vec<PendingWrite>,
     pub(crate) wake: Option<std::time::Duration>,
+    /// The first error that is not an ordinary conflict, or else the first conflict.
     pub(crate) result: Result<(), Error>,
+    /// The objects whose write has failed.
+    failed: HashSet<Target>,
+    /// Whether the remaining actions depend on one that has failed.
+    is_blocked: bool,
+}
+
+impl Execution {
+    fn fail(&mut self, step: &Step, error: Error) {
+        self.failed.extend(step.object().cloned());
+        self.is_blocked |= step.is_prerequisite || error.is_expected();
+
+        match &self.result {
+            Err(first) if !first.is_expected() || error.is_expected() => {
+                tracing::debug!(%error, "another action failed")
+            }
+            _ => self.result = Err(error),
+        }
+    }
 }
 
 impl Executor {
@@ -90,25 +115,35 @@ impl Executor {
     ) -> Result<Self, E> {
         let delegate = Delegation::of(controller).map(|to| Ok((to, client_as(Some(to.account))?))).transpose()?;
         let client = client_as(accounts::account(controller))?;
-        Ok(Self { client, delegate, update_only: accounts::update_only(controller), recorder, authority })
+        Ok(Self {
+            client,
+            delegate,
+            update_only: accounts::update_only(controller),
+            independent: Independent::of(controller),
+            field_manager: (controller == AGGREGATION_CONTROLLER).then_some(AGGREGATION_CONTROLLER),
+            recorder,
+            authority,
+        })
     }
 
-    /// Carries out `actions` in order until one fails.
+    /// Carries out every action that [depends](crate::dependencies) on none that has failed.
     pub(crate) async fn run(&self, actions: Vec<Action>) -> Execution {
         let wakes = actions.iter().filter_map(|action| match action {
             Action::Wake { after } => Some(*after),
             _ => None,
         });
-        let mut done = Execution { written: Vec::new(), wake: wakes.min(), result: Ok(()) };
+        let mut done = Execution {
+            written: Vec::new(),
+            wake: wakes.min(),
+            result: Ok(()),
+            failed: HashSet::new(),
+            is_blocked: false,
+        };
 
-        let mut rest = actions.into_iter().peekable();
-        while let Some(action) = rest.next() {
-            let mut batch = vec![action];
-            while rest.peek().is_some_and(|next| together(&batch[0], next)) {
-                batch.extend(rest.next());
-            }
-            if let Err(error) = self.run_batch(batch, &mut done).await {
-                done.result = Err(error);
+        for mut stage in stages(actions, self.independent) {
+            stage.retain(|step| step.object().is_none_or(|object| !done.failed.contains(object)));
+            self.run_stage(stage, &mut done).await;
+            if done.is_blocked {
                 break;
             }
         }
@@ -117,32 +152,36 @@ impl Executor {
 
     /// Creations start slowly, so that a quota or a broken webhook is met by one request and not by hundreds
     /// (upstream's `slowStartBatch`).
-    async fn run_batch(&self, batch: Vec<Action>, done: &mut Execution) -> Result<(), Error> {
-        let slow = matches!(batch[0], Action::Create { .. });
-        let mut rest = batch.into_iter();
-        let mut size = if slow { 1 } else { usize::MAX };
-        loop {
-            let part: Vec<Action> = rest.by_ref().take(size).collect();
-            if part.is_empty() {
-                return Ok(());
-            }
+    async fn run_stage(&self, stage: Vec<Step>, done: &mut Execution) {
+        let starts_slowly = stage.first().is_some_and(|step| matches!(step.action, Action::Create { .. }));
+        let mut size = if starts_slowly { 1 } else { usize::MAX };
+        let mut rest = stage.into_iter().peekable();
 
-            let events: Vec<_> =
-                part.iter().map(|action| matches!(action, Action::Event { .. }).then(|| action.clone())).collect();
-            let results: Vec<Result<Option<PendingWrite>, Error>> =
-                stream::iter(part).map(|action| self.one(action)).buffered(WRITES_AT_ONCE_MAX).collect().await;
+        while rest.peek().is_some() && !done.is_blocked {
+            let batch: Vec<Step> = rest.by_ref().take(size).collect();
+            let run = |step: Step| async move {
+                let result = self.one(step.action.clone()).await;
+                (step, result)
+            };
+            let results: Vec<_> = stream::iter(batch).map(run).buffered(WRITES_AT_ONCE_MAX).collect().await;
 
-            // An Event follows the deletion that it reports.
-            let previous_errors = [None].into_iter().chain(results.iter().map(|result| result.as_ref().err()));
-            for (event, error) in events.into_iter().zip(previous_errors) {
-                self.record(event.and_then(|event| write_events::after_deletion(event, error)));
+            for (step, result) in results {
+                self.record_events(&step, result.as_ref().err());
+                match result {
+                    Ok(written) => done.written.extend(written),
+                    Err(error) => done.fail(&step, error),
+                }
             }
-
-            for result in results.iter().flatten() {
-                done.written.extend(result.clone());
-            }
-            results.into_iter().collect::<Result<Vec<_>, _>>()?;
             size = size.saturating_mul(2);
+        }
+    }
+
+    /// A failed deletion is reported as such. The Events of another failed write would not be true.
+    fn record_events(&self, step: &Step, error: Option<&Error>) {
+        if error.is_none() || matches!(step.action, Action::Delete { .. }) {
+            for event in &step.events {
+                self.record(write_events::after_deletion(event.clone(), error));
+            }
         }
     }
 
@@ -158,7 +197,11 @@ impl Executor {
         tracing::debug!(action = name, "executing action");
 
         match action {
-            Action::Wake { .. } | Action::Event { .. } => Ok(None),
+            Action::Wake { .. } => Ok(None),
+            event @ Action::Event { .. } => {
+                self.record(Some(event));
+                Ok(None)
+            }
             Action::Verify { target, uid } => self.verify(&name, target, &uid).await,
             Action::Create { target, body } => self.create(&name, target, body).await,
             Action::Update { target, subresource, body } => {
@@ -199,7 +242,11 @@ impl Executor {
         body: &Value,
     ) -> Result<Value, kube::Error> {
         let name = Some(target.name.as_str()).filter(|name| !name.is_empty() && method != Method::POST);
-        let path = target.resource.path(target.namespace.as_deref(), name, subresource);
+        let mut path = target.resource.path(target.namespace.as_deref(), name, subresource);
+        if let Some(manager) = self.field_manager.filter(|_| method != Method::GET) {
+            path = format!("{path}?fieldManager={manager}");
+        }
+
         let (content, body) = if method != Method::PATCH {
             ("application/json", body.to_string())
         } else if let Some(patch) = pod_conditions::strategic_patch(target, body) {
@@ -377,16 +424,6 @@ impl Executor {
         body["data"]["token"] = json!(base64::Engine::encode(&base64::engine::general_purpose::STANDARD, token));
         let answer = self.patch(target, None, &body).await;
         settle(action, target, answer)
-    }
-}
-
-/// Whether two neighbouring actions may be in flight at once.
-fn together(first: &Action, next: &Action) -> bool {
-    match (first, next) {
-        (Action::Create { target: a, .. }, Action::Create { target: b, .. }) => a.resource == b.resource,
-        (Action::Delete { .. } | Action::Event { .. }, Action::Delete { .. } | Action::Event { .. }) => true,
-        (Action::DeleteAll { .. }, Action::DeleteAll { .. }) => true,
-        _ => false,
     }
 }
 

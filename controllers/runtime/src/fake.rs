@@ -18,6 +18,9 @@ use tokio::sync::watch;
 /// Stands for the identity of the controller manager itself.
 pub(crate) const PROCESS: &str = "kube-controller-manager";
 
+/// Every change of an object with this name is refused, as by an admission policy.
+pub(crate) const REFUSED: &str = "a-refused";
+
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 type Id = (String, String, String);
 
@@ -154,6 +157,9 @@ impl Fake {
         if parts.method != Method::GET {
             let entry = format!("{} {}", parts.method, parts.uri.path());
             self.state.lock().log.push(entry);
+        }
+        if parts.method != Method::GET && name == Some(REFUSED) {
+            return failure(403, "Forbidden");
         }
         let id = |name: &str| (plural.to_owned(), namespace.to_owned(), name.to_owned());
         match (parts.method, name) {

@@ -12,6 +12,7 @@ mod adapter_metrics;
 pub mod cloud_manager;
 mod context;
 mod controllers;
+mod dependencies;
 mod discovery;
 mod engine;
 #[cfg(test)]

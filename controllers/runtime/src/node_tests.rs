@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     context::Term,
     engine_tests::{run_dry, start},
-    fake::Fake,
+    fake::{Fake, REFUSED},
 };
 
 fn put_nodes(fake: &Fake, names: &[&str]) {
@@ -53,6 +53,24 @@ async fn unreachable_nodes_are_evicted_at_the_rate_until_all_nodes_are_unreachab
     assert_eq!(tainted(&fake, "NoExecute"), 3);
     pass(&fake, 55, &[]).await;
     assert_eq!((tainted(&fake, "NoSchedule"), tainted(&fake, "NoExecute")), (6, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_nodes_pods_become_unready_past_one_that_is_refused() {
+    let fake = Fake::new();
+    put_nodes(&fake, &["alive", "dead"]);
+    for name in [REFUSED, "b", "c"] {
+        let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+        let spec = json!({ "nodeName": "dead", "containers": [] });
+        fake.put("pods", "ns", json!({ "metadata": { "name": name }, "spec": spec, "status": status }));
+    }
+
+    let _cluster = start(&fake, &["node-lifecycle-controller"]);
+    pass(&fake, 50, &["alive"]).await;
+
+    let readiness: Vec<_> =
+        fake.of("pods").iter().map(|pod| pod["status"]["conditions"][0]["status"].clone()).collect();
+    assert_eq!(readiness, ["True", "False", "False"]);
 }
 
 #[tokio::test(start_paused = true)]

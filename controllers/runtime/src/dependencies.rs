@@ -1,0 +1,161 @@
+//! Which actions of a reconcile depend on which.
+//!
+//! Admission policies and webhooks refuse single objects, often for ever. Such a write must hold up only what depends on it:
+//!
+//! - An Event depends on the write before it, which it reports.
+//! - A write depends on the earlier writes of the same object.
+//! - Everything depends on an earlier *prerequisite*, such as the Job status that records a pod before its finalizer goes. Every
+//!   write is one, unless [`Independent::of`] names it for its controller.
+//!
+//! A conflict ends the reconcile whichever write meets it, since the decision rested on a stale cache.
+
+use std::{collections::HashSet, mem::discriminant};
+
+use xebec_controllers_core::{Action, Target};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verb {
+    Create,
+    /// An update or a patch of the object.
+    Change,
+    /// The same of its status.
+    ChangeStatus,
+    Delete,
+}
+
+/// The writes of one controller on which no other object's write depends, by verb and resource.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Independent(&'static [(Verb, &'static str)]);
+
+impl Independent {
+    pub(crate) fn of(controller: &str) -> Self {
+        use Verb::{Change, ChangeStatus, Create, Delete};
+
+        Self(match controller {
+            // A workload's status only reports. An adoption is a prerequisite, since the pod is counted as owned.
+            "replicaset-controller" => &[(ChangeStatus, "replicasets")],
+            "replicationcontroller-controller" => &[(ChangeStatus, "replicationcontrollers")],
+            "daemonset-controller" => {
+                &[(ChangeStatus, "daemonsets"), (Delete, "pods"), (Delete, "controllerrevisions")]
+            }
+            "statefulset-controller" => {
+                &[(ChangeStatus, "statefulsets"), (Delete, "pods"), (Delete, "controllerrevisions")]
+            }
+            // It deletes only its history.
+            "deployment-controller" => &[(Delete, "replicasets")],
+            // Adoptions are a reconcile of their own here.
+            "job-controller" | "job-tracking-controller" => &[(Change, "pods"), (Delete, "pods")],
+            "node-lifecycle-controller" => &[(Change, "nodes"), (ChangeStatus, "pods")],
+            "namespace-controller" => &[(ChangeStatus, "namespaces")],
+            "serviceaccount-controller" => &[(Create, "serviceaccounts")],
+            "node-lb-controller" | "service-lb-controller" => &[(ChangeStatus, "services")],
+            // The Node's status, which keeps the kubelet from mounting, is a prerequisite of a detachment.
+            "persistentvolume-attach-detach-controller" => &[(Delete, "volumeattachments")],
+            _ => &[],
+        })
+    }
+
+    fn contains(self, action: &Action) -> bool {
+        written(action).is_some_and(|(verb, target)| self.0.contains(&(verb, &*target.resource.plural)))
+    }
+}
+
+fn written(action: &Action) -> Option<(Verb, &Target)> {
+    match action {
+        Action::Create { target, .. } => Some((Verb::Create, target)),
+        Action::Delete { target, .. } => Some((Verb::Delete, target)),
+        Action::Update { target, subresource, .. } | Action::Patch { target, subresource, .. } => match *subresource {
+            None => Some((Verb::Change, target)),
+            Some("status") => Some((Verb::ChangeStatus, target)),
+            Some(_) => None,
+        },
+        _ => None,
+    }
+}
+
+/// One action, with the Events that follow it.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) action: Action,
+    pub(crate) events: Vec<Action>,
+    pub(crate) is_prerequisite: bool,
+}
+
+impl Step {
+    /// The existing object that it writes.
+    pub(crate) fn object(&self) -> Option<&Target> {
+        written(&self.action).filter(|(verb, _)| *verb != Verb::Create).map(|(_, target)| target)
+    }
+
+    fn can_run_beside(&self, next: &Self) -> bool {
+        match (&self.action, &next.action) {
+            (Action::Create { target: a, .. }, Action::Create { target: b, .. }) => a.resource == b.resource,
+            (Action::Delete { .. }, Action::Delete { .. }) | (Action::DeleteAll { .. }, Action::DeleteAll { .. }) => {
+                true
+            }
+            (a, b) => !self.is_prerequisite && !next.is_prerequisite && discriminant(a) == discriminant(b),
+        }
+    }
+}
+
+/// Groups the actions into stages, which run in order. The steps of one stage may be in flight together.
+pub(crate) fn stages(actions: Vec<Action>, independent: Independent) -> Vec<Vec<Step>> {
+    let mut stages: Vec<Vec<Step>> = Vec::new();
+    let mut objects_of_stage = HashSet::new();
+
+    for action in actions.into_iter().filter(|action| !matches!(action, Action::Wake { .. })) {
+        if matches!(action, Action::Event { .. })
+            && let Some(previous) = stages.last_mut().and_then(|stage| stage.last_mut())
+        {
+            previous.events.push(action);
+            continue;
+        }
+
+        let step = Step { is_prerequisite: !independent.contains(&action), action, events: Vec::new() };
+        let object = step.object().cloned();
+        let is_repeated = object.as_ref().is_some_and(|object| objects_of_stage.contains(object));
+        match stages.last_mut() {
+            Some(stage) if !is_repeated && stage[0].can_run_beside(&step) => stage.push(step),
+            _ => {
+                objects_of_stage.clear();
+                stages.push(vec![step]);
+            }
+        }
+        objects_of_stage.extend(object);
+    }
+    stages
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// Each stage's number of steps, of Events, and of prerequisites.
+    fn shape(controller: &str) -> Vec<[usize; 3]> {
+        let pod = |name: &str| from_value::<Pod>(json!({"metadata": {"name": name}})).unwrap();
+        let actions = vec![
+            Action::update_status(&Job::default()),
+            Action::patch(&pod("a"), json!({})),
+            Action::patch(&pod("b"), json!({})),
+            Action::patch(&pod("a"), json!({})),
+            Action::delete(&pod("a")),
+            Action::normal(&pod("a"), "SuccessfulDelete", String::new()),
+            Action::delete(&pod("b")),
+        ];
+
+        let count = |stage: &Vec<Step>| {
+            let events = stage.iter().map(|step| step.events.len()).sum();
+            [stage.len(), events, stage.iter().filter(|step| step.is_prerequisite).count()]
+        };
+        stages(actions, Independent::of(controller)).iter().map(count).collect()
+    }
+
+    #[test]
+    fn independent_writes_of_different_objects_share_a_stage() {
+        assert_eq!(shape("job-controller"), [[1, 0, 1], [2, 0, 0], [1, 0, 0], [2, 1, 0]]);
+        assert_eq!(shape("garbage-collector-controller"), [[1, 0, 1], [1, 0, 1], [1, 0, 1], [1, 0, 1], [2, 1, 2]]);
+    }
+}
