@@ -2,96 +2,65 @@
 //!
 //! Parameter names and the modules of types are left out, so that both may change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quote::{ToTokens, quote};
 use syn::{
-    Attribute, Fields, FnArg, Generics, ImplItem, Item, ItemEnum, ItemImpl, ItemTrait, Path, Signature, Token,
+    Attribute, Field, Fields, FnArg, Generics, Item, ItemEnum, ItemStruct, ItemTrait, Path, Signature, Token,
     TraitItem, punctuated::Punctuated,
 };
 
 use super::{
-    Items,
-    modules::{Definition, Modules, Segments, has_attribute, is_for_tests, is_public},
+    Items, Modules,
+    modules::{Reach, has_attribute, is_hidden, is_public},
+    paths::{self, Subject},
 };
 
-/// A module may re-export one of its ancestors.
-const MODULE_DEPTH_MAX: usize = 8;
-
-/// Every path that another crate can name.
-pub fn exported(modules: &Modules) -> Items {
-    let mut walk = Walk { modules, impls: modules.impls(), items: Items::new() };
-    for root in modules.crates() {
-        walk.module(&root[0], root, 0);
+/// The properties of every path that has at least this reach.
+pub fn items(modules: &Modules, reach: Reach) -> Items {
+    let mut items = Items::new();
+    for found in paths::walk(modules, reach) {
+        let properties = match found.subject {
+            Subject::Crate(_) => continue,
+            Subject::Module(_) | Subject::Foreign => Vec::new(),
+            Subject::Item(item) => of_item(item, reach),
+            Subject::Implements(implemented) => vec![format!("impl {}", text(implemented))],
+            Subject::Method(method) => of_function(&method.sig),
+            Subject::Constant(constant) => vec![format!("const {}", text(&constant.ty))],
+        };
+        items.entry(found.path).or_default().extend(properties);
     }
-    walk.items
+    items
 }
 
-struct Walk<'a> {
-    modules: &'a Modules,
-    impls: BTreeMap<Segments, Vec<&'a ItemImpl>>,
-    items: Items,
+/// Whether a field, variant or trait member with these attributes has at least this reach.
+fn reaches(attributes: &[Attribute], reach: Reach) -> bool {
+    reach < Reach::Exported || !is_hidden(attributes)
 }
 
-impl Walk<'_> {
-    fn add(&mut self, path: &str, properties: impl IntoIterator<Item = String>) {
-        self.items.entry(path.to_owned()).or_default().extend(properties);
-    }
-
-    fn module(&mut self, exported_as: &str, module: &[String], depth: usize) {
-        for (name, definitions) in self.modules.public(module) {
-            let path = format!("{exported_as}::{name}");
-            self.add(&path, []);
-
-            for definition in definitions {
-                match definition {
-                    Definition::Module(inner) if depth < MODULE_DEPTH_MAX => self.module(&path, &inner, depth + 1),
-                    Definition::Module(_) => {}
-                    Definition::Item(at, item) => {
-                        self.add(&path, of_item(item));
-                        for block in self.impls.get(&at).cloned().unwrap_or_default() {
-                            self.impl_block(&path, block);
-                        }
-                    }
-                }
-            }
-        }
-    }
-
-    fn impl_block(&mut self, path: &str, block: &ItemImpl) {
-        if let Some((_, implemented, _)) = &block.trait_ {
-            return self.add(path, [format!("impl {}", text(implemented))]);
-        }
-
-        for member in &block.items {
-            match member {
-                ImplItem::Fn(method) if is_public(&method.vis) && !is_for_tests(&method.attrs) => {
-                    self.add(&format!("{path}::{}", method.sig.ident), of_function(&method.sig));
-                }
-                ImplItem::Const(constant) if is_public(&constant.vis) => {
-                    self.add(&format!("{path}::{}", constant.ident), [format!("const {}", text(&constant.ty))]);
-                }
-                _ => {}
-            }
-        }
-    }
-}
-
-fn of_item(item: &Item) -> Vec<String> {
+fn of_item(item: &Item, reach: Reach) -> Vec<String> {
     match item {
         Item::Const(item) => vec![format!("const {}", text(&item.ty))],
         Item::Static(item) => vec![format!("static {}", text(&item.ty))],
         Item::Type(item) => vec![format!("type{}={}", generics(&item.generics), text(&item.ty))],
         Item::Fn(item) => of_function(&item.sig),
         Item::Macro(item) => vec![text(&item.mac.tokens)],
-        Item::Enum(item) => of_enum(item),
-        Item::Trait(item) => of_trait(item),
+        Item::Enum(item) => of_enum(item, reach),
+        Item::Trait(item) => of_trait(item, reach),
         Item::Struct(item) => {
             let kind = vec![format!("struct{}", generics(&item.generics))];
-            [kind, derives(&item.attrs), of_fields(&item.fields, &item.attrs, is_public)].concat()
+            // A hidden field does not keep a program from writing a literal.
+            let least = if is_extensible(item) { reach } else { Reach::Internal };
+            let is_visible = |field: &Field| Reach::of(&field.vis, &field.attrs) >= least;
+            [kind, derives(&item.attrs), of_fields(&item.fields, &item.attrs, is_visible)].concat()
         }
         _ => Vec::new(),
     }
+}
+
+/// Whether a struct can gain a field without breaking a program.
+pub fn is_extensible(item: &ItemStruct) -> bool {
+    has_attribute(&item.attrs, "non_exhaustive") || item.fields.iter().any(|field| !is_public(&field.vis))
 }
 
 fn of_function(signature: &Signature) -> Vec<String> {
@@ -112,19 +81,19 @@ fn of_function(signature: &Signature) -> Vec<String> {
 }
 
 /// Where a program can write a literal, the set of fields is one property; otherwise each visible field is one.
-fn of_fields(fields: &Fields, attributes: &[Attribute], is_visible: fn(&syn::Visibility) -> bool) -> Vec<String> {
-    let visible = fields.members().zip(fields).filter(|(_, field)| is_visible(&field.vis));
+fn of_fields(fields: &Fields, attributes: &[Attribute], is_visible: impl Fn(&Field) -> bool) -> Vec<String> {
+    let visible = fields.members().zip(fields).filter(|(_, field)| is_visible(field));
     let visible: Vec<_> = visible.map(|(name, field)| format!("{}:{}", text(name), text(&field.ty))).collect();
 
     let has_literal = visible.len() == fields.len() && !has_attribute(attributes, "non_exhaustive");
     if has_literal { vec![set(visible)] } else { visible }
 }
 
-fn of_enum(item: &ItemEnum) -> Vec<String> {
+fn of_enum(item: &ItemEnum, reach: Reach) -> Vec<String> {
     let mut properties = derives(&item.attrs);
     properties.push(format!("enum{}", generics(&item.generics)));
 
-    for variant in &item.variants {
+    for variant in item.variants.iter().filter(|variant| reaches(&variant.attrs, reach)) {
         let fields = of_fields(&variant.fields, &variant.attrs, |_| true);
         properties.extend(fields.iter().map(|fields| format!("{} {fields}", variant.ident)));
     }
@@ -134,17 +103,23 @@ fn of_enum(item: &ItemEnum) -> Vec<String> {
     properties
 }
 
-fn of_trait(item: &ItemTrait) -> Vec<String> {
+fn of_trait(item: &ItemTrait, reach: Reach) -> Vec<String> {
     let mut properties = vec![format!("trait{}:{}", generics(&item.generics), text(&item.supertraits))];
     let mut required = Vec::new();
     for member in &item.items {
-        let (name, signature, has_default) = match member {
-            TraitItem::Fn(method) => (&method.sig.ident, of_function(&method.sig).concat(), method.default.is_some()),
-            TraitItem::Const(constant) => (&constant.ident, text(&constant.ty), constant.default.is_some()),
-            TraitItem::Type(ty) => (&ty.ident, text(&ty.bounds), ty.default.is_some()),
+        let (name, attributes, signature, has_default) = match member {
+            TraitItem::Fn(method) => {
+                (&method.sig.ident, &method.attrs, of_function(&method.sig).concat(), method.default.is_some())
+            }
+            TraitItem::Const(constant) => {
+                (&constant.ident, &constant.attrs, text(&constant.ty), constant.default.is_some())
+            }
+            TraitItem::Type(ty) => (&ty.ident, &ty.attrs, text(&ty.bounds), ty.default.is_some()),
             _ => continue,
         };
-        properties.push(format!("{name}:{signature}"));
+        if reaches(attributes, reach) {
+            properties.push(format!("{name}:{signature}"));
+        }
         if !has_default {
             required.push(name.to_string());
         }

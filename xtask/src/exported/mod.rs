@@ -1,10 +1,16 @@
 //! The promise to programs: every item that a release exported keeps its signature (docs/compatibility.md).
 //!
 //! `xtask/exported/` has a file for each released crate, with a line for each exported path. The line lists, separated by tabs,
-//! the properties that a program may rely on. The check is that the sources still have each of them; additions pass.
+//! the properties that a program may rely on. The check is that the sources still have each of them, and that what they
+//! add follows the rule in [`additions`].
+//!
+//! What is `#[doc(hidden)]`, or only reachable through a module or a crate that is, is internal: it is not exported, and never
+//! enters the records.
 
+mod additions;
 mod describe;
 mod modules;
+mod paths;
 #[cfg(test)]
 mod tests;
 
@@ -21,15 +27,21 @@ use crate::{
     build::{self, Profile},
     dependency_tree,
 };
-use modules::Modules;
+use modules::{Modules, Reach};
 
 const RECORDS: &str = "xtask/exported";
 
 /// The properties of each exported path.
 type Items = BTreeMap<String, BTreeSet<String>>;
 
-/// The released items that this checkout has changed or removed.
+/// The released items that this checkout has changed or removed, and the new ones that are not fit to be released.
 pub fn check() -> Result<Vec<String>> {
+    let released = released()?;
+    let modules = read(&build::root())?;
+    Ok([breaks(&released, &modules), additions::violations(&released, &modules)].concat())
+}
+
+fn released() -> Result<Items> {
     let mut released = Items::new();
     for entry in fs::read_dir(build::root().join(RECORDS))? {
         let path = entry?.path();
@@ -40,14 +52,14 @@ pub fn check() -> Result<Vec<String>> {
             released.insert(format!("{krate}::{item}"), columns.map(str::to_owned).collect());
         }
     }
-
-    Ok(breaks(&released, &read(&build::root())?))
+    Ok(released)
 }
 
 /// Records what a checkout exports as released.
 pub fn record(checkout: &Path) -> Result<()> {
+    let items = promises(&released()?, &read(checkout)?)?;
+
     let mut files: BTreeMap<&str, String> = BTreeMap::new();
-    let items = describe::exported(&read(checkout)?);
     for (path, properties) in &items {
         let (krate, item) = path.split_once("::").expect("a path begins with its crate");
         let columns: Vec<_> = [item].into_iter().chain(properties.iter().map(String::as_str)).collect();
@@ -63,8 +75,25 @@ pub fn record(checkout: &Path) -> Result<()> {
     Ok(())
 }
 
+/// What a release of `modules` promises: all that it exports, and what earlier releases did, even if that is hidden now.
+fn promises(released: &Items, modules: &Modules) -> Result<Items> {
+    let breaks = breaks(released, modules);
+    ensure!(breaks.is_empty(), "the checkout breaks an earlier release:\n{}", breaks.join("\n"));
+
+    let renames = modules.renamed_types();
+    let mut items = describe::items(modules, Reach::Exported);
+    for (path, promised) in released {
+        let properties = items.entry(path.clone()).or_default();
+        let present: BTreeSet<_> = properties.iter().map(|property| with_new_names(property, &renames)).collect();
+        let hidden = promised.iter().filter(|property| !present.contains(&with_new_names(property, &renames)));
+        properties.extend(hidden.cloned());
+    }
+    Ok(items)
+}
+
 fn breaks(released: &Items, modules: &Modules) -> Vec<String> {
-    let current = describe::exported(modules);
+    // Hiding a released item breaks no program, and does not end the promise.
+    let current = describe::items(modules, Reach::Internal);
     let renames = modules.renamed_types();
 
     let mut breaks = Vec::new();
@@ -77,7 +106,8 @@ fn breaks(released: &Items, modules: &Modules) -> Vec<String> {
         let properties: BTreeSet<_> = properties.iter().map(|property| with_new_names(property, &renames)).collect();
         for property in promised {
             if !properties.contains(&with_new_names(property, &renames)) {
-                breaks.push(format!("{path} was released with `{property}`: keep that, and add beside it"));
+                breaks
+                    .push(format!("{path} was released with `{property}`: keep that, and write an internal successor"));
             }
         }
     }

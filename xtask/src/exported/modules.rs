@@ -18,16 +18,37 @@ pub type Segments = Vec<String>;
 
 #[derive(Default)]
 struct Module {
+    /// Those of its declaration, and those at the top of its file.
+    attributes: Vec<Attribute>,
     bindings: Vec<Binding>,
     /// The modules of `pub use path::*`.
-    globs: Vec<Segments>,
+    globs: Vec<(Segments, Reach)>,
     impls: Vec<ItemImpl>,
 }
 
 struct Binding {
     name: String,
-    is_public: bool,
+    reach: Reach,
     source: Source,
+}
+
+/// Who may use a name, from the narrowest to the widest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    Private,
+    /// Public and `#[doc(hidden)]`: for the other crates of the workspace.
+    Internal,
+    Exported,
+}
+
+impl Reach {
+    pub fn of(visibility: &Visibility, attributes: &[Attribute]) -> Self {
+        match visibility {
+            Visibility::Public(_) if is_hidden(attributes) => Self::Internal,
+            Visibility::Public(_) => Self::Exported,
+            _ => Self::Private,
+        }
+    }
 }
 
 enum Source {
@@ -56,7 +77,10 @@ impl Modules {
     }
 
     pub fn add_crate(&mut self, name: &str, root: &Path) -> Result<()> {
-        self.add_items(&[name.to_owned()], root.parent().unwrap_or(root), parse(root)?)
+        let path = [name.to_owned()];
+        let file = parse(root)?;
+        self.module(&path).attributes = file.attrs;
+        self.add_items(&path, root.parent().unwrap_or(root), file.items)
     }
 
     fn module(&mut self, path: &[String]) -> &mut Module {
@@ -70,13 +94,13 @@ impl Modules {
             match item {
                 Item::Mod(module) if !is_for_tests(&module.attrs) => self.add_module(path, dir, module)?,
                 Item::Use(import) if !is_for_tests(&import.attrs) => {
-                    self.module(path).add_imports(Vec::new(), import.tree, is_public(&import.vis));
+                    self.module(path).add_imports(Vec::new(), import.tree, Reach::of(&import.vis, &import.attrs));
                 }
                 Item::Impl(block) if !is_for_tests(&block.attrs) => self.module(path).impls.push(block),
                 Item::Macro(call) if call.mac.path.is_ident("include") => {
                     let arguments = call.mac.tokens.to_string();
                     let file = arguments.rsplit('"').nth(1).context("an include! names no file")?;
-                    self.add_items(path, dir, parse(&self.generated.join(file.trim_start_matches('/')))?)?;
+                    self.add_items(path, dir, parse(&self.generated.join(file.trim_start_matches('/')))?.items)?;
                 }
                 Item::Macro(call) => self.module(path).add_macro(call),
                 item => self.module(path).add_definition(item),
@@ -88,25 +112,38 @@ impl Modules {
     fn add_module(&mut self, parent: &[String], dir: &Path, module: ItemMod) -> Result<()> {
         let name = module.ident.to_string();
         let dir = dir.join(name.trim_start_matches("r#"));
+        let mut attributes = module.attrs;
         let items = match module.content {
             Some((_, items)) => items,
             // Only test support and the clock's preloaded library share files in this way.
-            None if has_attribute(&module.attrs, "path") && !is_public(&module.vis) => return Ok(()),
-            None if dir.with_extension("rs").exists() => parse(&dir.with_extension("rs"))?,
-            None => parse(&dir.join("mod.rs"))?,
+            None if has_attribute(&attributes, "path") && !is_public(&module.vis) => return Ok(()),
+            None => {
+                let beside = dir.with_extension("rs");
+                let file = parse(&if beside.exists() { beside } else { dir.join("mod.rs") })?;
+                attributes.extend(file.attrs);
+                file.items
+            }
         };
 
-        self.add_items(&child(parent, &name), &dir, items)?;
-        self.module(parent).bindings.push(Binding { name, is_public: is_public(&module.vis), source: Source::Module });
-        Ok(())
+        let path = child(parent, &name);
+        let reach = Reach::of(&module.vis, &attributes);
+        self.module(&path).attributes = attributes;
+        self.module(parent).bindings.push(Binding { name, reach, source: Source::Module });
+        self.add_items(&path, &dir, items)
+    }
+
+    /// The attributes of a module or a crate, with its docs.
+    pub fn attributes(&self, path: &[String]) -> &[Attribute] {
+        &self.modules[path].attributes
     }
 
     pub fn crates(&self) -> impl Iterator<Item = &Segments> {
         self.modules.keys().filter(|path| path.len() == 1)
     }
 
-    /// The public names of a module. One that is defined outside the workspace, or by a macro, has no definition.
-    pub fn public(&self, path: &[String]) -> Vec<(&str, Vec<Definition<'_>>)> {
+    /// The names of a module that have at least this reach. One that is defined outside the workspace, or by a macro, has no
+    /// definition.
+    pub fn names(&self, path: &[String], reach: Reach) -> Vec<(&str, Vec<Definition<'_>>)> {
         let mut names = Vec::new();
         let mut visited = BTreeSet::new();
         let mut pending = vec![path.to_vec()];
@@ -116,10 +153,11 @@ impl Modules {
             }
 
             let module = &self.modules[&path];
-            for binding in module.bindings.iter().filter(|binding| binding.is_public) {
+            for binding in module.bindings.iter().filter(|binding| binding.reach >= reach) {
                 names.push((binding.name.as_str(), self.follow(&path, binding, 0)));
             }
-            pending.extend(module.globs.iter().filter_map(|glob| self.find_module(&path, glob, 0)));
+            let globs = module.globs.iter().filter(|(_, of_glob)| *of_glob >= reach);
+            pending.extend(globs.filter_map(|(glob, _)| self.find_module(&path, glob, 0)));
         }
         names
     }
@@ -188,11 +226,11 @@ impl Modules {
         let module = &self.modules[&at];
         let mut named: Vec<_> = module.bindings.iter().filter(|binding| binding.name == *name).collect();
         // From outside, a private module does not come along with the public function of the same name.
-        if !from.starts_with(&at) && named.iter().any(|binding| binding.is_public) {
-            named.retain(|binding| binding.is_public);
+        if !from.starts_with(&at) && named.iter().any(|binding| binding.reach > Reach::Private) {
+            named.retain(|binding| binding.reach > Reach::Private);
         }
         if named.is_empty() {
-            let globs = module.globs.iter().filter(|glob| glob.first() != Some(name));
+            let globs = module.globs.iter().map(|(glob, _)| glob).filter(|glob| glob.first() != Some(name));
             return globs.flat_map(|glob| self.resolve(&at, &child(glob, name), depth + 1)).collect();
         }
         named.into_iter().flat_map(|binding| self.follow(&at, binding, depth)).collect()
@@ -205,8 +243,8 @@ impl Module {
             && !is_for_tests(attributes)
         {
             let name = name.to_string();
-            let is_public = is_public(visibility);
-            self.bindings.push(Binding { name, is_public, source: Source::Item(Box::new(item)) });
+            let reach = Reach::of(visibility, attributes);
+            self.bindings.push(Binding { name, reach, source: Source::Item(Box::new(item)) });
         }
     }
 
@@ -217,14 +255,18 @@ impl Module {
 
         let defines_public_items = item.mac.tokens.to_string().contains("pub ");
         if defines_public_items || self.bindings.iter().any(|binding| binding.name == name) {
-            self.bindings.push(Binding { name, is_public: true, source: Source::Item(Box::new(Item::Macro(item))) });
+            self.bindings.push(Binding {
+                name,
+                reach: Reach::Exported,
+                source: Source::Item(Box::new(Item::Macro(item))),
+            });
         }
     }
 
-    fn add_imports(&mut self, prefix: Segments, tree: UseTree, is_public: bool) {
+    fn add_imports(&mut self, prefix: Segments, tree: UseTree, reach: Reach) {
         let mut bind = |name: String, original: &Ident| {
             let source = Source::Import(child(&prefix, &original.to_string()));
-            self.bindings.push(Binding { name, is_public, source });
+            self.bindings.push(Binding { name, reach, source });
         };
 
         match tree {
@@ -233,19 +275,19 @@ impl Module {
             }
             UseTree::Name(leaf) => bind(leaf.ident.to_string(), &leaf.ident),
             UseTree::Rename(leaf) => bind(leaf.rename.to_string(), &leaf.ident),
-            UseTree::Glob(_) if is_public => self.globs.push(prefix),
+            UseTree::Glob(_) if reach > Reach::Private => self.globs.push((prefix, reach)),
             UseTree::Glob(_) => {}
-            UseTree::Path(step) => self.add_imports(child(&prefix, &step.ident.to_string()), *step.tree, is_public),
+            UseTree::Path(step) => self.add_imports(child(&prefix, &step.ident.to_string()), *step.tree, reach),
             UseTree::Group(group) => {
                 for tree in group.items {
-                    self.add_imports(prefix.clone(), tree, is_public);
+                    self.add_imports(prefix.clone(), tree, reach);
                 }
             }
         }
     }
 }
 
-fn header(item: &Item) -> Option<(&Ident, &Visibility, &[Attribute])> {
+pub fn header(item: &Item) -> Option<(&Ident, &Visibility, &[Attribute])> {
     Some(match item {
         Item::Const(item) => (&item.ident, &item.vis, &item.attrs),
         Item::Enum(item) => (&item.ident, &item.vis, &item.attrs),
@@ -265,12 +307,12 @@ fn renamed_to(item: &Item) -> Option<Segments> {
     has_attribute(&alias.attrs, "deprecated").then(|| segments(&target.path))
 }
 
-fn parse(file: &Path) -> Result<Vec<Item>> {
+fn parse(file: &Path) -> Result<syn::File> {
     let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(syn::parse_file(&text).with_context(|| format!("cannot parse {}", file.display()))?.items)
+    syn::parse_file(&text).with_context(|| format!("cannot parse {}", file.display()))
 }
 
-fn child(parent: &[String], name: &str) -> Segments {
+pub fn child(parent: &[String], name: &str) -> Segments {
     [parent, &[name.to_owned()]].concat()
 }
 
@@ -284,6 +326,11 @@ pub fn is_public(visibility: &Visibility) -> bool {
 
 pub fn has_attribute(attributes: &[Attribute], name: &str) -> bool {
     attributes.iter().any(|attribute| attribute.path().is_ident(name))
+}
+
+pub fn is_hidden(attributes: &[Attribute]) -> bool {
+    let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
+    lists.filter(|list| list.path.is_ident("doc")).any(|list| list.tokens.to_string() == "hidden")
 }
 
 pub fn is_for_tests(attributes: &[Attribute]) -> bool {
