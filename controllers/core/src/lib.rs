@@ -7,38 +7,29 @@
 #![forbid(unsafe_code)]
 
 pub mod action;
-pub mod attach_detach;
-pub mod autoscaler;
 mod batch;
 pub mod bootstrap_signer;
 pub mod claim;
 pub mod cloud;
 pub mod cloud_manager;
 pub mod cluster_role;
-pub mod cron_job;
-pub mod csr;
-pub mod daemonset;
-pub mod deployment;
 mod deprecated;
 pub mod disruption;
 pub mod dns_service;
 pub mod endpoint;
 pub mod ephemeral_volume;
 pub mod garbage;
-pub mod job;
+#[doc(hidden)]
+pub mod internal;
 pub mod legacy_token;
 pub mod local_volume;
 pub mod meta;
-pub mod namespace;
 pub mod network_policy;
-pub mod node;
-pub mod node_cidr;
 pub mod node_load_balancer;
 pub mod node_ttl;
 pub mod pod_gc;
 pub mod pods;
 pub mod protection;
-pub mod quota;
 pub mod replicaset;
 pub mod resource;
 pub mod resource_claim;
@@ -51,6 +42,9 @@ pub mod unknown_fields;
 pub mod volume;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};
+pub use internal::{
+    attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
+};
 pub use resource::Resource;
 pub use xebec_api::typed::selector;
 

@@ -24,41 +24,37 @@ pub mod devices;
 pub mod dns;
 pub mod dns_failover;
 pub mod egress;
-pub mod env;
 pub mod env_file;
 pub mod eviction;
-pub mod files;
 pub mod firewall;
 pub mod huge_pages;
 pub mod image_gc;
 pub mod image_reference;
+#[doc(hidden)]
+pub mod internal;
 pub mod labels;
 pub mod lost_containers;
 pub mod network_policy;
 pub mod persistent_volume;
-pub mod plan;
 pub mod pod;
 pub mod pod_network;
 pub mod policy_subjects;
 pub mod probe;
 pub mod proxy;
 pub mod pull_records;
-pub mod resize;
-pub mod resolv;
 pub mod resource_claims;
 pub mod resources;
 #[deprecated(note = "use `pod_network`")]
 #[allow(deprecated, reason = "its own items")]
 pub mod routes;
 pub mod runtime_features;
-pub mod security;
 pub mod static_pod;
-pub mod status;
 pub mod status_patch;
 pub mod storage_limits;
 pub mod swap;
-pub mod termination;
 pub mod tunnel;
 pub mod unsupported;
 pub mod user_namespace;
 pub mod validate;
+
+pub use internal::{env, files, plan, resize, resolv, security, status, termination};

@@ -1,0 +1,11 @@
+//! The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice
+//! (docs/compatibility.md).
+
+pub mod env;
+pub mod files;
+pub mod plan;
+pub mod resize;
+pub mod resolv;
+pub mod security;
+pub mod status;
+pub mod termination;

@@ -1,0 +1,4 @@
+//! The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice
+//! (docs/compatibility.md).
+
+pub mod runtime;
