@@ -21,7 +21,7 @@ use xebec_api::typed::enums::{ConditionStatus, PdbConditionType, PodConditionTyp
 pub use crate::deprecated::spare;
 use crate::{
     action::{Action, Target},
-    deployment::resolve_percent,
+    internal::deployment::resolve_percent,
     meta, pods,
     replicaset::count,
     selector,

@@ -42,7 +42,7 @@ pub mod unknown_fields;
 pub mod volume;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};
-pub use internal::{
+pub use deprecated::{
     attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
 };
 pub use resource::Resource;

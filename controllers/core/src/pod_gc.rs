@@ -9,7 +9,7 @@ use xebec_api::typed::enums::PodPhase;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Home;
-use crate::{action::Action, meta, node, pods};
+use crate::{action::Action, internal::node, meta, pods};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a Node must be missing before its pods are deleted (upstream's `quarantineTime`). A kubelet that registers

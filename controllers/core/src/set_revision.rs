@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{
     action::Action,
-    deployment::template_hash,
+    internal::deployment::template_hash,
     meta::{self, Object},
 };
 

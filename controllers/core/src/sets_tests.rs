@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     action::Action,
-    daemonset,
+    internal::daemonset,
     meta::Object,
     set_revision, statefulset,
     testing::{parse, printed},
@@ -75,14 +75,17 @@ pub(crate) fn status_of(actions: &[Action]) -> Value {
 fn daemon_set(max_surge: Value, extra_pods: &[Value], revisions: &[Value]) -> Vec<Action> {
     let nodes = ["n1", "n2", "n3", "n4"];
     let strategy = json!({ "rollingUpdate": { "maxSurge": max_surge, "maxUnavailable": 0 } });
-    daemonset::reconcile(&daemonset::Observed {
-        set: parse(set(json!({ "updateStrategy": strategy }))),
-        pods: nodes.map(|node| old_pod(node, node)).into_iter().chain(extra_pods.to_vec()).map(parse).collect(),
-        nodes: nodes.map(|name| parse(json!({ "metadata": { "name": name } }))).into(),
-        revisions: revisions.iter().cloned().map(parse).collect(),
-        failure: None,
-        now: NOW.parse().unwrap(),
-    })
+    daemonset::reconcile(
+        &daemonset::Observed {
+            set: parse(set(json!({ "updateStrategy": strategy }))),
+            pods: nodes.map(|node| old_pod(node, node)).into_iter().chain(extra_pods.to_vec()).map(parse).collect(),
+            nodes: nodes.map(|name| parse(json!({ "metadata": { "name": name } }))).into(),
+            revisions: revisions.iter().cloned().map(parse).collect(),
+            failure: None,
+            now: NOW.parse().unwrap(),
+        },
+        &mut daemonset::Backoff::default(),
+    )
 }
 
 #[test]
@@ -234,14 +237,17 @@ fn a_surging_daemon_set_follows_its_new_tolerations() {
     let node = |name, effect| {
         parse(json!({ "metadata": { "name": name }, "spec": { "taints": [{ "key": "k", "effect": effect }] } }))
     };
-    let actions = daemonset::reconcile(&daemonset::Observed {
-        set: parse(set),
-        pods: ["n1", "n2"].map(|name| parse(old_pod(name, name))).into(),
-        nodes: vec![node("n1", "NoSchedule"), node("n2", "PreferNoSchedule")],
-        revisions: Vec::new(),
-        failure: None,
-        now: NOW.parse().unwrap(),
-    });
+    let actions = daemonset::reconcile(
+        &daemonset::Observed {
+            set: parse(set),
+            pods: ["n1", "n2"].map(|name| parse(old_pod(name, name))).into(),
+            nodes: vec![node("n1", "NoSchedule"), node("n2", "PreferNoSchedule")],
+            revisions: Vec::new(),
+            failure: None,
+            now: NOW.parse().unwrap(),
+        },
+        &mut daemonset::Backoff::default(),
+    );
 
     assert_eq!(deleted(&actions), ["n1"]);
     let pod = &created(&actions, "Pod")[0];

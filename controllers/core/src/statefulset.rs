@@ -22,7 +22,7 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
-    deployment::resolve_percent,
+    internal::deployment::resolve_percent,
     meta,
     pods::{self, Availability},
     replicaset::count,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use xebec_api::selector::LabelSelector;
 use xebec_client::failure;
-use xebec_controllers_core::autoscaler::Unavailable;
+use xebec_controllers_core::internal::autoscaler::Unavailable;
 
 use crate::discovery::DiscoveredResources;
 

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{
+use xebec_controllers_core::internal::{
     autoscaler::ScaleHistory,
     csr, daemonset, job,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},

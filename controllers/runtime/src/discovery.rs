@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 use xebec_client::failure;
-use xebec_controllers_core::{Resource, namespace::Remaining};
+use xebec_controllers_core::{Resource, internal::namespace::Remaining};
 
 /// Age at which discovery is refreshed.
 const FRESH: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_controllers_core::{Action, DeleteOptions, Failure, Resource, Target, csr};
+use xebec_controllers_core::{Action, DeleteOptions, Failure, Resource, Target, internal::csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::{

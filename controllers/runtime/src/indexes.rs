@@ -10,7 +10,8 @@ use k8s_openapi::api::{
 use xebec_controllers_core::{
     disruption,
     endpoint::SERVICE_NAME,
-    ephemeral_volume, job,
+    ephemeral_volume,
+    internal::job,
     meta::{self, Object},
     network_policy, pods, protection,
     resource_claim::{self, reservations},

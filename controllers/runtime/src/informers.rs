@@ -36,9 +36,10 @@ use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
     Action, Resource, bootstrap_signer, disruption,
     endpoint::MANAGED_BY,
+    internal::node,
     legacy_token, local_volume,
     meta::{self, Object},
-    node, protection, selector, service_account, token, unknown_fields,
+    protection, selector, service_account, token, unknown_fields,
 };
 
 use crate::{

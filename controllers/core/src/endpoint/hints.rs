@@ -8,7 +8,7 @@ use k8s_openapi::api::{
 };
 use xebec_api::Quantity;
 
-use crate::{meta, node};
+use crate::{internal::node, meta};
 
 /// The label with a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";

@@ -20,7 +20,7 @@ const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// A volume that a pod on the node needs attached.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Needed {
     /// The pod that mounts the volume, and gets the Events.
     pub pod: Arc<Pod>,
@@ -31,7 +31,7 @@ pub struct Needed {
 }
 
 /// An attachment to the node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Attached {
     /// The cached VolumeAttachment, which may be terminating.
     pub attachment: Arc<VolumeAttachment>,
@@ -48,6 +48,8 @@ pub struct Observed {
     pub name: String,
     /// The Node, unless it is deleted.
     pub node: Option<Arc<Node>>,
+    /// The Node as it was last seen. Once it is deleted, this tells which volumes its machine may still have mounted.
+    pub last_seen: Option<Arc<Node>>,
     /// What its pods need.
     pub needed: Vec<Needed>,
     /// The VolumeAttachments that name the node.
@@ -91,12 +93,6 @@ fn is_own(attachment: &VolumeAttachment) -> bool {
 /// The Node stops reporting a volume as attached before its attachment is deleted.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_with(observed, None)
-}
-
-/// As [`reconcile`]. If the Node is deleted, `last_seen` tells which volumes its machine may still have mounted.
-#[must_use]
-pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Action> {
     let mut reported = Vec::new();
     let mut actions = Vec::new();
     let own = observed.attached.iter().filter(|attached| is_own(&attached.attachment));
@@ -108,7 +104,7 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
         let users: Vec<_> = users.collect();
         let status = attachment.status.clone().unwrap_or_default();
         if users.is_empty() {
-            let Some(wait) = detach_wait(observed.node.as_deref(), last_seen, attached) else {
+            let Some(wait) = detach_wait(observed.node.as_deref(), observed.last_seen.as_deref(), attached) else {
                 actions.push(Action::delete(attachment));
                 continue;
             };
@@ -213,8 +209,8 @@ mod tests {
     }
 
     fn verbs(node: serde_json::Value, needed: Vec<Needed>, attached: Vec<Attached>) -> Vec<String> {
-        let actions =
-            reconcile(&Observed { name: "n".into(), node: serde_json::from_value(node).unwrap(), needed, attached });
+        let node = serde_json::from_value(node).unwrap();
+        let actions = reconcile(&Observed { name: "n".into(), node, last_seen: None, needed, attached });
         actions.iter().map(|action| action.to_string().split(' ').next().unwrap().to_owned()).collect()
     }
 

@@ -16,7 +16,7 @@ use k8s_openapi::{
 use xebec_api::cron::{self, Schedule};
 use xebec_api::typed::enums::JobConditionType;
 
-use crate::{Failure, action::Action, job, meta};
+use crate::{Failure, action::Action, internal::job, meta};
 
 /// The time that a Job was started for.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -30,6 +30,8 @@ pub struct Observed {
     pub cron_job: Arc<CronJob>,
     /// The Jobs that it controls.
     pub jobs: Vec<Arc<Job>>,
+    /// Why the last attempt failed.
+    pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
@@ -37,12 +39,6 @@ pub struct Observed {
 /// Clears away old Jobs, starts what is due, and sleeps until the next time.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_after(observed, None)
-}
-
-/// As [`reconcile`], after an attempt that may have failed.
-#[must_use]
-pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Action> {
     let cron_job = &*observed.cron_job;
     let Some(spec) = &cron_job.spec else { return Vec::new() };
     let mut actions = Vec::new();
@@ -58,7 +54,7 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
 
     // Old Jobs go first, since they may use up a quota; but last if that was rejected, so that it does not stop the schedule.
     let mut deletions = surplus(observed, spec);
-    if failure.is_none_or(|failure| failure.reason != "FailedDelete") {
+    if observed.failure.as_ref().is_none_or(|failure| failure.reason != "FailedDelete") {
         actions.append(&mut deletions);
     }
 
@@ -301,6 +297,7 @@ mod tests {
             cron_job: Arc::new(serde_json::from_value(body).unwrap()),
             jobs: jobs.iter().map(job).collect(),
             now: now.parse().unwrap(),
+            failure: None,
         };
         let shown: Vec<String> = reconcile(&observed)
             .iter()
@@ -385,6 +382,7 @@ mod tests {
                 cron_job: Arc::new(serde_json::from_value(cron_job).unwrap()),
                 jobs: vec![Arc::new(serde_json::from_value(manual).unwrap())],
                 now: "2026-01-01T00:05:00Z".parse().unwrap(),
+                failure: None,
             });
             let shown: Vec<String> = actions.iter().map(ToString::to_string).collect();
             assert_eq!(shown, ["create jobs.batch a/c-29453765", STATUS, "wake after 300s"]);
@@ -419,7 +417,8 @@ mod tests {
             (json!({ "metadata": replaced }), json!({ "lastScheduleTime": time })),
         ] {
             let cron_job = parse(json!({ "spec": { "suspend": true, "successfulJobsHistoryLimit": 0 } }));
-            let actions = reconcile(&Observed { cron_job, jobs: vec![parse(job)], now: Timestamp::UNIX_EPOCH });
+            let actions =
+                reconcile(&Observed { cron_job, jobs: vec![parse(job)], now: Timestamp::UNIX_EPOCH, failure: None });
             assert_eq!(actions.len(), 1);
             assert_eq!(written(&actions)["status"], status);
         }
@@ -427,16 +426,18 @@ mod tests {
 
     #[test]
     fn neither_a_rejected_deletion_nor_a_rejected_creation_blocks_the_other() {
-        let observed = Observed {
+        let mut observed = Observed {
             cron_job: parse(json!({ "spec": { "schedule": "@hourly", "failedJobsHistoryLimit": 0 } })),
             jobs: vec![parse(json!({ "status": { "conditions": [{ "type": "Failed", "status": "True" }] } }))],
             now: meta::after_seconds(Timestamp::UNIX_EPOCH, 3600),
+            failure: None,
         };
 
         for (reason, expected) in
             [("FailedCreate", "delete event create update wake"), ("FailedDelete", "create update wake delete event")]
         {
-            let actions = printed(&reconcile_after(&observed, Some(&Failure { reason, message: String::new() })));
+            observed.failure = Some(Failure { reason, message: String::new() });
+            let actions = printed(&reconcile(&observed));
             let verbs: Vec<&str> = actions.iter().filter_map(|action| action.split(' ').next()).collect();
             assert_eq!(verbs.join(" "), expected);
         }

@@ -15,8 +15,6 @@ use k8s_openapi::api::{
 };
 use xebec_api::typed::enums::{ConditionStatus, CsrConditionType};
 
-#[allow(deprecated)]
-pub use crate::deprecated::{Order, reconcile_csr as reconcile};
 use crate::{
     action::{Action, Target},
     meta,
@@ -82,17 +80,12 @@ pub struct Observed {
     pub signs: bool,
     /// Longest life of a certificate.
     pub validity_max: Duration,
-    /// The current time; the core reads no clock.
-    pub now: Timestamp,
-}
-
-/// What automatic approval is decided on, besides the request.
-#[derive(Clone, Debug, Default)]
-pub struct Approval {
     /// The first of [`access_reviews`] that the API server allowed.
     pub allowed: Option<&'static str>,
     /// What a serving certificate must not name.
     pub reserved: Reserved,
+    /// The current time; the core reads no clock.
+    pub now: Timestamp,
 }
 
 fn has_condition(request: &CertificateSigningRequest, kind: CsrConditionType) -> bool {
@@ -128,7 +121,7 @@ pub fn access_reviews(observed: &Observed) -> &'static [&'static str] {
 
 /// Approves the requests of nodes, signs approved requests, and deletes old ones.
 #[must_use]
-pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
+pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let request = &*observed.request;
     if let Some(done) = delete_expired(observed) {
         return done;
@@ -142,7 +135,7 @@ pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
         actions.extend(if has_condition(request, CsrConditionType::Approved) {
             sign(observed)
         } else {
-            approve(observed, approval)
+            approve(observed)
         });
     }
     actions.extend(expiry(observed).and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
@@ -173,7 +166,7 @@ fn is_well_formed(spec: &CertificateSigningRequestSpec, parsed: &Parsed) -> bool
     validation::problem(spec, parsed).is_none()
 }
 
-fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
+fn approve(observed: &Observed) -> Option<Action> {
     let request = &*observed.request;
     let parsed = observed.parsed.as_ref().ok()?;
     let spec = &request.spec;
@@ -181,7 +174,7 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
         return None;
     }
 
-    let message = match (spec.signer_name.as_str(), approval.allowed) {
+    let message = match (spec.signer_name.as_str(), observed.allowed) {
         (KUBELET_CLIENT, Some("selfnodeclient")) => {
             "Auto approving self kubelet client certificate after SubjectAccessReview."
         }
@@ -201,7 +194,7 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
                 return None;
             }
 
-            if let Some(objection) = approval.reserved.objection(node, parsed) {
+            if let Some(objection) = observed.reserved.objection(node, parsed) {
                 let name = meta::name(request);
                 let message = format!("{objection}; if it is the node's, run: kubectl certificate approve {name}");
                 return Some(Action::warning(request, "NotAutoApproved", message));
@@ -302,16 +295,18 @@ mod tests {
             "metadata": { "name": "n1" },
             "status": { "addresses": [{ "type": "InternalIP", "address": "10.0.0.1" }] },
         });
-        let observed = Observed {
+        let mut observed = Observed {
             request: Arc::new(request),
             parsed: Ok(parsed),
             node: Some(Arc::new(serde_json::from_value(node).unwrap())),
             signs: true,
             validity_max: Duration::from_secs(3600),
             now: now(),
+            allowed: None,
+            reserved: Reserved::default(),
         };
-        let allowed = access_reviews(&observed).iter().copied().find(|subresource| *subresource == permitted);
-        let actions = reconcile_with(&observed, &Approval { allowed, ..Approval::default() });
+        observed.allowed = access_reviews(&observed).iter().copied().find(|subresource| *subresource == permitted);
+        let actions = reconcile(&observed);
         let kept = actions.iter().filter(|action| !matches!(action, Action::Wake { .. }));
         kept.map(ToString::to_string).collect()
     }

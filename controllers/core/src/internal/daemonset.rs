@@ -23,7 +23,8 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
-    meta, node,
+    internal::node,
+    meta,
     pods::{self, Availability},
     selector,
     set_revision::{self, REVISION_LABEL},
@@ -82,15 +83,10 @@ struct Changes<'a> {
     notes: Vec<Action>,
 }
 
-/// Creates missing pods, removes those that are out of place, and replaces old ones within `maxUnavailable`.
+/// Creates missing pods, removes those that are out of place, and replaces old ones within `maxUnavailable`. The caller keeps
+/// `backoff`, the growing delay between the deletions of a node's failed pods.
 #[must_use]
-pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    decide(observed, &Backoff::default())
-}
-
-/// As [`reconcile`], with a growing delay between the deletions of a node's failed pods.
-#[must_use]
-pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
+pub fn reconcile(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
     backoff.expire(&observed.set, observed.now);
     let actions = decide(observed, backoff);
 

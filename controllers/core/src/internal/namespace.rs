@@ -10,7 +10,7 @@ use xebec_api::typed::enums::NamespaceConditionType;
 use crate::{
     Failure,
     action::Action,
-    job::{INDEX_FAILURES, is_tracked},
+    internal::job::{INDEX_FAILURES, is_tracked},
     meta, pods,
     resource::Resource,
 };
@@ -49,6 +49,8 @@ pub struct Observed {
     pub remaining: Vec<Remaining>,
     /// Groups and kinds that could not be listed, with the errors.
     pub failures: Vec<String>,
+    /// Why the last attempt failed to delete the content, for the status.
+    pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
@@ -57,12 +59,6 @@ pub struct Observed {
 /// finalizes only what was seen empty with every kind answering.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_after(observed, None)
-}
-
-/// As [`reconcile`], also reporting in the status why the previous attempt failed to delete the content.
-#[must_use]
-pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Action> {
     let namespace = &*observed.namespace;
     let mut actions = Vec::new();
     if !meta::is_deleting(namespace) {
@@ -76,7 +72,7 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
         return actions;
     }
 
-    let status = status(observed, failure.filter(|failure| failure.reason == "FailedDelete"));
+    let status = status(observed, observed.failure.as_ref().filter(|failure| failure.reason == "FailedDelete"));
     if namespace.status.as_ref() != Some(&status) {
         let mut copy = namespace.clone();
         copy.status = Some(status);
@@ -244,6 +240,7 @@ mod tests {
             remaining,
             failures: Vec::new(),
             now: Timestamp::UNIX_EPOCH,
+            failure: None,
         }
     }
 
@@ -266,6 +263,7 @@ mod tests {
             remaining: vec![jobs],
             failures: Vec::new(),
             now: Timestamp::UNIX_EPOCH,
+            failure: None,
         };
 
         let tracking = "batch.kubernetes.io/job-tracking";

@@ -52,8 +52,8 @@ pub struct Observed {
     pub heard: Timestamp,
     /// Silence after which a node counts as lost.
     pub grace: Duration,
-    /// Whether [`reconcile`] may add a `NoExecute` taint. [`reconcile_with`] takes that as an argument.
-    pub any_ready: bool,
+    /// What may happen to its `NoExecute` taint, by the state of its zone.
+    pub eviction: Eviction,
     /// Pods bound to the node.
     pub pods: Vec<Arc<Pod>>,
     /// The current time; the core reads no clock.
@@ -123,15 +123,9 @@ pub fn posted(node: &Node) -> Option<Timestamp> {
     NodeConditionType::Ready.find(node)?.last_heartbeat_time.as_ref().map(|time| time.0)
 }
 
-/// [`reconcile_with`] for a caller without zone states.
-#[must_use]
-pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_with(observed, if observed.any_ready { Eviction::Start } else { Eviction::Hold })
-}
-
 /// Updates the node's conditions, then its taints, the readiness of its pods, and its labels.
 #[must_use]
-pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
+pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let node = &*observed.node;
     let mut actions = Vec::new();
     if let Some(after) = meta::until(observed.now, observed.deadline()) {
@@ -143,7 +137,7 @@ pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
             actions.push(Action::normal(node, "NodeNotReady", message));
         }
     }
-    actions.extend(taint(observed, eviction));
+    actions.extend(taint(observed));
 
     if observed.next_readiness() == Some(ConditionStatus::Unknown.as_str()) {
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod)) {
@@ -201,7 +195,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
 }
 
 /// The desired taints of this controller; all others are kept.
-fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
+fn taint(observed: &Observed) -> Option<Action> {
     let node = &*observed.node;
     let present = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
     let holds = |kind: NodeConditionType| {
@@ -209,7 +203,8 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
         conditions.into_iter().any(|c| kind.is(&c.type_) && ConditionStatus::True.is(&c.status))
     };
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    let executes = eviction == Eviction::Start || (eviction == Eviction::Hold && is_being_evicted(node));
+    let executes =
+        observed.eviction == Eviction::Start || (observed.eviction == Eviction::Hold && is_being_evicted(node));
     let readiness = observed.next_readiness();
     let lost = readiness == Some(ConditionStatus::Unknown.as_str());
     let unready = readiness == Some(ConditionStatus::False.as_str());
@@ -277,27 +272,22 @@ pub struct EvictionObserved {
     /// The node's taints, each with the time at which this process first observed it. `timeAdded` may be from a skewed clock,
     /// and upstream's taint manager ignores it too.
     pub taints: Vec<(Taint, Timestamp)>,
+    /// What is left of an earlier [`time_to_eviction`].
+    pub timer: Option<Duration>,
     /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
 
-/// [`evict_with`] for a caller that keeps no timers.
+/// Evicts a pod from a node whose `NoExecute` taints it does not tolerate, or no longer.
 #[must_use]
 pub fn evict(observed: &EvictionObserved) -> Vec<Action> {
-    evict_with(observed, None)
-}
-
-/// Evicts a pod from a node whose `NoExecute` taints it does not tolerate, or no longer. `timer` is what is left of an
-/// earlier [`time_to_eviction`].
-#[must_use]
-pub fn evict_with(observed: &EvictionObserved, timer: Option<Duration>) -> Vec<Action> {
     let pod = &*observed.pod;
     let event = |what: &str| {
         let message = format!("{what} Pod {}/{}", meta::namespace(pod), meta::name(pod));
         Action::normal(pod, "TaintManagerEviction", message)
     };
-    match time_to_eviction(observed, timer) {
-        None if timer.is_some_and(|left| !left.is_zero()) => return vec![event("Cancelling deletion of")],
+    match time_to_eviction(observed) {
+        None if observed.timer.is_some_and(|left| !left.is_zero()) => return vec![event("Cancelling deletion of")],
         None => return Vec::new(),
         Some(after) if !after.is_zero() => return vec![Action::Wake { after }],
         Some(_) => {}
@@ -323,7 +313,7 @@ pub fn evict_with(observed: &EvictionObserved, timer: Option<Duration>) -> Vec<A
 ///
 /// A running `timer` is kept, so that a node that alternates between not ready and unreachable does not restart it.
 #[must_use]
-pub fn time_to_eviction(observed: &EvictionObserved, timer: Option<Duration>) -> Option<Duration> {
+pub fn time_to_eviction(observed: &EvictionObserved) -> Option<Duration> {
     let pod = &*observed.pod;
     let tolerations: &[Toleration] = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
 
@@ -339,7 +329,7 @@ pub fn time_to_eviction(observed: &EvictionObserved, timer: Option<Duration>) ->
     }
 
     let deadline = deadlines.into_iter().min().filter(|deadline| *deadline != Timestamp::MAX)?;
-    Some(timer.or(meta::until(observed.now, deadline)).unwrap_or_default())
+    Some(observed.timer.or(meta::until(observed.now, deadline)).unwrap_or_default())
 }
 
 /// When the pod came to its node, rounded up: the API stores whole seconds.

@@ -47,24 +47,16 @@ pub struct Observed {
     pub services: Option<IpNet>,
     /// Prefix length of a node's range.
     pub mask: u8,
+    /// The range of all pods in the other family, and a node's prefix length in it.
+    pub secondary: Option<(IpNet, u8)>,
+    /// Ranges that are given out only when no other is free.
+    pub released: Released,
 }
 
 /// Gives the lowest free range to every node without one, oldest node first.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_dual_stack(observed, None)
-}
-
-/// As [`reconcile`], with a range of the other family too: `secondary` is that of all pods, and a node's prefix length.
-#[must_use]
-pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>) -> Vec<Action> {
-    reconcile_with(observed, secondary, &Released::default())
-}
-
-/// As [`reconcile_dual_stack`], but uses the `released` ranges only when no other is free.
-#[must_use]
-pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, released: &Released) -> Vec<Action> {
-    let families = [(observed.cluster, observed.mask)].into_iter().chain(secondary);
+    let families = [(observed.cluster, observed.mask)].into_iter().chain(observed.secondary);
     // No node routes an oversized range, and one that a node gave itself must not use up the cluster's.
     let counts = |range: &IpNet| {
         families.clone().any(|(all, mask)| all.contains(range) && !pod_cidr::is_oversized(*range, mask))
@@ -83,7 +75,8 @@ pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, relea
         .collect();
     without.sort_by_key(|node| (meta::created(&***node), meta::name(&***node).to_owned()));
 
-    let Some(mut families) = families.map(|(all, mask)| released.candidates(all, mask)).collect::<Option<Vec<_>>>()
+    let Some(mut families) =
+        families.map(|(all, mask)| observed.released.candidates(all, mask)).collect::<Option<Vec<_>>>()
     else {
         return Vec::new();
     };
@@ -127,6 +120,8 @@ mod tests {
             cluster: cluster.parse().unwrap(),
             services: services.map(|s| s.parse().unwrap()),
             mask: 24,
+            secondary: None,
+            released: Released::default(),
         };
         let text = |action: Action| match action {
             Action::Patch { target, body, .. } => {
@@ -174,8 +169,10 @@ mod tests {
                 cluster: "10.1.0.0/23".parse().unwrap(),
                 services: None,
                 mask: 24,
+                secondary: None,
+                released: released.clone(),
             };
-            let actions = reconcile_with(&observed, None, &released);
+            let actions = reconcile(&observed);
             assert_eq!(
                 crate::testing::written(&actions)["spec"]["podCIDR"],
                 format!("10.1.{expected}.0/24"),

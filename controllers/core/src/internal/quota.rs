@@ -34,7 +34,7 @@ pub enum Need {
 }
 
 /// Objects of one resource in the quota's namespace.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Found {
     /// The listed objects.
     Objects(Vec<Value>),
@@ -49,6 +49,8 @@ pub struct Observed {
     pub quota: Value,
     /// What there is of every resource that it limits.
     pub found: Vec<(GroupResource, Found)>,
+    /// The resources that could not be listed. They keep their stored usage, and are tried again.
+    pub unlisted: Vec<GroupResource>,
     /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
@@ -105,13 +107,7 @@ fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 /// Stores the sum if it is another one.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_except(observed, &[])
-}
-
-/// Like [`reconcile`]. The resources that could not be listed keep their stored usage, and are tried again.
-#[must_use]
-pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<Action> {
-    let quota = &observed.quota;
+    let Observed { quota, unlisted, .. } = observed;
     let hard = amounts(quota.pointer("/spec/hard"));
     let mut used = amounts(quota.pointer("/status/used"));
     used.retain(|name, _| hard.contains_key(name) && unlisted.iter().any(|resource| limits(name, resource)));
@@ -195,6 +191,7 @@ mod tests {
             quota,
             found: vec![(core("pods"), Found::Objects(pods)), (core("secrets"), Found::Number(3))],
             now: Timestamp::UNIX_EPOCH,
+            unlisted: Vec::new(),
         };
         let actions = reconcile(&observed);
         let shown: Vec<_> = actions.iter().map(ToString::to_string).collect();
@@ -211,10 +208,8 @@ mod tests {
         let full = json!({ "pods": "1", "count/widgets.e.com": "5" });
         let quota = json!({ "spec": { "hard": full }, "status": { "hard": full, "used": full } });
         let found = vec![(GroupResource::new("", "pods"), Found::Objects(Vec::new()))];
-        let actions = reconcile_except(
-            &Observed { quota, found, now: Timestamp::UNIX_EPOCH },
-            &[GroupResource::new("e.com", "widgets")],
-        );
+        let unlisted = vec![GroupResource::new("e.com", "widgets")];
+        let actions = reconcile(&Observed { quota, found, unlisted, now: Timestamp::UNIX_EPOCH });
         assert_eq!(
             crate::testing::written(&actions)["status"]["used"],
             json!({ "pods": "0", "count/widgets.e.com": "5" })

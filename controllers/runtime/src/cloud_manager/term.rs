@@ -12,7 +12,7 @@ use xebec_controllers_core::{
         node, route,
         service::{self, Step},
     },
-    node::readiness,
+    internal::node::readiness,
 };
 
 use super::{

@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::LabelSelector};
 use xebec_client::{ObjectKey, cache::Cached};
 use xebec_controllers_core::{
-    Failure, deployment,
+    Failure,
+    internal::deployment,
     meta::{self, Object},
     replicaset::{self, Replicating},
     selector,
@@ -102,7 +103,7 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
         let pods = replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect();
 
         let observed = deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() };
-        deployment::reconcile_among(&observed, |name| {
+        deployment::reconcile(&observed, |name| {
             let set = informers.replica_sets.get(&ObjectKey::new(&key.namespace, name));
             set.is_some_and(|set| !meta::is_controlled_by(&*set, &*observed.deployment))
         })

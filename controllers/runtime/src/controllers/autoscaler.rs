@@ -12,7 +12,7 @@ use xebec_api::selector::{LabelSelector, Operator};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
-    autoscaler::{self, Scale},
+    internal::autoscaler::{self, Scale},
     meta, pods,
 };
 
@@ -83,23 +83,32 @@ async fn look(
         past = autoscaler::ScaleHistory::starting_at(Timestamp::now(), replicas);
     }
 
-    let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
-    let mut lookups = look_up(context, executor, key, &observed).await?;
-    lookups.failure = failure;
+    let mut observed = autoscaler::Observed {
+        autoscaler,
+        scale,
+        pods,
+        usage,
+        past,
+        metrics: BTreeMap::new(),
+        rivals: Vec::new(),
+        failure,
+        now: Timestamp::now(),
+    };
+    look_up(context, executor, key, &mut observed).await?;
 
-    let (actions, past) = autoscaler::reconcile_with(&observed, &lookups);
+    let (actions, past) = autoscaler::reconcile(&observed);
     context.term.lock().scale_history.insert(key.clone(), past);
     Ok(actions)
 }
 
+/// Adds the rival autoscalers, and the metrics of adapters.
 async fn look_up(
     context: &Context,
     executor: &Executor,
     key: &ObjectKey,
-    observed: &autoscaler::Observed,
-) -> Result<autoscaler::Lookups, kube::Error> {
-    let mut lookups = autoscaler::Lookups::default();
-    let (Some(spec), Ok(scale)) = (&observed.autoscaler.spec, &observed.scale) else { return Ok(lookups) };
+    observed: &mut autoscaler::Observed,
+) -> Result<(), kube::Error> {
+    let (Some(spec), Ok(scale)) = (&observed.autoscaler.spec, &observed.scale) else { return Ok(()) };
     let catalog = context.discovery.catalog(&executor.client).await?;
 
     let labels: Vec<Value> = observed.pods.iter().map(|pod| json!(pod.metadata.labels)).collect();
@@ -113,14 +122,14 @@ async fn look_up(
         let selector = context.term.lock().scale_history.get(&other_key).and_then(|past| past.selector().cloned());
         let selects = |labels: &Value| selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()));
         if other_key != *key && labels.iter().any(|labels| has_same_target || selects(labels)) {
-            lookups.rivals.push(meta::name(&*other).to_owned());
+            observed.rivals.push(meta::name(&*other).to_owned());
         }
     }
 
     let pods = scale.body["status"]["selector"].as_str().unwrap_or_default();
     let adapters = AdapterMetrics { client: &executor.client, catalog: &catalog, namespace: &key.namespace, pods };
-    lookups.metrics = adapters.read(spec.metrics.as_deref().unwrap_or_default()).await;
-    Ok(lookups)
+    observed.metrics = adapters.read(spec.metrics.as_deref().unwrap_or_default()).await;
+    Ok(())
 }
 
 /// The scale of a workload, or why there is none.

@@ -17,7 +17,7 @@ use x509_parser::{
 };
 use xebec_api::typed::pod_cidr;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, csr, meta, node_load_balancer::foreign_ingress};
+use xebec_controllers_core::{Action, internal::csr, meta, node_load_balancer::foreign_ingress};
 
 use super::synced;
 use crate::{
@@ -49,27 +49,28 @@ pub(crate) static CERTIFICATES: Controller = Controller {
 async fn sync(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
     let Some(request) = context.informers.requests.get(key) else { return Ok(Vec::new()) };
     let node_name = request.spec.username.as_deref().and_then(|user| user.strip_prefix("system:node:"));
-    let observed = csr::Observed {
+    let mut observed = csr::Observed {
         parsed: parse(&request),
         node: node_name.and_then(|name| context.informers.nodes.get(&ObjectKey::cluster(name))),
         request,
         signs: context.settings.signs,
         validity_max: context.settings.signing_validity_max,
+        allowed: None,
+        reserved: csr::Reserved::default(),
         now: Timestamp::now(),
     };
 
-    let mut approval = csr::Approval::default();
     for subresource in csr::access_reviews(&observed) {
         if may_create(executor, &observed.request.spec, subresource).await? {
-            approval.allowed = Some(subresource);
+            observed.allowed = Some(subresource);
             break;
         }
     }
     if observed.node.is_some() && csr::is_pending(&observed.request) {
-        approval.reserved = reserved(context);
+        observed.reserved = reserved(context);
     }
 
-    Ok(csr::reconcile_with(&observed, &approval))
+    Ok(csr::reconcile(&observed))
 }
 
 async fn may_create(

@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, Failure, cluster_role, meta, namespace, service_account};
+use xebec_controllers_core::{Action, Failure, cluster_role, internal::namespace, meta, service_account};
 
 use super::synced;
 use crate::{
@@ -72,10 +72,13 @@ fn empty_namespace<'a>(
 
         let listed = context.discovery.catalog(&executor.client).await?;
         let (remaining, failures) = listed.contents(&executor.client, &key.name).await?;
-        let observed = namespace::Observed { namespace, remaining, failures, now: Timestamp::now() };
+        let mut observed = namespace::Observed { namespace, remaining, failures, failure, now: Timestamp::now() };
         let pods = context.informers.pods.namespace(&key.name);
-        let failure = failure.or_else(|| namespace::overdue_pods(&observed, &pods));
-        let mut actions = namespace::reconcile_after(&observed, failure.as_ref());
+        if observed.failure.is_none() {
+            observed.failure = namespace::overdue_pods(&observed, &pods);
+        }
+
+        let mut actions = namespace::reconcile(&observed);
         actions.extend(namespace::release_job_pods(&observed, &pods));
 
         // Objects of a kind that is newer than the cached discovery would outlive their namespace.

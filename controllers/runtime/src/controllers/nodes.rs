@@ -10,9 +10,12 @@ use tokio::time::Instant;
 use xebec_api::typed::enums::ConditionStatus;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action, meta,
-    node::{self, Eviction, ZoneStates},
-    node_cidr, node_ttl, pod_gc, pods,
+    Action,
+    internal::{
+        node::{self, Eviction, ZoneStates},
+        node_cidr,
+    },
+    meta, node_ttl, pod_gc, pods,
 };
 use xebec_failpoints::{Failpoint, is_enabled};
 
@@ -91,14 +94,16 @@ fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
 
     let grace =
         if node::reported_readiness(&node).is_some() { settings.node_grace } else { settings.node_startup_grace };
-    let mut observed = node::Observed { heard, any_ready: false, pods: Vec::new(), node, grace, now };
+    let mut observed = node::Observed { heard, eviction: Eviction::Hold, pods: Vec::new(), node, grace, now };
     if !observed.is_unhealthy() {
-        return node::reconcile_with(&observed, Eviction::Hold);
+        return node::reconcile(&observed);
     }
 
     observed.pods = informers.pods.indexed(NODE, &key.name);
     let (eviction, wait) = eviction(context, &observed.node, now);
-    let mut actions = node::reconcile_with(&observed, eviction);
+    observed.eviction = eviction;
+
+    let mut actions = node::reconcile(&observed);
     // Zone states change with other nodes' heartbeats, which enqueue nothing.
     actions.push(Action::Wake { after: wait.min(settings.node_monitor_period) });
     actions
@@ -172,12 +177,12 @@ fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
 
     let now = Timestamp::now();
     let taints = context.informers.taints(pods::node_name(&pod), now);
-    let observed = node::EvictionObserved { pod, taints, now };
-    if let Some(deadline) = node::time_to_eviction(&observed, timer).and_then(|left| instant.checked_add(left)) {
+    let observed = node::EvictionObserved { pod, taints, timer, now };
+    if let Some(deadline) = node::time_to_eviction(&observed).and_then(|left| instant.checked_add(left)) {
         let uid = meta::uid(&*observed.pod).to_owned();
         context.term.lock().eviction_deadlines.insert(key.clone(), (uid, deadline));
     }
-    node::evict_with(&observed, timer)
+    node::evict(&observed)
 }
 
 /// Ranges of pod addresses.
@@ -207,9 +212,10 @@ pub(crate) static NODE_IPAM: Controller = Controller {
             cluster,
             services: context.settings.service_cidr,
             mask: context.settings.node_mask,
+            secondary: context.settings.secondary_cidr,
+            released: context.term.lock().released_ranges.clone(),
         };
-        let released = context.term.lock().released_ranges.clone();
-        node_cidr::reconcile_with(&observed, context.settings.secondary_cidr, &released)
+        node_cidr::reconcile(&observed)
     }),
     concurrent: false,
 };

@@ -8,8 +8,8 @@ use xebec_api::GroupResource;
 use xebec_client::{ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action, Resource,
+    internal::quota::{self, Found, Need},
     meta::Object,
-    quota::{self, Found, Need},
 };
 
 use super::synced;
@@ -142,7 +142,7 @@ fn count<'a>(
             found.push((resource, if need == Need::Number { Found::Number(number) } else { Found::Objects(items) }));
         }
 
-        let mut actions = quota::reconcile_except(&quota::Observed { quota, found, now: Timestamp::now() }, &unlisted);
+        let mut actions = quota::reconcile(&quota::Observed { quota, found, unlisted, now: Timestamp::now() });
         actions.push(Action::Wake { after: RECOUNT_PERIOD });
         Ok(actions)
     }

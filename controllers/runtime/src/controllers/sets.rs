@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, cron_job, daemonset, job, meta, node, statefulset};
+use xebec_controllers_core::{
+    Action,
+    internal::{cron_job, daemonset, job, node},
+    meta, statefulset,
+};
 
 use super::{apps::wake_by_pods, synced};
 use crate::{
@@ -61,7 +65,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
             failure,
             now: Timestamp::now(),
         };
-        let actions = daemonset::reconcile_with(&observed, &mut backoff);
+        let actions = daemonset::reconcile(&observed, &mut backoff);
         context.term.lock().daemon_backoffs.insert(key.clone(), backoff);
 
         skip_existing_revision(informers, key, actions)
@@ -152,7 +156,7 @@ pub(crate) static JOB: Controller = Controller {
         let Some(job) = informers.jobs.get(key) else { return Vec::new() };
 
         let observed = job::Observed { pods: informers.pods.claimable_by(&*job), job, failure, now: Timestamp::now() };
-        let mut actions = job::reconcile_with(&observed, &mut backoff);
+        let mut actions = job::reconcile(&observed, &mut backoff);
         context.term.lock().job_backoffs.insert(key.clone(), backoff);
 
         injected_bugs::count_pods_before_release(&mut actions);
@@ -212,7 +216,7 @@ pub(crate) static CRON_JOB: Controller = Controller {
         let informers = &context.informers;
         let Some(cron_job) = informers.cron_jobs.get(key) else { return Vec::new() };
         let jobs = informers.jobs.controlled_by(&*cron_job);
-        cron_job::reconcile_after(&cron_job::Observed { cron_job, jobs, now: Timestamp::now() }, failure.as_ref())
+        cron_job::reconcile(&cron_job::Observed { cron_job, jobs, failure, now: Timestamp::now() })
     }),
     concurrent: true,
 };

@@ -8,7 +8,7 @@ use xebec_api::typed::csi::LOCAL_DRIVER;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    attach_detach::{self, Attached, Needed, Observed},
+    internal::attach_detach::{self, Attached, Needed, Observed},
     local_volume, meta, pods, protection, volume,
 };
 
@@ -84,8 +84,8 @@ async fn attach_and_detach(
     key: &ObjectKey,
 ) -> Result<Vec<Action>, kube::Error> {
     let mut observed = observe(context, key);
-    let last_seen = remember_node(context, key, &observed);
-    let actions = attach_detach::reconcile_with(&observed, last_seen.as_deref());
+    observed.last_seen = remember_node(context, key, &observed);
+    let actions = attach_detach::reconcile(&observed);
     if !actions.iter().any(|action| matches!(action, Action::Delete { .. })) {
         return Ok(actions);
     }
@@ -93,7 +93,7 @@ async fn attach_and_detach(
     // Detaching a mounted volume can corrupt it, and the cache may lack the kubelet's latest `volumesInUse`.
     let nodes: kube::Api<Node> = kube::Api::all(executor.client.clone());
     observed.node = nodes.get_opt(&key.name).await?.map(Arc::new);
-    Ok(attach_detach::reconcile_with(&observed, last_seen.as_deref()))
+    Ok(attach_detach::reconcile(&observed))
 }
 
 /// Keeps a Node's last known state for as long as it has attachments, and returns it.
@@ -184,7 +184,7 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
     });
     let attached = attached.collect();
 
-    Observed { name, node, needed, attached }
+    Observed { name, node, needed, attached, last_seen: None }
 }
 
 /// Keys are claims, and without a namespace volumes.

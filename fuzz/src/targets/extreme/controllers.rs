@@ -8,14 +8,18 @@ use std::{
 
 use k8s_openapi::api::{
     apps::v1::{Deployment, ReplicaSet},
+    autoscaling::v2::HorizontalPodAutoscaler,
     core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController, Service, Taint},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use xebec_api::GroupResource;
 use xebec_controllers_core::{
-    Action, Resource, Target, attach_detach, autoscaler, bootstrap_signer, cloud_manager, cluster_role, cron_job, csr,
-    daemonset, deployment, disruption, endpoint, ephemeral_volume, garbage, job, legacy_token, local_volume, meta,
-    namespace, network_policy, node, node_cidr, node_load_balancer, node_ttl, pod_gc, protection, quota,
+    Action, Failure, Resource, Target, bootstrap_signer, cloud_manager, cluster_role, disruption, endpoint,
+    ephemeral_volume, garbage,
+    internal::{
+        attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
+    },
+    legacy_token, local_volume, meta, network_policy, node_load_balancer, node_ttl, pod_gc, protection,
     replicaset::{self, Replicating},
     resource_claim, service_account, service_cidr, statefulset, token, volume,
 };
@@ -41,7 +45,8 @@ fn workloads(cluster: &Cluster, pods: &[Arc<Pod>]) {
         failure: None,
         now: NOW,
     };
-    cluster.check("deployment", || deployment::reconcile(&observed));
+    cluster.check("deployment", || deployment::reconcile(&observed, |_| false));
+    cluster.check("deployment collision", || deployment::reconcile(&observed, |_| true));
     replicas(cluster, cluster.first::<ReplicaSet>(), pods);
     replicas(cluster, cluster.first::<ReplicationController>(), pods);
 
@@ -63,13 +68,58 @@ fn workloads(cluster: &Cluster, pods: &[Arc<Pod>]) {
         failure: None,
         now: NOW,
     };
-    cluster.check("daemonset", || daemonset::reconcile(&observed));
+    // The second reconcile meets the back-off that the first has left.
+    let mut backoff = daemonset::Backoff::default();
+    for _ in 0..2 {
+        cluster.check("daemonset", || daemonset::reconcile(&observed, &mut backoff));
+    }
 
     for job in cluster.all() {
-        cluster.check("job", || job::reconcile(&job::Observed { job, pods: pods.to_vec(), failure: None, now: NOW }));
+        let observed = job::Observed { job, pods: pods.to_vec(), failure: None, now: NOW };
+        let mut backoff = job::Backoff::default();
+        for _ in 0..2 {
+            cluster.check("job", || job::reconcile(&observed, &mut backoff));
+        }
     }
-    let observed = cron_job::Observed { cron_job: cluster.first(), jobs: cluster.all(), now: NOW };
-    cluster.check("cronjob", || cron_job::reconcile(&observed));
+    for failure in [None, Some(failed_delete())] {
+        let observed = cron_job::Observed { cron_job: cluster.first(), jobs: cluster.all(), failure, now: NOW };
+        cluster.check("cronjob", || cron_job::reconcile(&observed));
+    }
+}
+
+fn failed_delete() -> Failure {
+    Failure { reason: "FailedDelete", message: "denied".to_owned() }
+}
+
+/// The cluster's autoscaler, with a metric of each kind that an adapter serves after its own.
+fn with_adapter_metrics(cluster: &Cluster) -> Arc<HorizontalPodAutoscaler> {
+    let metric = json!({"name": "m"});
+    let average = json!({"type": "AverageValue", "averageValue": "1m"});
+    let object = json!({"kind": "Service", "name": "web"});
+    let added = [
+        json!({"type": "Pods", "pods": {"metric": metric, "target": average}}),
+        json!({"type": "Object", "object": {"metric": metric, "target": average, "describedObject": object}}),
+        json!({"type": "External", "external": {"metric": metric, "target": {"type": "Value", "value": "1m"}}}),
+    ];
+
+    let mut autoscaler = Arc::unwrap_or_clone(cluster.first::<HorizontalPodAutoscaler>());
+    let metrics = autoscaler.spec.get_or_insert_default().metrics.get_or_insert_default();
+    metrics.extend(added.map(|metric| serde_json::from_value(metric).expect("a MetricSpec")));
+    Arc::new(autoscaler)
+}
+
+/// What an adapter reports for each of the autoscaler's metrics: `value`, for every pod.
+fn adapter_metrics(
+    autoscaler: &HorizontalPodAutoscaler,
+    pods: &[Arc<Pod>],
+    value: f64,
+) -> BTreeMap<usize, Result<Value, autoscaler::Unavailable>> {
+    let item = |pod: &Arc<Pod>| json!({"describedObject": {"name": meta::name(&**pod)}, "value": value.to_string()});
+    let response = json!({"items": pods.iter().map(item).collect::<Vec<_>>()});
+
+    let metrics = autoscaler.spec.iter().flat_map(|spec| spec.metrics.iter().flatten()).enumerate();
+    let of_adapters = metrics.filter(|(_, metric)| metric.resource.is_none() && metric.container_resource.is_none());
+    of_adapters.map(|(index, _)| (index, Ok(response.clone()))).collect()
 }
 
 fn replicas<O: Replicating<Scope: 'static>>(cluster: &Cluster, owner: Arc<O>, pods: &[Arc<Pod>]) {
@@ -80,11 +130,13 @@ fn replicas<O: Replicating<Scope: 'static>>(cluster: &Cluster, owner: Arc<O>, po
 fn scaling(cluster: &Cluster, pods: &[Arc<Pod>]) {
     let workload = cluster.first::<Deployment>();
     let replicas = workload.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
+    let own = cluster.first();
+    let adapted = with_adapter_metrics(cluster);
     let mut past = autoscaler::ScaleHistory::default();
-    for used in [1e18, 1e18, 0.0] {
+    for (autoscaler, used) in [(&own, 1e18), (&own, 1e18), (&own, 0.0), (&adapted, 1e18), (&adapted, 0.0)] {
         let usage = BTreeMap::from([("c".to_owned(), autoscaler::Usage { cpu_milli: Some(used), memory_bytes: used })]);
         let observed = autoscaler::Observed {
-            autoscaler: cluster.first(),
+            autoscaler: Arc::clone(autoscaler),
             scale: Ok(autoscaler::Scale {
                 target: Target::of(&*workload),
                 body: json!({"spec": {"replicas": replicas}}),
@@ -92,6 +144,9 @@ fn scaling(cluster: &Cluster, pods: &[Arc<Pod>]) {
             pods: pods.to_vec(),
             usage: pods.iter().map(|pod| (meta::uid(&**pod).to_owned(), usage.clone())).collect(),
             past,
+            metrics: adapter_metrics(autoscaler, pods, used),
+            rivals: Vec::new(),
+            failure: None,
             now: NOW,
         };
         past = cluster.check("autoscaler", || autoscaler::reconcile(&observed)).1;
@@ -106,7 +161,8 @@ fn scaling(cluster: &Cluster, pods: &[Arc<Pod>]) {
     for quota in cluster.untyped("ResourceQuota").cloned() {
         let found =
             vec![(GroupResource::new("", "pods"), quota::Found::Objects(cluster.untyped("Pod").cloned().collect()))];
-        cluster.check("quota", || quota::reconcile(&quota::Observed { quota, found, now: NOW }));
+        let unlisted = vec![GroupResource::new("", "secrets")];
+        cluster.check("quota", || quota::reconcile(&quota::Observed { quota, found, unlisted, now: NOW }));
     }
 }
 
@@ -142,7 +198,11 @@ pub(super) fn resolve_policy(cluster: &Cluster, pods: &[Arc<Pod>]) -> Vec<Action
 
 fn nodes(cluster: &Cluster, pods: &[Arc<Pod>]) {
     let range = "10.244.0.0/16".parse().expect("a range");
-    let observed = node_cidr::Observed { nodes: cluster.all(), cluster: range, services: None, mask: 24 };
+    let secondary = Some(("fd00::/48".parse().expect("a range"), 64));
+    let mut released = node_cidr::Released::default();
+    released.add(&cluster.first());
+    let observed =
+        node_cidr::Observed { nodes: cluster.all(), cluster: range, services: None, mask: 24, secondary, released };
     cluster.check("node CIDR", || node_cidr::reconcile(&observed));
     cluster.check("cloud routes", || cloud_manager::route::stale(&observed.nodes, &Default::default(), &[range]));
 
@@ -150,12 +210,22 @@ fn nodes(cluster: &Cluster, pods: &[Arc<Pod>]) {
         cluster.check("node TTL", || node_ttl::reconcile(&node, usize::MAX));
         cluster.check("cloud node", || cloud_manager::node::reconcile(&node, Some(&Default::default())));
         let heard = meta::created(&*node);
-        let observed = node::Observed { node, heard, grace: PERIOD, any_ready: true, pods: pods.to_vec(), now: NOW };
+        let observed = node::Observed {
+            node,
+            heard,
+            grace: PERIOD,
+            eviction: node::Eviction::Start,
+            pods: pods.to_vec(),
+            now: NOW,
+        };
         cluster.check("node lifecycle", || node::reconcile(&observed));
     }
     for pod in pods {
         let taints = vec![(Taint { key: "a".to_owned(), effect: "NoExecute".to_owned(), ..Taint::default() }, NOW)];
-        cluster.check("taint eviction", || node::evict(&node::EvictionObserved { pod: pod.clone(), taints, now: NOW }));
+        for timer in [None, Some(PERIOD)] {
+            let observed = node::EvictionObserved { pod: pod.clone(), taints: taints.clone(), timer, now: NOW };
+            cluster.check("taint eviction", || node::evict(&observed));
+        }
     }
 }
 
@@ -179,7 +249,13 @@ fn storage(cluster: &Cluster, pods: &[Arc<Pod>]) {
         cluster.check("resource claim", || resource_claim::reconcile(pod, &[], &cluster.all()));
         needed.push(attach_detach::Needed { pod: pod.clone(), volume: volume.clone(), is_attached_elsewhere: false });
     }
-    let observed = attach_detach::Observed { name: "n0".to_owned(), node: Some(node), needed, attached: Vec::new() };
+    let observed = attach_detach::Observed {
+        name: "n0".to_owned(),
+        node: Some(node.clone()),
+        last_seen: Some(node),
+        needed,
+        attached: Vec::new(),
+    };
     cluster.check("attach", || attach_detach::reconcile(&observed));
 }
 
@@ -209,14 +285,27 @@ fn accounts(cluster: &Cluster, pods: &[Arc<Pod>]) {
     cluster.check("cluster role", || cluster_role::reconcile(&cluster.first(), &cluster.all()));
 
     let parsed = Ok(csr::Parsed { proven: true, ..csr::Parsed::default() });
-    let observed =
-        csr::Observed { request: cluster.first(), parsed, node: None, signs: true, validity_max: PERIOD, now: NOW };
-    cluster.check("certificate", || csr::reconcile_with(&observed, &csr::Approval::default()));
+    let observed = csr::Observed {
+        request: cluster.first(),
+        parsed,
+        node: None,
+        signs: true,
+        validity_max: PERIOD,
+        allowed: Some("nodeclient"),
+        reserved: csr::Reserved::default(),
+        now: NOW,
+    };
+    cluster.check("certificate", || (csr::access_reviews(&observed), csr::reconcile(&observed)));
 }
 
 fn collection(cluster: &Cluster, pods: &[Arc<Pod>]) {
-    let observed =
-        namespace::Observed { namespace: cluster.first(), remaining: Vec::new(), failures: Vec::new(), now: NOW };
+    let observed = namespace::Observed {
+        namespace: cluster.first(),
+        remaining: Vec::new(),
+        failures: Vec::new(),
+        failure: Some(failed_delete()),
+        now: NOW,
+    };
     cluster.check("namespace", || namespace::reconcile(&observed));
     cluster.check("terminated pods", || pod_gc::reconcile_terminated(pods, 1));
 

@@ -23,8 +23,6 @@ use xebec_api::{
     typed::enums::{ConditionStatus, HpaConditionType},
 };
 
-#[allow(deprecated)]
-pub use crate::deprecated::Past;
 use crate::{
     Failure,
     action::{Action, Target},
@@ -59,35 +57,23 @@ pub struct Observed {
     pub usage: BTreeMap<String, BTreeMap<String, Usage>>,
     /// What was recommended and done lately.
     pub past: ScaleHistory,
-    /// The current time; the core reads no clock.
-    pub now: Timestamp,
-}
-
-/// What else is looked up for one autoscaler.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct Lookups {
     /// The adapters' responses, by the position in `spec.metrics`.
     pub metrics: BTreeMap<usize, Result<Value, Unavailable>>,
     /// The names of other autoscalers of the same pods. They would undo each other's work, so none scales.
     pub rivals: Vec<String>,
     /// Why the last reconcile failed.
     pub failure: Option<Failure>,
+    /// The current time; the core reads no clock.
+    pub now: Timestamp,
 }
 
 /// Looks, scales if need be, and looks again after a while. The second value is the past as the next look has to see it.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> (Vec<Action>, ScaleHistory) {
-    reconcile_with(observed, &Lookups::default())
-}
-
-/// [`reconcile`] with custom and external metrics.
-#[must_use]
-pub fn reconcile_with(observed: &Observed, lookups: &Lookups) -> (Vec<Action>, ScaleHistory) {
     let autoscaler = &*observed.autoscaler;
     let Some(spec) = &autoscaler.spec else { return (Vec::new(), observed.past.clone()) };
     let status = autoscaler.status.clone().unwrap_or_default();
-    let mut plan = Plan { observed, lookups, spec, status, past: observed.past.clone(), actions: Vec::new() };
+    let mut plan = Plan { observed, spec, status, past: observed.past.clone(), actions: Vec::new() };
 
     match &observed.scale {
         Ok(scale) => plan.scale(scale),
@@ -113,7 +99,6 @@ fn number(value: &Value, path: &str) -> i32 {
 /// The inputs of one reconcile, and its outputs so far. Status fields and conditions that it does not reach stay as they are.
 struct Plan<'a> {
     observed: &'a Observed,
-    lookups: &'a Lookups,
     spec: &'a HorizontalPodAutoscalerSpec,
     status: HorizontalPodAutoscalerStatus,
     past: ScaleHistory,
@@ -143,7 +128,7 @@ impl Plan<'_> {
 
         // A failed write ends its reconcile, so the retry reports it, and the next period tries again.
         let summary = format!("New size: {desired}; reason: {reason}");
-        if has_failed && let Some(Failure { message, .. }) = self.lookups.failure.clone() {
+        if has_failed && let Some(Failure { message, .. }) = self.observed.failure.clone() {
             self.warn("FailedRescale", format!("{summary}; error: {message}"));
             let message = format!("the HPA controller was unable to update the target scale: {message}");
             self.set(HpaConditionType::AbleToScale, false, "FailedUpdateScale", &message);
@@ -216,7 +201,7 @@ impl Plan<'_> {
         let (reason, why) = match LabelSelector::parse(text) {
             Ok(selector) => {
                 self.past.selector = Some(selector);
-                if self.lookups.rivals.is_empty() {
+                if self.observed.rivals.is_empty() {
                     return Ok(());
                 }
                 (
@@ -237,7 +222,7 @@ impl Plan<'_> {
     /// The keys of this autoscaler and its rivals.
     fn sharing(&self) -> String {
         let autoscaler = &*self.observed.autoscaler;
-        let names = self.lookups.rivals.iter().map(String::as_str).chain([meta::name(autoscaler)]);
+        let names = self.observed.rivals.iter().map(String::as_str).chain([meta::name(autoscaler)]);
         let mut keys: Vec<String> = names.map(|name| format!("{}/{name}", meta::namespace(autoscaler))).collect();
         keys.sort();
         keys.join(" ")
@@ -251,7 +236,7 @@ impl Plan<'_> {
         let mut best: Option<(i32, String)> = None;
         let mut failures = Vec::new();
         for (index, metric) in all.iter().enumerate() {
-            let status = match metrics::recommend(self.observed, metric, self.lookups.metrics.get(&index), current) {
+            let status = match metrics::recommend(self.observed, metric, self.observed.metrics.get(&index), current) {
                 Ok((replicas, name, status)) => {
                     if best.as_ref().is_none_or(|(most, _)| *most == 0 || replicas > *most) {
                         best = Some((replicas, name));

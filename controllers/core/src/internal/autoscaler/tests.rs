@@ -56,6 +56,9 @@ fn observed(spec: Value, pods: &[Option<f64>]) -> Observed {
         pods: (0..pods.len()).map(|index| pod(&name(index), true)).collect(),
         past: ScaleHistory::default(),
         now: at(0),
+        metrics: BTreeMap::new(),
+        rivals: Vec::new(),
+        failure: None,
     }
 }
 
@@ -169,8 +172,8 @@ fn a_new_leader_waits_for_the_stabilization_window() {
     assert_eq!([outcome(&idle(0)).0, outcome(&idle(301)).0], [None, Some(1)]);
 }
 
-fn scaled_to(observed: &Observed, lookups: &Lookups) -> Option<i64> {
-    reconcile_with(observed, lookups).0.iter().find_map(|action| match action {
+fn scaled_to(observed: &Observed) -> Option<i64> {
+    reconcile(observed).0.iter().find_map(|action| match action {
         Action::Update { subresource: Some("scale"), body, .. } => body["spec"]["replicas"].as_i64(),
         _ => None,
     })
@@ -186,12 +189,12 @@ fn metrics_of_adapters_scale_unless_the_target_is_shared() {
         ("object", json!({"type": "AverageValue", "averageValue": "8"}), Some(5)),
         ("object", json!({"type": "AverageValue", "averageValue": "40"}), Some(1)),
     ] {
-        let observed = observed(json!({"behavior": {}, "metrics": [{field: {"target": target}}]}), &[None, None]);
-        let mut lookups = Lookups { metrics: [(0, Ok(json!({"items": items})))].into(), ..Lookups::default() };
-        assert_eq!(scaled_to(&observed, &lookups), replicas, "{field}");
+        let mut observed = observed(json!({"behavior": {}, "metrics": [{field: {"target": target}}]}), &[None, None]);
+        observed.metrics = [(0, Ok(json!({"items": items})))].into();
+        assert_eq!(scaled_to(&observed), replicas, "{field}");
 
-        lookups.rivals = vec!["other".to_owned()];
-        assert_eq!(scaled_to(&observed, &lookups), None);
+        observed.rivals = vec!["other".to_owned()];
+        assert_eq!(scaled_to(&observed), None);
     }
 }
 
@@ -266,8 +269,8 @@ fn a_failed_rescale_is_reported_and_does_not_count_against_the_policies() {
     observed.past = reconcile(&observed).1;
     assert_eq!(outcome(&observed).0, Some(5));
 
-    let failure = Some(Failure { reason: "FailedUpdate", message: "denied".to_owned() });
-    let actions = reconcile_with(&observed, &Lookups { failure, ..Lookups::default() }).0;
+    observed.failure = Some(Failure { reason: "FailedUpdate", message: "denied".to_owned() });
+    let actions = reconcile(&observed).0;
     assert_eq!(reason(&crate::testing::written(&actions)["status"], "AbleToScale"), "FailedUpdateScale");
 }
 

@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::{Backoff, Observed, TEMPLATE_GENERATION, reconcile, reconcile_with};
+use super::{Backoff, Observed, TEMPLATE_GENERATION, reconcile};
 use crate::{
     Action, meta,
     sets_tests::{NOW, created, deleted, described_pod, set, status_of},
@@ -19,14 +19,17 @@ fn step(strategy: &str, pods: &str, revisions: &[Value]) -> Vec<Action> {
     let mut nodes = ["a", "b", "t"].map(|name| json!({ "metadata": { "name": name } }));
     nodes[2]["spec"] = json!({ "taints": [{ "key": "k", "effect": "NoSchedule" }] });
 
-    reconcile(&Observed {
-        set: parse(set),
-        pods: pods.split(',').map(described_pod).map(parse).collect(),
-        nodes: nodes.into_iter().map(parse).collect(),
-        revisions: revisions.iter().cloned().map(parse).collect(),
-        failure: None,
-        now: NOW.parse().unwrap(),
-    })
+    reconcile(
+        &Observed {
+            set: parse(set),
+            pods: pods.split(',').map(described_pod).map(parse).collect(),
+            nodes: nodes.into_iter().map(parse).collect(),
+            revisions: revisions.iter().cloned().map(parse).collect(),
+            failure: None,
+            now: NOW.parse().unwrap(),
+        },
+        &mut Backoff::default(),
+    )
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn a_nodes_failed_pods_are_deleted_with_a_doubling_delay() {
             now: meta::after_seconds(NOW.parse().unwrap(), second),
         };
 
-        let actions = reconcile_with(&observed, &mut backoff);
+        let actions = reconcile(&observed, &mut backoff);
         assert_eq!(deleted(&actions).len(), usize::from(is_deleted), "{name} at {second}");
         assert_eq!(printed(&actions).contains(&"wake after 1s".to_owned()), !is_deleted, "{name} at {second}");
     }

@@ -37,9 +37,21 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// One step of a rollout.
+/// One step of a rollout. It counts a collision instead of creating a ReplicaSet whose name `is_foreign`: it belongs to one
+/// that the Deployment does not control.
 #[must_use]
-pub fn reconcile(observed: &Observed) -> Vec<Action> {
+pub fn reconcile(observed: &Observed, is_foreign: impl Fn(&str) -> bool) -> Vec<Action> {
+    let actions = step(observed);
+    if !actions.iter().any(|action| matches!(action, Action::Create { target, .. } if is_foreign(&target.name))) {
+        return actions;
+    }
+
+    let mut next = observed.deployment.status.clone().unwrap_or_default();
+    next.collision_count = Some(next.collision_count.unwrap_or(0).saturating_add(1));
+    vec![status::write(&observed.deployment, &next)]
+}
+
+fn step(observed: &Observed) -> Vec<Action> {
     let deployment = &*observed.deployment;
     let Some(spec) = &deployment.spec else { return Vec::new() };
     if selector::is_empty(&spec.selector) {
@@ -70,20 +82,6 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         replace_gradually(&mut rollout);
     }
     rollout.finish()
-}
-
-/// Like [`reconcile`], but counts a collision instead of creating a ReplicaSet whose name `is_foreign`: it belongs to one that
-/// the Deployment does not control.
-#[must_use]
-pub fn reconcile_among(observed: &Observed, is_foreign: impl Fn(&str) -> bool) -> Vec<Action> {
-    let actions = reconcile(observed);
-    if !actions.iter().any(|action| matches!(action, Action::Create { target, .. } if is_foreign(&target.name))) {
-        return actions;
-    }
-
-    let mut next = observed.deployment.status.clone().unwrap_or_default();
-    next.collision_count = Some(next.collision_count.unwrap_or(0).saturating_add(1));
-    vec![status::write(&observed.deployment, &next)]
 }
 
 /// `strategy: RollingUpdate`.

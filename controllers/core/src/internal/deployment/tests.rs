@@ -53,7 +53,7 @@ impl World {
             failure: self.failure.clone(),
             now: self.now,
         };
-        self.carry_out(reconcile(&observed))
+        self.carry_out(reconcile(&observed, |_| false))
     }
 
     fn step_set(&mut self, name: &str) -> usize {
@@ -342,10 +342,9 @@ fn a_taken_name_is_counted_and_avoided() {
     let World { deployment, now, .. } = World::new(1, json!({}));
     let taken = format!("web-{}", template_hash(&deployment.spec.as_ref().unwrap().template));
     let step = |deployment| {
-        reconcile_among(
-            &Observed { deployment, replica_sets: Vec::new(), pods: Vec::new(), failure: None, now },
-            |name| name == taken,
-        )
+        reconcile(&Observed { deployment, replica_sets: Vec::new(), pods: Vec::new(), failure: None, now }, |name| {
+            name == taken
+        })
     };
 
     let counted = crate::testing::written(&step(Arc::new(deployment))).clone();

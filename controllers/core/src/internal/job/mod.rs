@@ -49,15 +49,10 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// Counts what ended, decides whether the Job has, and keeps as many pods running as are still needed.
+/// Counts what ended, decides whether the Job has, and keeps as many pods running as are still needed. The caller keeps
+/// `backoff`, so that it outlasts the failed pods.
 #[must_use]
-pub fn reconcile(observed: &Observed) -> Vec<Action> {
-    reconcile_with(observed, &mut Backoff::default())
-}
-
-/// [`reconcile`] with a back-off that the caller keeps, so that it outlasts the failed pods.
-#[must_use]
-pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
+pub fn reconcile(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
     let job = &*observed.job;
     let Some(spec) = &job.spec else { return Vec::new() };
     let Some(selector) = &spec.selector else { return Vec::new() };
@@ -202,7 +197,7 @@ mod tests {
                 failure: None,
                 now,
             };
-            for action in reconcile(&observed) {
+            for action in reconcile(&observed, &mut Backoff::default()) {
                 match action {
                     Action::Create { body, .. } => {
                         made += 1;
@@ -302,7 +297,8 @@ mod tests {
         let released = release(None, [&pod(&[], &[TRACKING, "other"])]);
         assert_eq!(written(&released)["metadata"]["finalizers"], json!(["other"]));
         let pods = vec![pod(&[], &[])];
-        let actions = reconcile(&Observed { job, pods, failure: None, now: Timestamp::UNIX_EPOCH });
+        let actions =
+            reconcile(&Observed { job, pods, failure: None, now: Timestamp::UNIX_EPOCH }, &mut Backoff::default());
         assert_eq!(written(&actions)["metadata"]["finalizers"], json!([TRACKING]));
     }
 
@@ -313,7 +309,10 @@ mod tests {
                 json!({ "selector": {}, "template": {}, "managedBy": "example.com/x", "ttlSecondsAfterFinished": 0 });
             let job = json!({ "metadata": { "name": "j" }, "spec": spec, "status": { "conditions": conditions } });
             let job = crate::testing::parse(job);
-            crate::testing::printed(&reconcile(&Observed { job, pods: Vec::new(), failure: None, now: Timestamp::MAX }))
+            crate::testing::printed(&reconcile(
+                &Observed { job, pods: Vec::new(), failure: None, now: Timestamp::MAX },
+                &mut Backoff::default(),
+            ))
         };
         assert!(actions(json!([])).is_empty());
         let complete = json!([{ "type": "Complete", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z" }]);
@@ -326,7 +325,10 @@ mod tests {
             json!({ "selector": {}, "template": {}, "completionMode": "Indexed", "completions": 2, "parallelism": 2 });
         for (completed, creates) in [("2,3", 2), ("1-3", 1), ("0-3", 0)] {
             let job = crate::testing::parse(json!({ "spec": spec, "status": { "completedIndexes": completed } }));
-            let actions = reconcile(&Observed { job, pods: Vec::new(), failure: None, now: Timestamp::UNIX_EPOCH });
+            let actions = reconcile(
+                &Observed { job, pods: Vec::new(), failure: None, now: Timestamp::UNIX_EPOCH },
+                &mut Backoff::default(),
+            );
             assert_eq!(actions.iter().filter(|action| matches!(action, Action::Create { .. })).count(), creates);
         }
     }

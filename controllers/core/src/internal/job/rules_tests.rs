@@ -48,7 +48,7 @@ fn the_same_pods_are_created_and_deleted() {
         (json!({ "parallelism": 1 }), vec!["Succeeded", "Running", "Running"], ""),
         (json!({}), vec!["Deleted"], "wake after 10s"),
     ] {
-        let mut actions = reconcile(&observed(spec.clone(), &pods));
+        let mut actions = reconcile(&observed(spec.clone(), &pods), &mut Backoff::default());
         actions.retain(|action| matches!(action, Action::Create { .. } | Action::Delete { .. } | Action::Wake { .. }));
         assert_eq!(printed(&actions).join(", "), expected, "{spec} {pods:?}");
     }
@@ -66,7 +66,7 @@ fn the_same_pods_are_counted_and_lose_their_finalizer() {
         (per_index.clone(), vec!["Failed 0"], json!({}), 0),
         (per_index, vec!["Failed 0", "Running 0"], json!({ "failed": ["p0"] }), 1),
     ] {
-        let actions = reconcile(&observed(spec.clone(), &pods));
+        let actions = reconcile(&observed(spec.clone(), &pods), &mut Backoff::default());
         assert_eq!(written(&actions[..1])["status"]["uncountedTerminatedPods"], uncounted, "{spec} {pods:?}");
         assert_eq!(actions.iter().filter(|action| matches!(action, Action::Patch { .. })).count(), untracked);
     }
@@ -75,26 +75,29 @@ fn the_same_pods_are_counted_and_lose_their_finalizer() {
 #[test]
 fn a_suspended_job_keeps_its_start_time_until_it_resumes() {
     let mut observed = observed(json!({ "suspend": true, "activeDeadlineSeconds": 1 }), &[]);
-    let mut job = written(&reconcile(&observed)).clone();
+    let mut job = written(&reconcile(&observed, &mut Backoff::default())).clone();
     assert_eq!(job["status"]["startTime"], START);
 
     job["spec"]["suspend"] = json!(false);
     observed.job = parse(job);
-    assert_eq!(written(&reconcile(&observed)[..1])["status"]["startTime"], NOW);
+    assert_eq!(written(&reconcile(&observed, &mut Backoff::default())[..1])["status"]["startTime"], NOW);
 }
 
 #[test]
 fn a_deleting_job_reports_its_status_and_creates_nothing() {
     let mut observed = observed(json!({ "parallelism": 2 }), &["Running"]);
     Arc::make_mut(&mut observed.job).metadata.deletion_timestamp = Some(meta::wire_time(observed.now));
-    assert_eq!(printed(&reconcile(&observed)), ["update jobs.batch j status", "patch pods p0"]);
+    assert_eq!(
+        printed(&reconcile(&observed, &mut Backoff::default())),
+        ["update jobs.batch j status", "patch pods p0"]
+    );
 }
 
 #[test]
 fn the_backoff_outlasts_a_deleted_pod() {
     let mut backoff = Backoff::default();
     for pods in [vec!["Deleted"], vec!["Deleted"], Vec::new()] {
-        let actions = reconcile_with(&observed(json!({}), &pods), &mut backoff);
+        let actions = reconcile(&observed(json!({}), &pods), &mut backoff);
         assert_eq!(printed(&actions).last().unwrap(), "wake after 10s");
     }
 }
@@ -110,7 +113,7 @@ fn a_replacement_has_its_index_and_the_ignored_failures() {
     observed.now = meta::after_seconds(observed.now, 60);
     Arc::make_mut(&mut observed.job).metadata.name = Some("j".repeat(60));
 
-    let actions = reconcile(&observed);
+    let actions = reconcile(&observed, &mut Backoff::default());
     let pod = written(&actions[1..]);
     assert_eq!(pod["metadata"]["annotations"][INDEX_IGNORED_FAILURES], "1");
     assert_eq!(pod["metadata"]["generateName"], format!("{}-0-", "j".repeat(55)));
@@ -124,6 +127,10 @@ fn pods_that_are_deleted_with_their_job_do_not_fail_it() {
         let mut observed = observed(json!({ "backoffLimit": 0 }), &[pod]);
         Arc::make_mut(&mut observed.job).metadata.deletion_timestamp = Some(meta::wire_time(observed.now));
 
-        assert_eq!(written(&reconcile(&observed)[..1])["status"]["uncountedTerminatedPods"], uncounted, "{pod}");
+        assert_eq!(
+            written(&reconcile(&observed, &mut Backoff::default())[..1])["status"]["uncountedTerminatedPods"],
+            uncounted,
+            "{pod}"
+        );
     }
 }

@@ -25,12 +25,12 @@ fn pod(tolerations: Value) -> Arc<Pod> {
     Arc::new(serde_json::from_value(body).unwrap())
 }
 
-fn observe(node: Arc<Node>, heard: &str, any_ready: bool) -> Vec<Action> {
+fn observe(node: Arc<Node>, heard: &str, eviction: Eviction) -> Vec<Action> {
     reconcile(&Observed {
         node,
         heard: at(heard),
         grace: Duration::from_secs(40),
-        any_ready,
+        eviction,
         pods: vec![pod(json!([]))],
         now: at(NOW),
     })
@@ -50,14 +50,14 @@ fn taints(actions: &[Action]) -> Vec<String> {
 
 #[test]
 fn a_node_in_time_only_sets_its_timer() {
-    let actions = observe(node("True", json!([])), "2026-01-01T00:00:50Z", true);
+    let actions = observe(node("True", json!([])), "2026-01-01T00:00:50Z", Eviction::Start);
     let printed: Vec<_> = actions.iter().map(ToString::to_string).collect();
     assert_eq!(printed, ["wake after 30s"]);
 }
 
 #[test]
 fn a_silent_node_is_unknown_tainted_and_its_pods_not_ready() {
-    let actions = observe(node("True", json!([])), "2026-01-01T00:00:00Z", true);
+    let actions = observe(node("True", json!([])), "2026-01-01T00:00:00Z", Eviction::Start);
     assert_eq!(taints(&actions), ["unreachable:NoSchedule", "unreachable:NoExecute"]);
     let printed: Vec<_> = actions.iter().map(ToString::to_string).collect();
     assert!(printed.contains(&"update nodes n1 status".to_owned()), "{printed:?}");
@@ -66,7 +66,7 @@ fn a_silent_node_is_unknown_tainted_and_its_pods_not_ready() {
 
 #[test]
 fn nothing_is_evicted_when_every_node_is_silent() {
-    let actions = observe(node("True", json!([])), "2026-01-01T00:00:00Z", false);
+    let actions = observe(node("True", json!([])), "2026-01-01T00:00:00Z", Eviction::Hold);
     assert_eq!(taints(&actions), ["unreachable:NoSchedule"]);
 }
 
@@ -75,7 +75,7 @@ fn a_node_that_returns_loses_our_taints_only() {
     let before = json!([
         { "key": UNREACHABLE, "effect": NO_EXECUTE }, { "key": "mine", "effect": NO_SCHEDULE },
     ]);
-    let actions = observe(node("True", before), "2026-01-01T00:00:50Z", true);
+    let actions = observe(node("True", before), "2026-01-01T00:00:50Z", Eviction::Start);
     assert_eq!(taints(&actions), ["mine:NoSchedule"]);
 }
 
@@ -83,8 +83,12 @@ fn eviction(tolerations: Value, effect: &str) -> Vec<String> {
     // What another clock wrote counts for nothing.
     let taint = json!({ "key": UNREACHABLE, "effect": effect, "timeAdded": "2025-01-01T00:00:00Z" });
     let taint = serde_json::from_value(taint).expect("a taint");
-    let observed =
-        EvictionObserved { pod: pod(tolerations), taints: vec![(taint, at("2026-01-01T00:00:00Z"))], now: at(NOW) };
+    let observed = EvictionObserved {
+        pod: pod(tolerations),
+        taints: vec![(taint, at("2026-01-01T00:00:00Z"))],
+        now: at(NOW),
+        timer: None,
+    };
     evict(&observed).iter().map(ToString::to_string).filter(|a| !a.starts_with("event")).collect()
 }
 
@@ -101,8 +105,8 @@ fn tolerations_decide_when_a_pod_goes() {
 
 fn taints_with(node: Arc<Node>, heard: &str, eviction: Eviction) -> Vec<String> {
     let grace = Duration::from_secs(40);
-    let observed = Observed { node, heard: at(heard), grace, any_ready: true, pods: Vec::new(), now: at(NOW) };
-    taints(&reconcile_with(&observed, eviction))
+    let observed = Observed { node, heard: at(heard), grace, eviction, pods: Vec::new(), now: at(NOW) };
+    taints(&reconcile(&observed))
 }
 
 #[test]
@@ -127,7 +131,7 @@ fn a_node_that_a_finalizer_holds_is_still_monitored() {
         node,
         heard: Timestamp::UNIX_EPOCH,
         grace: Duration::ZERO,
-        any_ready: true,
+        eviction: Eviction::Start,
         pods: Vec::new(),
         now: Timestamp::constant(1, 0),
     };
@@ -148,13 +152,13 @@ fn a_taint_does_not_outlive_its_condition() {
     assert_eq!(taints_with(pressed, NOW, Eviction::Hold), ["unreachable:NoSchedule"]);
 
     let new = parse(json!({ "spec": { "taints": [{ "key": NOT_READY, "effect": NO_SCHEDULE }] } }));
-    assert_eq!(written(&observe(new, NOW, true))["spec"]["taints"], json!([]));
+    assert_eq!(written(&observe(new, NOW, Eviction::Start))["spec"]["taints"], json!([]));
 }
 
 #[test]
 fn only_a_node_that_was_ready_is_reported_as_lost() {
     for (ready, is_reported) in [("True", true), ("False", false)] {
-        let actions = printed(&observe(node(ready, json!([])), "2026-01-01T00:00:00Z", true)).concat();
+        let actions = printed(&observe(node(ready, json!([])), "2026-01-01T00:00:00Z", Eviction::Start)).concat();
         assert_eq!(actions.contains("status is now"), is_reported);
         assert!(actions.contains("event NodeNotReady: Node is not ready"));
     }
@@ -162,14 +166,15 @@ fn only_a_node_that_was_ready_is_reported_as_lost() {
 
 #[test]
 fn beta_labels_follow_the_stable_ones() {
-    let actions = observe(parse(json!({ "metadata": { "labels": { "kubernetes.io/os": "linux" } } })), NOW, true);
+    let actions =
+        observe(parse(json!({ "metadata": { "labels": { "kubernetes.io/os": "linux" } } })), NOW, Eviction::Start);
     assert_eq!(written(&actions)["metadata"]["labels"], json!({ "beta.kubernetes.io/os": "linux" }));
 }
 
 /// A pod on a node that was tainted a minute ago.
 fn on_tainted_node(pod: Value) -> EvictionObserved {
     let taint = Taint { key: UNREACHABLE.to_owned(), effect: NO_EXECUTE.to_owned(), ..Taint::default() };
-    EvictionObserved { pod: parse(pod), taints: vec![(taint, at("2026-01-01T00:00:00Z"))], now: at(NOW) }
+    EvictionObserved { pod: parse(pod), taints: vec![(taint, at("2026-01-01T00:00:00Z"))], now: at(NOW), timer: None }
 }
 
 #[test]
@@ -183,8 +188,9 @@ fn the_first_matching_toleration_counts_from_the_pods_arrival() {
     ] {
         let tolerations = seconds.map(|seconds| json!({ "operator": "Exists", "tolerationSeconds": seconds }));
         let metadata = json!({ "name": "p", "namespace": "a", "creationTimestamp": created });
-        let observed = on_tainted_node(json!({ "metadata": metadata, "spec": { "tolerations": tolerations } }));
-        assert_eq!(printed(&evict_with(&observed, timer.map(Duration::from_secs))).concat(), expected);
+        let mut observed = on_tainted_node(json!({ "metadata": metadata, "spec": { "tolerations": tolerations } }));
+        observed.timer = timer.map(Duration::from_secs);
+        assert_eq!(printed(&evict(&observed)).concat(), expected);
     }
 }
 

@@ -1,0 +1,40 @@
+//! Recalculates a ResourceQuota's usage.
+
+use jiff::Timestamp;
+use serde_json::Value;
+use xebec_api::GroupResource;
+
+pub use crate::internal::quota::{Found, Need, is_outdated, may_use_less, need};
+use crate::{Action, internal::quota as internal};
+
+/// What is seen of one quota.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[derive(Debug)]
+pub struct Observed {
+    /// The quota, read before the objects.
+    pub quota: Value,
+    /// What there is of every resource that it limits.
+    pub found: Vec<(GroupResource, Found)>,
+    /// The current time; the core reads no clock.
+    pub now: Timestamp,
+}
+
+impl Observed {
+    fn complete(&self, unlisted: Vec<GroupResource>) -> internal::Observed {
+        internal::Observed { quota: self.quota.clone(), found: self.found.clone(), now: self.now, unlisted }
+    }
+}
+
+/// Stores the usage if it has changed.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_except(observed, &[])
+}
+
+/// As [`reconcile`]. The resources that could not be listed keep their stored usage, and are tried again.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<Action> {
+    internal::reconcile(&observed.complete(unlisted.to_vec()))
+}
