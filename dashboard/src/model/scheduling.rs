@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use serde_json::Value;
 use xebec_api::meta;
-use xebec_scheduler_core::{Decision, NodeInfo, PodInfo, Reason, Snapshot, schedule};
+use xebec_scheduler_core::{Decision, NodeInfo, PodInfo, Profile, Reason, Snapshot};
 
 use super::{pod::PodSummary, text, usage::Amounts};
 
@@ -64,7 +64,7 @@ impl Cluster {
 
     pub fn explain(&self, pod: &Value) -> Result<Explanation, serde_json::Error> {
         let requests = PodSummary::new(pod).requests;
-        Ok(match schedule(&self.0, &Pod::deserialize(pod)?) {
+        Ok(match Profile::default().schedule(&self.0, &Pod::deserialize(pod)?) {
             Decision::Bind { node } => Explanation::Fits(node),
             Decision::Unfit(unfit) => {
                 let rejections = unfit.refused.into_iter().map(|(node, reasons)| {

@@ -9,7 +9,6 @@ use crate::affinity::Required;
 use crate::devices::PodClaims;
 use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals};
 use crate::pod::PodInfo;
-use crate::preempt::{NO_VICTIMS, NOT_HELPFUL};
 use crate::profile::{NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
 use crate::score::scores;
 use crate::snapshot::{NodeInfo, Snapshot};
@@ -41,18 +40,6 @@ pub struct Unfit {
 }
 
 impl Unfit {
-    /// Where preemption may help, by the reasons alone. [`Profile::post_filter`] gives the exact message.
-    pub fn preemption_note(&self) -> String {
-        if self.nodes == 0 {
-            return String::new();
-        }
-        let texts = self
-            .refused
-            .values()
-            .map(|reasons| if reasons.iter().all(Reason::preemption_may_help) { NO_VICTIMS } else { NOT_HELPFUL });
-        format!("preemption: {}", summary(self.nodes, texts.map(str::to_owned)))
-    }
-
     /// The reason that holds whichever the node, if there is one.
     pub(crate) fn reason_of_pod(&self) -> Option<&Reason> {
         self.refused.values().next()?.first().filter(|reason| reason.is_of_pod())
@@ -96,11 +83,6 @@ pub(crate) fn summary(nodes: usize, reasons: impl IntoIterator<Item = String>) -
     let mut texts: Vec<String> = counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     texts.sort();
     format!("0/{nodes} nodes are available: {}.", texts.join(", "))
-}
-
-/// [`Profile::schedule`] with the default profile.
-pub fn schedule(snapshot: &Snapshot, pod: &Pod) -> Decision {
-    Profile::default().schedule(snapshot, pod)
 }
 
 impl Profile {

@@ -1,9 +1,35 @@
-//! Scheduling without IO, clock or randomness: [`schedule`] takes a [`Snapshot`] and a pod, and returns a [`Decision`] with its
-//! reasons.
+//! Scheduling without IO, clock or randomness: [`Profile::schedule`] takes a [`Snapshot`] and a pod, and returns a [`Decision`]
+//! with its reasons.
 //!
 //! The rules are those of upstream's default plugins (`pkg/scheduler/framework/plugins`), their reasons in upstream's
 //! words. The snapshot is changed incrementally and aggregates pods by their labels and affinity terms, so that no
 //! decision visits every pod of the cluster.
+//!
+//! This crate is meant for other programs too, such as one that asks whether a pod would fit into a cluster. Nodes and pods are
+//! the types of `k8s-openapi`, with the API server's defaults applied.
+//!
+//! ```
+//! use serde_json::{from_value, json};
+//! use xebec_scheduler_core::{Decision, Profile, Snapshot};
+//!
+//! let mut snapshot = Snapshot::new();
+//! snapshot.set_node(&from_value(json!({
+//!     "metadata": {"name": "n1"},
+//!     "status": {"allocatable": {"cpu": "2", "memory": "4Gi", "pods": "110"}},
+//! }))?);
+//!
+//! let asking = |cpu: &str| from_value(json!({
+//!     "metadata": {"namespace": "default", "name": "web", "uid": "1"},
+//!     "spec": {"containers": [{"name": "web", "resources": {"requests": {"cpu": cpu}}}]},
+//! }));
+//! let profile = Profile::default();
+//!
+//! assert_eq!(profile.schedule(&snapshot, &asking("500m")?), Decision::Bind { node: "n1".to_owned() });
+//!
+//! let Decision::Unfit(unfit) = profile.schedule(&snapshot, &asking("3")?) else { panic!("the pod fits") };
+//! assert_eq!(unfit.to_string(), "0/1 nodes are available: 1 Insufficient cpu.");
+//! # Ok::<(), serde_json::Error>(())
+//! ```
 
 #![forbid(unsafe_code)]
 
@@ -11,6 +37,7 @@ mod affinity;
 mod budget;
 mod config;
 mod decide;
+mod deprecated;
 mod devices;
 mod filter;
 mod nomination;
@@ -26,11 +53,13 @@ mod spread;
 mod volumes;
 
 pub use config::{Config, ConfigError};
-pub use decide::{Decision, Unfit, schedule};
+pub use decide::{Decision, Unfit};
+#[allow(deprecated)]
+pub use deprecated::{preempt, schedule};
 pub use devices::{ClaimProblem, ClaimStep, DeviceInventory};
 pub use filter::Reason;
 pub use pod::{PodInfo, is_waiting_at_gate, occupied, scheduler_name};
-pub use preempt::{PostFilter, Preemption, preempt};
+pub use preempt::{PostFilter, Preemption};
 pub use profile::Profile;
 pub use queue::{SchedulingQueue, Waiting};
 pub use resources::{Resources, quantity_milli, quantity_units};

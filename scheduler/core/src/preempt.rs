@@ -41,21 +41,7 @@ pub struct PostFilter {
     pub awaits_pods: bool,
 }
 
-/// [`Profile::preempt`] with the default profile.
-pub fn preempt(snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
-    Profile::default().preempt(snapshot, pod, unfit)
-}
-
 impl Profile {
-    /// Where evicting pods of lower priority makes room for `pod`, with the least harm.
-    pub fn preempt(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
-        let pod = PodInfo::new(pod);
-        if pod.never_preempts || !self.preempts {
-            return None;
-        }
-        self.best_candidate(snapshot, &pod, unfit).ok()
-    }
-
     /// Decides about preemption and nomination for a pod that [`Self::schedule`] has rejected.
     pub fn post_filter(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> PostFilter {
         if unfit.nodes == 0 || !self.preempts || unfit.error().is_some() {
@@ -102,7 +88,12 @@ impl Profile {
     }
 
     /// The least harmful preemption, or every node's reasons against one.
-    fn best_candidate(&self, snapshot: &Snapshot, pod: &PodInfo, unfit: &Unfit) -> Result<Preemption, Vec<String>> {
+    pub(crate) fn best_candidate(
+        &self,
+        snapshot: &Snapshot,
+        pod: &PodInfo,
+        unfit: &Unfit,
+    ) -> Result<Preemption, Vec<String>> {
         let filters = Filters::new(self, snapshot, pod);
         let mut candidates = Vec::new();
         let mut obstacles = Vec::new();

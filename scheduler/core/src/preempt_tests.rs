@@ -1,8 +1,8 @@
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::tests::{cluster, node, pod};
-use crate::{Decision, PostFilter, Profile, Snapshot, schedule};
+use crate::tests::{cluster, node, pod, schedule};
+use crate::{Decision, PostFilter, Profile, Snapshot};
 
 fn running(name: &str, node: &str, priority: i32, day: u8) -> Pod {
     let spec = json!({"nodeName": node, "priority": priority, "overhead": {"cpu": "1"}});

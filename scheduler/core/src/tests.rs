@@ -1,9 +1,17 @@
-use crate::{Decision, Profile, Snapshot, VolumeStep, preempt, schedule};
+use crate::{Decision, Preemption, Profile, Snapshot, Unfit, VolumeStep};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+pub(crate) fn schedule(snapshot: &Snapshot, pod: &Pod) -> Decision {
+    Profile::default().schedule(snapshot, pod)
+}
+
+fn preempt(snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
+    Profile::default().post_filter(snapshot, pod, unfit).preemption
+}
 
 pub(crate) fn node(name: &str, zone: &str, extra: Value) -> Node {
     let mut node = json!({
@@ -73,12 +81,13 @@ fn messages_read_as_upstreams() {
         "0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 Insufficient cpu."
     );
     let picky = json!({"spec": {"nodeSelector": {"disk": "ssd"}}});
-    let Decision::Unfit(unfit) = schedule(&snapshot, &pod("p", picky)) else { panic!() };
+    let picky = pod("p", picky);
+    let Decision::Unfit(unfit) = schedule(&snapshot, &picky) else { panic!() };
     assert_eq!(
-        format!("{unfit} {}", unfit.preemption_note()),
+        Profile::default().post_filter(&snapshot, &picky, &unfit).message,
         "0/3 nodes are available: 1 node(s) had untolerated taint(s), \
          2 node(s) didn't match Pod's node affinity/selector. \
-         preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
+         no new claims to deallocate, preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
     );
 }
 

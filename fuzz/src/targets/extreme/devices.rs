@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use xebec_scheduler_core::{Decision, Snapshot, schedule};
+use xebec_scheduler_core::{Decision, Profile, Snapshot};
 
 use super::cluster::Cluster;
 
@@ -27,7 +27,9 @@ fn allocate(cluster: &Cluster) -> Option<Vec<String>> {
     let snapshot = cluster.check("device inventory", || snapshot(cluster));
     let pod = cluster.first::<Pod>();
 
-    let node = match cluster.check_with_output("device filter", SEARCH_STEPS_MAX, || schedule(&snapshot, &pod)) {
+    let node = match cluster
+        .check_with_output("device filter", SEARCH_STEPS_MAX, || Profile::default().schedule(&snapshot, &pod))
+    {
         Decision::Bind { node } => node,
         Decision::Unfit(unfit) => {
             cluster.check("deallocation", || drop((unfit.to_string(), snapshot.claim_to_deallocate(&pod, &unfit))));

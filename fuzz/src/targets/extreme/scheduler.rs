@@ -1,7 +1,7 @@
 //! The scheduler, on the generated cluster: each pod is taken off its node, and scheduled beside the others.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use xebec_scheduler_core::{Decision, Snapshot, preempt, schedule};
+use xebec_scheduler_core::{Decision, Profile, Snapshot};
 
 use super::cluster::Cluster;
 
@@ -9,6 +9,7 @@ pub(super) const KINDS: &[&str] =
     &["Pod", "Node", "PodDisruptionBudget", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "CSINode"];
 
 pub(super) fn feed(cluster: &Cluster) {
+    let profile = Profile::default();
     let full = cluster.check("snapshot", || snapshot(cluster));
     for placed in cluster.all::<Pod>() {
         let mut pod = Pod { status: None, ..(*placed).clone() };
@@ -17,9 +18,9 @@ pub(super) fn feed(cluster: &Cluster) {
         cluster.check("scheduling", || {
             let mut snapshot = full.clone();
             snapshot.remove_pod(pod.metadata.uid.as_deref().unwrap_or_default());
-            match schedule(&snapshot, &pod) {
+            match profile.schedule(&snapshot, &pod) {
                 Decision::Bind { node } => drop(snapshot.volume_steps(&pod, &node)),
-                Decision::Unfit(unfit) => drop((unfit.to_string(), preempt(&snapshot, &pod, &unfit))),
+                Decision::Unfit(unfit) => drop(profile.post_filter(&snapshot, &pod, &unfit)),
             }
         });
     }

@@ -1,8 +1,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::tests::{cluster, cpu, node, pod, put_with, three};
-use crate::{Decision, schedule};
+use crate::Decision;
+use crate::tests::{cluster, cpu, node, pod, put_with, schedule, three};
 
 fn config(mut fields: Value) -> Result<Config, String> {
     (fields["apiVersion"], fields["kind"]) = (json!(API_VERSION), json!(KIND));

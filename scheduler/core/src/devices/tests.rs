@@ -5,8 +5,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    ClaimProblem, ClaimStep, Decision, Snapshot, schedule,
-    tests::{pod, three},
+    ClaimProblem, ClaimStep, Decision, Snapshot,
+    tests::{pod, schedule, three},
 };
 
 const DRIVER: &str = "gpu.example.com";
