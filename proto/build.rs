@@ -1,18 +1,46 @@
-//! Compiles every `.proto` under `proto/` with protox, so that no `protoc` is needed.
+//! Compiles every `.proto` under `proto/` and `internal/` with protox, so that no `protoc` is needed.
 
-use std::{fs, io, path::PathBuf};
+use std::{
+    error::Error,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let root = PathBuf::from("proto");
-    println!("cargo::rerun-if-changed=proto");
+const DEPRECATED: &str =
+    r#"#[deprecated(note = "lacks newer fields of CRI v1; generate a client from k8s.io/cri-api")]"#;
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
+    exported(&out_dir)?;
+    internal(&out_dir.join("internal"))
+}
+
+fn exported(out_dir: &Path) -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(sources("proto")?, ["proto"])?;
+    fs::write(out_dir.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
+
+    let builder = tonic_prost_build::configure()
+        .type_attribute(".runtime.v1", DEPRECATED)
+        .client_mod_attribute("runtime.v1", DEPRECATED)
+        .server_mod_attribute("runtime.v1", DEPRECATED);
+    Ok(builder.bytes(".").include_file("packages.rs").compile_fds(descriptors)?)
+}
+
+/// Compiled apart, since a package here has the name of the released one that it succeeds.
+fn internal(out_dir: &Path) -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(sources("internal")?, ["internal"])?;
+    fs::create_dir_all(out_dir)?;
+
+    let builder = tonic_prost_build::configure().out_dir(out_dir).build_server(false);
+    Ok(builder.bytes(".").compile_fds(descriptors)?)
+}
+
+fn sources(dir: &str) -> io::Result<Vec<PathBuf>> {
+    println!("cargo::rerun-if-changed={dir}");
     let mut files = Vec::new();
-    collect(&root, &mut files)?;
+    collect(&dir.into(), &mut files)?;
     files.sort();
-    let descriptors = protox::compile(&files, [&root])?;
-    let encoded = prost::Message::encode_to_vec(&descriptors);
-    fs::write(PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin"), encoded)?;
-    tonic_prost_build::configure().bytes(".").include_file("packages.rs").compile_fds(descriptors)?;
-    Ok(())
+    Ok(files)
 }
 
 fn collect(dir: &PathBuf, files: &mut Vec<PathBuf>) -> io::Result<()> {

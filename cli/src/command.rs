@@ -160,7 +160,7 @@ async fn perform(task: Task) -> Result<()> {
                 .await?)
         }
         Task::CloudController(flags) => xebec_controllers::cloud_manager::run(flags.own, stop).await,
-        Task::Node(flags) => Ok(xebec_node::run(flags.own, stop).await?),
+        Task::Node(flags) => Ok(xebec_node::internal::run(flags.own, stop).await?),
         Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),
         Task::Chaos(flags) => flags.run(stop).await,

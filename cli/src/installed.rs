@@ -50,7 +50,7 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
             let own = args::value(&machine.config.args.apiserver, ENCRYPTION_FLAG);
             master::check(&master_flags(&machine, &own.map_or_else(|| machine.encryption_config(), Into::into))?)
         }
-        Service::Node => Ok(xebec_node::run(node_flags(&machine)?, stop).await?),
+        Service::Node => Ok(xebec_node::internal::run(node_flags(&machine)?, stop).await?),
     }
 }
 
@@ -169,13 +169,13 @@ fn add_unless_given(args: &mut Vec<String>, flag: &str, value: impl std::fmt::Di
     }
 }
 
-fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
+fn node_flags(machine: &Machine) -> Result<xebec_node::internal::Flags> {
     let installation = &machine.installation;
     let cluster = &machine.config.cluster;
     let node = installation.node.clone().context("this machine is not a node")?;
 
     let overrides = Overrides::new::<shared_flags::Node>("node", &machine.config.args.node)?;
-    let mut flags: xebec_node::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_node::internal::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {
         servers: node.servers,
         token: Some(node.token),

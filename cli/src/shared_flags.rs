@@ -36,7 +36,7 @@ pub(crate) type Apiserver = Component<xebec_apiserver::CommandLine>;
 pub(crate) type Scheduler = Component<ControlLoop<xebec_scheduler::Flags>>;
 pub(crate) type Controllers = Component<ControlLoop<xebec_controllers::Flags>>;
 pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags>;
-pub(crate) type Node = Component<xebec_node::Flags>;
+pub(crate) type Node = Component<xebec_node::internal::Flags>;
 
 impl<F: Args> Component<F> {
     pub(crate) fn log_level(&self) -> LogLevel {

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use xebec_installer_core::plans::reset::{self, Options, Step};
 use xebec_machine::{cgroups, mounts, preflight::is_root, shell};
-use xebec_proto::runtime::v1::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
+use xebec_proto::internal::cri::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 
 use super::{
     Location, member,

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_api::typed::enums::TaintEffect;
 use xebec_api::typed::{selector, taint};
 
-use crate::{pod, resources, security::Rejection};
+use crate::{internal::security::Rejection, pod, resources};
 
 /// Why a pod is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -24,7 +24,7 @@ struct Allocation {
     /// By container name.
     cpus: BTreeMap<String, CpuSet>,
     first_host_id: Option<u32>,
-    /// See [`crate::plan::WorkerState::resized`].
+    /// See [`crate::internal::plan::WorkerState::resized`].
     resized: BTreeMap<String, String>,
     has_been_resized: bool,
 }

@@ -34,12 +34,8 @@ impl Backoff {
         (now < until).then_some((until, entry.delay))
     }
 
-    /// Notes that `key` is tried again after a failure: the next one waits twice as long.
-    pub fn next(&mut self, key: &str, now: Timestamp) {
-        self.next_after(key, now, now);
-    }
-
-    /// As [`Self::next`], for a run that ended at `event`: the wait since then is no time without a failure.
+    /// Notes that `key` is tried again after a run that failed at `event`: the next failure waits twice as long. The wait since
+    /// `event` is no time without a failure.
     pub fn next_after(&mut self, key: &str, event: Timestamp, now: Timestamp) {
         let entry = self
             .entries
@@ -80,7 +76,7 @@ mod tests {
         assert_eq!(backoff.wait("a", at(0), at(0)), None, "the first restart is immediate");
         let mut now = 0;
         for expected in [10, 20, 40, 80, 160, 300, 300] {
-            backoff.next("a", at(now));
+            backoff.next_after("a", at(now), at(now));
             let (until, delay) = backoff.wait("a", at(now), at(now)).unwrap();
             assert_eq!((until, delay.as_secs()), (at(now + expected), expected));
             assert_eq!(backoff.wait("a", at(now), at(now + expected)), None);
@@ -89,7 +85,7 @@ mod tests {
         backoff.next_after("a", at(now + 60), at(now + 360));
         now += 360;
         assert_eq!(backoff.wait("a", at(now), at(now)).unwrap().1, DELAY_MAX, "a run of six minutes resets nothing");
-        backoff.next("a", at(now + 601));
+        backoff.next_after("a", at(now + 601), at(now + 601));
         assert_eq!(backoff.wait("a", at(now + 601), at(now + 601)).unwrap().1, DELAY_FIRST);
         assert_eq!(backoff.wait("b", at(now), at(now)), None, "keys are independent");
     }

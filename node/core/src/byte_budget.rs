@@ -61,12 +61,4 @@ impl ByteBudget {
     pub(crate) fn charge_entry(&mut self, name: &str, content: &[u8]) -> Result<(), TooLarge> {
         self.charge(Self::ENTRY_BYTES + name.len() + content.len())
     }
-
-    /// Runs `build` without a limit, for trusted input.
-    pub(crate) fn unlimited<T, E>(build: impl FnOnce(&mut Self) -> Result<T, BuildError<E>>) -> Result<T, E> {
-        build(&mut Self::new(usize::MAX)).map_err(|error| match error {
-            BuildError::Invalid(error) => error,
-            BuildError::TooLarge(_) => unreachable!("no sum exceeds usize::MAX"),
-        })
-    }
 }

@@ -1,29 +1,110 @@
-//! Former names of exported items. Each is re-exported at its former path.
+//! Released items that have a successor. Each converts its arguments and calls that.
+//!
+//! A module here has the released path of one in `internal`, and exports exactly what was released from it. The other items are
+//! re-exported at their released paths.
 
-use k8s_openapi::api::core::v1::{Pod, Volume};
+#![allow(deprecated, reason = "wrappers name the released types")]
 
-use crate::files::ProjectedToken;
+pub mod env;
+pub mod files;
+pub mod plan;
+pub mod resize;
+pub mod resolv;
+pub mod security;
+pub mod status;
+pub mod termination;
 
-/// Former name of [`crate::env::DownwardValues`].
-#[deprecated(note = "renamed to `DownwardValues`")]
-pub type Facts = crate::env::DownwardValues;
+use std::{collections::BTreeSet, net::IpAddr};
 
-/// Former name of [`crate::plan::WorkerState`].
-#[deprecated(note = "renamed to `WorkerState`")]
-pub type Knowledge = crate::plan::WorkerState;
+use ipnet::IpNet;
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    core::v1::{Pod, Service},
+    discovery::v1::EndpointSlice,
+};
+use xebec_api::typed::network_policy::Policy;
 
-/// Former name of [`ProjectedToken`].
-#[deprecated(note = "renamed to `ProjectedToken`")]
-pub type TokenWish = ProjectedToken;
-
-/// Former name of [`crate::files::projected_tokens`].
-#[deprecated(note = "renamed to `projected_tokens`")]
-pub fn token_wishes(volume: &Volume) -> Vec<ProjectedToken> {
-    crate::files::projected_tokens(volume)
-}
+use crate::{
+    backoff::Backoff,
+    byte_budget::{BuildError, ByteBudget},
+    egress,
+    eviction::Threshold,
+    network_policy,
+    proxy::{Options, Ruleset, ServicePort, UdpTarget, stale_flows},
+};
 
 /// Former name of [`crate::pod::target_container`].
 #[deprecated(note = "renamed to `target_container`")]
 pub fn debugged<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     crate::pod::target_container(pod, name)
 }
+
+impl Backoff {
+    /// Notes that `key` is tried again after a failure: the next one waits twice as long.
+    #[deprecated(note = "use `next_after`")]
+    pub fn next(&mut self, key: &str, now: Timestamp) {
+        self.next_after(key, now, now);
+    }
+}
+
+impl Threshold {
+    /// Whether so little is free that the threshold is crossed. A size of 0 means that nothing is known.
+    #[deprecated(note = "compare with `amount`")]
+    #[must_use]
+    #[allow(clippy::cast_precision_loss)] // Thresholds are coarse; a petabyte is still exact to the byte.
+    pub fn is_crossed(self, free_bytes: u64, size_bytes: u64) -> bool {
+        let free = free_bytes as f64;
+        let size = size_bytes as f64;
+
+        size_bytes > 0
+            && match self {
+                Self::Percent(percent) => free * 100.0 < size * percent,
+                Self::Bytes(bytes) => free < bytes,
+            }
+    }
+}
+
+/// [`egress::masquerading`] in a cluster of one IP family.
+#[deprecated(note = "use `masquerading`")]
+pub fn egress_ruleset(pod_cidrs: &[IpNet], cluster_cidr: IpNet) -> String {
+    egress::masquerading(pod_cidrs, &[cluster_cidr])
+}
+
+/// The transaction of [`network_policy::render`].
+#[deprecated(note = "use `render`")]
+pub fn policy_ruleset(policies: &[&Policy], pods: &[(&Pod, Vec<IpAddr>)]) -> String {
+    network_policy::render(policies, pods).transaction
+}
+
+/// The IPv4 ports to balance, ordered by name.
+#[deprecated(note = "use `Options::service_ports`")]
+pub fn service_ports<'a>(
+    options: &Options,
+    services: impl IntoIterator<Item = &'a Service>,
+    slices: impl IntoIterator<Item = &'a EndpointSlice>,
+) -> Vec<ServicePort> {
+    options.service_ports(None, services, slices)
+}
+
+/// The table for these ports.
+#[deprecated(note = "use `Options::render`")]
+pub fn render(options: &Options, ports: &[ServicePort]) -> Ruleset {
+    options.render(ports, &[])
+}
+
+/// [`stale_flows`] of IPv4.
+#[deprecated(note = "use `stale_flows`")]
+pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
+    stale_flows(before, after)
+}
+
+/// Runs `build` without a limit, for trusted input.
+fn unlimited<T, E>(build: impl FnOnce(&mut ByteBudget) -> Result<T, BuildError<E>>) -> Result<T, E> {
+    build(&mut ByteBudget::new(usize::MAX)).map_err(|error| match error {
+        BuildError::Invalid(error) => error,
+        BuildError::TooLarge(_) => unreachable!("no sum exceeds usize::MAX"),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -2,6 +2,8 @@
 
 use ipnet::IpNet;
 
+#[allow(deprecated)]
+pub use crate::deprecated::egress_ruleset as ruleset;
 use crate::pod_network::DEVICE;
 
 /// Name of the nftables table.
@@ -9,11 +11,6 @@ pub const TABLE: &str = "xebec-egress";
 
 /// A chain of it that has rules, and no hook.
 pub const CHAIN: &str = "pods";
-
-/// [`masquerading`] in a cluster of one IP family.
-pub fn ruleset(pod_cidrs: &[IpNet], cluster_cidr: IpNet) -> String {
-    masquerading(pod_cidrs, &[cluster_cidr])
-}
 
 /// The table as one transaction that replaces whatever was there before.
 pub fn masquerading(pod_cidrs: &[IpNet], cluster_cidrs: &[IpNet]) -> String {
@@ -44,7 +41,7 @@ mod tests {
 
     #[test]
     fn pods_are_masqueraded_only_towards_the_outside() {
-        let text = ruleset(&["10.244.1.0/24".parse().unwrap()], "10.244.0.0/16".parse().unwrap());
+        let text = masquerading(&["10.244.1.0/24".parse().unwrap()], &["10.244.0.0/16".parse().unwrap()]);
         let rule = "ip saddr 10.244.1.0/24 ip daddr != 10.244.0.0/16 masquerade";
         assert!(text.contains(rule) && text.starts_with("add table inet xebec-egress\ndelete table"), "{text}");
     }

@@ -57,4 +57,4 @@ pub mod unsupported;
 pub mod user_namespace;
 pub mod validate;
 
-pub use internal::{env, files, plan, resize, resolv, security, status, termination};
+pub use deprecated::{env, files, plan, resize, resolv, security, status, termination};

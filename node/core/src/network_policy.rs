@@ -15,6 +15,8 @@ use xebec_api::typed::{
     selector,
 };
 
+#[allow(deprecated)]
+pub use crate::deprecated::policy_ruleset as ruleset;
 use crate::pod;
 
 /// Name of the nftables table.
@@ -90,11 +92,6 @@ struct Namespace<'a> {
     pods: Vec<(usize, &'a Pod, &'a [IpAddr])>,
     named_ports: NamedPorts<'a>,
     cost: usize,
-}
-
-/// The transaction of [`render`].
-pub fn ruleset(policies: &[&Policy], pods: &[(&Pod, Vec<IpAddr>)]) -> String {
-    render(policies, pods).transaction
 }
 
 /// The table for this node's `pods`, with their addresses.
@@ -295,10 +292,11 @@ mod tests {
     fn rules_for(policy: Value) -> String {
         let pod = json!({"metadata": {"namespace": "a", "labels": {"app": "web"}},
             "spec": {"containers": [{"name": "c", "ports": [{"name": "http", "containerPort": 8080}]}]}});
-        ruleset(
+        render(
             &[&serde_json::from_value(policy).unwrap()],
             &[(&serde_json::from_value(pod).unwrap(), vec!["10.0.0.5".parse().unwrap()])],
         )
+        .transaction
     }
 
     #[test]

@@ -12,8 +12,10 @@ mod ownership;
 mod ruleset;
 mod table;
 
+#[allow(deprecated)]
+pub use crate::deprecated::{render, service_ports, stale_udp};
 pub use conntrack::misdirected_flows;
-pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, stale_udp, truncated_services};
+pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, truncated_services};
 pub use family::Family;
 pub use health_check::{HealthCheck, health_checks, ready_on};
 pub use table::Ruleset;
@@ -54,20 +56,6 @@ impl<A: Family> Options<A> {
     pub fn render(&self, ports: &[ServicePort<A>], node_port_ranges: &[ipnet::IpNet]) -> Ruleset {
         ruleset::render(self, ports, node_port_ranges)
     }
-}
-
-/// The IPv4 ports to balance, ordered by name.
-pub fn service_ports<'a>(
-    options: &Options,
-    services: impl IntoIterator<Item = &'a Service>,
-    slices: impl IntoIterator<Item = &'a EndpointSlice>,
-) -> Vec<ServicePort> {
-    options.service_ports(None, services, slices)
-}
-
-/// The table for these ports.
-pub fn render(options: &Options, ports: &[ServicePort]) -> Ruleset {
-    options.render(ports, &[])
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ fn slice(service: &str, endpoints: &[(&str, &str, serde_json::Value)]) -> Endpoi
 
 fn text(services: &[Service], slices: &[EndpointSlice]) -> String {
     let options = options();
-    render(&options, &service_ports(&options, services, slices)).transaction(None)
+    options.render(&options.service_ports(None, services, slices), &[]).transaction(None)
 }
 
 /// Every feature at once, so that one check of the syntax covers all.
@@ -87,7 +87,7 @@ fn endpoints_are_chosen_by_readiness_then_by_draining() {
     let draining = json!({"ready": false, "serving": true, "terminating": true});
     let dead = json!({"ready": false, "serving": false, "terminating": true});
     let addresses = |slice: EndpointSlice| -> Vec<String> {
-        let ports = service_ports(&options, &services, [&slice]);
+        let ports = options.service_ports(None, &services, [&slice]);
         ports[0].cluster.iter().map(|endpoint| endpoint.address.to_string()).collect()
     };
     let all = [
@@ -127,16 +127,16 @@ fn udp_flows_to_gone_endpoints_are_stale() {
     let at = |address: &str| {
         let mut slice = slice("s", &[(address, "n1", json!({"ready": true}))]);
         slice.ports.as_mut().unwrap()[0].protocol = Some("UDP".into());
-        service_ports(&options, &services, [&slice])
+        options.service_ports(None, &services, [&slice])
     };
     let target = |endpoint: Option<[u8; 4]>| UdpTarget {
         address: Some(Ipv4Addr::new(10, 96, 1, 1)),
         port: 53,
         endpoint: endpoint.map(Ipv4Addr::from),
     };
-    assert_eq!(stale_udp(&at("10.244.0.1"), &at("10.244.0.2")), [target(Some([10, 244, 0, 1]))].into());
-    assert_eq!(stale_udp(&service_ports(&options, &services, []), &at("10.244.0.2")), [target(None)].into());
-    assert!(stale_udp(&at("10.244.0.1"), &at("10.244.0.1")).is_empty());
+    assert_eq!(stale_flows(&at("10.244.0.1"), &at("10.244.0.2")), [target(Some([10, 244, 0, 1]))].into());
+    assert_eq!(stale_flows(&options.service_ports(None, &services, []), &at("10.244.0.2")), [target(None)].into());
+    assert!(stale_flows(&at("10.244.0.1"), &at("10.244.0.1")).is_empty());
 }
 
 /// `nft` itself reads the text, in a network namespace that ends with the test's child. Needs root; elsewhere the syntax
@@ -160,8 +160,8 @@ fn nft_accepts_every_transaction() {
     }
     let options = options();
     let (services, slices) = everything();
-    let full = render(&options, &service_ports(&options, &services, &slices));
-    let fewer = render(&options, &service_ports(&options, &services[1..4], &slices[2..]));
+    let full = options.render(&options.service_ports(None, &services, &slices), &[]);
+    let fewer = options.render(&options.service_ports(None, &services[1..4], &slices[2..]), &[]);
     let script = format!(
         "nft -f - <<'X'\n{}X\nnft -f - <<'X'\n{}X\nnft -f - <<'X'\n{}X\nnft -f - <<'X'\n{}X\nnft list tables | wc -l\n",
         full.transaction(None),
@@ -208,7 +208,7 @@ fn external_ips_take_nothing_that_belongs_to_another() {
         let mut newer =
             service("a", json!({"clusterIP": "10.96.1.2", "externalIPs": [address], "ports": [{"port": port}]}));
         newer.metadata.creation_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
-        let ports = service_ports(&options(), [&api, &newer, &older], [&masters]);
+        let ports = options().service_ports(None, [&api, &newer, &older], [&masters]);
         assert_eq!(!ports[1].external_ips.is_empty(), is_kept, "{address}:{port}");
     }
 }
@@ -218,7 +218,7 @@ fn ports_times_addresses_are_bounded() {
     let ports: Vec<_> = (1..=5000).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
     let addresses: Vec<_> = (1..5000).map(Ipv4Addr::from_bits).collect();
     let wide = service("wide", json!({"clusterIP": "10.96.1.1", "externalIPs": addresses, "ports": ports}));
-    assert_eq!(service_ports(&options(), [&wide], []).len(), 20);
+    assert_eq!(options().service_ports(None, [&wide], []).len(), 20);
     assert_eq!(Vec::from_iter(truncated_services([&wide], [])), ["ns/wide"]);
 }
 
@@ -228,7 +228,7 @@ fn a_restart_deletes_only_the_flows_that_reach_no_endpoint() {
         json!({"clusterIP": "10.96.1.1", "ports": [{"name": "p", "port": 80, "protocol": "UDP", "nodePort": 30080}]});
     let mut slice = slice("echo", &[("10.244.1.2", "n1", json!({}))]);
     slice.ports.as_mut().unwrap()[0].protocol = Some("UDP".into());
-    let ports = service_ports(&options(), [&service("echo", spec)], [&slice]);
+    let ports = options().service_ports(None, [&service("echo", spec)], [&slice]);
 
     for (address, port, responder, responder_port, is_stale) in [
         ("10.96.1.1", 80, "10.244.1.2", 8080, false),
@@ -250,7 +250,7 @@ fn a_restart_deletes_only_the_flows_that_reach_no_endpoint() {
 fn a_takeover_keeps_the_affinity_sets_that_are_still_needed() {
     let service = service("web", json!({"clusterIP": "10.96.1.1", "sessionAffinity": "ClientIP"}));
     let slice = slice("web", &[("10.244.1.2", "n1", json!({}))]);
-    let ruleset = render(&options(), &service_ports(&options(), [&service], [&slice]));
+    let ruleset = options().render(&options().service_ports(None, [&service], [&slice]), &[]);
     let needed = ruleset.sets.keys().next().unwrap();
 
     let text = ruleset.takeover(&format!("\tset {needed} {{\n\tset old {{\n\tchain services {{\n\tchain old {{\n"));

@@ -18,14 +18,14 @@ use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     cni,
     image_gc::Policy,
+    internal::security::HostSecurity,
     pod,
     pod_network::{Mode, Peer},
     resources,
-    security::HostSecurity,
 };
 
 use crate::{
-    DevicePlugins, Error, Flags,
+    DevicePlugins, Error,
     bootstrap::{self, CsrSpec, Identities},
     cgroups::CgroupOptions,
     config_file,
@@ -33,17 +33,14 @@ use crate::{
     cri::CriRuntime,
     dra,
     hollow::HollowRuntime,
-    kubelet::{
-        CtrImporter, ImageImporter, Kubelet, Options, Parts, Settings, SystemClock, collect_images,
-        evict_under_pressure, rotate_logs,
-    },
+    internal::{Flags, Settings, runtime::Runtime},
+    kubelet::{CtrImporter, ImageImporter, Kubelet, collect_images, evict_under_pressure, rotate_logs},
     machine::{self, Machine},
     masters::Discovered,
     network::Network,
     node_object::{self, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     restart::{self, Loops},
-    runtime::Runtime,
     server, shutdown,
     volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes},
 };
@@ -106,8 +103,7 @@ pub(crate) async fn run(
     let heartbeat_client = connection.separate().client()?;
 
     let machine = Machine::measure(&flags).map_err(|reason| Error::flag("capacity", reason))?;
-    let settings = settings(&flags, &name, &machine)?;
-    let options = options(&flags, &machine)?;
+    let address = node_ip(&flags)?;
     let listener = server::listen(&flags).await?;
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
 
@@ -135,7 +131,7 @@ pub(crate) async fn run(
         if let Err(error) = std::fs::write("/proc/self/oom_score_adj", flags.oom_score_adj.to_string()) {
             tracing::warn!(%error, "failed to set the agent's oom_score_adj");
         }
-        let (runtime, host, importer) = real_parts(&flags, &name, &settings)?;
+        let (runtime, host, importer) = real_parts(&flags, &name)?;
         let volumes = Arc::new(
             NodeVolumes::open(host, &flags.data_dir, &flags.kubelet_dir, &name, client.clone())
                 .map_err(|error| Error::io("failed to load the volumes' state", error))?,
@@ -143,28 +139,33 @@ pub(crate) async fn run(
         node_volumes = Some(volumes.clone());
         (runtime, volumes as Arc<dyn Volumes>, importer)
     };
-    let objects: Arc<dyn ObjectSource> = if hollow && !flags.given.hollow.hollow_watches {
+    let objects: Arc<dyn ObjectSource> = if hollow && !flags.hollow_nodes.hollow_watches {
         Arc::new(NoObjects)
     } else {
         Arc::new(ApiObjects::new(connection.separate().client()?))
     };
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
-    let kubelet = Kubelet::with_host(
-        Parts {
-            settings,
-            runtime: runtime.clone(),
-            volumes,
-            objects,
-            importer: importer.clone(),
-            services: services.clone(),
-            client: Some(client.clone()),
-            recorder: Some(Recorder::start(client.clone(), "kubelet", &name, stop.clone())),
-            clock: Arc::new(SystemClock),
-        },
-        Options { nodes: Some(nodes.clone()), ..options },
-        crate::resource_flags::host_options(&flags, &machine, &client)?,
-        stop.clone(),
-    );
+
+    let mut settings = Settings {
+        cgroup_root: cgroup_root(&flags, &name),
+        cluster_dns: flags.cluster_dns.clone(),
+        cluster_domain: flags.cluster_domain.clone(),
+        host_resolv: machine::pod_resolv(&flags.resolv_conf),
+        cpu_milli: machine.allocatable.get("cpu").map_or(0, resources::milli_value),
+        memory_bytes: machine::memory_bytes(),
+        importer: importer.clone(),
+        services: services.clone(),
+        client: Some(client.clone()),
+        recorder: Some(Recorder::start(client.clone(), "kubelet", &name, stop.clone())),
+        security: HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() },
+        nodes: Some(nodes.clone()),
+        ..Settings::new(name.clone(), address, flags.data_dir.clone(), runtime.clone(), volumes, objects)
+    };
+    if !hollow {
+        settings = with_duties(settings, &flags, &machine)?;
+        settings = crate::resource_flags::with_host(settings, &flags, &machine, &client)?;
+    }
+    let kubelet = Kubelet::start(settings, stop.clone());
 
     let mut loops = Loops::new(stop.clone());
     let node = node_config(&flags, &kubelet, machine, port)?;
@@ -172,7 +173,7 @@ pub(crate) async fn run(
         node_object::run(node.clone(), heartbeat_client.clone(), nodes, runtime.clone(), stop)
     });
 
-    let addresses = CsrSpec::serving(&name, node_ip(&flags)?);
+    let addresses = CsrSpec::serving(&name, address);
     let own = CsrSpec::client(&name);
     loops.spawn("certificates", (client.clone(), addresses.clone(), stop.clone()), move |(client, serving, stop)| {
         certificates(identity.clone(), client, own.clone(), serving, stop)
@@ -187,7 +188,7 @@ pub(crate) async fn run(
         stop.clone(),
     ));
 
-    if let Some(resources) = kubelet.host.dynamic_resources.clone() {
+    if let Some(resources) = kubelet.settings.dynamic_resources.clone() {
         loops.spawn("resource slices", (name.clone(), stop.clone()), move |(name, stop)| {
             stop.run_until_cancelled_owned(dra::wipe_abandoned_slices(resources.clone(), name)).map(drop)
         });
@@ -217,7 +218,7 @@ pub(crate) async fn run(
         loops.spawn("log rotation", kubelet.clone(), move |kubelet| rotate_logs(kubelet, bytes_max, files_max));
     }
 
-    if flags.given.hollow.hollow_watches {
+    if flags.hollow_nodes.hollow_watches {
         loops.spawn("hollow watches", client.clone(), crate::hollow_watches::run);
     }
     if let Some(services) = services.clone() {
@@ -227,8 +228,8 @@ pub(crate) async fn run(
         }
         let peers = crate::peers::watch(client.clone(), stop.clone());
         let network = Network::open(flags, name, peers, services, slices);
-        if let Some(enforcer) = kubelet.options.network_policy.clone() {
-            let runtime = kubelet.parts.runtime.clone();
+        if let Some(enforcer) = kubelet.settings.network_policy.clone() {
+            let runtime = kubelet.settings.runtime.clone();
             let sources = crate::network_policy::Sources { client: client.clone(), pods: pods.clone(), runtime };
             network.enforce_policies(&mut loops, enforcer, sources);
         }
@@ -289,7 +290,7 @@ async fn follow_pods(
         }
 
         kubelet.follow(&pods);
-        if kubelet.parts.runtime.is_real() {
+        if kubelet.settings.runtime.is_real() {
             let mirror =
                 |kubelet: Arc<Kubelet>| kubelet.mirror_static_pods(client.clone(), pods.clone(), nodes.clone());
             restart::after_panics("mirror pods", kubelet.clone(), mirror).await;
@@ -332,11 +333,8 @@ async fn import_images(importer: Arc<dyn ImageImporter>, stop: CancellationToken
     }
 }
 
-fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
-    let security = HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() };
-    if flags.hollow.is_some() {
-        return Ok(Options { security, ..Options::default() });
-    }
+/// Adds what only a real node does.
+fn with_duties(settings: Settings, flags: &Flags, machine: &Machine) -> Result<Settings, Error> {
     if flags.resolv_conf != Path::new(machine::RESOLV_CONF) {
         std::fs::read(&flags.resolv_conf).map_err(|error| Error::flag("resolv-conf", error))?;
     }
@@ -359,9 +357,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         systemctl: "systemctl".into(),
     };
 
-    Ok(Options {
-        security,
-        nodes: None,
+    Ok(Settings {
         cgroups: Some(cgroups),
         credentials,
         parallel_pulls_max: Some(flags.max_parallel_image_pulls),
@@ -372,6 +368,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         device_plugins: Some(Arc::new(devices.map_err(|error| Error::io("failed to load device assignments", error))?)),
         sandbox_image: Some(flags.pod_infra_container_image.clone()),
         network_policy: (!flags.disable_network_policy && flags.pod_network != Mode::None).then(Arc::default),
+        ..settings
     })
 }
 
@@ -385,22 +382,12 @@ fn node_ip(flags: &Flags) -> Result<std::net::IpAddr, Error> {
     }
 }
 
-fn settings(flags: &Flags, name: &str, machine: &Machine) -> Result<Settings, Error> {
-    Ok(Settings {
-        node_name: name.to_owned(),
-        node_ip: node_ip(flags)?,
-        data_dir: flags.data_dir.clone(),
-        cgroup_root: flags.cgroup_root.clone().unwrap_or_else(|| format!("/xebec/{name}")),
-        cluster_dns: flags.cluster_dns.clone(),
-        cluster_domain: flags.cluster_domain.clone(),
-        host_resolv: machine::pod_resolv(&flags.resolv_conf),
-        cpu_milli: machine.allocatable.get("cpu").map_or(0, resources::milli_value),
-        memory_bytes: machine::memory_bytes(),
-    })
+fn cgroup_root(flags: &Flags, name: &str) -> String {
+    flags.cgroup_root.clone().unwrap_or_else(|| format!("/xebec/{name}"))
 }
 
 fn node_config(flags: &Flags, kubelet: &Kubelet, machine: Machine, port: u16) -> Result<NodeConfig, Error> {
-    let settings = &kubelet.parts.settings;
+    let settings = &kubelet.settings;
     let pair = |text: &String| {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         (key.to_owned(), value.to_owned())
@@ -424,14 +411,14 @@ fn node_config(flags: &Flags, kubelet: &Kubelet, machine: Machine, port: u16) ->
 
 type RealParts = (Arc<dyn Runtime>, HostVolumes, Option<Arc<dyn ImageImporter>>);
 
-fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealParts, Error> {
+fn real_parts(flags: &Flags, name: &str) -> Result<RealParts, Error> {
     let endpoint = &flags.container_runtime_endpoint;
     let runtime = CriRuntime::connect(endpoint).map_err(|reason| Error::flag("container-runtime-endpoint", reason))?;
 
-    let pods_dir = settings.data_dir.join("pods");
+    let pods_dir = flags.data_dir.join("pods");
     let memory_dir = flags.memory_dir.clone().or_else(|| machine::memory_dir(name)).unwrap_or_else(|| {
         tracing::warn!("neither /run nor /dev/shm is a tmpfs; Secrets are stored on disk");
-        settings.data_dir.join("memory")
+        flags.data_dir.join("memory")
     });
 
     for dir in [&pods_dir, &memory_dir, &flags.pod_logs_dir, &flags.container_logs_dir] {
@@ -442,7 +429,7 @@ fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealPart
         .map_err(|error| Error::io(memory_dir.display().to_string(), error))?;
 
     let volumes =
-        HostVolumes { pods_dir, memory_dir, cgroups: Some(("/sys/fs/cgroup".into(), settings.cgroup_root.clone())) };
+        HostVolumes { pods_dir, memory_dir, cgroups: Some(("/sys/fs/cgroup".into(), cgroup_root(flags, name))) };
     let importer =
         flags.image_dir.as_ref().map(|dir| Arc::new(CtrImporter::new(dir, endpoint)) as Arc<dyn ImageImporter>);
     Ok((Arc::new(runtime), volumes, importer))

@@ -9,7 +9,7 @@ use xebec_node_core::{
     resources,
 };
 
-use crate::{Flags, flags::GoDuration, node_object::parse_taint};
+use crate::{flags::GoDuration, internal::Flags, node_object::parse_taint};
 
 /// A field, the ID of its flag, and a function that copies the flag's value.
 type Field = (&'static str, &'static str, fn(&mut Flags, &Flags));
@@ -53,13 +53,13 @@ const FIELDS: &[Field] = fields! {
     "shutdownGracePeriodCriticalPods" => shutdown_grace_period_critical_pods,
     "staticPodPath" => pod_manifest_path,
     "systemReserved" => system_reserved,
-    "cpuManagerPolicy" => cpu_manager_policy in given.resources,
-    "failSwapOn" => fail_swap_on in given.resources,
-    "memorySwap" => memory_swap_behavior in given.resources,
-    "protectKernelDefaults" => protect_kernel_defaults in given.resources,
-    "reservedSystemCPUs" => reserved_cpus in given.resources,
-    "seccompDefault" => seccomp_default in given.resources,
-    "singleProcessOOMKill" => single_process_oom_kill in given.resources,
+    "cpuManagerPolicy" => cpu_manager_policy in resources,
+    "failSwapOn" => fail_swap_on in resources,
+    "memorySwap" => memory_swap_behavior in resources,
+    "protectKernelDefaults" => protect_kernel_defaults in resources,
+    "reservedSystemCPUs" => reserved_cpus in resources,
+    "seccompDefault" => seccomp_default in resources,
+    "singleProcessOOMKill" => single_process_oom_kill in resources,
 };
 
 /// The fields that are no settings here, with the one value that describes what the agent does.
@@ -101,12 +101,9 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
 
     for (key, value) in config {
         match FIELDS.iter().find(|(name, ..)| name == key) {
-            Some((_, id, _)) if is_unset(value) || flags.given.ids.iter().any(|given| given == id) => {}
+            Some((_, id, _)) if is_unset(value) || flags.given.0.iter().any(|given| given == id) => {}
             Some((_, id, copy)) => match parse(id, &flag_text(key, value)) {
-                Ok(parsed) => {
-                    copy(&mut flags, &parsed);
-                    flags.given.eviction_hard.0.extend(parsed.given.eviction_hard.0);
-                }
+                Ok(parsed) => copy(&mut flags, &parsed),
                 Err(error) => errors.push(format!("{key}: {error}")),
             },
             None if key == "featureGates" && value.is_object() => {
@@ -218,7 +215,7 @@ pub(crate) fn effective(flags: &Flags) -> Value {
         "systemReserved": resources::parse_list(&flags.system_reserved).ok(),
     });
 
-    let own = &flags.given.resources;
+    let own = &flags.resources;
     let resource_settings = json!({
         "cpuManagerPolicy": own.cpu_manager_policy,
         "failSwapOn": own.fail_swap_on == Some(true),
@@ -270,6 +267,16 @@ mod tests {
             "/shutdownGracePeriod",
         ];
         assert_eq!(json!(picked.map(|path| config.pointer(path))), json!([110, 1, "1024", "10%", "1Gi", "90s"]));
+    }
+
+    #[test]
+    fn another_field_does_not_reset_a_hard_inode_threshold() {
+        let from_file = read(parse("port", "").unwrap(), "evictionHard: {nodefs.inodesFree: 1%}\nmaxPods: 5");
+        let from_flag = read(parse("eviction_hard", "nodefs.inodesFree<1%").unwrap(), "maxPods: 5");
+
+        for config in [from_file, from_flag] {
+            assert_eq!(config.unwrap()["evictionHard"]["nodefs.inodesFree"], "1%");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod serve;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::RwLock;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +20,8 @@ use xebec_client::cache::Cache;
 use xebec_node_core::dns::Records;
 
 pub use self::forward::StubDomain;
+#[allow(deprecated)]
+pub use crate::deprecated::dns::{Options, run};
 use crate::routes;
 
 /// The port of cluster DNS and of its upstreams.
@@ -31,9 +33,9 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 /// The server's settings.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Settings {
     /// The address to answer on, `10.96.0.10` by custom.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     /// The port, 53; 0 takes a free one (tests).
     pub port: u16,
     /// The dummy interface to make and give the address to; `None` if the address is there already.
@@ -42,6 +44,8 @@ pub struct Options {
     pub domain: String,
     /// Upstream servers for names outside the cluster; without any, those get REFUSED.
     pub upstreams: Vec<SocketAddr>,
+    /// Domains that have upstream servers of their own.
+    pub stub_domains: Vec<StubDomain>,
 }
 
 /// Why DNS cannot be served.
@@ -71,45 +75,27 @@ pub enum Error {
 pub struct Server {
     udp: UdpSocket,
     tcp: TcpListener,
-    options: Options,
-    stub_domains: Vec<StubDomain>,
+    settings: Settings,
     records: Arc<RwLock<Records>>,
-}
-
-/// Listens and answers until `stop`.
-pub async fn run(
-    options: Options,
-    services: Cache<Service>,
-    slices: Cache<EndpointSlice>,
-    stop: CancellationToken,
-) -> Result<(), Error> {
-    let server = Server::bind(options).await?;
-    server.serve(services, slices, stop).await;
-    Ok(())
 }
 
 impl Server {
     /// Prepares the interface and listens.
-    pub async fn bind(options: Options) -> Result<Self, Error> {
-        Self::bind_to(options.address.into(), Vec::new(), options).await
-    }
-
-    /// As [`Self::bind`], on an address of either family in place of the options' own.
-    pub async fn bind_to(address: IpAddr, stub_domains: Vec<StubDomain>, options: Options) -> Result<Self, Error> {
-        if let Some(interface) = &options.interface {
-            interface::assign(interface, address)
+    pub(crate) async fn listen(settings: Settings) -> Result<Self, Error> {
+        if let Some(interface) = &settings.interface {
+            interface::assign(interface, settings.address)
                 .await
                 .map_err(|source| Error::Interface { interface: interface.clone(), source })?;
         }
 
-        let address = SocketAddr::from((address, options.port));
+        let address = SocketAddr::from((settings.address, settings.port));
         let tcp = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
         // With port 0 both get the same one.
         let address = tcp.local_addr().map_err(|source| Error::Listen { address, source })?;
         let udp = UdpSocket::bind(address).await.map_err(|source| Error::Listen { address, source })?;
 
-        let records = Arc::new(RwLock::new(Records::new(&options.domain)));
-        Ok(Self { udp, tcp, options, stub_domains, records })
+        let records = Arc::new(RwLock::new(Records::new(&settings.domain)));
+        Ok(Self { udp, tcp, settings, records })
     }
 
     /// The address it listens on.
@@ -124,8 +110,8 @@ impl Server {
         let synced = futures::future::join(services.synced(), slices.synced());
         stop.run_until_cancelled(tokio::time::timeout(SYNC_WAIT_MAX, synced)).await;
 
-        let mut forwarder = forward::Forwarder::new(self.options.upstreams);
-        forwarder.stub_domains = self.stub_domains;
+        let mut forwarder = forward::Forwarder::new(self.settings.upstreams);
+        forwarder.stub_domains = self.settings.stub_domains;
         let responder = serve::Responder {
             records: self.records,
             forwarder,

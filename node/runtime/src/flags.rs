@@ -5,7 +5,7 @@ use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr, time::Duration};
 use clap::{ArgMatches, Command, parser::ValueSource};
 use xebec_node_core::{
     cgroup::Driver,
-    eviction::{Policy, Signals, Threshold, Thresholds},
+    eviction::{Policy, Signals, Threshold},
 };
 
 use crate::{Error, ShutdownGrace, hollow_watches::HollowFlags, resource_flags::ResourceFlags};
@@ -14,9 +14,12 @@ use crate::{Error, ShutdownGrace, hollow_watches::HollowFlags, resource_flags::R
 #[derive(Debug, Clone, clap::Args)]
 pub struct Flags {
     // First, because parsing removes each later field's value from the matches.
-    #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
-    pub given: GivenFlags,
+    pub(crate) given: Given,
+    #[command(flatten)]
+    pub(crate) resources: ResourceFlags,
+    #[command(flatten)]
+    pub(crate) hollow_nodes: HollowFlags,
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub secondary: xebec_client::dual_stack::SecondaryFamily,
@@ -53,9 +56,12 @@ pub struct Flags {
     pub memory_dir: Option<PathBuf>,
     /// Thresholds at which pods are evicted at once. Signals: memory.available, nodefs.available, nodefs.inodesFree,
     /// imagefs.available, imagefs.inodesFree, pid.available. One that is not listed keeps its default.
-    #[arg(long, value_name = "SIGNALS", default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%",
-        value_parser = |text: &str| text.parse().map(|signals: Signals<Threshold>| signals.main_thresholds()))]
-    pub eviction_hard: Thresholds,
+    #[arg(
+        long,
+        value_name = "SIGNALS",
+        default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%"
+    )]
+    pub eviction_hard: Signals<Threshold>,
     /// Thresholds at which pods are evicted after `--eviction-soft-grace-period`, such as `memory.available<1Gi`.
     #[arg(long, value_name = "SIGNALS", default_value = "", hide_default_value = true)]
     pub eviction_soft: Signals<Threshold>,
@@ -230,7 +236,7 @@ pub struct Flags {
 
 impl Flags {
     pub(crate) fn hard_thresholds(&self) -> Signals<Threshold> {
-        self.given.eviction_hard.clone().with_defaults(self.eviction_hard)
+        self.eviction_hard.clone().with_defaults(self.eviction_hard.main_thresholds())
     }
 
     pub(crate) fn eviction_policy(&self) -> Result<Policy, Error> {
@@ -263,48 +269,29 @@ impl Flags {
     }
 }
 
-/// What the other fields of [`Flags`] cannot tell about the command line.
+/// The IDs of the flags that the command line has, and that a configuration file therefore does not set.
 #[derive(Clone, Debug, Default)]
-pub struct GivenFlags {
-    /// The IDs of the flags that were given, and that a configuration file therefore does not set.
-    pub(crate) ids: Vec<String>,
-    /// All signals of `--eviction-hard`; [`Thresholds`] has room for two.
-    pub(crate) eviction_hard: Signals<Threshold>,
-    /// Flags that [`Flags`], whose fields are all public, cannot gain.
-    pub(crate) resources: ResourceFlags,
-    pub(crate) hollow: HollowFlags,
-}
+pub(crate) struct Given(pub(crate) Vec<String>);
 
-impl clap::FromArgMatches for GivenFlags {
+impl clap::FromArgMatches for Given {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let ids = matches.ids().map(ToString::to_string);
-        let ids: Vec<_> = ids.filter(|id| matches.value_source(id) != Some(ValueSource::DefaultValue)).collect();
-        let text = matches.get_raw("eviction_hard").and_then(|mut values| values.next()?.to_str());
-        // The flag's own parser has accepted the text.
-        Ok(Self {
-            ids,
-            eviction_hard: text.and_then(|text| text.parse().ok()).unwrap_or_default(),
-            resources: ResourceFlags::from_arg_matches(matches)?,
-            hollow: HollowFlags::from_arg_matches(matches)?,
-        })
+        Ok(Self(ids.filter(|id| matches.value_source(id) != Some(ValueSource::DefaultValue)).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let given = Self::from_arg_matches(matches)?;
-        self.ids.extend(given.ids);
-        self.eviction_hard.0.extend(given.eviction_hard.0);
-        self.hollow.hollow_watches |= given.hollow.hollow_watches;
-        self.resources.update_from_arg_matches(matches)
+        self.0.extend(Self::from_arg_matches(matches)?.0);
+        Ok(())
     }
 }
 
-impl clap::Args for GivenFlags {
+impl clap::Args for Given {
     fn augment_args(command: Command) -> Command {
-        HollowFlags::augment_args(ResourceFlags::augment_args(command))
+        command
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        HollowFlags::augment_args_for_update(ResourceFlags::augment_args_for_update(command))
+        command
     }
 }
 

@@ -19,9 +19,11 @@ use xebec_node_core::{
     labels,
     runtime_features::RuntimeFeatures,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
-use crate::runtime::{ExecOutput, Fingerprint, ImageInfo, PodRef, Runtime, RuntimeError, StreamRequest, Usage};
+use crate::internal::runtime::{
+    ContainerStats, ExecOutput, Fingerprint, ImageInfo, PodRef, Runtime, RuntimeError, StreamRequest, Usage,
+};
 
 /// The user of every image: not root, so that `runAsNonRoot` holds.
 const IMAGE_USER: i64 = 65_534;
@@ -127,7 +129,11 @@ impl Runtime for HollowRuntime {
         Ok(Actual::new(sandboxes, containers))
     }
 
-    async fn run_sandbox(&self, config: cri::PodSandboxConfig) -> Result<String, RuntimeError> {
+    async fn run_sandbox(&self, config: cri::PodSandboxConfig, handler: &str) -> Result<String, RuntimeError> {
+        if !handler.is_empty() {
+            return Err(RuntimeError::Failed(format!("spec.runtimeClassName: no runtime handler {handler:?}")));
+        }
+
         let cidr = self.pod_cidr.load_full();
         let mut state = self.state.lock();
         let cidr = cidr.ok_or_else(|| RuntimeError::Failed("the node has no podCIDR yet".into()))?;
@@ -235,7 +241,12 @@ impl Runtime for HollowRuntime {
         }))
     }
 
-    async fn pull(&self, _name: &str, _auth: Option<cri::AuthConfig>) -> Result<(), RuntimeError> {
+    async fn pull(
+        &self,
+        _name: &str,
+        _auth: Option<cri::AuthConfig>,
+        _sandbox: Option<&cri::PodSandboxConfig>,
+    ) -> Result<(), RuntimeError> {
         Ok(())
     }
 
@@ -252,7 +263,7 @@ impl Runtime for HollowRuntime {
     }
 
     /// A simulated container has no process, and so uses nothing.
-    async fn usage(&self) -> Result<Vec<Usage>, RuntimeError> {
+    async fn container_stats(&self, _pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {
         let state = self.state.lock();
         let running = state.containers.values().filter(|container| container.what.state == State::Running);
         let usage = running.map(|found| Usage {
@@ -260,7 +271,7 @@ impl Runtime for HollowRuntime {
             container: found.what.name.clone(),
             ..Usage::default()
         });
-        Ok(usage.collect())
+        Ok(usage.map(|usage| ContainerStats { usage, ..ContainerStats::default() }).collect())
     }
 
     fn is_real(&self) -> bool {

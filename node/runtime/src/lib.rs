@@ -1,8 +1,8 @@
 //! The node agent: a kubelet that runs pods through CRI v1, the service proxy, cluster DNS, and a hollow runtime whose
 //! pods are simulated.
 //!
-//! [`run`] is the component's entry, [`Flags`] its command line. The agent is fail-static: neither its own end nor the
-//! loss of every master touches a running container.
+//! `internal::run` is the component's entry, `internal::Flags` its command line. The agent is fail-static: neither its own end
+//! nor the loss of every master touches a running container.
 
 #![forbid(unsafe_code)]
 
@@ -15,6 +15,7 @@ mod cluster_ca;
 mod config_file;
 pub mod credentials;
 pub mod cri;
+mod deprecated;
 mod device_plugins;
 pub mod dns;
 mod dra;
@@ -53,9 +54,13 @@ mod stats;
 pub mod volumes;
 
 pub use bootstrap::BootstrapError;
+#[allow(deprecated)]
+pub use deprecated::{
+    flags::{Flags, GivenFlags, run},
+    runtime,
+};
 pub use device_plugins::DevicePlugins;
-pub use flags::{Flags, GivenFlags, GoDuration};
-pub use internal::runtime;
+pub use flags::GoDuration;
 pub use network_policy::Enforcer;
-pub use run::{Error, run};
+pub use run::Error;
 pub use shutdown::ShutdownGrace;

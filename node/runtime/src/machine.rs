@@ -6,9 +6,13 @@ use k8s_openapi::{
     api::core::v1::{NodeSwapStatus, NodeSystemInfo},
     apimachinery::pkg::api::resource::Quantity,
 };
-use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity};
+use xebec_node_core::{
+    cgroup::Limits,
+    internal::{resolv, security::HostSecurity},
+    resources,
+};
 
-use crate::{Flags, kernel};
+use crate::{internal::Flags, kernel};
 
 /// Version of the kubelet API we are compatible with.
 pub(crate) const KUBELET_VERSION: &str = xebec_api::version::VERSION;
@@ -97,7 +101,7 @@ impl Machine {
         let mut allocatable = capacity.clone();
         let mut reserved =
             [resources::parse_list(&flags.system_reserved)?, resources::parse_list(&flags.kube_reserved)?];
-        if let Some(cpus) = &flags.given.resources.reserved_cpus {
+        if let Some(cpus) = &flags.resources.reserved_cpus {
             reserved[0].insert("cpu".into(), Quantity(cpus.len().to_string()));
             reserved[1].remove("cpu");
         }
@@ -127,9 +131,10 @@ impl Machine {
         };
 
         // Pods are evicted at the hard thresholds, so the scheduler must not count on what lies beyond them.
+        let hard = flags.eviction_hard.main_thresholds();
         let margins = [
-            ("memory", flags.eviction_hard.memory_available, huge_pages.values().sum::<i64>().unsigned_abs()),
-            ("ephemeral-storage", flags.eviction_hard.nodefs_available, 0),
+            ("memory", hard.memory_available, huge_pages.values().sum::<i64>().unsigned_abs()),
+            ("ephemeral-storage", hard.nodefs_available, 0),
         ];
         if is_real {
             for (name, threshold, set_aside) in margins {

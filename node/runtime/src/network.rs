@@ -7,7 +7,7 @@ mod saved_cache;
 
 use std::{
     fs,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -29,9 +29,10 @@ use xebec_node_core::{
 
 use self::{checkpoint::Checkpoint, saved_cache::SavedCache};
 use crate::{
-    Enforcer, Flags,
+    Enforcer,
     announcer::Announcer,
     dns::{self, failover::Failover},
+    internal::Flags,
     machine,
     network_policy::Sources,
     nftables,
@@ -228,15 +229,16 @@ impl Network {
             .iter()
             .filter_map(|server| server.parse().ok())
             .filter(|server| !self.flags.cluster_dns.contains(server));
-        let options = dns::Options {
-            address: Ipv4Addr::UNSPECIFIED,
+        let settings = dns::Settings {
+            address,
             port: dns::PORT,
             interface: Some(dns::interface::NAME.to_owned()),
             domain: self.flags.cluster_domain.clone(),
             upstreams: upstreams.map(|server| SocketAddr::new(server, dns::PORT)).collect(),
+            stub_domains: self.flags.dns_stub_domain.clone(),
         };
         loop {
-            match dns::Server::bind_to(address, self.flags.dns_stub_domain.clone(), options.clone()).await {
+            match dns::Server::listen(settings.clone()).await {
                 Ok(server) => return server.serve(self.services.cache, self.slices.cache, stop).await,
                 Err(error) => tracing::error!(%error, "failed to serve cluster DNS; retrying"),
             }

@@ -25,9 +25,9 @@ use xebec_client::{Cache, ObjectKey, failure, jitter};
 use xebec_node_core::{eviction::Pressure, runtime_features::RuntimeFeatures};
 
 use crate::{
+    internal::runtime::Runtime,
     kubelet::NodeState,
     machine::{self, Machine, Resources},
-    runtime::Runtime,
     runtime_report::Reporter,
 };
 

@@ -36,11 +36,12 @@ struct Lister(Arc<Kubelet>);
 
 impl Lister {
     fn inventory(&self) -> Inventory {
-        self.0.options.device_plugins.as_ref().map(|plugins| plugins.inventory()).unwrap_or_default()
+        self.0.settings.device_plugins.as_ref().map(|plugins| plugins.inventory()).unwrap_or_default()
     }
 
     fn claims(&self, pod: &Pod, container: &Container) -> Vec<api::DynamicResource> {
-        let by_claim = self.0.host.dynamic_resources.as_ref().and_then(|resources| resources.devices(pod, container));
+        let by_claim =
+            self.0.settings.dynamic_resources.as_ref().and_then(|resources| resources.devices(pod, container));
         let claims = by_claim.into_iter().flatten().map(|(claim_name, devices)| api::DynamicResource {
             claim_name,
             claim_namespace: pod::namespace(pod).into(),
@@ -56,7 +57,7 @@ impl Lister {
             name: container.name.clone(),
             dynamic_resources: self.claims(pod, container),
             devices: devices(&inventory.assigned(uid, &container.name)),
-            cpu_ids: cpu_ids(self.0.host.allocations.read().exclusive_cpus(uid, &container.name)),
+            cpu_ids: cpu_ids(self.0.settings.allocations.read().exclusive_cpus(uid, &container.name)),
         });
 
         api::PodResources {
@@ -105,7 +106,7 @@ impl PodResourcesLister for Lister {
     ) -> tonic::Result<Response<api::AllocatableResourcesResponse>> {
         Ok(Response::new(api::AllocatableResourcesResponse {
             devices: devices(self.inventory().allocatable()),
-            cpu_ids: cpu_ids(self.0.host.cpu_policy.as_ref().map(StaticPolicy::allocatable).as_ref()),
+            cpu_ids: cpu_ids(self.0.settings.cpu_policy.as_ref().map(StaticPolicy::allocatable).as_ref()),
         }))
     }
 

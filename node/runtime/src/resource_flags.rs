@@ -1,14 +1,15 @@
-//! The flags for CPUs, swap and the kernel, and the [`HostOptions`] that follow from them.
+//! The flags for CPUs, swap and the kernel, and the [`Settings`] that follow from them.
 
 use std::{fs, path::Path};
 
 use xebec_node_core::{cgroup::Version, cpu_policy::StaticPolicy, cpu_set::CpuSet, resources, user_namespace::IdPool};
 
 use crate::{
-    Error, Flags,
+    Error,
     dra::DynamicResources,
+    internal::{Flags, Settings},
     kernel,
-    kubelet::{AllocationStore, HostOptions},
+    kubelet::AllocationStore,
     machine::{self, Machine},
 };
 
@@ -37,12 +38,14 @@ pub(crate) struct ResourceFlags {
     pub(crate) seccomp_default: Option<bool>,
 }
 
-/// Inspects and tunes the machine.
-pub(crate) fn host_options(flags: &Flags, machine: &Machine, client: &kube::Client) -> Result<HostOptions, Error> {
-    if flags.hollow.is_some() {
-        return Ok(HostOptions::default());
-    }
-    let own = &flags.given.resources;
+/// Inspects and tunes a real node's machine, and adds what it finds.
+pub(crate) fn with_host(
+    settings: Settings,
+    flags: &Flags,
+    machine: &Machine,
+    client: &kube::Client,
+) -> Result<Settings, Error> {
+    let own = &flags.resources;
     let cgroups = Path::new("/sys/fs/cgroup");
     let is_cgroup_v2 = kernel::cgroup_version(cgroups) == Version::V2;
     let has_swap_accounting = kernel::has_swap_accounting(cgroups);
@@ -70,7 +73,7 @@ pub(crate) fn host_options(flags: &Flags, machine: &Machine, client: &kube::Clie
     let dynamic_resources = DynamicResources::open(&flags.data_dir, client.clone())
         .map_err(|error| Error::io("failed to load the prepared claims", error))?;
 
-    Ok(HostOptions {
+    Ok(Settings {
         dynamic_resources: Some(dynamic_resources.into()),
         kubelet_dir: Some(flags.kubelet_dir.clone()),
         allocatable: resources::amounts(&machine.allocatable),
@@ -84,6 +87,7 @@ pub(crate) fn host_options(flags: &Flags, machine: &Machine, client: &kube::Clie
         single_process_oom_kill: own.single_process_oom_kill == Some(true),
         seccomp_default: own.seccomp_default == Some(true),
         masked_paths: kernel::thermal_throttle_dirs(),
+        ..settings
     })
 }
 

@@ -16,12 +16,15 @@ use k8s_openapi::api::core::v1::Node;
 use nix::sys::socket::SockaddrStorage;
 use rtnetlink::Handle;
 use tokio::{process::Command, sync::Notify};
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::task::AbortOnDropHandle;
 use xebec_api::typed::pod_cidr;
 use xebec_client::cache::Cache;
 use xebec_node_core::pod_network::{self, DEVICE, Hop, Mode, PROTOCOL, Peer};
 
 use crate::process;
+
+#[allow(deprecated)]
+pub use crate::deprecated::network::run_routes as run;
 
 /// Pause after a failed change.
 const RETRY: Duration = Duration::from_secs(2);
@@ -37,13 +40,6 @@ pub enum Error {
     /// The kernel rejected.
     #[error("netlink: {0}")]
     Refused(#[from] rtnetlink::Error),
-}
-
-/// Keeps the routes until `stop`; they stay when it ends.
-pub async fn run(node_name: String, nodes: Cache<Node>, stop: CancellationToken) -> Result<(), Error> {
-    let anywhere = vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())];
-    stop.run_until_cancelled(follow(node_name, Mode::Auto, anywhere, nodes)).await;
-    Ok(())
 }
 
 pub(crate) async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, nodes: Cache<Node>) {

@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 use xebec_cluster::{Cluster, Host};
 use xebec_machine::process::Launch;
 use xebec_pki::TlsConnector;
-use xebec_proto::runtime::v1::{self as cri, runtime_service_client::RuntimeServiceClient};
+use xebec_proto::internal::cri::{self, runtime_service_client::RuntimeServiceClient};
 
 use crate::stock;
 

@@ -18,10 +18,15 @@ use xebec_node_core::{
     actual::{Actual, Container, Sandbox, State},
     admit,
     byte_budget::ByteBudget,
-    cgroup, dns, env, eviction, files, labels, network_policy, plan, pod, pod_network, probe, proxy, resize, resolv,
-    resources,
-    security::HostSecurity,
-    status, storage_limits, validate,
+    cgroup, dns, eviction,
+    internal::{
+        env, files, plan, resize, resolv,
+        security::{self, HostSecurity},
+        status, termination,
+    },
+    labels, network_policy, pod, pod_network, probe, proxy, resources,
+    runtime_features::{HandlerFeatures, RuntimeFeatures},
+    storage_limits, validate,
 };
 
 use super::{
@@ -50,8 +55,16 @@ pub(super) fn feed(cluster: &Cluster) {
 fn admission(pod: &Pod, node: &Node, others: &[&Pod]) {
     admit::refusal(pod, others.iter().copied());
     admit::misfit(pod, node, others);
-    resize::refusal(pod, others.iter().copied(), [i64::MAX; 2]);
-    drop((validate::pod_fields(pod), HostSecurity::default().admit(pod)));
+    resize::refusal(pod, pod, others, others, [i64::MAX; 2]);
+    termination::preemption_victims(pod, others, |kept| admit::misfit(pod, node, kept).is_none());
+
+    let host = HostSecurity::default();
+    let handler = HandlerFeatures::default();
+    drop((validate::pod_fields(pod), security::admit(&host, pod, &RuntimeFeatures::default())));
+    drop(security::admit_sandbox(pod, handler));
+    for container in pod::containers(pod) {
+        drop(security::admit_container(&host, pod, container, handler));
+    }
 
     let shortage = eviction::Shortage { signal: eviction::Signal::Memory, threshold: 1, available: 0, is_hard: false };
     eviction::victim(&Default::default(), shortage, &[(pod, Default::default())]);
@@ -73,11 +86,11 @@ fn configuration(cluster: &Cluster, pod: &Pod) {
     let facts = env::DownwardValues::default();
     let container = &pod::spec(pod).containers[0];
     let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
-    if let Ok(variables) = env::environment_within(pod, container, &objects, &[&cluster.first()], &facts, &mut budget) {
+    if let Ok(variables) = env::environment(pod, container, &objects, &[&cluster.first()], &facts, &mut budget) {
         drop(env::expand_command(container.args.as_deref(), &variables.into_iter().collect()));
     }
     for volume in pod::spec(pod).volumes.iter().flatten() {
-        drop(files::volume_files_within(pod, volume, &objects, &BTreeMap::new(), &facts, &mut budget));
+        drop(files::volume_files(pod, volume, &objects, &BTreeMap::new(), &facts, &mut budget));
     }
 
     resources::cgroup(pod, container, 1 << 30);
@@ -113,11 +126,30 @@ fn started(pod: &Pod, state: State) -> Actual {
 }
 
 fn sync(pod: &Pod, actual: &Actual) {
-    let knowledge = &plan::WorkerState::default();
-    let intent = plan::intent(pod, actual, NOW);
-    plan::plan(&plan::Desired { pod, intent, now: NOW }, actual, knowledge);
-    resize::as_running(pod, actual, knowledge);
-    status::pod_status(&status::Inputs { pod, intent, actual, knowledge, host: &Default::default(), now: NOW });
+    let mut worker_state = plan::WorkerState::default();
+    decide(pod, actual, &worker_state);
+
+    // After the agent has killed every container to restart it, and stopped the sandbox.
+    worker_state.history.restarts_due = actual.containers.iter().map(|container| container.id.clone()).collect();
+    worker_state.history.stopped_sandboxes = actual.sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
+    decide(pod, actual, &worker_state);
+}
+
+fn decide(pod: &Pod, actual: &Actual, worker_state: &plan::WorkerState) {
+    let intent = plan::intent(pod, actual, worker_state, NOW);
+    plan::plan(&plan::Desired { pod, intent, now: NOW }, actual, worker_state);
+    resize::as_running(pod, actual, worker_state);
+
+    let details = &status::Details::default();
+    status::pod_status(&status::Inputs {
+        pod,
+        intent,
+        actual,
+        worker_state,
+        details,
+        host: &Default::default(),
+        now: NOW,
+    });
 }
 
 fn services(cluster: &Cluster) {
@@ -125,8 +157,8 @@ fn services(cluster: &Cluster) {
     for service in cluster.all::<Service>() {
         cluster.check_with_output("proxy", SERVICE_RULES_BYTES, || {
             let options = proxy::Options::default();
-            let ports = proxy::service_ports(&options, [&*service], [&*slice]);
-            proxy::render(&options, &ports).transaction(None);
+            let ports = options.service_ports(Some("a"), [&*service], [&*slice]);
+            options.render(&ports, &[]).transaction(None);
             proxy::stale_flows(&ports, &[]);
             proxy::health_checks("n0", [&*service], [&*slice]);
         });

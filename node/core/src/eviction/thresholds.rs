@@ -18,20 +18,6 @@ pub enum Threshold {
 }
 
 impl Threshold {
-    /// Whether so little is free that the threshold is crossed. A size of 0 means that nothing is known.
-    #[must_use]
-    #[allow(clippy::cast_precision_loss)] // Thresholds are coarse; a petabyte is still exact to the byte.
-    pub fn is_crossed(self, free_bytes: u64, size_bytes: u64) -> bool {
-        let free = free_bytes as f64;
-        let size = size_bytes as f64;
-
-        size_bytes > 0
-            && match self {
-                Self::Percent(percent) => free * 100.0 < size * percent,
-                Self::Bytes(bytes) => free < bytes,
-            }
-    }
-
     /// The threshold as an amount of a resource with this capacity.
     #[must_use]
     pub fn amount(self, capacity: u64) -> u64 {
@@ -107,13 +93,5 @@ mod tests {
         {
             wrong.parse::<Thresholds>().expect_err(wrong);
         }
-    }
-
-    #[test]
-    fn a_threshold_is_crossed_from_below_only() {
-        assert!(Threshold::Percent(10.0).is_crossed(9, 100));
-        assert!(!Threshold::Percent(10.0).is_crossed(10, 100));
-        assert!(Threshold::Bytes(10.0).is_crossed(9, 100));
-        assert!(!Threshold::Bytes(10.0).is_crossed(0, 0), "an unknown disk is not a full one");
     }
 }

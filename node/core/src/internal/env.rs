@@ -7,8 +7,6 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-#[allow(deprecated)]
-pub use crate::deprecated::Facts;
 use crate::{
     byte_budget::{BuildError, ByteBudget, TooLarge},
     pod, resources,
@@ -68,23 +66,14 @@ pub struct DownwardValues {
     pub node_memory_bytes: i64,
 }
 
-/// [`expand_within`] without a limit.
-pub fn expand(text: &str, known: &BTreeMap<String, String>) -> String {
-    expand_within(text, known, &mut ByteBudget::new(usize::MAX)).expect("no sum exceeds usize::MAX")
-}
-
 /// Expands the words of a command, within what a process can be given.
 pub fn expand_command(words: Option<&[String]>, known: &BTreeMap<String, String>) -> Result<Vec<String>, TooLarge> {
     let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
-    words.into_iter().flatten().map(|word| expand_within(word, known, &mut budget)).collect()
+    words.into_iter().flatten().map(|word| expand(word, known, &mut budget)).collect()
 }
 
 /// Expands `$(NAME)` from `known`; `$$` is a dollar, unknown names stay as they are (`third_party/forked/golang/expansion`).
-pub fn expand_within(
-    text: &str,
-    known: &BTreeMap<String, String>,
-    budget: &mut ByteBudget,
-) -> Result<String, TooLarge> {
+pub fn expand(text: &str, known: &BTreeMap<String, String>, budget: &mut ByteBudget) -> Result<String, TooLarge> {
     // No reference begins in this tail, and each `$(` there would search all of it.
     let unclosed_bytes = text.len() - text.rfind(')').unwrap_or(0);
 
@@ -118,19 +107,8 @@ pub fn expand_within(
     Ok(out)
 }
 
-/// [`environment_within`] without a limit.
-pub fn environment(
-    pod: &Pod,
-    container: &Container,
-    objects: &Objects,
-    services: &[&Service],
-    facts: &DownwardValues,
-) -> Result<Vec<(String, String)>, Error> {
-    ByteBudget::unlimited(|budget| environment_within(pod, container, objects, services, facts, budget))
-}
-
 /// The container's environment, in order. `services` are those of the pod's namespace plus `default/kubernetes`.
-pub fn environment_within(
+pub fn environment(
     pod: &Pod,
     container: &Container,
     objects: &Objects,
@@ -175,7 +153,7 @@ pub fn environment_within(
     visible.extend(known.clone());
     for variable in container.env.iter().flatten() {
         let value = match &variable.value_from {
-            None => expand_within(variable.value.as_deref().unwrap_or_default(), &visible, budget)?,
+            None => expand(variable.value.as_deref().unwrap_or_default(), &visible, budget)?,
             Some(source) => {
                 let found = source_value(pod, container, source, objects, facts).map_err(BuildError::Invalid)?;
                 let Some(value) = found else { continue };
@@ -390,7 +368,11 @@ mod tests {
         for (text, expected) in
             [("$(A)", "1"), ("x$(A)y$(B)", "x1y$(B)"), ("$$(A)", "$(A)"), ("$", "$"), ("$(A", "$(A"), ("a$b", "a$b")]
         {
-            assert_eq!(expand(text, &known), expected, "{text}");
+            assert_eq!(
+                expand(text, &known, &mut ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX)).unwrap(),
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -424,7 +406,15 @@ mod tests {
             "spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 80}]},
         }))
         .unwrap();
-        let found = environment(&pod, &container, &objects, &[&service], &DownwardValues::default()).unwrap();
+        let found = environment(
+            &pod,
+            &container,
+            &objects,
+            &[&service],
+            &DownwardValues::default(),
+            &mut ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX),
+        )
+        .unwrap();
         let expected = [("P_k", "v"), ("A", "1"), ("B", "1-v-10.96.0.7"), ("N", "x"), ("M", "64"), ("S", "u")];
         let found: Vec<_> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(found[..6], expected);
@@ -450,7 +440,15 @@ mod tests {
     #[test]
     fn missing_objects_are_told_by_name() {
         let (pod, container) = example(json!([]));
-        let error = environment(&pod, &container, &Objects::default(), &[], &DownwardValues::default()).unwrap_err();
+        let error = environment(
+            &pod,
+            &container,
+            &Objects::default(),
+            &[],
+            &DownwardValues::default(),
+            &mut ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX),
+        )
+        .unwrap_err();
         assert_eq!(error.to_string(), "configmap \"m\" not found");
     }
 
@@ -471,7 +469,7 @@ mod tests {
             let container = serde_json::from_value(container).unwrap();
             let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
             let built =
-                environment_within(&Pod::default(), &container, &objects, &[], &DownwardValues::default(), &mut budget);
+                environment(&Pod::default(), &container, &objects, &[], &DownwardValues::default(), &mut budget);
             assert!(matches!(built, Err(BuildError::TooLarge(_))));
         }
         assert!(expand_command(Some(&vec!["$(A)".to_owned(); 100]), &[("A".into(), large)].into()).is_err());

@@ -7,11 +7,9 @@ use std::{
 
 use k8s_openapi::api::core::v1::{Container, DownwardAPIVolumeFile, KeyToPath, Pod, Volume, VolumeMount};
 
-#[allow(deprecated)]
-pub use crate::deprecated::{TokenWish, token_wishes};
 use crate::{
     byte_budget::{BuildError, ByteBudget},
-    env::{self, DownwardValues, Objects},
+    internal::env::{self, DownwardValues, Objects},
     pod,
 };
 
@@ -88,19 +86,8 @@ impl Content<'_> {
     }
 }
 
-/// [`volume_files_within`] without a limit.
-pub fn volume_files(
-    pod: &Pod,
-    volume: &Volume,
-    objects: &Objects,
-    tokens: &BTreeMap<ProjectedToken, String>,
-    facts: &DownwardValues,
-) -> Result<Option<Files>, Error> {
-    ByteBudget::unlimited(|budget| volume_files_within(pod, volume, objects, tokens, facts, budget))
-}
-
 /// The files of a volume that is made of API objects; `None` if it is of another kind.
-pub fn volume_files_within(
+pub fn volume_files(
     pod: &Pod,
     volume: &Volume,
     objects: &Objects,
@@ -297,8 +284,15 @@ mod tests {
         let mut objects = Objects::default();
         objects.config_maps.insert("m".into(), [("k".to_owned(), b"v".to_vec())].into());
         let tokens = projected_tokens(&volume).into_iter().map(|projection| (projection, "t".to_owned())).collect();
-        let files =
-            volume_files(&pod, &volume, &objects, &tokens, &DownwardValues::default()).map_err(|e| e.to_string())?;
+        let files = volume_files(
+            &pod,
+            &volume,
+            &objects,
+            &tokens,
+            &DownwardValues::default(),
+            &mut ByteBudget::new(ByteBudget::VOLUMES_BYTES_MAX),
+        )
+        .map_err(|e| e.to_string())?;
         let shown = |(path, file): (String, File)| (path, String::from_utf8(file.content).unwrap(), file.mode);
         Ok(files.unwrap().into_iter().map(shown).collect())
     }

@@ -9,15 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Spec, Pod};
 
-#[allow(deprecated)]
-pub use crate::deprecated::Knowledge;
 use crate::{
     actual::{Actual, Container, Sandbox, State},
     backoff::Backoff,
+    internal::{resize, termination},
     labels::container_hash,
     pod::{self, RestartPolicy},
     probe::Kind,
-    resize, termination,
 };
 
 /// Why a pod ends.
@@ -69,6 +67,8 @@ pub struct WorkerState {
     pub resized: BTreeMap<String, String>,
     /// Why the pod's resize is pending.
     pub resize_refused: Option<resize::Refusal>,
+    /// What the agent has done to the pod.
+    pub history: History,
 }
 
 impl WorkerState {
@@ -217,13 +217,8 @@ const DEAD_KEPT: usize = 1;
 /// Grace of a pod that is evicted: it is using up a resource that the node needs.
 const EVICTION_GRACE_SECONDS: i64 = 1;
 
-/// [`intent_after`] an empty history.
-pub fn intent(pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
-    intent_after(&History::default(), pod, actual, now)
-}
-
 /// Where the pod is headed. Terminal phases never come back (`pkg/kubelet/status`).
-pub fn intent_after(history: &History, pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
+pub fn intent(pod: &Pod, actual: &Actual, worker_state: &WorkerState, now: Timestamp) -> Intent {
     let grace = pod::grace_seconds(pod);
     if pod.metadata.deletion_timestamp.is_some() {
         let grace_seconds = pod.metadata.deletion_grace_period_seconds.unwrap_or(grace);
@@ -244,7 +239,7 @@ pub fn intent_after(history: &History, pod: &Pod, actual: &Actual, now: Timestam
     if deadline(pod).is_some_and(|deadline| now >= deadline) {
         return Intent::Terminate { cause: Cause::Deadline, grace_seconds: grace };
     }
-    if is_finished(history, pod, actual) || has_lost_its_only_sandbox(pod, actual) {
+    if is_finished(&worker_state.history, pod, actual) || has_lost_its_only_sandbox(pod, actual) {
         return Intent::Terminate { cause: Cause::Finished, grace_seconds: grace };
     }
     Intent::Run
@@ -277,24 +272,14 @@ fn has_lost_its_only_sandbox(pod: &Pod, actual: &Actual) -> bool {
     usable_sandbox(pod, actual).is_none() && !actual.containers.is_empty() && pod::containers(pod).all(never_restarts)
 }
 
-/// [`plan_after`] a history in which each sandbox that is not ready was stopped.
-pub fn plan(desired: &Desired<'_>, actual: &Actual, worker_state: &WorkerState) -> Vec<Action> {
-    let stopped_sandboxes = actual.sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
-    plan_after(&History { stopped_sandboxes, ..History::default() }, desired, actual, worker_state)
-}
-
 /// What to do next; empty when the pod is as desired.
-pub fn plan_after(
-    history: &History,
-    desired: &Desired<'_>,
-    actual: &Actual,
-    worker_state: &WorkerState,
-) -> Vec<Action> {
+pub fn plan(desired: &Desired<'_>, actual: &Actual, worker_state: &WorkerState) -> Vec<Action> {
+    let history = &worker_state.history;
     if let Intent::Terminate { grace_seconds, cause } = desired.intent {
         return terminate(history, desired.pod, actual, grace_seconds, cause);
     }
     let mut actions = match usable_sandbox(desired.pod, actual) {
-        Some(sandbox) => Run { history, desired, actual, worker_state, sandbox, actions: Vec::new() }.plan(),
+        Some(sandbox) => Run { desired, actual, worker_state, sandbox, actions: Vec::new() }.plan(),
         None => renew_sandbox(history, desired.pod, actual),
     };
     actions.extend(deadline(desired.pod).map(Action::WakeAt));
@@ -357,7 +342,6 @@ enum Gate {
 }
 
 struct Run<'a> {
-    history: &'a History,
     desired: &'a Desired<'a>,
     actual: &'a Actual,
     worker_state: &'a WorkerState,
@@ -399,7 +383,7 @@ impl Run<'_> {
             }
         }
 
-        self.actions.extend(self.history.stops(&self.actual.sandboxes[1..]));
+        self.actions.extend(self.worker_state.history.stops(&self.actual.sandboxes[1..]));
         self.collect_garbage();
         self.actions
     }
@@ -461,7 +445,9 @@ impl Run<'_> {
             State::Exited => {
                 let pod = self.desired.pod;
                 // A new sandbox is initialized again.
-                if self.history.restarts(pod, spec, newest) || (!here && pod::runs_to_completion(pod, spec)) {
+                if self.worker_state.history.restarts(pod, spec, newest)
+                    || (!here && pod::runs_to_completion(pod, spec))
+                {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
                     let backs_off = !self.worker_state.is_outdated(spec, newest);
                     self.start(spec, newest.restart_count.saturating_add(1), backs_off.then_some(ended_at));

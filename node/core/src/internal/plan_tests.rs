@@ -72,8 +72,13 @@ fn check_knowing(
 ) {
     let actual = Actual::new(sandboxes.to_vec(), containers.to_vec());
     let now = at(NOW);
-    let desired = Desired { pod, intent: intent(pod, &actual, now), now };
-    let found: Vec<String> = plan(&desired, &actual, worker_state).iter().map(short).collect();
+
+    // The sandboxes that are not ready were stopped, and have not died.
+    let mut worker_state = worker_state.clone();
+    worker_state.history.stopped_sandboxes = sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
+
+    let desired = Desired { pod, intent: intent(pod, &actual, &worker_state, now), now };
+    let found: Vec<String> = plan(&desired, &actual, &worker_state).iter().map(short).collect();
     assert_eq!(found, expected);
 }
 
@@ -120,7 +125,7 @@ fn restart_policies_decide_about_ended_containers() {
 fn a_crashing_container_waits_for_its_back_off() {
     let pod = two_containers("Always");
     let mut worker_state = WorkerState::default();
-    worker_state.backoff.next("a", at(NOW - 5));
+    worker_state.backoff.next_after("a", at(NOW - 5), at(NOW - 5));
     let found = [container("a", 0, 1, State::Exited, 1), container("b", 0, 0, State::Running, 0)];
     check_knowing(&pod, &[sandbox(0, true)], &found, &worker_state, &["wake 1009"]);
 }
@@ -246,14 +251,13 @@ fn a_dead_sandbox_is_stopped_once() {
     let pod = two_containers("Always");
     let desired = Desired { pod: &pod, intent: Intent::Run, now: at(NOW) };
     let actual = Actual::new(vec![sandbox(0, false)], Vec::new());
-    let mut history = History::default();
-    let planned = |history: &History| {
-        plan_after(history, &desired, &actual, &WorkerState::default()).iter().map(short).collect::<Vec<_>>()
-    };
+    let mut worker_state = WorkerState::default();
+    let planned =
+        |worker_state: &WorkerState| plan(&desired, &actual, worker_state).iter().map(short).collect::<Vec<_>>();
 
-    assert_eq!(planned(&history), ["stop s0", "sandbox 1"]);
-    history.stopped_sandboxes.insert("s0".into());
-    assert_eq!(planned(&history), ["sandbox 1"]);
+    assert_eq!(planned(&worker_state), ["stop s0", "sandbox 1"]);
+    worker_state.history.stopped_sandboxes.insert("s0".into());
+    assert_eq!(planned(&worker_state), ["sandbox 1"]);
 }
 
 #[test]
@@ -275,7 +279,7 @@ fn a_regular_container_that_always_restarts_is_no_sidecar() {
 fn new_resources_end_the_back_off() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "i", "resources": {"limits": {"memory": "1Gi"}}}]}));
     let mut worker_state = WorkerState::default();
-    worker_state.backoff.next("a", at(NOW - 5));
+    worker_state.backoff.next_after("a", at(NOW - 5), at(NOW - 5));
     let killed = Container { resources: "{}".into(), ..container("a", 0, 1, State::Exited, 137) };
     check_knowing(&pod, &[sandbox(0, true)], &[killed], &worker_state, &["start a2"]);
 }

@@ -9,9 +9,8 @@ use xebec_api::typed::enums::QosClass;
 
 use crate::{
     actual::{Actual, Container, State},
-    plan::WorkerState,
+    internal::{plan::WorkerState, status::RESIZE_PENDING},
     pod, resources,
-    status::RESIZE_PENDING,
 };
 
 /// A container's resources as text, the same for the same resources; the runtime keeps it with the container.
@@ -93,20 +92,10 @@ fn requested(pod: &Pod) -> [i64; 2] {
     ["cpu", "memory"].map(|name| requests.get(name).copied().unwrap_or(0))
 }
 
-/// Rejects a resize that does not fit beside the other pods, given the node's allocatable CPU and memory.
-pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [i64; 2]) -> Option<Refusal> {
-    shortage(requested(pod), others.into_iter().map(requested).fold([0, 0], sum), node)
-}
-
-/// As [`refusal`], after the deferred resizes that precede this one and fit have had their part. `others` have their allocated
-/// resources; `latest` has the node's pods with their desired resources and their status.
-pub fn refusal_in_turn(
-    desired: &Pod,
-    allocated: &Pod,
-    others: &[&Pod],
-    latest: &[&Pod],
-    node: [i64; 2],
-) -> Option<Refusal> {
+/// Rejects a resize that does not fit beside the other pods, given the node's allocatable CPU and memory. The deferred resizes
+/// that precede this one and fit have their part first. `others` have their allocated resources;
+/// `latest` has the node's pods with their desired resources and their status.
+pub fn refusal(desired: &Pod, allocated: &Pod, others: &[&Pod], latest: &[&Pod], node: [i64; 2]) -> Option<Refusal> {
     let wanted = requested(desired);
     let mut used = others.iter().copied().map(requested).fold([0, 0], sum);
     if let Some(refusal) = shortage(wanted, used, node) {
@@ -225,9 +214,13 @@ mod tests {
             serde_json::from_value(json!({"spec": {"containers": [container]}})).unwrap()
         };
         let other = pod("1500m");
-        let reason = |cpu: &str| refusal(&pod(cpu), [&other], [4000, 0]).map(|refusal| refusal.reason);
+        let reason = |cpu: &str| refusal(&pod(cpu), &pod("1"), &[&other], &[], [4000, 0]).map(|refusal| refusal.reason);
         assert_eq!([reason("2500m"), reason("3"), reason("5")], [None, Some("Deferred"), Some("Infeasible")]);
-        assert_eq!(refusal(&pod("3"), [&other], [4000, -1]).unwrap().reason, "Infeasible", "before a deferred CPU");
+        assert_eq!(
+            refusal(&pod("3"), &pod("1"), &[&other], &[], [4000, -1]).unwrap().reason,
+            "Infeasible",
+            "before a deferred CPU"
+        );
     }
 
     fn deferred(uid: &str, cpu: &str, priority: i32, second: u8) -> Pod {
@@ -257,7 +250,7 @@ mod tests {
             ("a decrease", "500m", deferred("other", "2", 1, 1), false),
         ] {
             let desired = deferred("own", cpu, 0, 5);
-            let refusal = refusal_in_turn(&desired, &own, &[&other], &[&desired, &rival], [3000, 100]);
+            let refusal = refusal(&desired, &own, &[&other], &[&desired, &rival], [3000, 100]);
             assert_eq!(refusal.is_some(), waits, "{case}");
         }
     }

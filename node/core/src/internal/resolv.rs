@@ -57,13 +57,9 @@ pub fn reachable_from_pods(host: Resolv, behind_stub: Option<Resolv>) -> Resolv 
     chosen
 }
 
-/// The pod's resolver configuration by its `dnsPolicy` and `dnsConfig`.
-pub fn for_pod(pod: &Pod, cluster_dns: &[IpAddr], domain: &str, host: &Resolv) -> Resolv {
-    for_pod_with_warnings(pod, cluster_dns, domain, host).0
-}
-
-/// As [`for_pod`], with the reason and message of an Event for each thing that the pod does not get.
-pub fn for_pod_with_warnings(
+/// The pod's resolver configuration by its `dnsPolicy` and `dnsConfig`, with the reason and message of an Event for each thing
+/// that the pod does not get.
+pub fn for_pod(
     pod: &Pod,
     cluster_dns: &[IpAddr],
     domain: &str,
@@ -192,7 +188,7 @@ mod tests {
         let pod: Pod =
             serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "d"}, "spec": spec})).unwrap();
         let host = parse("# c\nnameserver 9.9.9.9\nsearch corp\noptions rotate\n");
-        let found = for_pod(&pod, &["10.96.0.10".parse().unwrap()], "cluster.local", &host);
+        let (found, _) = for_pod(&pod, &["10.96.0.10".parse().unwrap()], "cluster.local", &host);
         let words = |list: &[&str]| list.iter().map(|word| word.to_string()).collect::<Vec<_>>();
         assert_eq!(found, Resolv { servers: words(servers), searches: words(searches), options: words(options) });
     }
@@ -203,8 +199,7 @@ mod tests {
             "nameserver 1 # first\nnameserver 2\nnameserver 3\nnameserver 4\nsearch a. a\noptions ndots:1 ndots:2",
         );
         let spec = json!({"dnsPolicy": "Default", "dnsConfig": {"options": [{"name": "edns0", "value": ""}]}});
-        let (found, warnings) =
-            for_pod_with_warnings(&serde_json::from_value(json!({"spec": spec})).unwrap(), &[], "", &host);
+        let (found, warnings) = for_pod(&serde_json::from_value(json!({"spec": spec})).unwrap(), &[], "", &host);
         assert_eq!(
             [found.servers, found.searches, found.options].map(|list| list.join(" ")),
             ["1 2 3", "a", "ndots:2 edns0"]

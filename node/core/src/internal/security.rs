@@ -56,73 +56,6 @@ fn reject(reason: &'static str, message: impl Into<String>) -> Result<(), Reject
 }
 
 impl HostSecurity {
-    /// [`Self::admit_on`] a runtime without optional features, with the checks that otherwise wait for the runtime handler.
-    ///
-    /// # Errors
-    /// The first field that is invalid or cannot be enforced.
-    pub fn admit(&self, pod: &Pod) -> Result<(), Rejection> {
-        self.admit_on(pod, &RuntimeFeatures::default())?;
-        admit_sandbox(pod, HandlerFeatures::default())?;
-        pod::containers(pod).try_for_each(|each| admit_mounts(each, HandlerFeatures::default()))
-    }
-
-    /// [`Self::admit_container_on`] a runtime handler without optional features.
-    ///
-    /// # Errors
-    /// The first field that is invalid or cannot be enforced.
-    pub fn admit_container(&self, pod: &Pod, container: &Container) -> Result<(), Rejection> {
-        self.admit_container_on(pod, container, HandlerFeatures::default())
-    }
-
-    /// Checks a pod with its regular and init containers. Ephemeral containers are checked when they start.
-    ///
-    /// # Errors
-    /// The first field that is invalid or cannot be enforced.
-    pub fn admit_on(&self, pod: &Pod, runtime: &RuntimeFeatures) -> Result<(), Rejection> {
-        let spec = pod::spec(pod);
-        validate::pod_fields(pod).or_else(|message| reject("InvalidPodSpec", message))?;
-        if let Some(field) = unsupported::of_pod(pod) {
-            return reject("UnsupportedField", format!("{field} is not supported on this node"));
-        }
-        if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
-            return reject("PodOSNotSupported", "spec.os.name: this node runs only linux pods");
-        }
-
-        let context = spec.security_context.clone().unwrap_or_default();
-        if context.supplemental_groups_policy.as_deref().is_some_and(|policy| policy != "Merge")
-            && !runtime.supplemental_groups_policy
-        {
-            let message = "spec.securityContext.supplementalGroupsPolicy: the container runtime supports only Merge";
-            return reject("SupplementalGroupsPolicyNotSupported", message);
-        }
-
-        for sysctl in context.sysctls.iter().flatten() {
-            if let Some(problem) = self.sysctl_problem(pod, &sysctl.name) {
-                let name = &sysctl.name;
-                return reject(
-                    "SysctlForbidden",
-                    format!("spec.securityContext.sysctls: forbidden sysctl {name:?}: {problem}"),
-                );
-            }
-        }
-
-        spec.containers.iter().chain(pod::init_containers(pod)).try_for_each(|each| self.check_container(pod, each))
-    }
-
-    /// Checks one container, with what it inherits from its pod.
-    ///
-    /// # Errors
-    /// The first field that is invalid or cannot be enforced.
-    pub fn admit_container_on(
-        &self,
-        pod: &Pod,
-        container: &Container,
-        handler: HandlerFeatures,
-    ) -> Result<(), Rejection> {
-        self.check_container(pod, container)?;
-        admit_mounts(container, handler)
-    }
-
     fn check_container(&self, pod: &Pod, container: &Container) -> Result<(), Rejection> {
         let reject = |reason, problem: &str| reject(reason, format!("container {:?}: {problem}", container.name));
         validate::container_fields(container).or_else(|message| reject("InvalidPodSpec", &message))?;
@@ -181,6 +114,55 @@ impl HostSecurity {
     }
 }
 
+/// Checks a pod with its regular and init containers. Ephemeral containers are checked when they start.
+///
+/// # Errors
+/// The first field that is invalid or cannot be enforced.
+pub fn admit(host: &HostSecurity, pod: &Pod, runtime: &RuntimeFeatures) -> Result<(), Rejection> {
+    let spec = pod::spec(pod);
+    validate::pod_fields(pod).or_else(|message| reject("InvalidPodSpec", message))?;
+    if let Some(field) = unsupported::of_pod(pod) {
+        return reject("UnsupportedField", format!("{field} is not supported on this node"));
+    }
+    if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
+        return reject("PodOSNotSupported", "spec.os.name: this node runs only linux pods");
+    }
+
+    let context = spec.security_context.clone().unwrap_or_default();
+    if context.supplemental_groups_policy.as_deref().is_some_and(|policy| policy != "Merge")
+        && !runtime.supplemental_groups_policy
+    {
+        let message = "spec.securityContext.supplementalGroupsPolicy: the container runtime supports only Merge";
+        return reject("SupplementalGroupsPolicyNotSupported", message);
+    }
+
+    for sysctl in context.sysctls.iter().flatten() {
+        if let Some(problem) = host.sysctl_problem(pod, &sysctl.name) {
+            let name = &sysctl.name;
+            return reject(
+                "SysctlForbidden",
+                format!("spec.securityContext.sysctls: forbidden sysctl {name:?}: {problem}"),
+            );
+        }
+    }
+
+    spec.containers.iter().chain(pod::init_containers(pod)).try_for_each(|each| host.check_container(pod, each))
+}
+
+/// Checks one container, with what it inherits from its pod.
+///
+/// # Errors
+/// The first field that is invalid or cannot be enforced.
+pub fn admit_container(
+    host: &HostSecurity,
+    pod: &Pod,
+    container: &Container,
+    handler: HandlerFeatures,
+) -> Result<(), Rejection> {
+    host.check_container(pod, container)?;
+    admit_mounts(container, handler)
+}
+
 /// Checks that a runtime handler can create the pod's sandbox.
 ///
 /// # Errors
@@ -195,7 +177,7 @@ pub fn admit_sandbox(pod: &Pod, handler: HandlerFeatures) -> Result<(), Rejectio
     Ok(())
 }
 
-fn admit_mounts(container: &Container, handler: HandlerFeatures) -> Result<(), Rejection> {
+pub(crate) fn admit_mounts(container: &Container, handler: HandlerFeatures) -> Result<(), Rejection> {
     let mut mounts = container.volume_mounts.iter().flatten();
     match mounts.find(|mount| mount.recursive_read_only.as_deref() == Some("Enabled")) {
         Some(mount) if !handler.recursive_read_only => reject(
@@ -268,6 +250,13 @@ mod tests {
         pod(json!({"securityContext": context}))
     }
 
+    /// All checks that a pod meets on a runtime without optional features.
+    fn verdict(host: &HostSecurity, pod: &Pod) -> Result<(), Rejection> {
+        admit(host, pod, &RuntimeFeatures::default())?;
+        admit_sandbox(pod, HandlerFeatures::default())?;
+        pod::containers(pod).try_for_each(|each| admit_container(host, pod, each, HandlerFeatures::default()))
+    }
+
     #[test]
     fn a_field_that_is_not_enforced_is_named_in_the_rejection() {
         let mount = json!({"name": "v", "mountPath": "/v", "recursiveReadOnly": "Enabled"});
@@ -278,7 +267,7 @@ mod tests {
             (with_context(json!({"appArmorProfile": {"type": "RuntimeDefault"}})), "appArmorProfile"),
             (with_context(json!({"seLinuxOptions": {"type": "container_t"}})), "seLinuxOptions"),
         ] {
-            assert!(HostSecurity::default().admit(&pod).unwrap_err().message.contains(field), "{field}");
+            assert!(verdict(&HostSecurity::default(), &pod).unwrap_err().message.contains(field), "{field}");
         }
     }
 
@@ -287,15 +276,15 @@ mod tests {
         let host = HostSecurity { apparmor: true, selinux: true, ..HostSecurity::default() };
         let mut pod = with_context(json!({"seLinuxOptions": {"type": "container_t"}}));
         pod.metadata.annotations = Some([(format!("{APPARMOR_ANNOTATION}c"), "localhost/strict".into())].into());
-        assert_eq!(host.admit(&pod), Ok(()));
-        assert_eq!(HostSecurity { apparmor: false, ..host }.admit(&pod).unwrap_err().reason, "AppArmor");
+        assert_eq!(verdict(&host, &pod), Ok(()));
+        assert_eq!(verdict(&HostSecurity { apparmor: false, ..host }, &pod).unwrap_err().reason, "AppArmor");
     }
 
     #[test]
     fn an_selinux_level_alone_is_admitted_with_a_warning() {
         let host = HostSecurity::default();
         let pod = with_context(json!({"seLinuxOptions": {"level": "s0:c0,c1"}}));
-        assert_eq!(host.admit(&pod), Ok(()));
+        assert_eq!(verdict(&host, &pod), Ok(()));
         assert!(host.warning(&pod, &pod::spec(&pod).containers[0]).is_some());
     }
 
@@ -314,7 +303,7 @@ mod tests {
         ] {
             let context = json!({"sysctls": [{"name": name, "value": "1"}]});
             let pod = pod(json!({"hostNetwork": host_network, "securityContext": context}));
-            assert_eq!(host.admit(&pod).is_ok(), allowed, "{name}");
+            assert_eq!(verdict(&host, &pod).is_ok(), allowed, "{name}");
         }
     }
 }

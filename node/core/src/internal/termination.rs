@@ -9,7 +9,7 @@ use k8s_openapi::{
 };
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType, QosClass};
 
-use crate::{pod, resources, security::Rejection};
+use crate::{internal::security::Rejection, pod, resources};
 
 /// The reason of the `DisruptionTarget` condition that the agent writes.
 pub const DISRUPTION_REASON: &str = "TerminationByKubelet";
@@ -87,14 +87,9 @@ pub fn shutdown_rejection() -> Rejection {
     Rejection { reason: "NodeShutdown", message: "Pod was rejected as the node is shutting down.".into() }
 }
 
-/// The pods to end so that a critical pod `fits` beside the rest: BestEffort before Burstable before Guaranteed, as few and as
-/// small as will do, and no critical one. `None` if that is not enough.
-pub fn preemption_victims<'a>(others: &[&'a Pod], fits: impl Fn(&[&'a Pod]) -> bool) -> Option<Vec<&'a Pod>> {
-    preemption_victims_for(&Pod::default(), others, fits)
-}
-
-/// As [`preemption_victims`], among which may be critical pods of a lower priority than the `preemptor`'s.
-pub fn preemption_victims_for<'a>(
+/// The pods to end so that the critical `preemptor` `fits` beside the rest: BestEffort before Burstable before Guaranteed, as few
+/// and as small as will do, and critical ones only of a lower priority. `None` if that is not enough.
+pub fn preemption_victims<'a>(
     preemptor: &Pod,
     others: &[&'a Pod],
     fits: impl Fn(&[&'a Pod]) -> bool,
@@ -160,7 +155,7 @@ mod tests {
         ];
         let victims = |cores_left: i64| {
             let used = |pods: &[&Pod]| pods.iter().map(|pod| resources::pod_requests(pod)["cpu"]).sum::<i64>();
-            let found = preemption_victims(&pods.each_ref(), |kept| used(kept) <= cores_left * 1000)?;
+            let found = preemption_victims(&Pod::default(), &pods.each_ref(), |kept| used(kept) <= cores_left * 1000)?;
             Some(found.into_iter().map(pod::name).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(victims(9).as_deref(), Some(""));

@@ -370,11 +370,6 @@ pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>
     stale
 }
 
-/// [`stale_flows`] of IPv4.
-pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
-    stale_flows(before, after)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,15 +3,17 @@
 use std::collections::HashMap;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerUser, LinuxContainerUser};
 use tonic::Code;
 use xebec_node_core::{
     actual::{Container, Sandbox, State},
     cgroup::Driver,
     labels,
+    runtime_features::RuntimeFeatures,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
-use crate::runtime::{ContainerStats, ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
+use crate::internal::runtime::{ContainerDetails, ContainerStats, ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
 
 pub(super) fn error(status: &tonic::Status) -> RuntimeError {
     let message = status.message().to_owned();
@@ -49,6 +51,31 @@ pub(super) fn info(name: String, status: &cri::StatusResponse, reported: cri::Ru
         sandbox_image: config["sandboxImage"].as_str().map(str::to_owned),
         cni_bin_dirs: bin_dirs.filter_map(|dir| dir.as_str()).filter(|dir| !dir.is_empty()).map(Into::into).collect(),
         name,
+    }
+}
+
+pub(super) fn features(version: &cri::VersionResponse, status: cri::StatusResponse) -> RuntimeFeatures {
+    let mut features = RuntimeFeatures::of_version(&version.runtime_name, &version.runtime_version);
+    features.supplemental_groups_policy = status.features.unwrap_or_default().supplemental_groups_policy;
+    for handler in status.runtime_handlers {
+        let reported = handler.features.unwrap_or_default();
+        let own = features.handlers.entry(handler.name).or_default();
+        own.recursive_read_only = reported.recursive_read_only_mounts;
+        own.user_namespaces = reported.user_namespaces;
+    }
+    features
+}
+
+pub(super) fn details(response: cri::ContainerStatusResponse) -> ContainerDetails {
+    let status = response.status.unwrap_or_default();
+    let linux = status.user.and_then(|user| user.linux).map(|user| LinuxContainerUser {
+        uid: user.uid,
+        gid: user.gid,
+        supplemental_groups: Some(user.supplemental_groups).filter(|groups| !groups.is_empty()),
+    });
+    ContainerDetails {
+        user: linux.map(|linux| ContainerUser { linux: Some(linux) }),
+        annotations: status.annotations.into_iter().collect(),
     }
 }
 

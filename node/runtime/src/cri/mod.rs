@@ -1,7 +1,7 @@
 //! CRI v1 over a unix socket.
 
-mod additions;
 mod convert;
+pub(crate) mod user_namespace;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,22 +12,21 @@ use std::{
 
 use async_trait::async_trait;
 use hyper_util::rt::TokioIo;
-use prost::Message as _;
 use tokio::net::UnixStream;
 use tonic::{
     Code,
     transport::{Channel, Endpoint},
 };
 use xebec_node_core::{actual::Actual, labels, runtime_features::RuntimeFeatures};
-use xebec_proto::runtime::v1::{
-    self as cri, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
+use xebec_proto::internal::cri::{
+    self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
 };
 
-use crate::metrics;
-use crate::runtime::{
-    ContainerDetails, ContainerSpec, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError,
-    RuntimeInfo, SandboxSpec, StreamRequest, Usage,
+use crate::internal::runtime::{
+    ContainerDetails, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo,
+    StreamRequest,
 };
+use crate::metrics;
 
 /// Bound on ordinary calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +43,6 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// A runtime behind a CRI socket.
 pub struct CriRuntime {
-    channel: Channel,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
 }
@@ -63,8 +61,7 @@ impl CriRuntime {
         let channel = unix_channel(path.into());
         Ok(Self {
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
-            images: ImageServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
-            channel,
+            images: ImageServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX),
         })
     }
 
@@ -151,8 +148,9 @@ impl Runtime for CriRuntime {
     async fn features(&self) -> Result<RuntimeFeatures, RuntimeError> {
         let version =
             operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
-        let status = operation("status", CALL_TIMEOUT, additions::call(&self.channel, "Status", Vec::new())).await?;
-        Ok(additions::features(&version, status))
+        let status =
+            operation("status", CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest::default())).await?;
+        Ok(convert::features(&version, status))
     }
 
     async fn supports_cdi(&self) -> Result<bool, RuntimeError> {
@@ -221,21 +219,10 @@ impl Runtime for CriRuntime {
         Ok(Actual::new(sandboxes, containers))
     }
 
-    async fn run_sandbox(&self, config: cri::PodSandboxConfig) -> Result<String, RuntimeError> {
-        self.run_sandbox_with_handler(config, "").await
-    }
-
-    async fn run_sandbox_with_handler(
-        &self,
-        config: cri::PodSandboxConfig,
-        handler: &str,
-    ) -> Result<String, RuntimeError> {
-        self.run_sandbox_from(SandboxSpec { config, handler: handler.to_owned(), first_host_id: None }).await
-    }
-
-    async fn run_sandbox_from(&self, sandbox: SandboxSpec) -> Result<String, RuntimeError> {
-        let call = additions::call(&self.channel, "RunPodSandbox", additions::run_sandbox_request(sandbox));
-        let response: cri::RunPodSandboxResponse = operation("run_podsandbox", CREATE_TIMEOUT, call).await?;
+    async fn run_sandbox(&self, config: cri::PodSandboxConfig, handler: &str) -> Result<String, RuntimeError> {
+        let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
+        let response =
+            operation("run_podsandbox", CREATE_TIMEOUT, self.runtime.clone().run_pod_sandbox(request)).await?;
         Ok(response.pod_sandbox_id)
     }
 
@@ -257,26 +244,21 @@ impl Runtime for CriRuntime {
         config: cri::ContainerConfig,
         sandbox: cri::PodSandboxConfig,
     ) -> Result<String, RuntimeError> {
-        let container = ContainerSpec { config, ..Default::default() };
-        self.create_container_from(sandbox_id, container, SandboxSpec { config: sandbox, ..Default::default() }).await
-    }
-
-    async fn create_container_from(
-        &self,
-        sandbox_id: &str,
-        container: ContainerSpec,
-        sandbox: SandboxSpec,
-    ) -> Result<String, RuntimeError> {
-        let request = additions::create_container_request(sandbox_id, container, sandbox);
-        let call = additions::call(&self.channel, "CreateContainer", request);
-        let response: cri::CreateContainerResponse = operation("create_container", CREATE_TIMEOUT, call).await?;
+        let request = cri::CreateContainerRequest {
+            pod_sandbox_id: sandbox_id.to_owned(),
+            config: Some(config),
+            sandbox_config: Some(sandbox),
+        };
+        let response =
+            operation("create_container", CREATE_TIMEOUT, self.runtime.clone().create_container(request)).await?;
         Ok(response.container_id)
     }
 
     async fn container_details(&self, id: &str) -> Result<ContainerDetails, RuntimeError> {
         let request = cri::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
-        let call = additions::call(&self.channel, "ContainerStatus", request.encode_to_vec());
-        operation("container_status", CALL_TIMEOUT, call).await.map(additions::details)
+        operation("container_status", CALL_TIMEOUT, self.runtime.clone().container_status(request))
+            .await
+            .map(convert::details)
     }
 
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
@@ -351,24 +333,15 @@ impl Runtime for CriRuntime {
             .map(convert::image))
     }
 
-    async fn pull(&self, name: &str, auth: Option<cri::AuthConfig>) -> Result<(), RuntimeError> {
-        let image = Some(cri::ImageSpec { image: name.to_owned(), ..Default::default() });
-        let request = cri::PullImageRequest { image, auth, sandbox_config: None };
-        operation("pull_image", PULL_TIMEOUT, self.images.clone().pull_image(request)).await.map(drop)
-    }
-
-    async fn pull_for(
+    async fn pull(
         &self,
         name: &str,
         auth: Option<cri::AuthConfig>,
-        sandbox: &SandboxSpec,
+        sandbox: Option<&cri::PodSandboxConfig>,
     ) -> Result<(), RuntimeError> {
-        let image = cri::ImageSpec {
-            image: name.to_owned(),
-            annotations: sandbox.config.annotations.clone(),
-            ..Default::default()
-        };
-        let request = cri::PullImageRequest { image: Some(image), auth, sandbox_config: Some(sandbox.config.clone()) };
+        let annotations = sandbox.map(|sandbox| sandbox.annotations.clone()).unwrap_or_default();
+        let image = cri::ImageSpec { image: name.to_owned(), annotations, ..Default::default() };
+        let request = cri::PullImageRequest { image: Some(image), auth, sandbox_config: sandbox.cloned() };
         operation("pull_image", PULL_TIMEOUT, self.images.clone().pull_image(request)).await.map(drop)
     }
 
@@ -416,9 +389,5 @@ impl Runtime for CriRuntime {
             .await?
             .stats;
         Ok(stats.into_iter().filter_map(convert::stats).collect())
-    }
-
-    async fn usage(&self) -> Result<Vec<Usage>, RuntimeError> {
-        Ok(self.container_stats(None).await?.into_iter().map(|stats| stats.usage).collect())
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use xebec_node_core::{devices::Choice, pod};
 use xebec_proto::{
-    runtime::v1 as cri,
+    internal::cri,
     v1beta1::{
         AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
         PreStartContainerRequest, PreferredAllocationRequest,

@@ -68,7 +68,7 @@ impl Registration for Registry {
 
 /// Takes a plugin that has put its socket into `plugins_registry`, as the SR-IOV plugin does wherever that directory exists.
 pub(crate) fn add_discovered(kubelet: &Arc<Kubelet>, info: &PluginInfo, socket: PathBuf) -> io::Result<()> {
-    let devices = kubelet.options.device_plugins.clone().ok_or(io::ErrorKind::Unsupported)?;
+    let devices = kubelet.settings.device_plugins.clone().ok_or(io::ErrorKind::Unsupported)?;
     if !info.supported_versions.iter().any(|version| version == API_VERSION) {
         return Err(io::Error::other(format!("a device plugin must support {API_VERSION}")));
     }

@@ -27,7 +27,7 @@ use super::{DraError, drivers::Drivers};
 const CHECKPOINT: &str = "resource-claims.json";
 
 /// A node's DRA drivers, and the claims that they have prepared.
-pub(crate) struct DynamicResources {
+pub struct DynamicResources {
     pub(crate) drivers: Drivers,
     pub(super) client: kube::Client,
     checkpoint: PathBuf,

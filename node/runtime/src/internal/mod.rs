@@ -2,3 +2,7 @@
 //! (docs/compatibility.md).
 
 pub mod runtime;
+mod settings;
+
+pub use self::settings::Settings;
+pub use crate::{flags::Flags, run::run};

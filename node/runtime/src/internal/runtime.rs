@@ -10,7 +10,7 @@ use std::{
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::ContainerUser;
 use xebec_node_core::{actual::Actual, cgroup::Driver, runtime_features::RuntimeFeatures};
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 /// Why a runtime call failed.
 #[derive(Debug, thiserror::Error)]
@@ -135,40 +135,6 @@ pub enum StreamRequest {
     PortForward(cri::PortForwardRequest),
 }
 
-/// A sandbox's configuration, with what [`cri::PodSandboxConfig`] has no field for.
-#[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
-pub struct SandboxSpec {
-    /// The CRI configuration.
-    pub config: cri::PodSandboxConfig,
-    /// The handler of its RuntimeClass; empty for the default runtime.
-    pub handler: String,
-    /// The host's ID of root in its user namespace, if it has one.
-    pub first_host_id: Option<u32>,
-}
-
-/// A container's configuration, with what [`cri::ContainerConfig`] has no field for.
-#[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
-pub struct ContainerSpec {
-    /// The CRI configuration.
-    pub config: cri::ContainerConfig,
-    /// The sources of the mounts without a host path, by their path in the container.
-    pub image_mounts: BTreeMap<String, ImageMount>,
-}
-
-/// An image as the source of a mount.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ImageMount {
-    /// The image's ID in the runtime.
-    pub id: String,
-    /// Its name in the pod.
-    pub reference: String,
-    /// The directory of it that is mounted; empty for all.
-    pub sub_path: String,
-}
-
 /// What never changes about a container, and is seldom needed.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -196,19 +162,8 @@ pub trait Runtime: Send + Sync + 'static {
     async fn relist(&self) -> Result<Vec<Fingerprint>, RuntimeError>;
     /// All there is of one pod.
     async fn observe(&self, pod_uid: &str) -> Result<Actual, RuntimeError>;
-    /// Makes and starts a sandbox.
-    async fn run_sandbox(&self, config: cri::PodSandboxConfig) -> Result<String, RuntimeError>;
     /// Creates and starts a sandbox under a RuntimeClass's handler; an empty one is the default runtime.
-    async fn run_sandbox_with_handler(
-        &self,
-        config: cri::PodSandboxConfig,
-        handler: &str,
-    ) -> Result<String, RuntimeError> {
-        if !handler.is_empty() {
-            return Err(RuntimeError::Failed(format!("spec.runtimeClassName: no runtime handler {handler:?}")));
-        }
-        self.run_sandbox(config).await
-    }
+    async fn run_sandbox(&self, config: cri::PodSandboxConfig, handler: &str) -> Result<String, RuntimeError>;
     /// Stops a sandbox.
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError>;
     /// Removes a sandbox.
@@ -236,49 +191,28 @@ pub trait Runtime: Send + Sync + 'static {
     async fn stream_url(&self, request: StreamRequest) -> Result<String, RuntimeError>;
     /// The image of this name, if it is here.
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>, RuntimeError>;
-    /// Pulls an image.
-    async fn pull(&self, name: &str, auth: Option<cri::AuthConfig>) -> Result<(), RuntimeError>;
+    /// Pulls an image. CRI-O takes the pull's namespace and cgroup from the sandbox that it is for.
+    async fn pull(
+        &self,
+        name: &str,
+        auth: Option<cri::AuthConfig>,
+        sandbox: Option<&cri::PodSandboxConfig>,
+    ) -> Result<(), RuntimeError>;
     /// All images.
     async fn images(&self) -> Result<Vec<ImageInfo>, RuntimeError>;
     /// Removes an image.
     async fn remove_image(&self, id: &str) -> Result<(), RuntimeError>;
     /// A directory of the file system that images lie on, if they lie on any.
     async fn image_dir(&self) -> Result<Option<PathBuf>, RuntimeError>;
-    /// The CPU time and memory of running containers.
-    async fn usage(&self) -> Result<Vec<Usage>, RuntimeError>;
-    /// The detailed usage of running containers: at least those of the pod with this UID, or all.
-    async fn container_stats(&self, _pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {
-        Ok(self.usage().await?.into_iter().map(|usage| ContainerStats { usage, ..ContainerStats::default() }).collect())
-    }
-    /// The optional features. A runtime that has any implements [`Self::run_sandbox_from`] and [`Self::create_container_from`].
+    /// The usage of running containers: at least those of the pod with this UID, or all.
+    async fn container_stats(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError>;
+    /// The optional features.
     async fn features(&self) -> Result<RuntimeFeatures, RuntimeError> {
         Ok(RuntimeFeatures::default())
     }
     /// Whether it injects a container's CDI devices. One that does not would ignore them.
     async fn supports_cdi(&self) -> Result<bool, RuntimeError> {
         Ok(true)
-    }
-    /// Creates and starts a sandbox that may use optional features.
-    async fn run_sandbox_from(&self, sandbox: SandboxSpec) -> Result<String, RuntimeError> {
-        self.run_sandbox_with_handler(sandbox.config, &sandbox.handler).await
-    }
-    /// Creates a container that may use optional features.
-    async fn create_container_from(
-        &self,
-        sandbox_id: &str,
-        container: ContainerSpec,
-        sandbox: SandboxSpec,
-    ) -> Result<String, RuntimeError> {
-        self.create_container(sandbox_id, container.config, sandbox.config).await
-    }
-    /// Pulls an image for a sandbox, from which CRI-O takes the pull's namespace and cgroup.
-    async fn pull_for(
-        &self,
-        name: &str,
-        auth: Option<cri::AuthConfig>,
-        _sandbox: &SandboxSpec,
-    ) -> Result<(), RuntimeError> {
-        self.pull(name, auth).await
     }
     /// See [`ContainerDetails`].
     async fn container_details(&self, _id: &str) -> Result<ContainerDetails, RuntimeError> {

@@ -5,14 +5,18 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_client::EventType;
-use xebec_node_core::{labels, plan::Action, pod, runtime_features::HandlerFeatures, security};
+use xebec_node_core::{
+    internal::{plan::Action, security},
+    labels, pod,
+    runtime_features::HandlerFeatures,
+};
 
 use super::{
     config,
     stop::Kill,
     worker::{Next, Step, StepError, Worker},
 };
-use crate::runtime::{RuntimeError, SandboxSpec};
+use crate::internal::runtime::RuntimeError;
 
 /// Pause before the resources of a container are changed again that did not take them.
 const RESIZE_RETRY: Duration = Duration::from_secs(10);
@@ -63,12 +67,12 @@ impl Worker {
     }
 
     pub(super) async fn do_one(&self, step: &Step, action: Action) -> Result<Outcome, StepError> {
-        let runtime = &self.kubelet.parts.runtime;
+        let runtime = &self.kubelet.settings.runtime;
         match action {
             Action::CreateSandbox { attempt } => return self.create_sandbox(&step.pod, attempt).await,
             Action::StopSandbox { id } => {
                 runtime.stop_sandbox(&id).await.map_err(StepError::Kill)?;
-                self.details.lock().history.stopped_sandboxes.insert(id);
+                self.state.lock().history.stopped_sandboxes.insert(id);
                 self.stops.lock().reset();
             }
             Action::RemoveSandbox { id } => runtime.remove_sandbox(&id).await?,
@@ -103,7 +107,7 @@ impl Worker {
     async fn is_isolated(&self, Step { pod, actual, .. }: &Step) -> bool {
         // A static pod must start while no master responds.
         let is_exempt = labels::is_static_uid(&self.uid) || pod::host_network(pod);
-        match &self.kubelet.options.network_policy {
+        match &self.kubelet.settings.network_policy {
             Some(policies) if !is_exempt => {
                 policies.covers(&self.uid, actual.sandbox().map_or(&[], |sandbox| &sandbox.ips)).await
             }
@@ -119,8 +123,8 @@ impl Worker {
         }
 
         let kubelet = &self.kubelet;
-        let runtime = &kubelet.parts.runtime;
-        if let Some(resources) = &kubelet.host.dynamic_resources {
+        let runtime = &kubelet.settings.runtime;
+        if let Some(resources) = &kubelet.settings.dynamic_resources {
             resources.prepare(pod).await.map_err(StepError::PrepareClaims)?;
         }
 
@@ -155,15 +159,15 @@ impl Worker {
             .map_err(|rejection| RuntimeError::Failed(rejection.message))?;
         let sandbox = config::sandbox(&self.kubelet, pod, attempt, &self.volumes.ready());
         let sandbox = sandbox.map_err(|error| RuntimeError::Failed(error.to_string()))?;
-        self.kubelet.parts.runtime.run_sandbox_from(SandboxSpec { handler, ..sandbox }).await
+        self.kubelet.settings.runtime.run_sandbox(sandbox, &handler).await
     }
 
     /// The CRI runtime handler of the pod's RuntimeClass; empty for the default runtime.
     async fn runtime_handler(&self, pod: &Pod) -> Result<&str, RuntimeError> {
-        let parts = &self.kubelet.parts;
+        let settings = &self.kubelet.settings;
         match pod::spec(pod).runtime_class_name.as_deref() {
-            Some(class) if !class.is_empty() && parts.runtime.is_real() => {
-                let handler = self.handler.get_or_try_init(|| parts.objects.runtime_handler(class)).await;
+            Some(class) if !class.is_empty() && settings.runtime.is_real() => {
+                let handler = self.handler.get_or_try_init(|| settings.objects.runtime_handler(class)).await;
                 Ok(handler.map_err(|error| RuntimeError::Failed(format!("spec.runtimeClassName: {error}")))?)
             }
             _ => Ok(""),

@@ -8,10 +8,13 @@ use xebec_api::typed::enums::PodPhase;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
-    admit, eviction, pod,
+    admit, eviction,
+    internal::{
+        security::{self, Rejection},
+        termination::{self, Termination},
+    },
+    pod,
     runtime_features::RuntimeFeatures,
-    security::Rejection,
-    termination::{self, Termination},
 };
 
 use super::{Kubelet, worker::Worker};
@@ -104,13 +107,14 @@ impl Kubelet {
     async fn admit(&self, pod: &Pod, features: &RuntimeFeatures) -> Result<Vec<String>, Denial> {
         let prefixed =
             |rejection: Rejection| Rejection { message: format!("{PREFIX}{}", rejection.message), ..rejection };
-        self.options.security.admit_on(pod, features).map_err(prefixed)?;
+        security::admit(&self.settings.security, pod, features).map_err(prefixed)?;
 
         let cached = self.node();
-        match (self.admit_on(pod, cached.as_deref()), self.parts.client.clone()) {
+        match (self.admit_on(pod, cached.as_deref()), self.settings.client.clone()) {
             // A rejection is final, and the scheduler may have seen a newer Node than the cache has.
-            (Err(_), Some(client)) if cached.is_some() => self
-                .admit_on(pod, kube::Api::<Node>::all(client).get(&self.parts.settings.node_name).await.ok().as_ref()),
+            (Err(_), Some(client)) if cached.is_some() => {
+                self.admit_on(pod, kube::Api::<Node>::all(client).get(&self.settings.node_name).await.ok().as_ref())
+            }
             (verdict, _) => verdict,
         }
     }
@@ -152,7 +156,7 @@ impl Kubelet {
 
         let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
         if pod::is_critical(pod)
-            && let Some(victims) = termination::preemption_victims_for(pod, others, fits)
+            && let Some(victims) = termination::preemption_victims(pod, others, fits)
         {
             for victim in &victims {
                 drop(self.terminate(pod::uid(victim), Termination::preemption()));

@@ -5,7 +5,9 @@ use std::io;
 use k8s_openapi::api::core::v1::{Container, EnvVar, FileKeySelector, Pod, Service};
 use xebec_node_core::{
     byte_budget::{BuildError, ByteBudget},
-    env, env_file, pod,
+    env_file,
+    internal::env,
+    pod,
 };
 
 use super::{Kubelet, pod_volumes::ReadyVolumes};
@@ -37,12 +39,12 @@ impl Kubelet {
         volumes: &ReadyVolumes,
     ) -> Result<Vec<(String, String)>, EnvironmentError> {
         // No process would read it, and a hollow node has no objects.
-        if !self.parts.runtime.is_real() {
+        if !self.settings.runtime.is_real() {
             return Ok(Vec::new());
         }
 
-        let objects = self.parts.objects.for_container(pod, spec).await?;
-        let services = self.parts.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
+        let objects = self.settings.objects.for_container(pod, spec).await?;
+        let services = self.settings.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
         let services: Vec<&Service> = services.iter().map(AsRef::as_ref).collect();
 
         let pod = env::with_default_limits(pod, &self.allocatable());
@@ -56,14 +58,7 @@ impl Kubelet {
             spec.env.get_or_insert_default().push(resolved);
         }
 
-        Ok(env::environment_within(
-            &pod,
-            &spec,
-            &objects,
-            &services,
-            &self.downward_values(pod_ips.to_vec()),
-            &mut budget,
-        )?)
+        Ok(env::environment(&pod, &spec, &objects, &services, &self.downward_values(pod_ips.to_vec()), &mut budget)?)
     }
 
     /// Turns a variable whose source is on this node into a literal; `None` if it is optional and absent.

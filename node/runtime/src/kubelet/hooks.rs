@@ -76,7 +76,7 @@ impl Hook {
     }
 
     async fn attempt(&self, limit: Duration) -> Result<(), HookError> {
-        let runtime = &self.kubelet.parts.runtime;
+        let runtime = &self.kubelet.settings.runtime;
         if let Some(exec) = &self.handler.exec {
             let command = exec.command.clone().unwrap_or_default();
             let mut result =

@@ -13,7 +13,7 @@ use xebec_node_core::{
 };
 
 use super::Kubelet;
-use crate::{machine, runtime::RuntimeError};
+use crate::{internal::runtime::RuntimeError, machine};
 
 /// Time between two checks of the disk (upstream's `ImageGCPeriod`).
 const PERIOD: Duration = Duration::from_secs(300);
@@ -40,7 +40,7 @@ pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image
 /// Removes the containers and logs of the pods that have ended, to relieve disk pressure.
 pub(super) async fn remove_ended_containers(kubelet: &Kubelet) -> Result<(), RuntimeError> {
     for ended in kubelet.pods().into_iter().filter(|found| pod::has_ended(found)) {
-        let actual = kubelet.parts.runtime.observe(pod::uid(&ended)).await?;
+        let actual = kubelet.settings.runtime.observe(pod::uid(&ended)).await?;
         if actual.is_stopped() {
             for container in &actual.containers {
                 kubelet.remove_container(&ended, container).await?;
@@ -52,15 +52,15 @@ pub(super) async fn remove_ended_containers(kubelet: &Kubelet) -> Result<(), Run
 
 /// Removes every image that no pod uses, to relieve disk pressure.
 pub(super) async fn remove_all_unused(kubelet: &Kubelet) -> Result<(), RuntimeError> {
-    let kept = kubelet.options.sandbox_image.as_deref().unwrap_or_default();
+    let kept = kubelet.settings.sandbox_image.as_deref().unwrap_or_default();
     remove(kubelet, unused(kubelet, kept, &mut Seen::new()).await?.into_iter().map(|image| image.id).collect()).await
 }
 
 async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen) -> Result<(), RuntimeError> {
     let unused = unused(kubelet, kept, seen).await?;
-    let Some(path) = kubelet.parts.runtime.image_dir().await? else { return Ok(()) };
+    let Some(path) = kubelet.settings.runtime.image_dir().await? else { return Ok(()) };
     let (size, free) = machine::disk(&path);
-    let ids = image_gc::collect(policy, size, free, unused, kubelet.parts.clock.now());
+    let ids = image_gc::collect(policy, size, free, unused, kubelet.settings.clock.now());
 
     let used_percent = size.saturating_sub(free) * 100 / size.max(1);
     if ids.is_empty() && used_percent > policy.high_percent.into() {
@@ -78,17 +78,17 @@ async fn remove(kubelet: &Kubelet, ids: Vec<String>) -> Result<(), RuntimeError>
     let mut result = Ok(());
     for id in ids {
         tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
-        let removed = kubelet.parts.runtime.remove_image(&id).await;
+        let removed = kubelet.settings.runtime.remove_image(&id).await;
         result = result.and(removed.and_then(|()| kubelet.puller.update(|records| records.forget(&id))));
     }
     result
 }
 
 async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Unused>, RuntimeError> {
-    let runtime = &kubelet.parts.runtime;
+    let runtime = &kubelet.settings.runtime;
     let mut names: BTreeSet<String> = BTreeSet::from([kept.to_owned()]);
     names.extend(kubelet.detected().await?.info.sandbox_image.clone());
-    if let Some(importer) = &kubelet.parts.importer {
+    if let Some(importer) = &kubelet.settings.importer {
         names.extend(importer.names().await?);
     }
 
@@ -111,7 +111,7 @@ async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Un
         }
     }
 
-    let now = kubelet.parts.clock.now();
+    let now = kubelet.settings.clock.now();
     let images = runtime.images().await?;
     seen.retain(|id, _| images.iter().any(|image| image.id == *id));
 

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use xebec_api::typed::enums::PullPolicy;
 use xebec_client::EventType;
 use xebec_node_core::image_reference;
+use xebec_proto::internal::cri::PodSandboxConfig;
 
 use super::{
     Kubelet,
@@ -13,7 +14,7 @@ use super::{
     start::NotStarted,
     worker::{Step, Worker},
 };
-use crate::runtime::{ImageInfo, RuntimeError, SandboxSpec};
+use crate::internal::runtime::{ImageInfo, RuntimeError};
 
 /// How long a status shows a failed pull before it shows the back-off.
 const ERROR_SHOWN: Duration = Duration::from_secs(2);
@@ -36,14 +37,14 @@ impl Worker {
     pub(super) async fn ensure_image(
         &self,
         step: &Step,
-        sandbox: &SandboxSpec,
+        sandbox: &PodSandboxConfig,
         container: &str,
         name: &str,
         policy: Option<&str>,
     ) -> Result<ImageInfo, NotStarted> {
         let kubelet = &self.kubelet;
         let image = match image_reference::with_default_tag(name) {
-            _ if !kubelet.parts.runtime.is_real() => name.to_owned(),
+            _ if !kubelet.settings.runtime.is_real() => name.to_owned(),
             tagged => tagged.map_err(|error| failure("InvalidImageName", "InspectFailed", error.to_string()))?,
         };
         let policy = match policy {
@@ -79,7 +80,7 @@ impl Worker {
     async fn pull(
         &self,
         step: &Step,
-        sandbox: &SandboxSpec,
+        sandbox: &PodSandboxConfig,
         container: &str,
         name: &str,
         image: &str,
@@ -123,7 +124,8 @@ impl Worker {
                 Ok(found)
             }
             Err(error) => {
-                self.state.lock().backoff.next(&key, self.now());
+                let now = self.now();
+                self.state.lock().backoff.next_after(&key, now, now);
                 self.starts.lock().pull_errors.insert(image.to_owned(), error.to_string());
                 Err(NotStarted {
                     message: error.to_string(),
@@ -137,7 +139,7 @@ impl Worker {
 impl Kubelet {
     /// Imports archives that are new: the sandbox's own image may be among them.
     pub(super) async fn import_images(&self) {
-        if let Some(importer) = &self.parts.importer
+        if let Some(importer) = &self.settings.importer
             && let Err(error) = importer.import_new().await
         {
             tracing::warn!(%error, "failed to import image archives");
@@ -146,16 +148,16 @@ impl Kubelet {
 
     /// Whether no registry can have the image: it is one the project builds itself.
     fn is_ours(&self, image: &str) -> bool {
-        self.parts.importer.is_some() && image.starts_with("xebec.local/") || !self.parts.runtime.is_real()
+        self.settings.importer.is_some() && image.starts_with("xebec.local/") || !self.settings.runtime.is_real()
     }
 
     async fn present_or_import(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
-        let runtime = &self.parts.runtime;
+        let runtime = &self.settings.runtime;
         if let Some(found) = runtime.image(image).await? {
             return Ok(Some(found));
         }
 
-        let Some(importer) = &self.parts.importer else { return Ok(None) };
+        let Some(importer) = &self.settings.importer else { return Ok(None) };
         let count = importer
             .import_new()
             .await

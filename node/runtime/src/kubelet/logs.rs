@@ -10,7 +10,7 @@ use std::{
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use xebec_node_core::{pod, validate::path_component};
 
-use super::{Kubelet, Settings};
+use super::Kubelet;
 
 /// Time between two checks of the logs' sizes.
 const ROTATE_PERIOD: Duration = Duration::from_secs(10);
@@ -29,15 +29,12 @@ pub struct LogPaths {
 
 impl LogPaths {
     /// The log of the container that was started after `restart_count` others of its name.
-    pub fn new(settings: &Settings, pod: &Pod, container: &str, restart_count: u32) -> Self {
-        let dir =
-            settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(&*path_component(container));
-        Self { dir, restart_count }
+    pub(crate) fn of(kubelet: &Kubelet, pod: &Pod, container: &str, restart_count: u32) -> Self {
+        Self::in_pod_dir(&kubelet.pod_logs_dir(pod), container, restart_count)
     }
 
-    /// As [`Self::new`], in the directory that this kubelet uses.
-    pub(crate) fn of(kubelet: &Kubelet, pod: &Pod, container: &str, restart_count: u32) -> Self {
-        Self { dir: kubelet.pod_logs_dir(pod).join(&*path_component(container)), restart_count }
+    pub(crate) fn in_pod_dir(dir: &Path, container: &str, restart_count: u32) -> Self {
+        Self { dir: dir.join(&*path_component(container)), restart_count }
     }
 
     /// The file being written.
@@ -70,7 +67,7 @@ impl LogPaths {
 impl Kubelet {
     /// Links `<pod>_<namespace>_<container>-<id>.log` to a container's log: collectors read its metadata from that name.
     pub(super) fn link_log(&self, pod: &Pod, container: &str, restart_count: u32, id: &str) {
-        let Some(dir) = &self.options.container_logs_dir else { return };
+        let Some(dir) = &self.settings.container_logs_dir else { return };
         let name = format!("{}_{}_{container}-{id}", pod::name(pod), pod::namespace(pod));
         let name = path_component(&name);
         let link = dir.join(format!("{}.log", &name[..name.len().min(LINK_STEM_BYTES_MAX)]));
@@ -83,7 +80,7 @@ impl Kubelet {
     /// Removes the links to a log file, or to the files in a directory.
     pub(super) fn unlink_logs(&self, target: &Path) {
         let Ok(target) = std::path::absolute(target) else { return };
-        let links = self.options.container_logs_dir.iter().flat_map(fs::read_dir).flatten().flatten();
+        let links = self.settings.container_logs_dir.iter().flat_map(fs::read_dir).flatten().flatten();
         for link in links.filter(|link| fs::read_link(link.path()).is_ok_and(|found| found.starts_with(&target))) {
             if let Err(error) = fs::remove_file(link.path()) {
                 tracing::warn!(link = %link.path().display(), %error, "failed to remove the link to a container's log");
@@ -128,7 +125,7 @@ async fn rotate(
         Err(error) if error.kind() == io::ErrorKind::NotFound => fs::create_dir_all(&paths.dir)?,
         Err(error) => return Err(error),
     }
-    kubelet.parts.runtime.reopen_log(id).await.map_err(io::Error::other)?;
+    kubelet.settings.runtime.reopen_log(id).await.map_err(io::Error::other)?;
 
     paths.all().iter().rev().skip(files_max).try_for_each(fs::remove_file)
 }

@@ -18,7 +18,7 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// `pods` must be synced, and hold this node's pods.
 pub(super) async fn run(kubelet: Arc<Kubelet>, client: kube::Client, pods: Cache<Pod>, nodes: Cache<Node>) {
-    let node_name = &kubelet.parts.settings.node_name;
+    let node_name = &kubelet.settings.node_name;
     // By the mirror's UID.
     let mut reporters: HashMap<String, (Reporter, DropGuard)> = HashMap::new();
     let mut writes_due = Instant::now();

@@ -8,7 +8,6 @@ mod config;
 mod environment;
 mod handle;
 mod hooks;
-mod host;
 mod http_get;
 mod image_gc;
 mod images;
@@ -37,34 +36,29 @@ mod worker;
 use std::{
     collections::{HashMap, HashSet},
     net::IpAddr,
-    path::PathBuf,
     sync::Arc,
 };
 
 use futures::TryFutureExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, EventType, ObjectKey, Recorder};
-use xebec_node_core::{
-    env::DownwardValues, labels, pod, resolv::Resolv, security::HostSecurity, static_pod, validate::path_component,
-};
+use xebec_client::{Cache, EventType, ObjectKey};
+use xebec_node_core::{labels, pod, static_pod};
 
 pub use allocation_store::AllocationStore;
 pub use archives::{CtrImporter, ImageImporter};
 use handle::Handle;
-pub use host::HostOptions;
 pub use image_gc::collect_images;
 pub use logs::{LogPaths, rotate_logs};
-pub use options::Options;
 pub use pressure::evict_under_pressure;
 pub use terminate::NodeState;
 
 use self::options::Detected;
-use crate::{
-    objects::ObjectSource, restart, runtime::Runtime, server::Counters, stats::VolumeMeters, volumes::Volumes,
-};
+#[allow(deprecated)]
+pub use crate::deprecated::kubelet::{HostOptions, Options, Parts, Settings};
+use crate::{internal, restart, server::Counters, stats::VolumeMeters};
 
 /// The time, so that tests can pass their own.
 pub trait Clock: Send + Sync + 'static {
@@ -79,58 +73,6 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
         Timestamp::now()
-    }
-}
-
-/// What stays the same while a kubelet runs.
-#[derive(Debug, Clone)]
-pub struct Settings {
-    /// Name of its Node.
-    pub node_name: String,
-    /// Address of its Node.
-    pub node_ip: IpAddr,
-    /// The directory of volumes and logs.
-    pub data_dir: PathBuf,
-    /// Cgroup under which this node's pods run.
-    pub cgroup_root: String,
-    /// Addresses of cluster DNS.
-    pub cluster_dns: Vec<IpAddr>,
-    /// The cluster's domain.
-    pub cluster_domain: String,
-    /// The host's own resolver.
-    pub host_resolv: Resolv,
-    /// Allocatable thousandths of a CPU.
-    pub cpu_milli: i64,
-    /// The machine's memory.
-    pub memory_bytes: i64,
-}
-
-impl Settings {
-    /// A pod's directory in the data directory. It marks the pod as this kubelet's, and holds its files unless
-    /// [`HostOptions::kubelet_dir`] is set.
-    pub fn pod_dir(&self, uid: &str) -> PathBuf {
-        self.data_dir.join("pods").join(&*path_component(uid))
-    }
-
-    /// Where the pods' logs live without [`Options::pod_logs_dir`].
-    pub fn logs_dir(&self) -> PathBuf {
-        self.data_dir.join("pods-logs")
-    }
-
-    /// The directory of one pod's logs (upstream's `BuildPodLogsDirectory`).
-    pub fn pod_logs_dir(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
-        self.logs_dir().join(&*path_component(&format!("{namespace}_{name}_{uid}")))
-    }
-
-    /// The downward API's values.
-    pub fn facts(&self, pod_ips: Vec<String>) -> DownwardValues {
-        DownwardValues {
-            node_name: self.node_name.clone(),
-            host_ip: self.node_ip.to_string(),
-            pod_ips,
-            node_cpu_milli: self.cpu_milli,
-            node_memory_bytes: self.memory_bytes,
-        }
     }
 }
 
@@ -152,33 +94,9 @@ impl PodUpdate {
     }
 }
 
-/// Everything a kubelet works with.
-pub struct Parts {
-    /// See [`Settings`].
-    pub settings: Settings,
-    /// The container runtime.
-    pub runtime: Arc<dyn Runtime>,
-    /// Sets up and tears down pods' volumes.
-    pub volumes: Arc<dyn Volumes>,
-    /// ConfigMaps, Secrets and tokens.
-    pub objects: Arc<dyn ObjectSource>,
-    /// Image archives, which are tried before registries.
-    pub importer: Option<Arc<dyn ImageImporter>>,
-    /// Services, for service links.
-    pub services: Option<Cache<Service>>,
-    /// To write statuses with; without one, nothing is written (standalone).
-    pub client: Option<kube::Client>,
-    /// To write events with.
-    pub recorder: Option<Recorder>,
-    /// The time source of probes, back-offs and statuses.
-    pub clock: Arc<dyn Clock>,
-}
-
 /// A kubelet. Dropping it stops workers and touches no container.
 pub struct Kubelet {
-    pub(crate) parts: Parts,
-    pub(crate) options: Options,
-    pub(crate) host: HostOptions,
+    pub(crate) settings: internal::Settings,
     detected: tokio::sync::OnceCell<Detected>,
     puller: pull::Puller,
     workers: Mutex<HashMap<String, Handle>>,
@@ -200,29 +118,13 @@ pub struct Kubelet {
 
 impl Kubelet {
     /// A kubelet without pods yet.
-    pub fn new(parts: Parts, stop: CancellationToken) -> Arc<Self> {
-        Self::with_security(parts, crate::machine::security(), stop)
-    }
-
-    /// As [`Self::new`], admitting pods by `security` instead of the host's defaults.
-    pub fn with_security(parts: Parts, security: HostSecurity, stop: CancellationToken) -> Arc<Self> {
-        Self::with_options(parts, Options { security, ..Options::default() }, stop)
-    }
-
-    /// As [`Self::new`], with the optional duties that `options` turns on.
-    pub fn with_options(parts: Parts, options: Options, stop: CancellationToken) -> Arc<Self> {
-        Self::with_host(parts, options, HostOptions::default(), stop)
-    }
-
-    /// As [`Self::with_options`], on a machine that `host` describes.
-    pub fn with_host(parts: Parts, options: Options, host: HostOptions, stop: CancellationToken) -> Arc<Self> {
+    #[doc(hidden)]
+    pub fn start(settings: internal::Settings, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
-            puller: pull::Puller::new(&parts.settings.data_dir, options.parallel_pulls_max),
+            puller: pull::Puller::new(&settings.data_dir, settings.parallel_pulls_max),
             detected: tokio::sync::OnceCell::new(),
-            static_pods: Mutex::new(options.static_pod_path.is_none().then(Vec::new)),
-            parts,
-            options,
-            host,
+            static_pods: Mutex::new(settings.static_pod_path.is_none().then(Vec::new)),
+            settings,
             volume_meters: VolumeMeters::default(),
             resources_changed: Default::default(),
             node_state: Default::default(),
@@ -255,7 +157,7 @@ impl Kubelet {
     }
 
     fn has_pod_files(&self, uid: &str) -> bool {
-        self.parts.settings.pod_dir(uid).exists() || !self.parts.runtime.is_real()
+        self.settings.pod_dir(uid).exists() || !self.settings.runtime.is_real()
     }
 
     /// Follows the changes of `cache`; a pod whose object was deleted is stopped.
@@ -289,19 +191,19 @@ impl Kubelet {
     /// Watches the runtime, the static pod manifests and the device plugins until stopped. `known` says whether the API
     /// server has the pod with a UID, or `None` if that is not known yet.
     pub async fn watch_runtime(self: Arc<Self>, known: impl Fn(&str) -> Option<bool> + Send) {
-        if let Some(path) = self.options.static_pod_path.clone() {
+        if let Some(path) = self.settings.static_pod_path.clone() {
             let follow = restart::after_panics("static pods", self.clone(), move |kubelet| {
                 static_pods::run(kubelet, path.clone())
             });
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(follow));
         }
 
-        if let Some(devices) = self.options.device_plugins.clone() {
+        if let Some(devices) = self.settings.device_plugins.clone() {
             let served = crate::device_plugins::serve(self.clone(), devices);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve device plugins")));
         }
 
-        if let Some(dir) = self.host.kubelet_dir.clone() {
+        if let Some(dir) = self.settings.kubelet_dir.clone() {
             let served = crate::pod_resources::serve(self.clone(), dir);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve the PodResources API")));
         }
@@ -357,13 +259,13 @@ impl Kubelet {
         self.admitted.lock().remove(uid);
         self.addresses.lock().remove(uid);
         self.counters.forget_pod(uid);
-        if let Some(policies) = &self.options.network_policy {
+        if let Some(policies) = &self.settings.network_policy {
             policies.forget(uid);
         }
     }
 
     pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, kind: EventType, reason: &str, message: String) {
-        let Some(recorder) = &self.parts.recorder else { return };
+        let Some(recorder) = &self.settings.recorder else { return };
         if pod.metadata.name.is_none() {
             return;
         }
@@ -382,7 +284,7 @@ impl Kubelet {
     }
 
     fn node_warning(&self, reason: &str, message: String) {
-        if let Some((recorder, node)) = self.parts.recorder.as_ref().zip(self.node()) {
+        if let Some((recorder, node)) = self.settings.recorder.as_ref().zip(self.node()) {
             recorder.event_on(kube::Resource::object_ref(&*node, &()), EventType::Warning, reason, message);
         }
     }

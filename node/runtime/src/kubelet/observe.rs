@@ -7,7 +7,7 @@ use xebec_node_core::{
 };
 
 use super::{Kubelet, logs::LogPaths};
-use crate::runtime::RuntimeError;
+use crate::internal::runtime::RuntimeError;
 
 /// Upstream's limits on termination messages.
 const MESSAGE_BYTES_MAX: u64 = 4096;
@@ -16,11 +16,11 @@ const MESSAGE_LOG_LINES_MAX: usize = 80;
 
 impl Kubelet {
     pub(super) async fn observe(&self, pod: &Pod) -> Result<Actual, RuntimeError> {
-        let mut actual = self.parts.runtime.observe(pod::uid(pod)).await?;
-        let addresses = tunnel::addresses(pod, &actual, self.parts.settings.node_ip);
+        let mut actual = self.settings.runtime.observe(pod::uid(pod)).await?;
+        let addresses = tunnel::addresses(pod, &actual, self.settings.node_ip);
         self.addresses.lock().insert(pod::uid(pod).to_owned(), addresses);
 
-        if self.parts.runtime.is_real() {
+        if self.settings.runtime.is_real() {
             for container in actual.containers.iter_mut().filter(|container| container.state == State::Exited) {
                 if let Some(message) = self.termination_message(pod, container) {
                     let separator = if container.message.is_empty() { "" } else { ": " };

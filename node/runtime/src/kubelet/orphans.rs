@@ -9,7 +9,7 @@ use k8s_openapi::{
 use xebec_node_core::{actual::Actual, labels};
 
 use super::{Kubelet, PodUpdate, worker};
-use crate::runtime::{PodRef, RuntimeError};
+use crate::internal::runtime::{PodRef, RuntimeError};
 
 impl Kubelet {
     /// Ends a pod that the runtime has.
@@ -35,8 +35,10 @@ impl Kubelet {
     /// The UIDs of the pods that have state on disk. Only the data directory is read: the kubelet directory may hold another
     /// kubelet's pods.
     pub(super) fn pods_on_disk(&self) -> BTreeSet<String> {
-        let dirs = fs::read_dir(self.parts.settings.data_dir.join("pods")).into_iter().flatten().flatten();
-        dirs.filter_map(|dir| dir.file_name().into_string().ok()).chain(self.host.allocations.read().pods()).collect()
+        let dirs = fs::read_dir(self.settings.data_dir.join("pods")).into_iter().flatten().flatten();
+        dirs.filter_map(|dir| dir.file_name().into_string().ok())
+            .chain(self.settings.allocations.read().pods())
+            .collect()
     }
 
     /// As much of a spec as stopping needs, from the containers' annotations.
@@ -45,7 +47,7 @@ impl Kubelet {
         let mut spec = PodSpec { host_network, ..PodSpec::default() };
 
         for container in actual.alive() {
-            let annotations = self.parts.runtime.container_details(&container.id).await?.annotations;
+            let annotations = self.settings.runtime.container_details(&container.id).await?.annotations;
             let text = |name: &str| annotations.get(name).map_or("", String::as_str);
             spec.termination_grace_period_seconds = text(labels::GRACE_PERIOD).parse().ok();
             spec.containers.push(Container {

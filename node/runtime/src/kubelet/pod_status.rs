@@ -10,12 +10,12 @@ use k8s_openapi::{
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
-    labels,
-    plan::Intent,
-    pod,
-    status::{self, DEADLINE_EXCEEDED, Inputs, RESIZE_IN_PROGRESS},
-    status_patch,
-    termination::{self, Termination},
+    internal::{
+        plan::Intent,
+        status::{self, DEADLINE_EXCEEDED, Inputs, RESIZE_IN_PROGRESS},
+        termination::{self, Termination},
+    },
+    labels, pod, status_patch,
 };
 
 use super::worker::{Step, Worker};
@@ -42,16 +42,16 @@ impl Worker {
     /// Looks up what is new, and forgets the containers that are gone.
     pub(super) async fn update_details(&mut self, pod: &Pod, actual: &Actual) {
         let handler = self.handler_features(pod).await.unwrap_or_default();
-        let runtime = &self.kubelet.parts.runtime;
+        let runtime = &self.kubelet.settings.runtime;
         let exists = |id: &String| actual.containers.iter().any(|container| container.id == *id);
         self.state.lock().verdicts.retain(|(id, _), _| exists(id));
         self.state.lock().resized.retain(|id, _| exists(id));
+        self.state.lock().history.prune(actual);
 
         let details = self.details.get_mut();
         details.handler = handler;
         details.is_hollow = !runtime.is_real();
-        details.secondary_host_ip = self.kubelet.host.secondary_ip.map(|ip| ip.to_string());
-        details.history.prune(actual);
+        details.secondary_host_ip = self.kubelet.settings.secondary_ip.map(|ip| ip.to_string());
 
         details.users.retain(|id, _| exists(id));
         for container in &actual.containers {
@@ -70,8 +70,16 @@ impl Worker {
         }
         let now = Timestamp::from_second(self.now().as_second()).unwrap_or_default();
         let state = self.state.lock().clone();
-        let inputs = Inputs { pod, intent, actual, knowledge: &state, host: self.kubelet.status_host(), now };
-        let computed = status::pod_status_with(&inputs, &self.details.lock());
+        let host = self.kubelet.status_host();
+        let computed = status::pod_status(&Inputs {
+            pod,
+            intent,
+            actual,
+            worker_state: &state,
+            details: &self.details.lock(),
+            host,
+            now,
+        });
 
         self.record_changes(pod, &computed);
         self.publish(computed);

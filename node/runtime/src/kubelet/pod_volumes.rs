@@ -16,7 +16,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use xebec_client::{EventType, panics};
-use xebec_node_core::{byte_budget::ByteBudget, env, files, persistent_volume, pod};
+use xebec_node_core::{
+    byte_budget::ByteBudget,
+    internal::{env, files},
+    persistent_volume, pod,
+};
 
 use super::Kubelet;
 use crate::{
@@ -137,7 +141,7 @@ impl VolumeTask {
     async fn run(mut self) {
         let shared = self.shared.clone();
         let mut inputs = shared.input.subscribe();
-        let mut changes = shared.kubelet.parts.objects.changes(pod::uid(&inputs.borrow().pod));
+        let mut changes = shared.kubelet.settings.objects.changes(pod::uid(&inputs.borrow().pod));
         let has_content = files::has_content(&self.volume);
 
         let mut retry = RETRY_FIRST;
@@ -189,7 +193,8 @@ impl VolumeTask {
         let shared = self.shared.clone();
         let kubelet = &shared.kubelet;
         let _render = if files::has_content(&self.volume) { shared.renders.acquire().await.ok() } else { None };
-        let Some(sources) = shared.stop.run_until_cancelled(kubelet.parts.objects.for_volume(pod, &self.volume)).await
+        let Some(sources) =
+            shared.stop.run_until_cancelled(kubelet.settings.objects.for_volume(pod, &self.volume)).await
         else {
             return Ok(());
         };
@@ -204,7 +209,8 @@ impl VolumeTask {
         }
 
         let request = Arc::new(request);
-        let mounted = metrics::storage_operation("volume_mount", kubelet.parts.volumes.set_up(request.clone())).await;
+        let mounted =
+            metrics::storage_operation("volume_mount", kubelet.settings.volumes.set_up(request.clone())).await;
         for (kind, reason, message) in request.events.lock().drain(..) {
             kubelet.event(pod, None, kind, reason, message);
         }
@@ -230,7 +236,7 @@ impl Shared {
                 mount_table::options(&mounted.path).ok().flatten().is_some_and(|options| options.contains("seclabel"))
             };
             ReadyVolume {
-                takes_label: self.kubelet.options.security.selinux
+                takes_label: self.kubelet.settings.security.selinux
                     && persistent_volume::takes_selinux_label(
                         &request.volume,
                         request.persistent_spec(),

@@ -10,8 +10,8 @@ use xebec_node_core::{
 
 use super::{Kubelet, image_gc};
 use crate::{
+    internal::runtime::RuntimeError,
     machine,
-    runtime::RuntimeError,
     stats::{
         DiskPart, PodStats,
         host::{self, FileSystem},
@@ -74,7 +74,7 @@ async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {
     ]);
 
     // A hung runtime must not hide a shortage of memory.
-    let runtime = &kubelet.parts.runtime;
+    let runtime = &kubelet.settings.runtime;
     let image_dir = tokio::time::timeout(PERIOD, runtime.image_dir()).await.ok().and_then(Result::ok).flatten();
     for (dir, bytes, inodes) in [
         (Some(kubelet.root_dir()), Signal::NodeFsBytes, Signal::NodeFsInodes),
@@ -85,7 +85,8 @@ async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {
         measured.insert(inodes, Availability { available: available.inodes, capacity: capacity.inodes });
     }
 
-    let limit = kubelet.options.cgroups.as_ref().and_then(|cgroups| u64::try_from(cgroups.all_pods.memory_bytes?).ok());
+    let limit =
+        kubelet.settings.cgroups.as_ref().and_then(|cgroups| u64::try_from(cgroups.all_pods.memory_bytes?).ok());
     if let Some(limit) = limit.filter(|limit| *limit < memory)
         && let Some(used) = kubelet.cgroups().and_then(|cgroups| host::working_set_bytes(&cgroups.root_dir("memory")))
     {

@@ -8,8 +8,10 @@ use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
 use xebec_client::{EventType, panics};
 use xebec_node_core::{
     actual::{Actual, State},
-    env::expand_command,
-    plan::{Intent, WorkerState},
+    internal::{
+        env::expand_command,
+        plan::{Intent, WorkerState},
+    },
     pod,
     probe::{KINDS, Kind, Machine},
 };
@@ -19,7 +21,7 @@ use super::{
     Kubelet,
     http_get::{self, RequestError},
 };
-use crate::{restart::COMPONENT, runtime::RuntimeError};
+use crate::{internal::runtime::RuntimeError, restart::COMPONENT};
 
 /// A result that counts towards the probe's `failureThreshold`. The texts appear in Events.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +101,7 @@ impl Probes {
             if self.tasks.contains_key(&key) {
                 continue;
             }
-            if !self.kubelet.parts.runtime.is_real() {
+            if !self.kubelet.settings.runtime.is_real() {
                 // A hollow container passes every probe.
                 let changed = self.state.lock().verdicts.insert(key.clone(), true) != Some(true);
                 if changed {
@@ -154,7 +156,7 @@ struct ProbeTask {
 impl ProbeTask {
     async fn run(mut self) {
         while !self.machine.is_over() {
-            let clock = &self.kubelet.parts.clock;
+            let clock = &self.kubelet.settings.clock;
             let pause = Duration::try_from(self.machine.due().duration_since(clock.now())).unwrap_or_default();
             tokio::time::sleep(pause).await;
 
@@ -171,7 +173,7 @@ impl ProbeTask {
                 Err(error) => {
                     let message = format!("{} probe errored: {error}", self.kind.name());
                     self.kubelet.event(&self.pod, Some(&self.spec.name), EventType::Warning, "Unhealthy", message);
-                    self.machine.skip(self.kubelet.parts.clock.now());
+                    self.machine.skip(self.kubelet.settings.clock.now());
                     continue;
                 }
             };
@@ -212,7 +214,7 @@ impl ProbeTask {
         let command =
             expand_command(exec.command.as_deref(), &known).map_err(|error| RuntimeError::Failed(error.to_string()))?;
 
-        match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
+        match self.kubelet.settings.runtime.exec(&self.id, command, limit).await {
             Ok(response) if response.exit_code == 0 => Ok(Ok(())),
             Ok(response) => Ok(Err(ProbeFailure::Command(String::from_utf8_lossy(&response.output).trim().to_owned()))),
             Err(RuntimeError::TimedOut(_)) => Ok(Err(ProbeFailure::CommandTimedOut(limit))),

@@ -17,10 +17,10 @@ use xebec_node_core::{
     pod,
     pull_records::PullRecords,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 use super::Kubelet;
-use crate::runtime::{ImageInfo, RuntimeError, SandboxSpec};
+use crate::internal::runtime::{ImageInfo, RuntimeError};
 
 pub(super) struct Puller {
     slots: Semaphore,
@@ -91,15 +91,15 @@ impl Kubelet {
     pub(super) async fn pod_credentials(&self, pod: &Pod, image: &str) -> Vec<PodCredential> {
         let names = pod::spec(pod).image_pull_secrets.iter().flatten().map(|secret| &secret.name);
         let mut found = Vec::new();
-        for name in names.filter(|name| !name.is_empty() && self.parts.runtime.is_real()) {
-            let keyring = match self.parts.objects.pull_secret(pod, name).await {
+        for name in names.filter(|name| !name.is_empty() && self.settings.runtime.is_real()) {
+            let keyring = match self.settings.objects.pull_secret(pod, name).await {
                 Ok(data) => data.as_ref().ok_or("not found").and_then(credentials::of_secret).map_err(str::to_owned),
                 Err(error) => Err(error.to_string()),
             };
 
             match keyring {
                 Ok(keyring) => {
-                    let secret_uid = self.parts.objects.pull_secret_uid(pod, name).await;
+                    let secret_uid = self.settings.objects.pull_secret_uid(pod, name).await;
                     for credential in credentials::lookup(&keyring, image) {
                         found.push(PodCredential { credential, secret_uid: secret_uid.clone() });
                     }
@@ -118,13 +118,13 @@ impl Kubelet {
         &self,
         image: &str,
         of_pod: Vec<PodCredential>,
-        sandbox: &SandboxSpec,
+        sandbox: &cri::PodSandboxConfig,
     ) -> Result<ImageInfo, RuntimeError> {
         let _slot = self.puller.slots.acquire().await;
 
         let is_private = !of_pod.is_empty();
         let mut attempts: Vec<_> = of_pod.into_iter().map(|each| (each.identities(), Some(each.credential))).collect();
-        attempts.extend(self.options.credentials.lookup(image).await.into_iter().map(|each| (Vec::new(), Some(each))));
+        attempts.extend(self.settings.credentials.lookup(image).await.into_iter().map(|each| (Vec::new(), Some(each))));
         if attempts.is_empty() {
             attempts.push((Vec::new(), None));
         }
@@ -143,12 +143,12 @@ impl Kubelet {
                 identity_token,
                 ..Default::default()
             });
-            if let Err(error) = self.parts.runtime.pull_for(image, auth, sandbox).await {
+            if let Err(error) = self.settings.runtime.pull(image, auth, Some(sandbox)).await {
                 errors.push(error.to_string());
                 continue;
             }
 
-            let found = self.parts.runtime.image(image).await?;
+            let found = self.settings.runtime.image(image).await?;
             let found = found.ok_or_else(|| RuntimeError::NotFound("the image, after it was pulled".into()))?;
             self.puller.update(|records| {
                 if identities.is_empty() {

@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::Kubelet;
-use crate::{metrics, runtime::Fingerprint};
+use crate::{internal::runtime::Fingerprint, metrics};
 
 /// Time between two searches for the files of orphaned pods.
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
         // Dropping the previous timer records the interval.
         interval.replace(metrics::RELIST_INTERVAL.start(&[]));
         let _timer = metrics::RELIST_DURATION.start(&[]);
-        let found = match kubelet.parts.runtime.relist().await {
+        let found = match kubelet.settings.runtime.relist().await {
             Ok(found) => found,
             Err(error) => {
                 tracing::warn!(%error, "failed to list pods in the container runtime");
@@ -54,7 +54,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
             kubelet.wake(uid);
         }
 
-        if let Some(devices) = &kubelet.options.device_plugins {
+        if let Some(devices) = &kubelet.settings.device_plugins {
             // A pod that was deleted while the agent was away, and that the runtime has lost too, gets no worker.
             devices.release(|uid| {
                 known(uid) == Some(false) && !found.contains_key(uid) && !kubelet.workers.lock().contains_key(uid)
@@ -63,7 +63,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
 
         if Instant::now() >= sweep_due {
             sweep_due = Instant::now() + SWEEP_PERIOD;
-            let with_claims = kubelet.host.dynamic_resources.iter().flat_map(|resources| resources.users());
+            let with_claims = kubelet.settings.dynamic_resources.iter().flat_map(|resources| resources.users());
             let with_state = kubelet.pods_on_disk().into_iter().chain(with_claims);
             for uid in with_state.filter(|uid| !kubelet.has_worker(uid) && known(uid) == Some(false)) {
                 kubelet.adopt_uid(uid);

@@ -12,18 +12,19 @@ use xebec_node_core::{
     cgroup::Limits,
     cpu_set::CpuSet,
     huge_pages::PageSize,
-    plan::Intent,
-    pod,
-    resize::{self, Refusal},
-    resources,
+    internal::{
+        plan::Intent,
+        resize::{self, Refusal},
+    },
+    pod, resources,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 use super::{
     Kubelet, config,
     worker::{Step, Worker},
 };
-use crate::{cgroups::PodCgroup, runtime::RuntimeError};
+use crate::{cgroups::PodCgroup, internal::runtime::RuntimeError};
 
 /// A worker's state about resources.
 pub(super) struct Resources {
@@ -50,13 +51,13 @@ impl Resources {
 impl Kubelet {
     /// The pod with its allocated resources.
     pub(super) fn allocated(&self, pod: Arc<Pod>) -> Arc<Pod> {
-        self.host.allocations.read().allocated(&pod).map_or(pod, Arc::new)
+        self.settings.allocations.read().allocated(&pod).map_or(pod, Arc::new)
     }
 
     /// The CPUs that a container may run on: its own, or those that no container has. `None` without the static policy.
     pub(super) fn cpus(&self, pod: &Pod, container: &str) -> Option<CpuSet> {
-        let all = self.host.cpu_policy.as_ref()?.all();
-        let allocations = self.host.allocations.read();
+        let all = self.settings.cpu_policy.as_ref()?.all();
+        let allocations = self.settings.allocations.read();
         Some(
             allocations
                 .exclusive_cpus(pod::uid(pod), container)
@@ -68,7 +69,7 @@ impl Kubelet {
     /// Grants the resources of the `desired` pod, or says why it keeps the `allocated` ones.
     fn resize(&self, desired: &Pod, allocated: &Pod) -> io::Result<Option<Refusal>> {
         let cpu_limits = |pod| pod::containers(pod).map(|each| resources::own_limit(&each.resources, "cpu"));
-        let is_pinned = self.host.cpu_policy.is_some() && QosClass::Guaranteed.is(pod::qos_class(desired));
+        let is_pinned = self.settings.cpu_policy.is_some() && QosClass::Guaranteed.is(pod::qos_class(desired));
 
         // Admission must not hand out the same resources meanwhile.
         let admitted = self.admitted.lock();
@@ -81,17 +82,19 @@ impl Kubelet {
             let others: Vec<&Pod> = neighbors.present.iter().map(AsRef::as_ref).collect();
             let pods = self.pods();
             let latest: Vec<&Pod> = pods.iter().map(AsRef::as_ref).collect();
-            resize::refusal_in_turn(desired, allocated, &others, &latest, [node["cpu"], node["memory"]])
+            resize::refusal(desired, allocated, &others, &latest, [node["cpu"], node["memory"]])
         };
 
-        self.host.allocations.update(|all| all.set_resources(if refusal.is_none() { desired } else { allocated }))?;
+        self.settings
+            .allocations
+            .update(|all| all.set_resources(if refusal.is_none() { desired } else { allocated }))?;
         Ok(refusal)
     }
 }
 
 impl Worker {
     pub(super) fn restore_allocation(&self, pod: &Pod, actual: &Actual) -> io::Result<()> {
-        let store = &self.kubelet.host.allocations;
+        let store = &self.kubelet.settings.allocations;
         store.update(|all| all.restore(pod, actual))?;
 
         // An earlier release recorded a resize in place only in the status.
@@ -117,7 +120,7 @@ impl Worker {
     pub(super) fn allocate(&mut self, desired: Pod, intent: Intent) -> io::Result<Pod> {
         self.resources.predecessors.retain(|uid| !self.kubelet.has_stopped(uid));
         let previous = self.details.lock().resize_pending.take();
-        let Some(allocated) = self.kubelet.host.allocations.read().allocated(&desired) else { return Ok(desired) };
+        let Some(allocated) = self.kubelet.settings.allocations.read().allocated(&desired) else { return Ok(desired) };
         if intent != Intent::Run {
             self.details.lock().resize_pending = previous;
             return Ok(allocated);
@@ -160,11 +163,11 @@ impl Worker {
     }
 
     fn assign_cpus(&self, pod: &Pod) -> io::Result<()> {
-        let host = &self.kubelet.host;
-        let Some(policy) = &host.cpu_policy else { return Ok(()) };
-        let had_cpus = host.allocations.read().has_exclusive_cpus(&self.uid);
-        host.allocations.update(|all| all.assign_cpus(pod, policy))?.map_err(io::Error::other)?;
-        if !had_cpus && host.allocations.read().has_exclusive_cpus(&self.uid) {
+        let settings = &self.kubelet.settings;
+        let Some(policy) = &settings.cpu_policy else { return Ok(()) };
+        let had_cpus = settings.allocations.read().has_exclusive_cpus(&self.uid);
+        settings.allocations.update(|all| all.assign_cpus(pod, policy))?.map_err(io::Error::other)?;
+        if !had_cpus && settings.allocations.read().has_exclusive_cpus(&self.uid) {
             self.kubelet.resources_changed.send_replace(());
         }
         Ok(())
@@ -176,7 +179,7 @@ impl Worker {
             let Some(cpus) = self.kubelet.cpus(&step.pod, &container.name) else { break };
             if applied.get(&container.id) != Some(&cpus) {
                 let update = cri::LinuxContainerResources { cpuset_cpus: cpus.to_string(), ..Default::default() };
-                self.kubelet.parts.runtime.update_container(&container.id, update).await?;
+                self.kubelet.settings.runtime.update_container(&container.id, update).await?;
             }
             self.resources.cpus.insert(container.id.clone(), cpus);
         }
@@ -188,7 +191,7 @@ impl Worker {
         let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
         let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
         let mut limits = of(&resize::as_running(pod, actual, &self.state.lock())).widened(of(pod));
-        if self.kubelet.host.allocations.read().has_exclusive_cpus(&self.uid) {
+        if self.kubelet.settings.allocations.read().has_exclusive_cpus(&self.uid) {
             limits.cpu_quota_micros = None;
         }
         cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await?;
@@ -197,7 +200,7 @@ impl Worker {
         if actual.sandbox().is_some() {
             return Ok(());
         }
-        let offered = self.kubelet.host.allocatable.iter().filter(|(_, amount)| **amount > 0);
+        let offered = self.kubelet.settings.allocatable.iter().filter(|(_, amount)| **amount > 0);
         cgroups.limit_huge_pages(pod, &offered.filter_map(|(name, _)| PageSize::of_resource(name)).collect::<Vec<_>>())
     }
 
@@ -214,12 +217,12 @@ impl Worker {
 
         self.state.lock().resized.insert(id, resize::text(spec));
         let resized = self.state.lock().resized.clone();
-        self.kubelet.host.allocations.update(|all| all.set_resized(&self.uid, resized))?;
+        self.kubelet.settings.allocations.update(|all| all.set_resized(&self.uid, resized))?;
         Ok(true)
     }
 
     async fn update_container(&self, step: &Step, spec: &Container, id: &str) -> Result<(), RuntimeError> {
-        let runtime = &self.kubelet.parts.runtime;
+        let runtime = &self.kubelet.settings.runtime;
         let wanted = config::limits(&self.kubelet, &step.pod, spec);
         let current = step.actual.newest(&spec.name).and_then(|found| resize::current(found, &self.state.lock()));
 

@@ -9,8 +9,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container;
 use tokio::time::Instant;
 use xebec_client::EventType;
-use xebec_node_core::{actual::Sandbox, plan, pod, validate};
-use xebec_proto::runtime::v1::CdiDevice;
+use xebec_node_core::{
+    actual::Sandbox,
+    internal::{plan, security},
+    pod, validate,
+};
+use xebec_proto::internal::cri::{CdiDevice, ContainerConfig, ImageSpec, PodSandboxConfig};
 
 use super::{
     act::Outcome,
@@ -18,10 +22,7 @@ use super::{
     hooks::Hook,
     worker::{RESYNC_PERIOD, Step, Worker},
 };
-use crate::{
-    cdi,
-    runtime::{ContainerSpec, ImageMount, SandboxSpec},
-};
+use crate::{cdi, cri::user_namespace};
 
 /// Pause before a container that could not be configured is tried again.
 const CONFIG_RETRY: Duration = Duration::from_secs(2);
@@ -132,20 +133,22 @@ impl Worker {
 
     async fn try_start(&self, step: &Step, spec: &Container, restart_count: u32) -> Result<(), NotStarted> {
         let kubelet = &self.kubelet;
-        let runtime = &kubelet.parts.runtime;
+        let runtime = &kubelet.settings.runtime;
         let pod = &*step.pod;
         let sandbox = step.actual.sandbox().ok_or_else(|| NotStarted::config("the pod sandbox no longer exists"))?;
-        let sandbox_spec =
+        let sandbox_config =
             config::sandbox(kubelet, pod, sandbox.attempt, &self.volumes.ready()).map_err(NotStarted::config)?;
-        let gather = Box::pin(self.gather(step, spec, restart_count, sandbox, &sandbox_spec));
+        let gather = Box::pin(self.gather(step, spec, restart_count, sandbox, &sandbox_config));
         let Some(inputs) = self.unless_ending(step, gather).await else { return Ok(()) };
-        let container = self.configure(inputs?).await?;
+        let mut container = self.configure(inputs?).await?;
+        // Last, since devices add mounts.
+        user_namespace::join(&mut container, &sandbox_config);
 
-        let created = runtime.create_container_from(&sandbox.id, container, sandbox_spec).await;
+        let created = runtime.create_container(&sandbox.id, container, sandbox_config).await;
         let id = created.map_err(|error| NotStarted::new("CreateContainerError", error))?;
         kubelet.link_log(pod, &spec.name, restart_count, &id);
         kubelet.event(pod, Some(&spec.name), EventType::Normal, "Created", "Container created".into());
-        if let Some(warning) = kubelet.options.security.warning(pod, spec) {
+        if let Some(warning) = kubelet.settings.security.warning(pod, spec) {
             kubelet.event(pod, Some(&spec.name), EventType::Warning, "SecurityContextNotEnforced", warning.to_owned());
         }
 
@@ -168,17 +171,17 @@ impl Worker {
         spec: &Container,
         restart_count: u32,
         sandbox: &Sandbox,
-        sandbox_spec: &SandboxSpec,
+        sandbox_config: &PodSandboxConfig,
     ) -> Result<ContainerInputs, NotStarted> {
         let kubelet = &self.kubelet;
         let pod = &step.pod;
         // Admission saw neither ephemeral containers nor the pods that an earlier version started.
         validate::pod_fields(pod).map_err(NotStarted::config)?;
         let handler = self.handler_features(pod).await.map_err(NotStarted::config)?;
-        let admitted = kubelet.options.security.admit_container_on(pod, spec, handler);
+        let admitted = security::admit_container(&kubelet.settings.security, pod, spec, handler);
         admitted.map_err(|rejection| NotStarted::config(rejection.message))?;
 
-        let ensure = |name, policy| self.ensure_image(step, sandbox_spec, &spec.name, name, policy);
+        let ensure = |name, policy| self.ensure_image(step, sandbox_config, &spec.name, name, policy);
         let image = ensure(spec.image.as_deref().unwrap_or_default(), spec.image_pull_policy.as_deref()).await?;
 
         let mut volume_images = BTreeMap::new();
@@ -190,7 +193,7 @@ impl Worker {
                 let id = ensure(reference, source.pull_policy.as_deref()).await?.id;
                 volume_images.insert(
                     volume.name.clone(),
-                    ImageMount { id, reference: reference.into(), sub_path: String::new() },
+                    ImageSpec { image: id, user_specified_image: reference.into(), ..ImageSpec::default() },
                 );
             }
         }
@@ -219,8 +222,8 @@ impl Worker {
         })
     }
 
-    async fn configure(&self, inputs: ContainerInputs) -> Result<ContainerSpec, NotStarted> {
-        if !self.kubelet.parts.runtime.is_real() {
+    async fn configure(&self, inputs: ContainerInputs) -> Result<ContainerConfig, NotStarted> {
+        if !self.kubelet.settings.runtime.is_real() {
             return config::container(&inputs).map_err(NotStarted::config);
         }
 
@@ -228,17 +231,17 @@ impl Worker {
         let built = tokio::task::spawn_blocking(move || (config::container(&inputs), inputs)).await;
         let (container, inputs) = built.map_err(NotStarted::config)?;
         let mut container = container.map_err(NotStarted::config)?;
-        if let Some(devices) = &self.kubelet.options.device_plugins {
-            devices.allocate(&inputs.pod, &inputs.spec, &mut container.config).await.map_err(NotStarted::config)?;
+        if let Some(devices) = &self.kubelet.settings.device_plugins {
+            devices.allocate(&inputs.pod, &inputs.spec, &mut container).await.map_err(NotStarted::config)?;
         }
-        if let Some(resources) = &self.kubelet.host.dynamic_resources {
+        if let Some(resources) = &self.kubelet.settings.dynamic_resources {
             let ids = resources.cdi_ids(&inputs.pod, &inputs.spec).await.map_err(NotStarted::config)?;
-            container.config.cdi_devices.extend(ids.into_iter().map(|name| CdiDevice { name }));
+            container.cdi_devices.extend(ids.into_iter().map(|name| CdiDevice { name }));
         }
 
-        let runtime = &self.kubelet.parts.runtime;
-        if !container.config.cdi_devices.is_empty() && !runtime.supports_cdi().await.map_err(NotStarted::config)? {
-            cdi::inject(&mut container.config, &cdi::SPEC_DIRS).map_err(NotStarted::config)?;
+        let runtime = &self.kubelet.settings.runtime;
+        if !container.cdi_devices.is_empty() && !runtime.supports_cdi().await.map_err(NotStarted::config)? {
+            cdi::inject(&mut container, &cdi::SPEC_DIRS).map_err(NotStarted::config)?;
         }
         Ok(container)
     }

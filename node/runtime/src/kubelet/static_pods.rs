@@ -32,7 +32,7 @@ struct Manifests {
 pub(super) async fn run(kubelet: Arc<Kubelet>, path: PathBuf) {
     let mut manifests = Manifests::default();
     loop {
-        if manifests.read(&path, &kubelet.parts.settings.node_name) {
+        if manifests.read(&path, &kubelet.settings.node_name) {
             apply(&kubelet, manifests.pods.values().cloned().collect());
         }
         tokio::time::sleep(PERIOD).await;

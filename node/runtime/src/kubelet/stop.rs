@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::State,
-    plan::{Action, KillReason},
+    internal::plan::{Action, KillReason},
     pod,
 };
 
@@ -19,7 +19,7 @@ use super::{
     hooks::Hook,
     worker::{Step, Worker},
 };
-use crate::runtime::RuntimeError;
+use crate::internal::runtime::RuntimeError;
 
 /// The shortest grace period, so that a preStop hook always begins.
 const GRACE_SECONDS_MIN: i64 = 1;
@@ -115,7 +115,7 @@ impl Worker {
         let restarts =
             is_running && pod::container(&step.pod, name).is_some_and(|spec| reason.restarts(&step.pod, spec));
         if restarts {
-            self.details.lock().history.restarts_due.insert(id.clone());
+            self.state.lock().history.restarts_due.insert(id.clone());
         }
 
         let then = if restarts { ", will be restarted" } else { "" };
@@ -142,7 +142,7 @@ impl Worker {
 
     async fn stop(&self, id: &str, hook: RunningHook, deadline: Instant) -> Result<(), RuntimeError> {
         tokio::time::timeout_at(deadline, hook).await.ok();
-        self.kubelet.parts.runtime.stop_container(id, whole_seconds_until(deadline).max(AFTER_SIGNAL_MIN)).await?;
+        self.kubelet.settings.runtime.stop_container(id, whole_seconds_until(deadline).max(AFTER_SIGNAL_MIN)).await?;
         self.stops.lock().hooks.remove(id);
         Ok(())
     }

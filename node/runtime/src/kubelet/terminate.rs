@@ -7,7 +7,7 @@ use std::{
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{eviction::Pressure, pod, termination::Termination};
+use xebec_node_core::{eviction::Pressure, internal::termination::Termination, pod};
 
 use super::{Handle, Kubelet};
 use crate::ShutdownGrace;

@@ -19,20 +19,21 @@ use xebec_client::{
 };
 use xebec_node_core::{
     actual::Actual,
-    labels, lost_containers,
-    plan::{self, Action, Cause, Desired, Intent, KillReason, WorkerState},
-    pod,
+    internal::{
+        plan::{self, Action, Cause, Desired, Intent, KillReason, WorkerState},
+        status::Details,
+        termination::Termination,
+    },
+    labels, lost_containers, pod,
     runtime_features::RuntimeFeatures,
-    status::Details,
     storage_limits,
-    termination::Termination,
 };
 
 use super::{
     Handle, Kubelet, PodUpdate, admit::Turn, pod_volumes::PodVolumes, probes::Probes, report::Reporter,
     resize::Resources, start::Starts, stop::Stops,
 };
-use crate::{dra::DraError, metrics, restart::COMPONENT, runtime::RuntimeError, volumes::VolumeError};
+use crate::{dra::DraError, internal::runtime::RuntimeError, metrics, restart::COMPONENT, volumes::VolumeError};
 
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -116,7 +117,7 @@ pub(super) enum Next {
 
 pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop: CancellationToken) -> Handle {
     // A static pod's status goes to its mirror pod.
-    let client = if labels::is_static_uid(&uid) { None } else { kubelet.parts.client.clone() };
+    let client = if labels::is_static_uid(&uid) { None } else { kubelet.settings.client.clone() };
     let reporter = Reporter::spawn(client, &update.pod, stop.clone());
     let finished = watch::Sender::new(false);
     let handle = Handle {
@@ -132,7 +133,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
     let state = Arc::<Mutex<WorkerState>>::default();
     let worker = Worker {
         uid,
-        first_seen: kubelet.parts.clock.now(),
+        first_seen: kubelet.settings.clock.now(),
         updates: handle.updates.subscribe(),
         termination: handle.termination.subscribe(),
         wake: handle.wake.clone(),
@@ -224,7 +225,7 @@ impl Worker {
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        self.kubelet.parts.clock.now()
+        self.kubelet.settings.clock.now()
     }
 
     async fn wait(&mut self, pause: Duration) {
@@ -240,8 +241,7 @@ impl Worker {
     async fn step(&mut self) -> Result<Next, StepError> {
         let step = self.observe().await?;
         let desired = Desired { pod: &step.pod, intent: step.intent, now: step.now };
-        let history = self.details.lock().history.clone();
-        let mut actions = plan::plan_after(&history, &desired, &step.actual, &self.state.lock());
+        let mut actions = plan::plan(&desired, &step.actual, &self.state.lock());
 
         // Upstream stops and starts a replaced container in one sync, so the pod is never reported as not ready in between.
         let starts = actions.iter().any(|action| matches!(action, Action::StartContainer { .. }));
@@ -255,8 +255,8 @@ impl Worker {
         }
 
         // Tokens and ConfigMaps stay current for as long as a container runs.
-        let is_real = self.kubelet.parts.runtime.is_real();
-        let has_volumes = is_real || self.kubelet.parts.objects.reads_api();
+        let is_real = self.kubelet.settings.runtime.is_real();
+        let has_volumes = is_real || self.kubelet.settings.objects.reads_api();
         if has_volumes && (step.intent == Intent::Run || step.actual.alive().next().is_some()) {
             if is_real && step.intent == Intent::Run {
                 self.kubelet.create_pod_dirs(&self.uid)?;
@@ -301,7 +301,7 @@ impl Worker {
         }
 
         if let Some(turn) = &self.admission {
-            self.features = self.kubelet.parts.runtime.features().await?;
+            self.features = self.kubelet.settings.runtime.features().await?;
             turn.wait().await;
             self.admit(&mut pod, &actual).await?;
             // Only now: a panic in admission must not admit the pod.
@@ -310,7 +310,7 @@ impl Worker {
         self.update_details(&pod, &actual).await;
 
         let now = self.now();
-        let mut intent = plan::intent_after(&self.details.lock().history, &pod, &actual, now);
+        let mut intent = plan::intent(&pod, &actual, &self.state.lock(), now);
         if let (Intent::Terminate { cause, grace_seconds }, Some(ordered)) = (&mut intent, ordered) {
             let limit = if *cause == Cause::Deleted { *grace_seconds } else { i64::MAX };
             *grace_seconds = ordered.grace_seconds(&pod).min(limit);
@@ -321,7 +321,7 @@ impl Worker {
     pub(super) async fn observe_containers(&self, pod: &Pod) -> Result<Actual, RuntimeError> {
         let actual = self.kubelet.observe(pod).await?;
         // A hollow runtime loses all containers with each restart of the agent, which must not fail their pods.
-        Ok(if self.kubelet.parts.runtime.is_real() && !pod::has_ended(pod) {
+        Ok(if self.kubelet.settings.runtime.is_real() && !pod::has_ended(pod) {
             lost_containers::restore(pod, actual)
         } else {
             actual
@@ -367,23 +367,23 @@ impl Worker {
     /// Frees all that a stopped pod has but its containers and logs. Claims and volumes come last: a driver may be away.
     async fn release(&mut self, pod: &Pod) -> Result<(), StepError> {
         let kubelet = &self.kubelet;
-        if let Some(devices) = &kubelet.options.device_plugins {
+        if let Some(devices) = &kubelet.settings.device_plugins {
             devices.release(|uid| uid == self.uid);
         }
         // A full disk must not keep the volumes that fill it.
-        let saved = kubelet.host.allocations.update(|all| all.release(&self.uid));
+        let saved = kubelet.settings.allocations.update(|all| all.release(&self.uid));
         kubelet.resources_changed.send_replace(());
 
-        let unprepared = match &kubelet.host.dynamic_resources {
+        let unprepared = match &kubelet.settings.dynamic_resources {
             Some(resources) => resources.unprepare(&self.uid).await.map_err(StepError::UnprepareClaims),
             None => Ok(()),
         };
 
         self.volumes.stop().await;
         kubelet.volume_meters.remove(&self.uid);
-        kubelet.parts.objects.release(&self.uid);
+        kubelet.settings.objects.release(&self.uid);
         kubelet.unpin_sub_paths(&self.uid).await?;
-        metrics::storage_operation("volume_unmount", kubelet.parts.volumes.unmount(pod)).await?;
+        metrics::storage_operation("volume_unmount", kubelet.settings.volumes.unmount(pod)).await?;
 
         if let Some(cgroups) = kubelet.cgroups()
             && let Err(error) = cgroups.remove(&self.uid).await

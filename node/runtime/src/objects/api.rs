@@ -18,8 +18,10 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
 use xebec_client::ObjectKey;
 use xebec_node_core::{
-    env::Objects,
-    files::{ProjectedToken, projected_tokens},
+    internal::{
+        env::Objects,
+        files::{ProjectedToken, projected_tokens},
+    },
     pod,
 };
 

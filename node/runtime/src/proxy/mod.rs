@@ -13,13 +13,15 @@ use k8s_openapi::api::{
     discovery::v1::EndpointSlice,
 };
 use tokio::{sync::Notify, time::Instant};
-use tokio_util::sync::CancellationToken;
 use xebec_client::{ObjectKey, cache::Cache};
 use xebec_node_core::proxy::{Options, Ruleset, health_checks, truncated_services};
 
 pub(crate) use self::health::HealthServers;
 use self::table::Table;
 use crate::{metrics, nftables};
+
+#[allow(deprecated)]
+pub use crate::deprecated::network::run_proxy as run;
 
 /// Changes that come this close together make one transaction.
 const SETTLE: Duration = Duration::from_millis(20);
@@ -67,14 +69,6 @@ pub(crate) struct Proxy {
     /// Has this node, for its zone.
     pub(crate) nodes: Cache<Node>,
     pub(crate) health: HealthServers,
-}
-
-/// Runs the proxy for IPv4 until `stop`. Failures are logged and retried; the rules stay when it ends.
-pub async fn run(options: Options, services: Cache<Service>, slices: Cache<EndpointSlice>, stop: CancellationToken) {
-    let nodes = Cache::fixed([]);
-    let health = HealthServers::default();
-    let proxy = Proxy { ipv4: options, ipv6: None, node_port_ranges: Vec::new(), nodes, health };
-    stop.run_until_cancelled(proxy.run(services, slices)).await;
 }
 
 /// Removes the tables. Only on request: an agent that merely ends leaves them.

@@ -114,7 +114,7 @@ pub(super) async fn serve(
     let Some(found) = kubelet.pod(namespace, name) else {
         return plain(StatusCode::NOT_FOUND, format!("pod {name:?} not found"));
     };
-    let actual = match kubelet.parts.runtime.observe(pod::uid(&found)).await {
+    let actual = match kubelet.settings.runtime.observe(pod::uid(&found)).await {
         Ok(actual) => actual,
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
@@ -273,7 +273,7 @@ impl Reader {
 
             quiet = (quiet + 1) % QUIET_LOOKS;
             if quiet == 0 {
-                let actual = self.kubelet.parts.runtime.observe(&self.uid).await.map_err(io::Error::other)?;
+                let actual = self.kubelet.settings.runtime.observe(&self.uid).await.map_err(io::Error::other)?;
                 may_grow = actual.containers.iter().any(|each| each.id == self.id && each.state == State::Running);
             }
             tokio::select! {

@@ -10,9 +10,9 @@ use xebec_node_core::pod;
 
 use super::{Body, Context, cadvisor, exposition::Exposition, plain};
 use crate::{
+    internal::runtime::{RuntimeError, Usage},
     kubelet::Kubelet,
     machine,
-    runtime::{RuntimeError, Usage},
     stats::Snapshot,
 };
 
@@ -28,7 +28,7 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
         [] => {
             // The kubelet's own metrics matter most when the runtime is down.
             let snapshot = context.stats.snapshot(kubelet).await.unwrap_or_default();
-            metrics = own(&kubelet.parts.settings.node_name, &snapshot);
+            metrics = own(&kubelet.settings.node_name, &snapshot);
             kubelet.counters.expose("kubelet_", &mut metrics);
 
             let mounted: usize = kubelet.volume_meters.count();
@@ -54,7 +54,9 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
             let cpu_nanoseconds = machine::cpu_nanoseconds();
             let memory_bytes = machine::memory_used_bytes();
             let node = Usage { cpu_nanoseconds, memory_bytes, ..Usage::default() };
-            metrics = resource(&node, &kubelet.pods(), &kubelet.parts.runtime.usage().await?, Timestamp::now());
+            let stats = kubelet.settings.runtime.container_stats(None).await?;
+            let usage: Vec<_> = stats.into_iter().map(|stats| stats.usage).collect();
+            metrics = resource(&node, &kubelet.pods(), &usage, Timestamp::now());
         }
         _ => return Ok(plain(StatusCode::NOT_FOUND, "404 page not found")),
     }

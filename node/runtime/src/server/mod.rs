@@ -34,7 +34,7 @@ use xebec_client::{
 use xebec_pki::{ServerTls, server_config};
 
 pub(crate) use self::exposition::Counters;
-use crate::{Error, Flags, bootstrap::Identities, kubelet::Kubelet};
+use crate::{Error, bootstrap::Identities, internal::Flags, kubelet::Kubelet};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;
@@ -198,7 +198,7 @@ async fn answer(
     let Some(permission) = access::Permission::of(request.method(), &parts) else {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed");
     };
-    match context.reviewer.may(peer, permission.on(&context.kubelet.parts.settings.node_name)).await {
+    match context.reviewer.may(peer, permission.on(&context.kubelet.settings.node_name)).await {
         Ok(true) => {}
         Ok(false) => {
             let user = &peer.common_name;
@@ -244,7 +244,7 @@ async fn answer(
     }
 }
 
-fn stats_response(result: Result<Response<Body>, crate::runtime::RuntimeError>) -> Response<Body> {
+fn stats_response(result: Result<Response<Body>, crate::internal::runtime::RuntimeError>) -> Response<Body> {
     result.unwrap_or_else(|error| {
         plain(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to get container stats: {error}"))
     })

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::Instant};
 use xebec_node_core::pod;
 
-use crate::{kubelet::Kubelet, machine, runtime::RuntimeError, stats::Snapshot};
+use crate::internal::runtime::ContainerStats;
+use crate::{internal::runtime::RuntimeError, kubelet::Kubelet, machine, stats::Snapshot};
 
 /// Shortest time over which a CPU rate is measured.
 const WINDOW_MIN: Duration = Duration::from_millis(250);
@@ -39,10 +40,12 @@ struct Sample {
 
 impl Sample {
     async fn take(kubelet: &Kubelet) -> Result<Self, RuntimeError> {
-        let containers = kubelet.parts.runtime.usage().await?.into_iter().map(|usage| {
-            let counters = Counters { cpu_nanoseconds: usage.cpu_nanoseconds, memory_bytes: usage.memory_bytes };
-            ((usage.pod_uid, usage.container), counters)
-        });
+        let containers = kubelet.settings.runtime.container_stats(None).await?.into_iter().map(
+            |ContainerStats { usage, .. }| {
+                let counters = Counters { cpu_nanoseconds: usage.cpu_nanoseconds, memory_bytes: usage.memory_bytes };
+                ((usage.pod_uid, usage.container), counters)
+            },
+        );
         let node = Counters { cpu_nanoseconds: machine::cpu_nanoseconds(), memory_bytes: machine::memory_used_bytes() };
         Ok(Self { at: Instant::now(), time: Timestamp::now(), node, containers: containers.collect() })
     }
@@ -61,7 +64,7 @@ impl Sampler {
         let mut window = self.window.lock().await;
         let next = advance(window.take(), kubelet).await?;
         let (first, last) = window.insert(next);
-        let mut summary = summary(&kubelet.parts.settings.node_name, &kubelet.pods(), first, last);
+        let mut summary = summary(&kubelet.settings.node_name, &kubelet.pods(), first, last);
         drop(window);
         if !is_brief {
             super::summary_details::add(&mut summary, &*self.snapshot(kubelet).await?);

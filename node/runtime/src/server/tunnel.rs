@@ -29,10 +29,10 @@ pub(super) async fn serve(kubelet: &Kubelet, slots: &ConnectionShares, request: 
     let authority = request.uri().authority().map_or("", http::uri::Authority::as_str);
     let target = authority.parse::<SocketAddr>().ok().filter(|target| kubelet.has_pod_at(target.ip()));
     let Some(target) = target else {
-        let node = &kubelet.parts.settings.node_name;
+        let node = &kubelet.settings.node_name;
         return plain(StatusCode::FORBIDDEN, format!("{authority:?} is not the IP and port of a pod on node {node}"));
     };
-    if !kubelet.parts.runtime.is_real() {
+    if !kubelet.settings.runtime.is_real() {
         return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: the pods of a hollow node have no network"));
     }
     open(target, slots, request, kubelet.stop.clone()).await

@@ -18,8 +18,8 @@ use xebec_node_core::{eviction::PodUsage, pod, validate::path_component};
 use self::host::{DiskUsage, FileSystem, Interface};
 pub(crate) use self::volumes::VolumeMeters;
 use crate::{
+    internal::runtime::{ContainerStats, RuntimeError},
     kubelet::Kubelet,
-    runtime::{ContainerStats, RuntimeError},
 };
 
 /// A running container's usage.
@@ -110,13 +110,13 @@ pub(crate) struct Snapshot {
 impl Kubelet {
     /// Whether images and writable layers are on another file system than the pods' directories.
     pub(crate) async fn has_separate_image_fs(&self) -> bool {
-        let dir = self.parts.runtime.image_dir().await.ok().flatten();
+        let dir = self.settings.runtime.image_dir().await.ok().flatten();
         dir.is_some_and(|dir| FileSystem::of(&dir).id != FileSystem::of(self.root_dir()).id)
     }
 
     /// Walks the pods' directories, which may take seconds.
     pub(crate) async fn snapshot(self: &Arc<Self>) -> Result<Snapshot, RuntimeError> {
-        let runtime = &self.parts.runtime;
+        let runtime = &self.settings.runtime;
         let running = self.pods().into_iter().filter(|pod| !pod::has_ended(pod)).collect();
         Ok(Snapshot {
             pods: self.pod_stats(running).await?,
@@ -130,7 +130,7 @@ impl Kubelet {
 
     pub(crate) async fn pod_stats(self: &Arc<Self>, pods: Vec<Arc<Pod>>) -> Result<Vec<PodStats>, RuntimeError> {
         let only = if let [pod] = pods.as_slice() { Some(pod::uid(pod)) } else { None };
-        let containers = self.parts.runtime.container_stats(only).await?;
+        let containers = self.settings.runtime.container_stats(only).await?;
         let kubelet = self.clone();
         let volumes = futures::future::join_all(pods.iter().map(|pod| self.volume_meters.read(pod::uid(pod)))).await;
 

@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{
+use xebec_node_core::internal::{
     env::{DownwardValues, Objects},
     files::{self, ProjectedToken},
 };

@@ -17,7 +17,7 @@ use serde_json::json;
 use xebec_api::typed::csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER};
 use xebec_client::{Cache, EventType, ObjectKey};
 use xebec_node_core::{
-    env::{DownwardValues, Objects},
+    internal::env::{DownwardValues, Objects},
     labels, pod,
 };
 

@@ -7,8 +7,10 @@ use parking_lot::Mutex;
 use xebec_client::EventType;
 use xebec_node_core::{
     byte_budget::{BuildError, ByteBudget},
-    env::{DownwardValues, Objects},
-    files::{self, Files},
+    internal::{
+        env::{DownwardValues, Objects},
+        files::{self, Files},
+    },
     pod,
     validate::path_component,
 };
@@ -39,13 +41,12 @@ impl VolumeRequest {
     /// Computes [`Self::files`], with `pod` as the downward API shows it.
     pub(crate) fn render(&mut self, pod: &Pod, budget: &mut ByteBudget) -> Result<(), VolumeError> {
         let VolumeObjects { objects, tokens, .. } = &self.sources;
-        self.files =
-            files::volume_files_within(pod, &self.volume, objects, tokens, &self.values, budget).map_err(|error| {
-                match error {
-                    BuildError::Invalid(source) => VolumeError::Content { volume: self.volume.name.clone(), source },
-                    other => self.failed(io::Error::new(io::ErrorKind::FileTooLarge, other)),
-                }
-            })?;
+        self.files = files::volume_files(pod, &self.volume, objects, tokens, &self.values, budget).map_err(
+            |error| match error {
+                BuildError::Invalid(source) => VolumeError::Content { volume: self.volume.name.clone(), source },
+                other => self.failed(io::Error::new(io::ErrorKind::FileTooLarge, other)),
+            },
+        )?;
         Ok(())
     }
 

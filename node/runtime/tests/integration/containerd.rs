@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use xebec_node::{
     cgroups::CgroupOptions,
     cri::CriRuntime,
-    kubelet::{CtrImporter, ImageImporter, Kubelet, Options, Parts, PodUpdate, Settings, SystemClock},
+    internal::{Settings, runtime::Runtime},
+    kubelet::{CtrImporter, ImageImporter, Kubelet, PodUpdate},
     objects::NoObjects,
-    runtime::Runtime,
     volumes::HostVolumes,
 };
 use xebec_node_core::cgroup::{Driver, Limits};
@@ -26,32 +26,12 @@ const POLL: Duration = Duration::from_millis(50);
 fn kubelet(containerd: &Containerd, stop: &CancellationToken) -> (Arc<Kubelet>, Arc<dyn Runtime>) {
     let dir = containerd.dir.path();
     let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::connect(&containerd.socket()).unwrap());
-    let settings = Settings {
-        node_name: "n".into(),
-        node_ip: "127.0.0.1".parse().unwrap(),
-        data_dir: dir.join("data"),
-        cgroup_root: format!("/xt-node-{}", std::process::id()),
-        cluster_dns: vec!["10.96.0.10".parse().unwrap()],
-        cluster_domain: "cluster.local".into(),
-        host_resolv: Default::default(),
-        cpu_milli: 1000,
-        memory_bytes: 1 << 30,
-    };
+    let data_dir = dir.join("data");
+    let cgroup_root = format!("/xt-node-{}", std::process::id());
     let volumes = HostVolumes {
-        pods_dir: settings.data_dir.join("pods"),
+        pods_dir: data_dir.join("pods"),
         memory_dir: dir.join("memory"),
-        cgroups: Some(("/sys/fs/cgroup".into(), settings.cgroup_root.clone())),
-    };
-    let parts = Parts {
-        settings,
-        runtime: runtime.clone(),
-        volumes: Arc::new(volumes),
-        objects: Arc::new(NoObjects),
-        importer: Some(Arc::new(CtrImporter::new(&dir.join("images"), &containerd.socket()))),
-        services: None,
-        client: None,
-        recorder: None,
-        clock: Arc::new(SystemClock),
+        cgroups: Some(("/sys/fs/cgroup".into(), cgroup_root.clone())),
     };
     let cgroups = CgroupOptions {
         mount: "/sys/fs/cgroup".into(),
@@ -61,7 +41,24 @@ fn kubelet(containerd: &Containerd, stop: &CancellationToken) -> (Arc<Kubelet>, 
         pod_pids: Some(500),
         systemctl: "systemctl".into(),
     };
-    let kubelet = Kubelet::with_options(parts, Options { cgroups: Some(cgroups), ..Options::default() }, stop.clone());
+    let settings = Settings {
+        cgroup_root,
+        cluster_dns: vec!["10.96.0.10".parse().unwrap()],
+        cpu_milli: 1000,
+        memory_bytes: 1 << 30,
+        importer: Some(Arc::new(CtrImporter::new(&dir.join("images"), &containerd.socket()))),
+        cgroups: Some(cgroups),
+        ..Settings::new(
+            "n".into(),
+            [127, 0, 0, 1].into(),
+            data_dir,
+            runtime.clone(),
+            Arc::new(volumes),
+            Arc::new(NoObjects),
+        )
+    };
+
+    let kubelet = Kubelet::start(settings, stop.clone());
     tokio::spawn(kubelet.clone().watch_runtime(|_| None));
     (kubelet, runtime)
 }

@@ -7,11 +7,12 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use xebec_node::{
     hollow::HollowRuntime,
-    kubelet::{Kubelet, Parts, PodUpdate, Settings, SystemClock},
+    internal::Settings,
+    kubelet::{Kubelet, PodUpdate},
     objects::NoObjects,
     volumes::{HollowVolumes, Mounts, Tokens, VolumeError, Volumes},
 };
-use xebec_node_core::env::{DownwardValues, Objects};
+use xebec_node_core::internal::env::{DownwardValues, Objects};
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -22,29 +23,15 @@ fn kubelet(stop: &CancellationToken) -> Arc<Kubelet> {
 fn kubelet_with(volumes: Arc<dyn Volumes>, stop: &CancellationToken) -> Arc<Kubelet> {
     let runtime = HollowRuntime::default();
     runtime.set_pod_cidr("10.244.9.0/24".parse().unwrap());
-    let settings = Settings {
-        node_name: "h".into(),
-        node_ip: "127.0.0.1".parse().unwrap(),
-        data_dir: "/nonexistent".into(),
-        cgroup_root: "/h".into(),
-        cluster_dns: vec![],
-        cluster_domain: "cluster.local".into(),
-        host_resolv: Default::default(),
-        cpu_milli: 1000,
-        memory_bytes: 1 << 30,
-    };
-    let parts = Parts {
-        settings,
-        runtime: Arc::new(runtime),
+    let settings = Settings::new(
+        "h".into(),
+        [127, 0, 0, 1].into(),
+        "/nonexistent".into(),
+        Arc::new(runtime),
         volumes,
-        objects: Arc::new(NoObjects),
-        importer: None,
-        services: None,
-        client: None,
-        recorder: None,
-        clock: Arc::new(SystemClock),
-    };
-    Kubelet::new(parts, stop.clone())
+        Arc::new(NoObjects),
+    );
+    Kubelet::start(Settings { cpu_milli: 1000, memory_bytes: 1 << 30, ..settings }, stop.clone())
 }
 
 fn pod(index: usize) -> Pod {

@@ -6,8 +6,8 @@ use k8s_openapi::{
 };
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
 
-use super::{Details, Inputs};
-use crate::{pod, resize};
+use super::Inputs;
+use crate::{internal::resize, pod};
 
 const RESIZE_CONDITIONS: [PodConditionType; 2] =
     [PodConditionType::PodResizePending, PodConditionType::PodResizeInProgress];
@@ -33,14 +33,13 @@ impl Condition {
 /// `mains` and `inits` are in the order of the spec.
 pub(super) fn all(
     inputs: &Inputs<'_>,
-    details: &Details,
     phase: PodPhase,
     mains: &[ContainerStatus],
     inits: &[ContainerStatus],
     old: &PodStatus,
 ) -> Vec<PodCondition> {
     let containers = containers_ready(inputs.pod, phase, mains, inits);
-    let mut wanted = if phase.is_terminal() { Vec::new() } else { resizes(inputs, details) };
+    let mut wanted = if phase.is_terminal() { Vec::new() } else { resizes(inputs) };
     wanted.extend([
         Condition::plain(PodConditionType::PodReadyToStartContainers, inputs.actual.sandbox().is_some()),
         initialized(inputs.pod, phase, mains, inits),
@@ -48,13 +47,13 @@ pub(super) fn all(
         containers,
         Condition::plain(PodConditionType::PodScheduled, true),
     ]);
-    merge(&wanted, old, inputs, details)
+    merge(&wanted, old, inputs)
 }
 
 /// These two are absent unless they hold.
-fn resizes(inputs: &Inputs<'_>, details: &Details) -> Vec<Condition> {
+fn resizes(inputs: &Inputs<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
-    if let Some(resize::Refusal { reason, message }) = details.resize_pending.clone() {
+    if let Some(resize::Refusal { reason, message }) = inputs.details.resize_pending.clone() {
         conditions.push(Condition {
             name: PodConditionType::PodResizePending,
             holds: true,
@@ -63,8 +62,8 @@ fn resizes(inputs: &Inputs<'_>, details: &Details) -> Vec<Condition> {
         });
     }
 
-    if inputs.knowledge.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.knowledge) {
-        let message = details.resize_error.clone();
+    if inputs.worker_state.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.worker_state) {
+        let message = inputs.details.resize_error.clone();
         conditions.push(Condition {
             name: PodConditionType::PodResizeInProgress,
             holds: true,
@@ -135,7 +134,7 @@ fn pod_ready(pod: &Pod, old: &PodStatus, containers: &Condition) -> Condition {
     Condition { name: PodConditionType::Ready, ..containers.clone() }
 }
 
-fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>, details: &Details) -> Vec<PodCondition> {
+fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodCondition> {
     let old = old.conditions.as_deref().unwrap_or_default();
     let mut merged: Vec<PodCondition> = wanted
         .iter()
@@ -145,8 +144,11 @@ fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>, details: &D
             let since =
                 before.filter(|found| status.is(&found.status)).and_then(|found| found.last_transition_time.clone());
             let since = since.unwrap_or(Time(inputs.now));
-            let asked_in =
-                if condition.name == PodConditionType::PodResizePending { details.resize_generation } else { None };
+            let asked_in = if condition.name == PodConditionType::PodResizePending {
+                inputs.details.resize_generation
+            } else {
+                None
+            };
 
             PodCondition {
                 type_: condition.name.to_string(),

@@ -11,16 +11,15 @@ use k8s_openapi::{
 use super::{Details, Inputs, back_off_message};
 use crate::{
     actual::{Container, State},
-    lost_containers,
-    plan::Intent,
-    pod, resize,
+    internal::{plan::Intent, resize},
+    lost_containers, pod,
 };
 
 /// The termination messages of a pod, of which each container has an equal part.
 const POD_MESSAGES_BYTES_MAX: usize = 12 << 10;
 
-pub(super) fn status(inputs: &Inputs<'_>, details: &Details, spec: &Spec) -> ContainerStatus {
-    let mounts: Vec<_> = spec.volume_mounts.iter().flatten().map(|mount| mount_status(details, mount)).collect();
+pub(super) fn status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
+    let mounts: Vec<_> = spec.volume_mounts.iter().flatten().map(|mount| mount_status(inputs.details, mount)).collect();
     let mut status = ContainerStatus {
         name: spec.name.clone(),
         image: spec.image.clone().unwrap_or_default(),
@@ -38,7 +37,7 @@ pub(super) fn status(inputs: &Inputs<'_>, details: &Details, spec: &Spec) -> Con
     status.image_id.clone_from(&found.image_id);
     status.restart_count = i32::try_from(found.restart_count).unwrap_or(i32::MAX);
     status.container_id = Some(format!("{}://{}", inputs.host.runtime_name, found.id));
-    status.user = details.users.get(&found.id).cloned().flatten();
+    status.user = inputs.details.users.get(&found.id).cloned().flatten();
     status.allocated_resources = spec.resources.as_ref().and_then(|allocated| allocated.requests.clone());
     status.resources = Some(spec.resources.clone().unwrap_or_default());
     let previous = inputs.actual.previous(&spec.name).filter(|previous| previous.state == State::Exited);
@@ -48,9 +47,9 @@ pub(super) fn status(inputs: &Inputs<'_>, details: &Details, spec: &Spec) -> Con
     match found.state {
         State::Running => {
             let has_sandbox = inputs.actual.sandbox().is_some_and(|sandbox| sandbox.id == found.sandbox_id);
-            status.started = Some(inputs.knowledge.started(spec, &found.id));
-            status.ready = has_sandbox && !runs_to_completion && inputs.knowledge.ready(spec, &found.id);
-            status.resources = resize::current(found, inputs.knowledge);
+            status.started = Some(inputs.worker_state.started(spec, &found.id));
+            status.ready = has_sandbox && !runs_to_completion && inputs.worker_state.ready(spec, &found.id);
+            status.resources = resize::current(found, inputs.worker_state);
             let running = Some(ContainerStateRunning { started_at: found.started_at.map(Time) });
             status.state = Some(ContainerState { running, ..Default::default() });
         }
@@ -59,7 +58,7 @@ pub(super) fn status(inputs: &Inputs<'_>, details: &Details, spec: &Spec) -> Con
             status.ready = runs_to_completion && found.exit_code == 0;
             status.state = Some(terminated(inputs, found));
             if inputs.intent == Intent::Run
-                && details.history.restarts(inputs.pod, spec, found)
+                && inputs.worker_state.history.restarts(inputs.pod, spec, found)
                 && let Some(waits) = waits_to_restart(inputs, spec, found)
             {
                 status.last_state = status.state.replace(waits);
@@ -97,7 +96,7 @@ fn not_started(inputs: &Inputs<'_>, spec: &Spec) -> ContainerState {
         return ContainerState { terminated: Some(lost_containers::unknown_end()), ..Default::default() };
     }
 
-    match inputs.knowledge.waiting.get(&spec.name) {
+    match inputs.worker_state.waiting.get(&spec.name) {
         Some((reason, message)) if inputs.pod.metadata.deletion_timestamp.is_none() => {
             waiting(reason, Some(message.clone()))
         }
@@ -108,12 +107,12 @@ fn not_started(inputs: &Inputs<'_>, spec: &Spec) -> ContainerState {
 
 fn waits_to_restart(inputs: &Inputs<'_>, spec: &Spec, found: &Container) -> Option<ContainerState> {
     let ended_at = found.finished_at.unwrap_or(found.created_at);
-    if let Some((_, delay)) = inputs.knowledge.backoff.wait(&spec.name, ended_at, inputs.now)
-        && !inputs.knowledge.is_outdated(spec, found)
+    if let Some((_, delay)) = inputs.worker_state.backoff.wait(&spec.name, ended_at, inputs.now)
+        && !inputs.worker_state.is_outdated(spec, found)
     {
         return Some(waiting("CrashLoopBackOff", Some(back_off_message(inputs.pod, &spec.name, delay))));
     }
-    let (reason, message) = inputs.knowledge.waiting.get(&spec.name)?;
+    let (reason, message) = inputs.worker_state.waiting.get(&spec.name)?;
     Some(waiting(reason, Some(message.clone())))
 }
 

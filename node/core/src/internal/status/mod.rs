@@ -15,10 +15,12 @@ use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
 use crate::{
     actual::Actual,
-    plan::{Cause, History, Intent, WorkerState},
-    pod, resize,
+    internal::{
+        plan::{Cause, Intent, WorkerState},
+        resize, termination,
+    },
+    pod,
     runtime_features::HandlerFeatures,
-    termination,
 };
 
 /// A resize that is granted, and that not all containers have yet.
@@ -47,19 +49,18 @@ pub struct Inputs<'a> {
     /// The actual state.
     pub actual: &'a Actual,
     /// Probe results, back-offs and waiting reasons, which the runtime does not have.
-    pub knowledge: &'a WorkerState,
+    pub worker_state: &'a WorkerState,
+    /// What only the status needs.
+    pub details: &'a Details,
     /// The node's address and its runtime's name.
     pub host: &'a Host,
     /// The transition time of conditions that change.
     pub now: Timestamp,
 }
 
-/// What a status shows beyond its [`Inputs`].
+/// What a worker has looked up or decided only for the status.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Details {
-    /// What the agent has done to the pod.
-    pub history: History,
     /// The identities that the runtime reports, by container ID.
     pub users: BTreeMap<String, Option<ContainerUser>>,
     /// The features of the pod's runtime handler.
@@ -76,25 +77,19 @@ pub struct Details {
     pub is_hollow: bool,
 }
 
-/// [`pod_status_with`] no details.
-pub fn pod_status(inputs: &Inputs<'_>) -> PodStatus {
-    pod_status_with(inputs, &Details { resize_pending: inputs.knowledge.resize_refused.clone(), ..Details::default() })
-}
-
 /// Computes the status. Invariant: times of conditions change only with the conditions, so that an unchanged pod has an
 /// unchanged status.
-pub fn pod_status_with(inputs: &Inputs<'_>, details: &Details) -> PodStatus {
-    let pod = inputs.pod;
+pub fn pod_status(inputs: &Inputs<'_>) -> PodStatus {
+    let Inputs { pod, details, .. } = *inputs;
     let old = pod.status.clone().unwrap_or_default();
-    let statuses =
-        |specs: &[Spec]| specs.iter().map(|spec| container::status(inputs, details, spec)).collect::<Vec<_>>();
+    let statuses = |specs: &[Spec]| specs.iter().map(|spec| container::status(inputs, spec)).collect::<Vec<_>>();
     let inits = statuses(pod::init_containers(pod));
     let mut mains = statuses(&pod::spec(pod).containers);
     let mut ephemeral: Vec<_> =
         statuses(&pod::ephemeral_containers(pod)).into_iter().map(container::as_ephemeral).collect();
 
     let phase = phase(inputs, &mains, &inits);
-    let conditions = conditions::all(inputs, details, phase, &mains, &inits, &old);
+    let conditions = conditions::all(inputs, phase, &mains, &inits, &old);
     for list in [&mut mains, &mut ephemeral] {
         list.sort_by(|a, b| a.name.cmp(&b.name));
     }
@@ -122,7 +117,7 @@ pub fn pod_status_with(inputs: &Inputs<'_>, details: &Details) -> PodStatus {
         _ if pod::host_network(pod) && !details.is_hollow => host_ips,
         Some(sandbox) if sandbox.ready => sandbox.ips.clone(),
         // Until its sandbox is stopped, a pod still has its address; one that ends shows its last.
-        Some(sandbox) if !details.history.stopped_sandboxes.contains(&sandbox.id) => return status,
+        Some(sandbox) if !inputs.worker_state.history.stopped_sandboxes.contains(&sandbox.id) => return status,
         _ if inputs.intent != Intent::Run => return status,
         _ => Vec::new(),
     };

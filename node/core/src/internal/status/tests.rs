@@ -3,7 +3,7 @@ use serde_json::json;
 use super::*;
 use crate::{
     actual::{Container, Sandbox, State},
-    plan::intent,
+    internal::plan::intent,
     probe::Kind,
 };
 
@@ -41,12 +41,13 @@ fn found(id: &str, count: u32, state: State, exit_code: i32, reason: &str) -> Co
     }
 }
 
-fn compute(pod: &Pod, ready: bool, containers: Vec<Container>, knowledge: &WorkerState) -> PodStatus {
+fn compute(pod: &Pod, ready: bool, containers: Vec<Container>, worker_state: &WorkerState) -> PodStatus {
     let sandbox = Sandbox { id: "s".into(), attempt: 0, ready, created_at: at(0), ips: vec!["10.0.0.9".into()] };
     let actual = Actual::new(vec![sandbox], containers);
     let host = Host { ip: "10.77.0.21".into(), runtime_name: "containerd".into() };
-    let intent = intent(pod, &actual, at(100));
-    pod_status(&Inputs { pod, intent, actual: &actual, knowledge, host: &host, now: at(100) })
+    let intent = intent(pod, &actual, worker_state, at(100));
+    let details = &Details { resize_pending: worker_state.resize_refused.clone(), ..Details::default() };
+    pod_status(&Inputs { pod, intent, actual: &actual, worker_state, details, host: &host, now: at(100) })
 }
 
 fn summary(status: &PodStatus) -> String {
@@ -71,11 +72,11 @@ fn statuses_follow_the_container() {
     let mut pull = WorkerState::default();
     pull.waiting.insert("a".into(), ("ImagePullBackOff".into(), "m".into()));
     let mut crash = WorkerState::default();
-    crash.backoff.next("a", at(95));
+    crash.backoff.next_after("a", at(95), at(95));
     let running = || vec![found("c", 1, State::Running, 0, "")];
     let ended = |code, reason: &str| vec![found("c", 2, State::Exited, code, reason)];
     let up = "PodReadyToStartContainers,Initialized";
-    for (policy, sandbox, containers, knowledge, expected) in [
+    for (policy, sandbox, containers, worker_state, expected) in [
         ("Always", true, vec![], &none, format!("Pending ContainerCreating x0 {up},PodScheduled")),
         ("Always", true, vec![], &pull, format!("Pending ImagePullBackOff x0 {up},PodScheduled")),
         ("Always", true, running(), &none, format!("Running running x1 {up},PodScheduled")),
@@ -85,7 +86,7 @@ fn statuses_follow_the_container() {
         ("Never", false, ended(0, "Completed"), &none, "Succeeded Completed x2 Initialized,PodScheduled".into()),
         ("Never", false, ended(2, "Error"), &none, "Failed Error x2 Initialized,PodScheduled".into()),
     ] {
-        assert_eq!(summary(&compute(&test_pod(policy, json!({})), sandbox, containers, knowledge)), expected);
+        assert_eq!(summary(&compute(&test_pod(policy, json!({})), sandbox, containers, worker_state)), expected);
     }
 }
 
@@ -127,11 +128,11 @@ fn containers_behind_a_failed_init_container_stay_waiting() {
 fn an_init_container_that_succeeded_at_its_second_attempt_is_not_in_back_off() {
     let mut pod = test_pod("Always", json!({}));
     pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(json!([{"name": "init"}])).unwrap();
-    let mut knowledge = WorkerState::default();
-    knowledge.backoff.next("init", at(98));
+    let mut worker_state = WorkerState::default();
+    worker_state.backoff.next_after("init", at(98), at(98));
     let done = Container { name: "init".into(), ..found("c", 1, State::Exited, 0, "") };
     assert_eq!(
-        json!(compute(&pod, true, vec![done], &knowledge))["initContainerStatuses"][0]["state"]["terminated"]["exitCode"],
+        json!(compute(&pod, true, vec![done], &worker_state))["initContainerStatuses"][0]["state"]["terminated"]["exitCode"],
         0
     );
 }

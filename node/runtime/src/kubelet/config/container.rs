@@ -8,17 +8,17 @@ use std::{
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::json;
 use xebec_node_core::{
-    env::expand_command,
-    labels, pod, resize,
+    internal::{env::expand_command, resize},
+    labels, pod,
     runtime_features::{HandlerFeatures, RuntimeFeatures},
     validate::path_component,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 use super::{ConfigError, limits, mounts, pod_labels, security};
 use crate::{
+    internal::runtime::ImageInfo,
     kubelet::{Kubelet, pod_volumes::ReadyVolumes},
-    runtime::{ContainerSpec, ImageInfo, ImageMount},
 };
 
 /// Everything a container's configuration is made from.
@@ -31,7 +31,7 @@ pub(in crate::kubelet) struct ContainerInputs {
     pub image: ImageInfo,
     pub volumes: ReadyVolumes,
     /// The images that it mounts, by the volume's name.
-    pub volume_images: BTreeMap<String, ImageMount>,
+    pub volume_images: BTreeMap<String, cri::ImageSpec>,
     pub pod_ips: Vec<String>,
     /// The ID of the container whose processes this one sees.
     pub target_container: Option<String>,
@@ -40,14 +40,14 @@ pub(in crate::kubelet) struct ContainerInputs {
 }
 
 /// A container's configuration. It also creates the files and bind mounts that this names.
-pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<ContainerSpec, ConfigError> {
+pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<cri::ContainerConfig, ConfigError> {
     let ContainerInputs { kubelet, pod, spec, restart_count, .. } = inputs;
     let known: BTreeMap<String, String> = inputs.environment.iter().cloned().collect();
     let expanded = |words: &Option<Vec<String>>| expand_command(words.as_deref(), &known).map_err(ConfigError::new);
     let variables =
         inputs.environment.iter().map(|(key, value)| cri::KeyValue { key: key.clone(), value: value.clone().into() });
 
-    let config = cri::ContainerConfig {
+    let mut container = cri::ContainerConfig {
         metadata: Some(cri::ContainerMetadata { name: spec.name.clone(), attempt: *restart_count }),
         image: Some(cri::ImageSpec {
             image: inputs.image.id.clone(),
@@ -67,13 +67,12 @@ pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<Containe
         ..Default::default()
     };
 
-    let mut container = ContainerSpec { config, image_mounts: BTreeMap::new() };
-    if kubelet.parts.runtime.is_real() {
+    if kubelet.settings.runtime.is_real() {
         mounts::add_all(&mut container, inputs, &known)?;
     }
 
     // After the mounts, as upstream: a container that fails `runAsNonRoot` still has its `subPath` directories made.
-    container.config.linux = Some(cri::LinuxContainerConfig {
+    container.linux = Some(cri::LinuxContainerConfig {
         resources: Some(limits(kubelet, pod, spec)),
         security_context: Some(security::of_container(inputs)?),
     });
@@ -93,7 +92,7 @@ fn annotations(inputs: &ContainerInputs) -> HashMap<String, String> {
         (labels::TERMINATION_MESSAGE_PATH, message_path(spec).to_owned()),
         (labels::TERMINATION_MESSAGE_POLICY, spec.termination_message_policy.as_deref().unwrap_or("File").to_owned()),
         (labels::GRACE_PERIOD, pod::grace_seconds(pod).to_string()),
-        (labels::NODE, kubelet.parts.settings.node_name.clone()),
+        (labels::NODE, kubelet.settings.node_name.clone()),
     ];
 
     if let Some(hook) = spec.lifecycle.as_ref().and_then(|hooks| hooks.pre_stop.as_ref()) {
@@ -105,7 +104,7 @@ fn annotations(inputs: &ContainerInputs) -> HashMap<String, String> {
     if !inputs.volume_images.is_empty() {
         all.push((
             labels::MOUNTED_IMAGES,
-            inputs.volume_images.values().map(|image| &*image.id).collect::<Vec<_>>().join(","),
+            inputs.volume_images.values().map(|image| &*image.image).collect::<Vec<_>>().join(","),
         ));
     }
 

@@ -7,29 +7,29 @@ use xebec_node_core::{
     resources::{self, Amounts, Cgroup},
     swap,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
-use crate::kubelet::{HostOptions, Kubelet};
+use crate::{internal::Settings, kubelet::Kubelet};
 
 /// What a container may use.
 pub(in crate::kubelet) fn limits(kubelet: &Kubelet, pod: &Pod, spec: &Container) -> cri::LinuxContainerResources {
-    let host = &kubelet.host;
-    let memory_bytes = kubelet.parts.settings.memory_bytes;
-    let mut limits = of_cgroup(host, resources::cgroup(pod, spec, memory_bytes));
+    let settings = &kubelet.settings;
+    let memory_bytes = settings.memory_bytes;
+    let mut limits = of_cgroup(settings, resources::cgroup(pod, spec, memory_bytes));
 
     limits.cpuset_cpus = kubelet.cpus(pod, &spec.name).unwrap_or_default().to_string();
     // Its CPUs limit it already, and a quota would throttle it now and then.
-    if host.allocations.read().exclusive_cpus(pod::uid(pod), &spec.name).is_some() {
+    if settings.allocations.read().exclusive_cpus(pod::uid(pod), &spec.name).is_some() {
         limits.cpu_quota = -1;
     }
 
-    for size in &host.huge_page_sizes {
+    for size in &settings.huge_page_sizes {
         let limit = huge_pages::container_limit(pod, spec, *size).unsigned_abs();
         limits.hugepage_limits.push(cri::HugepageLimit { page_size: size.cgroup_name(), limit });
     }
 
-    match host.swap_bytes {
-        Some(swap_bytes) if host.is_cgroup_v2 => {
+    match settings.swap_bytes {
+        Some(swap_bytes) if settings.is_cgroup_v2 => {
             limits
                 .unified
                 .insert("memory.swap.max".into(), swap::limit_bytes(pod, spec, swap_bytes, memory_bytes).to_string());
@@ -41,18 +41,18 @@ pub(in crate::kubelet) fn limits(kubelet: &Kubelet, pod: &Pod, spec: &Container)
     limits
 }
 
-pub(super) fn of_amounts(host: &HostOptions, requests: &Amounts, limits: &Amounts) -> cri::LinuxContainerResources {
+pub(super) fn of_amounts(settings: &Settings, requests: &Amounts, limits: &Amounts) -> cri::LinuxContainerResources {
     let cgroup = Cgroup {
         cpu_shares: Limits::weighted(requests.get("cpu").or(limits.get("cpu")).copied().unwrap_or(0)).cpu_shares,
         cpu_quota_micros: limits.get("cpu").copied().filter(|milli| *milli > 0).map_or(0, resources::cpu_quota_micros),
         memory_limit_bytes: limits.get("memory").copied().unwrap_or(0),
         oom_score_adj: 0,
     };
-    of_cgroup(host, cgroup)
+    of_cgroup(settings, cgroup)
 }
 
-fn of_cgroup(host: &HostOptions, cgroup: Cgroup) -> cri::LinuxContainerResources {
-    let kills_group = host.is_cgroup_v2 && !host.single_process_oom_kill;
+fn of_cgroup(settings: &Settings, cgroup: Cgroup) -> cri::LinuxContainerResources {
+    let kills_group = settings.is_cgroup_v2 && !settings.single_process_oom_kill;
     cri::LinuxContainerResources {
         cpu_period: resources::CPU_PERIOD_MICROS,
         cpu_quota: cgroup.cpu_quota_micros,

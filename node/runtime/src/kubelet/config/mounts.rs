@@ -3,34 +3,30 @@
 use std::{collections::BTreeMap, fs, io, os::unix::fs::PermissionsExt as _, path::Path};
 
 use k8s_openapi::api::core::v1::{VolumeDevice, VolumeMount};
-use xebec_node_core::{byte_budget::ByteBudget, env, pod, resolv};
-use xebec_proto::runtime::v1 as cri;
+use xebec_node_core::{
+    byte_budget::ByteBudget,
+    internal::{env, resolv},
+    pod,
+};
+use xebec_proto::internal::cri;
 
 use super::{ConfigError, ContainerInputs, container::message_path};
-use crate::{
-    runtime::{ContainerSpec, ImageMount},
-    volumes::sub_path,
-};
+use crate::volumes::sub_path;
 
 const HOSTS: &str = "/etc/hosts";
 
 /// `known` is the container's environment.
 pub(super) fn add_all(
-    container: &mut ContainerSpec,
+    container: &mut cri::ContainerConfig,
     inputs: &ContainerInputs,
     known: &BTreeMap<String, String>,
 ) -> Result<(), ConfigError> {
     let ContainerInputs { kubelet, pod, spec, .. } = inputs;
-    let mounts = &mut container.config.mounts;
+    let mounts = &mut container.mounts;
     for (index, wanted) in spec.volume_mounts.iter().flatten().enumerate() {
         let sub_path = expand_sub_path(wanted, known)?;
         if let Some(image) = inputs.volume_images.get(&wanted.name) {
-            container.image_mounts.insert(absolute(&wanted.mount_path), image_mount(inputs, image, sub_path)?);
-            mounts.push(cri::Mount {
-                container_path: absolute(&wanted.mount_path),
-                readonly: true,
-                ..Default::default()
-            });
+            mounts.push(image_mount(inputs, wanted, image, sub_path)?);
         } else {
             mounts.push(volume_mount(inputs, index, wanted, &sub_path)?);
         }
@@ -49,13 +45,13 @@ pub(super) fn add_all(
             mounts.push(cri::Mount {
                 container_path,
                 host_path,
-                selinux_relabel: kubelet.options.security.selinux,
+                selinux_relabel: kubelet.settings.security.selinux,
                 ..Default::default()
             });
         }
     }
 
-    container.config.devices =
+    container.devices =
         spec.volume_devices.iter().flatten().map(|wanted| device(inputs, wanted)).collect::<Result<_, _>>()?;
     Ok(())
 }
@@ -72,11 +68,16 @@ fn expand_sub_path(wanted: &VolumeMount, known: &BTreeMap<String, String>) -> Re
     if !missing.is_empty() {
         return Err(ConfigError(format!("missing value for {}", missing.join(", "))));
     }
-    env::expand_within(expression, known, &mut ByteBudget::new(nix::libc::PATH_MAX as usize))
+    env::expand(expression, known, &mut ByteBudget::new(nix::libc::PATH_MAX as usize))
         .map_err(|error| ConfigError(format!("subPathExpr: {error}")))
 }
 
-fn image_mount(inputs: &ContainerInputs, image: &ImageMount, sub_path: String) -> Result<ImageMount, ConfigError> {
+fn image_mount(
+    inputs: &ContainerInputs,
+    wanted: &VolumeMount,
+    image: &cri::ImageSpec,
+    sub_path: String,
+) -> Result<cri::Mount, ConfigError> {
     if !inputs.features.image_volumes {
         Err(ConfigError::new("image volumes need containerd 2.1 or CRI-O 1.31"))
     } else if !inputs.features.image_sub_paths && !sub_path.is_empty() {
@@ -84,7 +85,13 @@ fn image_mount(inputs: &ContainerInputs, image: &ImageMount, sub_path: String) -
     } else if sub_path.starts_with('/') || sub_path.split('/').any(|part| part == "..") {
         Err(ConfigError(format!("subPath {sub_path:?} leads out of the volume")))
     } else {
-        Ok(ImageMount { sub_path, ..image.clone() })
+        Ok(cri::Mount {
+            container_path: absolute(&wanted.mount_path),
+            readonly: true,
+            image: Some(image.clone()),
+            image_sub_path: sub_path,
+            ..Default::default()
+        })
     }
 }
 
@@ -120,6 +127,7 @@ fn volume_mount(
         recursive_read_only: inputs.handler.is_recursive_read_only(wanted),
         selinux_relabel: volume.takes_label,
         propagation: propagation as i32,
+        ..Default::default()
     })
 }
 
@@ -145,7 +153,7 @@ fn hosts(ContainerInputs { kubelet, pod, pod_ips, .. }: &ContainerInputs) -> Res
         let of_host = fs::read(HOSTS).map_err(|error| ConfigError(format!("{HOSTS}: {error}")))?;
         return Ok(resolv::hosts_on_host_network(&String::from_utf8_lossy(&of_host), aliases));
     }
-    let (name, full) = resolv::host_name(pod, &kubelet.parts.settings.cluster_domain);
+    let (name, full) = resolv::host_name(pod, &kubelet.settings.cluster_domain);
     Ok(resolv::hosts(pod_ips, &name, full.as_deref(), aliases))
 }
 

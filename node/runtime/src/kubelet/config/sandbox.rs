@@ -2,38 +2,39 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
-    pod,
-    resolv::{self, Resolv},
-    resources,
-    security::sysctl_name,
+    internal::{
+        resolv::{self, Resolv},
+        security::sysctl_name,
+    },
+    pod, resources,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 use super::{ConfigError, limits, pod_labels, security};
 use crate::{
+    cri::user_namespace,
     kubelet::{Kubelet, pod_volumes::ReadyVolumes},
-    runtime::SandboxSpec,
 };
 
 /// The kernel's limit.
 const HOST_NAME_BYTES_MAX: usize = 64;
 
-/// A sandbox's configuration, without its handler. The same for each of its containers, as the runtime compares them.
+/// A sandbox's configuration. The same for each of its containers, as the runtime compares them.
 pub(in crate::kubelet) fn sandbox(
     kubelet: &Kubelet,
     pod: &Pod,
     attempt: u32,
     volumes: &ReadyVolumes,
-) -> Result<SandboxSpec, ConfigError> {
+) -> Result<cri::PodSandboxConfig, ConfigError> {
     let (Resolv { servers, searches, options }, _) = resolver(kubelet, pod);
-    let config = cri::PodSandboxConfig {
+    let mut config = cri::PodSandboxConfig {
         metadata: Some(cri::PodSandboxMetadata {
             name: pod::name(pod).to_owned(),
             uid: pod::uid(pod).to_owned(),
             namespace: pod::namespace(pod).to_owned(),
             attempt,
         }),
-        hostname: host_name(pod, &kubelet.parts.settings.cluster_domain)?,
+        hostname: host_name(pod, &kubelet.settings.cluster_domain)?,
         log_directory: kubelet.pod_logs_dir(pod).display().to_string(),
         dns_config: Some(cri::DnsConfig { servers, searches, options }),
         port_mappings: port_mappings(pod),
@@ -42,22 +43,28 @@ pub(in crate::kubelet) fn sandbox(
         annotations: pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect(),
         linux: Some(linux(kubelet, pod, volumes)),
     };
-    Ok(SandboxSpec { config, handler: String::new(), first_host_id: first_host_id(kubelet, pod)? })
+
+    if let Some(first_host_id) = first_host_id(kubelet, pod)? {
+        user_namespace::assign(&mut config, first_host_id);
+    }
+    Ok(config)
 }
 
 /// The pod's `resolv.conf`, and the warnings about it.
 pub(in crate::kubelet) fn resolver(kubelet: &Kubelet, pod: &Pod) -> (Resolv, Vec<(&'static str, String)>) {
-    let settings = &kubelet.parts.settings;
-    resolv::for_pod_with_warnings(pod, &settings.cluster_dns, &settings.cluster_domain, &kubelet.host_resolv(pod))
+    let settings = &kubelet.settings;
+    resolv::for_pod(pod, &settings.cluster_dns, &settings.cluster_domain, &kubelet.host_resolv(pod))
 }
 
 fn first_host_id(kubelet: &Kubelet, pod: &Pod) -> Result<Option<u32>, ConfigError> {
     if pod::spec(pod).host_users != Some(false) {
         return Ok(None);
     }
-    let host = &kubelet.host;
-    let assigned =
-        host.allocations.update(|all| all.assign_host_ids(pod::uid(pod), host.id_pool)).map_err(ConfigError::new)?;
+    let settings = &kubelet.settings;
+    let assigned = settings
+        .allocations
+        .update(|all| all.assign_host_ids(pod::uid(pod), settings.id_pool))
+        .map_err(ConfigError::new)?;
     assigned
         .map(Some)
         .ok_or_else(|| ConfigError::new("spec.hostUsers: the range of the user kubelet in /etc/subuid is exhausted"))
@@ -89,10 +96,10 @@ fn linux(kubelet: &Kubelet, pod: &Pod, volumes: &ReadyVolumes) -> cri::LinuxPodS
         sysctls: sysctls.map(|sysctl| (sysctl_name(&sysctl.name), sysctl.value.clone())).collect(),
         // A runtime that starts a virtual machine sizes it by these two.
         overhead: Some(
-            overhead.map(|amounts| limits::of_amounts(&kubelet.host, &amounts, &amounts)).unwrap_or_default(),
+            overhead.map(|amounts| limits::of_amounts(&kubelet.settings, &amounts, &amounts)).unwrap_or_default(),
         ),
         resources: Some(limits::of_amounts(
-            &kubelet.host,
+            &kubelet.settings,
             &resources::pod_requests(&own),
             &resources::pod_limits(&own),
         )),

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Capabilities, Container, Pod, SELinuxOptions, SeccompProfile};
 use xebec_node_core::{
+    internal::security::{self, HostSecurity},
     pod,
-    security::{self, HostSecurity},
 };
-use xebec_proto::runtime::v1::{self as cri, security_profile::ProfileType};
+use xebec_proto::internal::cri::{self, security_profile::ProfileType};
 
 use super::{ConfigError, ContainerInputs};
 use crate::{
-    kubelet::{HostOptions, Kubelet, pod_volumes::ReadyVolumes},
-    runtime::ImageInfo,
+    internal::{Settings, runtime::ImageInfo},
+    kubelet::{Kubelet, pod_volumes::ReadyVolumes},
 };
 
 /// Paths that unprivileged containers do not see, or only read (`pkg/securitycontext/util.go`).
@@ -42,7 +42,7 @@ pub(super) fn of_sandbox(kubelet: &Kubelet, pod: &Pod, volumes: &ReadyVolumes) -
         supplemental_groups: groups(pod, volumes),
         supplemental_groups_policy: groups_policy(pod),
         privileged: pod::containers(pod).chain(&pod::ephemeral_containers(pod)).any(is_privileged),
-        selinux_options: selinux(&kubelet.options.security, context.se_linux_options.as_ref()),
+        selinux_options: selinux(&kubelet.settings.security, context.se_linux_options.as_ref()),
         // Not the pod's own profile, which need not allow what the pause process does.
         seccomp: Some(profile(ProfileType::RuntimeDefault, String::new())),
         ..Default::default()
@@ -79,17 +79,17 @@ pub(super) fn of_container(inputs: &ContainerInputs) -> Result<cri::LinuxContain
         run_as_username: if user.is_none() { image.user.clone() } else { String::new() },
         run_as_group: own.run_as_group.or(of_pod.run_as_group).map(id),
         apparmor: security::apparmor_profile(pod, spec).map(apparmor),
-        selinux_options: selinux(&kubelet.options.security, security::selinux_options(pod, spec)),
+        selinux_options: selinux(&kubelet.settings.security, security::selinux_options(pod, spec)),
         readonly_rootfs: own.read_only_root_filesystem == Some(true),
         supplemental_groups: groups(pod, &inputs.volumes),
         supplemental_groups_policy: groups_policy(pod),
         no_new_privs: own.allow_privilege_escalation == Some(false),
-        seccomp: Some(seccomp(&kubelet.host, own.seccomp_profile.or(of_pod.seccomp_profile).unwrap_or_default())),
+        seccomp: Some(seccomp(&kubelet.settings, own.seccomp_profile.or(of_pod.seccomp_profile).unwrap_or_default())),
         ..Default::default()
     };
 
     if own.proc_mount.as_deref() != Some("Unmasked") {
-        context.masked_paths = [&MASKED_PATHS.map(String::from)[..], &kubelet.host.masked_paths].concat();
+        context.masked_paths = [&MASKED_PATHS.map(String::from)[..], &kubelet.settings.masked_paths].concat();
         context.readonly_paths = READ_ONLY_PATHS.map(String::from).into();
     }
     Ok(context)
@@ -139,14 +139,14 @@ fn profile(kind: ProfileType, localhost_ref: String) -> cri::SecurityProfile {
     cri::SecurityProfile { profile_type: kind as i32, localhost_ref }
 }
 
-fn seccomp(host: &HostOptions, wanted: SeccompProfile) -> cri::SecurityProfile {
-    let default = if host.seccomp_default { ProfileType::RuntimeDefault } else { ProfileType::Unconfined };
+fn seccomp(settings: &Settings, wanted: SeccompProfile) -> cri::SecurityProfile {
+    let default = if settings.seccomp_default { ProfileType::RuntimeDefault } else { ProfileType::Unconfined };
     let kind = ProfileType::from_str_name(&wanted.type_).unwrap_or(default);
     let Some(name) = wanted.localhost_profile else { return profile(kind, String::new()) };
 
     // Earlier releases looked in the default directory, whatever `--kubelet-dir` was.
     let in_default_dir = Path::new("/var/lib/kubelet/seccomp").join(&name);
-    let own = host.kubelet_dir.as_ref().map(|dir| dir.join("seccomp").join(&name));
+    let own = settings.kubelet_dir.as_ref().map(|dir| dir.join("seccomp").join(&name));
     profile(
         kind,
         own.filter(|own| own.exists() || !in_default_dir.exists()).unwrap_or(in_default_dir).display().to_string(),
@@ -184,7 +184,7 @@ fn namespaces(pod: &Pod) -> cri::NamespaceOption {
         network: if pod::host_network(pod) { node } else { own },
         pid,
         ipc: if spec.host_ipc.unwrap_or(false) { node } else { own },
-        target_id: String::new(),
+        ..Default::default()
     }
 }
 

@@ -92,7 +92,7 @@ impl Csi {
         let info = call("GetInfo", plugin.get_info(InfoRequest {})).await?;
         let result = match info.r#type.as_str() {
             "DevicePlugin" => device_plugins::add_discovered(kubelet, &info, endpoint(&info, socket)),
-            "DRAPlugin" => match &kubelet.host.dynamic_resources {
+            "DRAPlugin" => match &kubelet.settings.dynamic_resources {
                 Some(resources) => resources.drivers.register(&info, socket, endpoint(&info, socket)),
                 None => Err(io::ErrorKind::Unsupported.into()),
             },

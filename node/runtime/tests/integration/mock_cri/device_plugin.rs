@@ -10,7 +10,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Result, Status, transport};
 use xebec_h2_authority::frames::{self, DATA, END_HEADERS, HEADERS, frame};
-use xebec_node::{DevicePlugins, kubelet::Options};
+use xebec_node::{DevicePlugins, internal::Settings};
 use xebec_proto::v1beta1::{
     self as api, Empty,
     device_plugin_server::{DevicePlugin, DevicePluginServer},
@@ -82,7 +82,7 @@ async fn start(machine: &Machine) -> Agent {
     let socket = machine.path("plugins/kubelet.sock");
     std::fs::remove_file(&socket).ok();
     let devices = Arc::new(DevicePlugins::open(&dir, machine.dir.path()).unwrap());
-    let agent = machine.start(Options { device_plugins: Some(devices), ..Options::default() });
+    let agent = machine.start_with(Settings { device_plugins: Some(devices), ..machine.settings() });
     wait("the kubelet listens", || socket.exists()).await;
     let incoming = UnixListenerStream::new(UnixListener::bind(dir.join("gpu.sock")).unwrap());
     tokio::spawn(

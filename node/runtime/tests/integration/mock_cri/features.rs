@@ -1,14 +1,9 @@
 //! The features that a runtime may lack.
 
-use prost::Message as _;
 use serde_json::{Value, json};
-use xebec_node::kubelet::Options;
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
-use crate::{
-    mock_cri::{Machine, pod},
-    proto::cri_additions as added,
-};
+use crate::mock_cri::{Machine, pod};
 
 fn mounting(volume: Value, recursive: Option<&str>) -> Value {
     let mount = json!({"name": "v", "mountPath": "v", "readOnly": true, "recursiveReadOnly": recursive});
@@ -18,15 +13,13 @@ fn mounting(volume: Value, recursive: Option<&str>) -> Value {
 #[tokio::test]
 async fn a_runtime_with_all_features_gets_their_fields() {
     let machine = Machine::new();
-    let features = Some(added::RuntimeHandlerFeatures { recursive_read_only_mounts: true, user_namespaces: true });
-    machine.state.lock().features = added::StatusResponse {
-        runtime_handlers: vec![added::RuntimeHandler { name: String::new(), features }],
-        features: Some(added::RuntimeFeatures { supplemental_groups_policy: true }),
-    };
+    let features = Some(cri::RuntimeHandlerFeatures { recursive_read_only_mounts: true, user_namespaces: true });
+    machine.state.lock().runtime_handlers = vec![cri::RuntimeHandler { name: String::new(), features }];
+    machine.state.lock().features = Some(cri::RuntimeFeatures { supplemental_groups_policy: true });
     let mut spec = mounting(json!({"name": "v", "emptyDir": {}}), Some("IfPossible"));
     spec["hostUsers"] = false.into();
     spec["securityContext"] = json!({"supplementalGroupsPolicy": "Strict"});
-    machine.start(Options::default()).run(&pod("first", spec)).await;
+    machine.start().run(&pod("first", spec)).await;
 
     let first = machine.container("first");
     assert!(first.mounts[0].recursive_read_only && first.mounts[0].container_path == "/v");
@@ -38,16 +31,16 @@ async fn a_runtime_with_all_features_gets_their_fields() {
     // Another agent, which has not heard of the first pod, gives out other IDs.
     let mut spec = mounting(json!({"name": "v", "image": {"reference": "model:1"}}), None);
     spec["hostUsers"] = false.into();
-    machine.start(Options::default()).run(&pod("second", spec)).await;
+    machine.start().run(&pod("second", spec)).await;
 
-    let sandbox = machine.state.lock().sent::<added::RunPodSandboxRequest>("RunPodSandbox").remove(1).config.unwrap();
+    let sandbox = machine.state.lock().sent::<cri::RunPodSandboxRequest>("RunPodSandbox").remove(1).config.unwrap();
     let container =
-        machine.state.lock().sent::<added::CreateContainerRequest>("CreateContainer").remove(1).config.unwrap();
+        machine.state.lock().sent::<cri::CreateContainerRequest>("CreateContainer").remove(1).config.unwrap();
     let namespaces = sandbox.linux.unwrap().security_context.unwrap().namespace_options;
     assert_eq!(container.linux.unwrap().security_context.unwrap().namespace_options, namespaces);
     let ids = namespaces.unwrap().userns_options.unwrap().uids;
-    assert_eq!(ids, [added::IdMapping { host_id: 131_072, container_id: 0, length: 65_536 }]);
-    let mount = added::Mount::decode(&*container.mounts[0]).unwrap();
+    assert_eq!(ids, [cri::IdMapping { host_id: 131_072, container_id: 0, length: 65_536 }]);
+    let mount = container.mounts[0].clone();
     assert_eq!((mount.uid_mappings, &*mount.image.unwrap().image), (ids, "id-model:1"));
 }
 
@@ -55,7 +48,7 @@ async fn a_runtime_with_all_features_gets_their_fields() {
 async fn a_runtime_that_would_ignore_a_field_does_not_get_the_container() {
     let machine = Machine::new();
     machine.state.lock().name = "containerd".into();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.send(&pod("users", json!({"hostUsers": false})));
     agent.send(&pod("groups", json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}})));
     agent.send(&pod("recursive", mounting(json!({"name": "v", "emptyDir": {}}), Some("Enabled"))));

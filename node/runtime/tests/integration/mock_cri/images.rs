@@ -1,7 +1,7 @@
 //! Image pulls.
 
 use serde_json::{Value, json};
-use xebec_node::{credentials::NodeCredentials, kubelet::Options};
+use xebec_node::{credentials::NodeCredentials, internal::Settings};
 use xebec_node_core::eviction::{Policy, Signal, Threshold};
 
 use crate::mock_cri::{Machine, pod, wait};
@@ -24,10 +24,10 @@ async fn every_pull_secret_is_tried_and_the_image_stays_private() {
     ] {
         machine.objects.secrets.insert(name.into(), [(key.to_owned(), document.to_string().into_bytes())].into());
     }
-    machine.start(Options::default()).run(&pod("owner", private(&["absent", "old", "new"]))).await;
+    machine.start().run(&pod("owner", private(&["absent", "old", "new"]))).await;
     assert_eq!(machine.state.lock().pulls.len(), 2);
 
-    let restarted = machine.start(Options::default());
+    let restarted = machine.start();
     restarted.run(&pod("colleague", private(&["new"]))).await;
     assert_eq!(machine.state.lock().pulls.len(), 2, "the same credentials need no pull");
     restarted.send(&pod("stranger", private(&[])));
@@ -40,7 +40,7 @@ async fn the_nodes_credentials_serve_every_pod() {
     machine.state.lock().passwords.insert(PRIVATE.into(), "right".into());
     std::fs::write(machine.path("config.json"), r#"{"auths": {"docker.io": {"password": "right"}}}"#).unwrap();
     let credentials = NodeCredentials::from_file(machine.path("config.json"));
-    machine.start(Options { credentials, ..Options::default() }).run(&pod("p", private(&[]))).await;
+    machine.start_with(Settings { credentials, ..machine.settings() }).run(&pod("p", private(&[]))).await;
     assert_eq!(machine.state.lock().pulls.len(), 1);
 }
 
@@ -48,7 +48,7 @@ async fn the_nodes_credentials_serve_every_pod() {
 async fn pulls_are_limited_in_number() {
     let machine = Machine::new();
     machine.state.lock().stalled.push("PullImage");
-    let agent = machine.start(Options { parallel_pulls_max: Some(1), ..Options::default() });
+    let agent = machine.start_with(Settings { parallel_pulls_max: Some(1), ..machine.settings() });
     let pods = ["a", "b"].map(|name| pod(name, json!({"containers": [{"name": "c", "image": name}]})));
     agent.send(&pods[0]);
     wait("the first pull begins", || machine.state.lock().waiting.len() == 1).await;
@@ -65,7 +65,7 @@ async fn pulls_are_limited_in_number() {
 async fn the_status_says_why_an_image_is_missing() {
     let machine = Machine::new();
     machine.state.lock().passwords.insert("private:latest".into(), "secret".into());
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     for (image, policy, reason) in [
         ("Upper", "Always", "InvalidImageName"),
         ("absent", "Never", "ErrImageNeverPull"),
@@ -84,8 +84,8 @@ async fn the_status_says_why_an_image_is_missing() {
 #[tokio::test]
 async fn disk_pressure_frees_what_ended_pods_have_and_spares_the_images_of_pods_not_synced_yet() {
     let machine = Machine::new();
-    machine.start(Options::default()).run(&pod("unsynced", json!({}))).await;
-    let agent = machine.start(Options::default());
+    machine.start().run(&pod("unsynced", json!({}))).await;
+    let agent = machine.start();
     agent.send(&pod(
         "ended",
         json!({"restartPolicy": "Never", "containers": [{"image": "job:1", "command": ["missing"]}]}),
@@ -94,7 +94,7 @@ async fn disk_pressure_frees_what_ended_pods_have_and_spares_the_images_of_pods_
 
     let policy = Policy { hard: [(Signal::NodeFsBytes, Threshold::Bytes(1e18))].into(), ..Policy::default() };
     tokio::spawn(xebec_node::kubelet::evict_under_pressure(agent.kubelet.clone(), policy));
-    let removed = || machine.state.lock().sent::<xebec_proto::runtime::v1::RemoveImageRequest>("RemoveImage");
+    let removed = || machine.state.lock().sent::<xebec_proto::internal::cri::RemoveImageRequest>("RemoveImage");
     super::wait("an image is removed", || !removed().is_empty()).await;
     assert_eq!(removed().remove(0).image.unwrap().image, "id-job:1");
 }

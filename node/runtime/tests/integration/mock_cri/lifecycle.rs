@@ -1,15 +1,15 @@
 //! Starts, probes, termination and eviction.
 
 use serde_json::json;
-use xebec_node::kubelet::{Options, PodUpdate};
-use xebec_proto::runtime::v1 as cri;
+use xebec_node::kubelet::PodUpdate;
+use xebec_proto::internal::cri;
 
 use crate::mock_cri::{Machine, pod, wait};
 
 #[tokio::test]
 async fn a_container_that_cannot_start_backs_off() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.send(&pod("p", json!({"containers": [{"name": "c", "image": "app:1", "command": ["missing"]}]})));
     agent.expect("p", "/containerStatuses/0/state/waiting/reason", "CrashLoopBackOff").await;
     assert_eq!(machine.state.lock().created, 1);
@@ -19,7 +19,7 @@ async fn a_container_that_cannot_start_backs_off() {
 async fn a_pull_does_not_hold_up_its_pods_deletion() {
     let machine = Machine::new();
     machine.state.lock().stalled.push("PullImage");
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let pod = pod("p", json!({}));
     agent.send(&pod);
     wait("the pull begins", || !machine.state.lock().waiting.is_empty()).await;
@@ -33,14 +33,14 @@ async fn probes_that_cannot_run_change_nothing_even_across_a_restart_of_the_agen
     let probe = json!({"exec": {"command": ["$(A)"]}, "periodSeconds": 1, "failureThreshold": 1});
     let container = json!({"name": "c", "image": "app:1", "env": [{"name": "A", "value": "check"}],
         "livenessProbe": probe, "readinessProbe": probe});
-    let first = machine.start(Options::default());
+    let first = machine.start();
     first.send(&pod("p", json!({"containers": [container]})));
     first.expect("p", "/containerStatuses/0/ready", true).await;
     let stored = first.kubelet.pod("d", "p").unwrap();
     drop(first);
     machine.state.lock().exec_result = Some(Err(tonic::Status::unavailable("restarting")));
     machine.state.lock().execs.clear();
-    let second = machine.start(Options::default());
+    let second = machine.start();
     second.send(&stored);
     wait("more probes", || machine.state.lock().execs.len() >= 6).await;
     assert_eq!(machine.state.lock().execs[0], ["check"]);
@@ -53,7 +53,7 @@ async fn probes_that_cannot_run_change_nothing_even_across_a_restart_of_the_agen
 async fn sidecars_stop_last_in_reverse_order() {
     let machine = Machine::new();
     let sidecars = ["a", "b"].map(|name| json!({"name": name, "image": "app:1", "restartPolicy": "Always"}));
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let pod = pod("p", json!({"initContainers": sidecars}));
     agent.run(&pod).await;
     agent.delete(&pod).await;
@@ -64,7 +64,7 @@ async fn sidecars_stop_last_in_reverse_order() {
 async fn a_pod_over_a_limit_of_local_storage_is_evicted() {
     let machine = Machine::new();
     machine.state.lock().writable_layer_bytes = 2 << 20;
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let limited = json!({"name": "c", "image": "app:1", "resources": {"limits": {"ephemeral-storage": "1Mi"}}});
     agent.send(&pod("layer", json!({"containers": [limited]})));
     let mounting = json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]});
@@ -91,7 +91,7 @@ async fn a_hung_container_is_unready_while_it_is_killed_and_restarts_although_it
     let machine = Machine::new();
     let probe = |failures| json!({"exec": {"command": ["check"]}, "periodSeconds": 1, "failureThreshold": failures});
     let container = json!({"livenessProbe": probe(1), "readinessProbe": probe(3)});
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.send(&pod("p", json!({"restartPolicy": "OnFailure", "containers": [container]})));
     agent.expect("p", "/containerStatuses/0/ready", true).await;
 
@@ -108,7 +108,7 @@ async fn a_hung_container_is_unready_while_it_is_killed_and_restarts_although_it
 #[tokio::test]
 async fn socket_probes_dial_their_host_and_port() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     for (kind, host, sent) in [("tcpSocket", "127.0.0.3", ""), ("grpc", "127.0.0.1", "the.service")] {
         let listener = tokio::net::TcpListener::bind((host, 0)).await.unwrap();
         let target = json!({"host": host, "port": listener.local_addr().unwrap().port(), "service": sent});
@@ -127,7 +127,7 @@ async fn socket_probes_dial_their_host_and_port() {
 #[tokio::test]
 async fn a_lost_container_counts_as_a_run() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&pod("once", json!({"restartPolicy": "Never"}))).await;
     agent.run(&pod("always", json!({}))).await;
     machine.state.lock().containers.clear();
@@ -147,7 +147,7 @@ async fn a_sidecar_drains_at_once_and_a_replacement_waits_for_the_host_port() {
     let sidecar =
         json!({"name": "s", "image": "app:1", "restartPolicy": "Always", "lifecycle": {"preStop": exec("drain")}});
     let spec = json!({"initContainers": [sidecar], "containers": [{"ports": [{"hostPort": 80}]}]});
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&pod("old", spec.clone())).await;
 
     machine.state.lock().stalled.push("StopContainer");
@@ -167,7 +167,7 @@ async fn a_sidecar_drains_at_once_and_a_replacement_waits_for_the_host_port() {
 #[tokio::test]
 async fn a_force_deletion_interrupts_a_post_start_hook_and_leaves_two_seconds() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let pods = xebec_client::Cache::fixed([pod(
         "p",
         json!({"containers": [{"lifecycle": {"postStart": {"sleep": {"seconds": 9999}}}}]}),
@@ -184,7 +184,7 @@ async fn a_force_deletion_interrupts_a_post_start_hook_and_leaves_two_seconds() 
 async fn a_failed_post_start_hook_stops_its_container_by_the_ordinary_path() {
     let machine = Machine::new();
     machine.state.lock().exec_result = Some(Ok(1));
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent
         .send(&pod("p", json!({"containers": [{"lifecycle": {"postStart": exec("start"), "preStop": exec("stop")}}]})));
 
@@ -195,7 +195,7 @@ async fn a_failed_post_start_hook_stops_its_container_by_the_ordinary_path() {
 #[tokio::test]
 async fn a_pod_that_another_client_has_failed_is_stopped() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let mut pod = pod("p", json!({}));
     agent.run(&pod).await;
 
@@ -208,7 +208,7 @@ async fn a_pod_that_another_client_has_failed_is_stopped() {
 #[tokio::test]
 async fn orphans_get_their_own_hook_and_grace_and_leave_no_files() {
     let mut machine = Machine::new();
-    let first = machine.start(Options::default());
+    let first = machine.start();
     let spec = json!({"terminationGracePeriodSeconds": 900, "containers": [{"lifecycle": {"preStop": exec("drain")}}]});
     first.run(&pod("running", spec)).await;
     drop(first);
@@ -218,7 +218,7 @@ async fn orphans_get_their_own_hook_and_grace_and_leave_no_files() {
     left.iter().chain([&foreign]).try_for_each(std::fs::create_dir_all).unwrap();
 
     machine.knows_other_pods = Some(false);
-    let _second = machine.start(Options::default());
+    let _second = machine.start();
     wait("both are gone", || machine.state.lock().sandboxes.is_empty() && !left.iter().any(|dir| dir.exists())).await;
     let state = machine.state.lock();
     assert_eq!(state.execs, [["drain"]]);
@@ -228,7 +228,7 @@ async fn orphans_get_their_own_hook_and_grace_and_leave_no_files() {
 #[tokio::test]
 async fn a_missing_log_is_reopened() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&pod("p", json!({}))).await;
     tokio::spawn(xebec_node::kubelet::rotate_logs(agent.kubelet.clone(), 1024, 2));
     wait("the reopening", || {

@@ -21,12 +21,13 @@ use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_node::{
     cri::CriRuntime,
-    kubelet::{AllocationStore, HostOptions, Kubelet, Options, Parts, PodUpdate, Settings, SystemClock},
+    internal::Settings,
+    kubelet::{AllocationStore, Kubelet, PodUpdate},
     objects::{ObjectError, ObjectSource},
     volumes::{HostVolumes, PodDirVolumes, Tokens},
 };
-use xebec_node_core::env::Objects;
-use xebec_proto::runtime::v1 as cri;
+use xebec_node_core::internal::env::Objects;
+use xebec_proto::internal::cri;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -90,38 +91,27 @@ impl Machine {
         HostVolumes { pods_dir: self.path("data/pods"), memory_dir: self.path("memory"), cgroups: None }
     }
 
-    fn start(&self, options: Options) -> Agent {
-        self.start_on(options, HostOptions::default())
-    }
-
-    fn start_on(&self, options: Options, mut host: HostOptions) -> Agent {
-        host.kubelet_dir = Some(self.path("kubelet"));
-        host.allocations = AllocationStore::open(self.dir.path()).unwrap();
-        let settings = Settings {
-            node_name: "n".into(),
-            node_ip: [127, 0, 0, 1].into(),
-            data_dir: self.path("data"),
+    fn settings(&self) -> Settings {
+        let runtime = Arc::new(self.runtime());
+        let volumes = Arc::new(PodDirVolumes::new(&self.path("kubelet"), self.host_volumes()));
+        let objects = self.source.clone().unwrap_or_else(|| Arc::new(FixedObjects(self.objects.clone())));
+        Settings {
             cgroup_root: "/n".into(),
-            cluster_dns: Vec::new(),
-            cluster_domain: "cluster.local".into(),
-            host_resolv: Default::default(),
             cpu_milli: 4000,
             memory_bytes: 4 << 30,
-        };
-        let volumes = PodDirVolumes::new(&self.path("kubelet"), self.host_volumes());
-        let parts = Parts {
-            settings,
-            runtime: Arc::new(self.runtime()),
-            volumes: Arc::new(volumes),
-            objects: self.source.clone().unwrap_or_else(|| Arc::new(FixedObjects(self.objects.clone()))),
-            clock: Arc::new(SystemClock),
-            client: None,
-            importer: None,
-            recorder: None,
-            services: None,
-        };
+            kubelet_dir: Some(self.path("kubelet")),
+            allocations: AllocationStore::open(self.dir.path()).unwrap(),
+            ..Settings::new("n".into(), [127, 0, 0, 1].into(), self.path("data"), runtime, volumes, objects)
+        }
+    }
+
+    fn start(&self) -> Agent {
+        self.start_with(self.settings())
+    }
+
+    fn start_with(&self, settings: Settings) -> Agent {
         let stop = CancellationToken::new();
-        let kubelet = Kubelet::with_host(parts, options, host, stop.clone());
+        let kubelet = Kubelet::start(settings, stop.clone());
         let known = self.knows_other_pods;
         tokio::spawn(kubelet.clone().watch_runtime(move |_| known));
         Agent { kubelet, _stop: stop.drop_guard() }

@@ -5,7 +5,8 @@ use std::{fs, time::Duration};
 use serde_json::json;
 use xebec_node::{
     ShutdownGrace,
-    kubelet::{Options, PodUpdate, evict_under_pressure},
+    internal::Settings,
+    kubelet::{PodUpdate, evict_under_pressure},
 };
 use xebec_node_core::eviction::{Policy, Signal, Threshold};
 
@@ -16,7 +17,7 @@ const CRITICAL: i32 = 2_000_000_000;
 #[tokio::test]
 async fn pressure_evicts_by_priority_spares_critical_pods_and_rejects_new_ones() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     for (name, priority) in [("high", 5), ("critical", CRITICAL), ("low", 1)] {
         agent.run(&pod(name, json!({"priority": priority, "containers": [{"name": name, "image": "app:1"}]}))).await;
     }
@@ -33,7 +34,7 @@ async fn pressure_evicts_by_priority_spares_critical_pods_and_rejects_new_ones()
 #[tokio::test]
 async fn a_shutdown_stops_critical_pods_last_each_within_its_period() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     for (name, priority) in [("critical", CRITICAL), ("ordinary", 0)] {
         let containers = json!([{"name": name, "image": "app:1"}]);
         agent
@@ -66,11 +67,11 @@ async fn a_static_pod_follows_its_manifest_and_outlives_a_mistake_and_a_restart(
         )
         .unwrap();
     };
-    let options = || Options { static_pod_path: Some(dir.clone()), ..Options::default() };
+    let settings = || Settings { static_pod_path: Some(dir.clone()), ..machine.settings() };
     write("web", "app:1");
-    machine.start(options()).expect("web-n", "/phase", "Running").await;
+    machine.start_with(settings()).expect("web-n", "/phase", "Running").await;
 
-    let agent = machine.start(options());
+    let agent = machine.start_with(settings());
     agent.expect("web-n", "/phase", "Running").await;
     fs::write(dir.join("web"), "kind: [").unwrap();
     write("worker", "app:1");
@@ -87,7 +88,7 @@ async fn a_static_pod_follows_its_manifest_and_outlives_a_mistake_and_a_restart(
 #[tokio::test]
 async fn readiness_is_probed_while_a_pod_terminates() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let probe = json!({"exec": {"command": ["check"]}, "periodSeconds": 1, "failureThreshold": 1});
     let mut pod = pod("p", json!({"containers": [{"name": "c", "image": "app:1", "readinessProbe": probe}]}));
     agent.send(&pod);

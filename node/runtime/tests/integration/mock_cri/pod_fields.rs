@@ -4,24 +4,29 @@
 use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use parking_lot::Mutex;
 use serde_json::{Value, from_value, json};
 use xebec_api::schema::{Type, built_in_schema};
 use xebec_node::{
     cri::CriRuntime,
-    kubelet::Options,
-    runtime::Runtime as _,
+    internal::{Settings, runtime::Runtime as _},
     volumes::{Tokens, Volumes as _},
 };
 use xebec_node_core::{
-    admit, env, files, labels,
-    plan::{self, Desired, Intent, WorkerState},
-    pod as spec, probe, resize, resolv,
-    security::HostSecurity,
+    admit,
+    byte_budget::ByteBudget,
+    internal::{
+        env, files,
+        plan::{self, Desired, Intent, WorkerState},
+        resize, resolv,
+        security::{self, HostSecurity, Rejection},
+    },
+    labels, pod as spec, probe,
+    runtime_features::{HandlerFeatures, RuntimeFeatures},
     storage_limits,
 };
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 use crate::mock_cri::{Agent, Machine, pod, wait};
 
@@ -78,7 +83,7 @@ impl Bench {
         machine.objects.secrets.insert("s".into(), [("k".into(), b"s".into())].into());
         machine.objects.volumes.insert("p-v".into(), from_value(json!({"hostPath": {"path": "/"}})).unwrap());
         fs::write(machine.path("env"), "k='f'").unwrap();
-        let agent = machine.start(Options { security: security(), ..Options::default() });
+        let agent = machine.start_with(Settings { security: security(), ..machine.settings() });
         Self { runtime: machine.runtime(), machine, agent, http_requests: Arc::default() }
     }
 
@@ -95,7 +100,7 @@ impl Bench {
 
     async fn effect(&self, sample: &Value) -> Effect {
         let pod = pod("p", sample.clone());
-        if let Err(rejection) = security().admit(&pod) {
+        if let Err(rejection) = admission(&pod) {
             return Effect { rest: vec![rejection.message], ..Effect::default() };
         }
         let mut effect = Effect::default();
@@ -117,7 +122,9 @@ impl Bench {
                 .into_iter()
                 .map(|asked| (asked.clone(), format!("{asked:?}")))
                 .collect();
-            effect.rest.push(format!("{:?}", files::volume_files(pod, &volume, objects, &tokens, &values)));
+            effect
+                .rest
+                .push(format!("{:?}", files::volume_files(pod, &volume, objects, &tokens, &values, &mut budget())));
         }
         let mounts = self.machine.host_volumes().mount(&plain, objects, &Tokens::new(), &values).await;
         effect.rest.push(format!("{mounts:?}"));
@@ -191,10 +198,32 @@ impl Bench {
             format!("{:?}", resolv::for_pod(pod, &[[192, 0, 2, 53].into()], "domain", &Default::default())),
             format!(
                 "{:?}",
-                env::environment(pod, &Default::default(), &Default::default(), &[&service], &Default::default())
+                env::environment(
+                    pod,
+                    &Default::default(),
+                    &Default::default(),
+                    &[&service],
+                    &Default::default(),
+                    &mut budget()
+                )
             ),
         ]
     }
+}
+
+fn budget() -> ByteBudget {
+    ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX)
+}
+
+/// All checks that a pod meets on a runtime without optional features.
+fn admission(pod: &Pod) -> Result<(), Rejection> {
+    security::admit(&security(), pod, &RuntimeFeatures::default())?;
+    security::admit_sandbox(pod, HandlerFeatures::default())?;
+    spec::containers(pod).try_for_each(|each| admit_container(pod, each))
+}
+
+fn admit_container(pod: &Pod, container: &Container) -> Result<(), Rejection> {
+    security::admit_container(&security(), pod, container, HandlerFeatures::default())
 }
 
 /// Such as `Container.image`. An ephemeral container is converted to a container.
@@ -222,9 +251,7 @@ fn is_rejected(path: &[(&str, bool)], sample: Value) -> bool {
     let nest = |value: Value, (name, is_list): &(&str, bool)| json!({"name": "a", *name: if *is_list { json!([value]) } else { value }});
     let Ok(pod) = from_value(json!({"spec": path.iter().rev().fold(sample, nest)})) else { return false };
     let ephemeral = spec::ephemeral_containers(&pod);
-    let verdict = security()
-        .admit(&pod)
-        .and_then(|()| ephemeral.iter().try_for_each(|each| security().admit_container(&pod, each)));
+    let verdict = admission(&pod).and_then(|()| ephemeral.iter().try_for_each(|each| admit_container(&pod, each)));
     verdict.is_err_and(|rejection| {
         rejection.reason == "UnsupportedField" && rejection.message.contains(path[path.len() - 1].0)
     })

@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
-use xebec_node::kubelet::{HostOptions, Options};
+use xebec_node::internal::Settings;
 use xebec_node_core::{cpu_policy::StaticPolicy, huge_pages::PageSize};
-use xebec_proto::runtime::v1 as cri;
+use xebec_proto::internal::cri;
 
 use crate::{
     mock_cri::{Machine, pod, wait},
@@ -22,21 +22,21 @@ fn limits(machine: &Machine, pod: &str) -> cri::LinuxContainerResources {
     machine.container(pod).linux.unwrap().resources.unwrap()
 }
 
-fn on_node() -> Options {
+fn on_node(machine: &Machine) -> Settings {
     let node = json!({"metadata": {"name": "n"}, "status": {"allocatable": {"memory": "4Gi"}}});
-    Options { nodes: Some(xebec_client::Cache::fixed([serde_json::from_value(node).unwrap()])), ..Options::default() }
+    Settings { nodes: Some(xebec_client::Cache::fixed([serde_json::from_value(node).unwrap()])), ..machine.settings() }
 }
 
 #[tokio::test]
 async fn an_infeasible_resize_takes_no_room_and_no_restart_applies_it() {
     let machine = Machine::new();
-    let first = machine.start(on_node());
+    let first = machine.start_with(on_node(&machine));
     first.run(&sized("p", "1", "1Gi")).await;
     first.send(&sized("p", "1", "2Gi"));
     first.expect("p", MEMORY, "2Gi").await;
     drop(first);
 
-    let second = machine.start(on_node());
+    let second = machine.start_with(on_node(&machine));
     for generation in [2, 3] {
         let mut huge = sized("p", "1", "9000Gi");
         huge.metadata.generation = Some(generation);
@@ -57,7 +57,7 @@ async fn an_infeasible_resize_takes_no_room_and_no_restart_applies_it() {
 #[tokio::test]
 async fn a_resize_waits_for_room_and_for_the_usage_to_fall() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&sized("neighbor", "1", "2Gi")).await;
     agent.run(&sized("p", "1", "1Gi")).await;
 
@@ -76,10 +76,10 @@ async fn a_resize_waits_for_room_and_for_the_usage_to_fall() {
 #[tokio::test]
 async fn exclusive_cpus_leave_the_shared_pool_until_their_pod_ends() {
     let machine = Machine::new();
-    let mut host = HostOptions::default();
+    let mut settings = machine.settings();
     let cores = ["0,2", "1,3"].map(|core| core.parse().unwrap());
-    host.cpu_policy = Some(StaticPolicy::new(cores.into(), [].into(), "0".parse().unwrap()));
-    let agent = machine.start_on(Options::default(), host);
+    settings.cpu_policy = Some(StaticPolicy::new(cores.into(), [].into(), "0".parse().unwrap()));
+    let agent = machine.start_with(settings);
     let shared_pool = || {
         let updates = machine.state.lock().sent::<cri::UpdateContainerResourcesRequest>("UpdateContainerResources");
         updates
@@ -109,13 +109,13 @@ async fn exclusive_cpus_leave_the_shared_pool_until_their_pod_ends() {
 #[tokio::test]
 async fn huge_pages_swap_and_the_oom_group_reach_the_runtime() {
     let machine = Machine::new();
-    let mut host = HostOptions::default();
-    host.huge_page_sizes = [2 << 10, 1 << 20].map(PageSize::from_kibibytes).into();
-    host.is_cgroup_v2 = true;
-    host.swap_bytes = Some(4096);
+    let mut settings = machine.settings();
+    settings.huge_page_sizes = [2 << 10, 1 << 20].map(PageSize::from_kibibytes).into();
+    settings.is_cgroup_v2 = true;
+    settings.swap_bytes = Some(4096);
     let pages = json!({"hugepages-2Mi": "4Mi"});
     let spec = json!({"containers": [{"resources": {"requests": {"memory": "1Gi"}, "limits": pages}}]});
-    machine.start_on(Options::default(), host).run(&pod("p", spec)).await;
+    machine.start_with(settings).run(&pod("p", spec)).await;
 
     let limits = limits(&machine, "p");
     assert_eq!(json!(limits.unified), json!({"memory.oom.group": "1", "memory.swap.max": "1024"}));
@@ -124,7 +124,7 @@ async fn huge_pages_swap_and_the_oom_group_reach_the_runtime() {
         [("2MB", 4 << 20), ("1GB", 0)]
     );
 
-    let without_pages = machine.start(on_node());
+    let without_pages = machine.start_with(on_node(&machine));
     without_pages.send(&pod("q", json!({"containers": [{"resources": {"requests": pages}}]})));
     without_pages.expect("q", "/reason", "OutOfhugepages-2Mi").await;
 }
@@ -132,7 +132,7 @@ async fn huge_pages_swap_and_the_oom_group_reach_the_runtime() {
 #[tokio::test]
 async fn of_the_pods_that_arrive_together_the_oldest_is_admitted() {
     let machine = Machine::new();
-    let agent = machine.start(on_node());
+    let agent = machine.start_with(on_node(&machine));
     let pods = [("a", 2003), ("b", 2001), ("c", 2002)].map(|(name, year)| {
         let mut pod = sized(name, "1", "3Gi");
         pod.metadata.creation_timestamp = serde_json::from_value(json!(format!("{year}-01-01T00:00:00Z"))).unwrap();

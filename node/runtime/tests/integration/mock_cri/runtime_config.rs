@@ -3,9 +3,12 @@
 use std::fs;
 
 use serde_json::json;
-use xebec_node::{cgroups::CgroupOptions, kubelet::Options, runtime::Runtime};
+use xebec_node::{
+    cgroups::CgroupOptions,
+    internal::{Settings, runtime::Runtime},
+};
 use xebec_node_core::cgroup::{Driver, Limits};
-use xebec_proto::runtime::v1::CgroupDriver;
+use xebec_proto::internal::cri::CgroupDriver;
 
 use crate::mock_cri::{Machine, pod};
 
@@ -44,7 +47,7 @@ async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_sta
             pod_pids: None,
             systemctl: "true".into(),
         };
-        machine.start(Options { cgroups: Some(cgroups), ..Options::default() }).run(&pod("p", json!({}))).await;
+        machine.start_with(Settings { cgroups: Some(cgroups), ..machine.settings() }).run(&pod("p", json!({}))).await;
         assert_eq!(machine.sandbox("p").linux.unwrap().cgroup_parent, expected);
     }
 }
@@ -53,7 +56,7 @@ async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_sta
 async fn the_status_has_the_runtimes_name_and_one_address_per_family() {
     let machine = Machine::new();
     machine.state.lock().name = "cri-o".into();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&pod("p", json!({}))).await;
     assert_eq!(agent.status("p", "/containerStatuses/0/containerID"), "cri-o://c1");
     assert_eq!(agent.status("p", "/podIPs"), json!([{"ip": "127.0.0.1"}, {"ip": "::1"}]));
@@ -66,7 +69,7 @@ async fn logs_are_where_collectors_look_and_go_with_their_pod() {
     fs::create_dir_all(machine.path("data/pods-logs/d_old_old")).unwrap();
     let pod_logs_dir = Some(machine.path("pods"));
     let container_logs_dir = Some(machine.path("containers"));
-    let agent = machine.start(Options { pod_logs_dir, container_logs_dir, ..Options::default() });
+    let agent = machine.start_with(Settings { pod_logs_dir, container_logs_dir, ..machine.settings() });
     let new = pod("p", json!({}));
     agent.run(&new).await;
     assert_eq!(machine.sandbox("p").log_directory, machine.path("pods/d_p_p").to_str().unwrap());
@@ -85,8 +88,8 @@ async fn the_sandbox_gets_what_sidecars_and_the_pod_ask_for() {
         "securityContext": {"privileged": true}, "ports": [{"containerPort": 80, "hostPort": 8080}]});
     let spec = json!({"initContainers": [sidecar], "hostnameOverride": "a.example", "overhead": {"memory": "1Mi"},
         "resources": {"limits": {"memory": "8Mi"}}});
-    let options = Options { resolv_conf: Some(machine.path("resolv.conf")), ..Options::default() };
-    machine.start(options).run(&pod("p", spec)).await;
+    let settings = Settings { resolv_conf: Some(machine.path("resolv.conf")), ..machine.settings() };
+    machine.start_with(settings).run(&pod("p", spec)).await;
     let sandbox = machine.sandbox("p");
     assert_eq!((sandbox.hostname.as_str(), sandbox.port_mappings[0].host_port), ("a.example", 8080));
     assert_eq!(sandbox.dns_config.unwrap().servers, ["192.0.2.53"]);

@@ -8,9 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
-use xebec_proto::runtime::v1::{self as cri, ContainerState};
-
-use crate::proto::cri_additions as added;
+use xebec_proto::internal::cri::{self, ContainerState};
 
 /// What the runtime holds, what it was asked, and how it behaves.
 #[derive(Default)]
@@ -37,7 +35,8 @@ pub struct State {
     pub waiting: Vec<String>,
     pub writable_layer_bytes: u64,
     pub memory_usage_bytes: u64,
-    pub features: added::StatusResponse,
+    pub runtime_handlers: Vec<cri::RuntimeHandler>,
+    pub features: Option<cri::RuntimeFeatures>,
     /// The method and the message of each request.
     pub requests: Vec<(String, Bytes)>,
 }
@@ -104,8 +103,9 @@ impl State {
                     ..Default::default()
                 };
                 let status = Some(cri::RuntimeStatus { conditions: self.conditions.iter().map(condition).collect() });
-                reply!(StatusResponse { status, info: [("config".to_owned(), self.verbose_config.clone())].into() })
-                    .map(|base| [base, self.features.encode_to_vec()].concat())
+                let info = [("config".to_owned(), self.verbose_config.clone())].into();
+                let runtime_handlers = self.runtime_handlers.clone();
+                reply!(StatusResponse { status, info, runtime_handlers, features: self.features })
             }
             "RuntimeConfig" => {
                 let cgroup_driver = self.cgroup_driver.ok_or_else(|| Status::unimplemented(method))? as i32;

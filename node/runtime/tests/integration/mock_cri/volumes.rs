@@ -14,11 +14,11 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use xebec_node::{
-    kubelet::{Options, PodUpdate},
+    kubelet::PodUpdate,
     objects::{NoObjects, ObjectError, ObjectSource},
     volumes::Tokens,
 };
-use xebec_node_core::env::Objects;
+use xebec_node_core::internal::env::Objects;
 
 use crate::mock_cri::{Machine, pod, wait};
 
@@ -31,7 +31,7 @@ fn mounts(names: &[&str]) -> Value {
 #[tokio::test]
 async fn a_volume_waits_neither_for_one_that_fails_nor_for_one_that_is_unused() {
     let machine = Machine::new();
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     let volumes = json!([{"name": "gone", "configMap": {"name": "gone"}}, {"name": "v", "emptyDir": {}}]);
     agent.run(&pod("unused", json!({"volumes": volumes, "containers": [{"volumeMounts": mounts(&["v"])}]}))).await;
 
@@ -58,7 +58,7 @@ async fn the_volumes_of_an_earlier_release_stay_in_place_and_current() {
             "containers": [{"volumeMounts": mounts(&["data", "labels"])}],
         }),
     );
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&pod).await;
     assert_eq!(Path::new(&machine.container("p").mounts[0].host_path), earlier[0]);
     assert_eq!(fs::metadata(&earlier[0]).unwrap().permissions().mode() & 0o7777, 0o700, "as its container left it");
@@ -82,7 +82,7 @@ async fn variables_come_from_a_file_inside_the_volume_only() {
         {"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": "env", "key": "KEY"}}},
     ]);
     let spec = json!({"resources": {"limits": {"memory": "7"}}, "volumes": [{"name": "v", "emptyDir": {}}], "containers": [{"env": env}]});
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.send(&pod("p", spec.clone()));
     agent.expect("p", MESSAGE, "couldn't parse env file \"env\": the path leads out of the volume").await;
 
@@ -99,7 +99,7 @@ async fn a_sub_path_with_an_empty_variable_does_not_mount_the_whole_volume() {
     let machine = Machine::new();
     let container =
         json!({"env": [{"name": "B"}], "volumeMounts": [{"name": "v", "mountPath": "/v", "subPathExpr": "$(B)$(A)"}]});
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.send(&pod("p", json!({"volumes": [{"name": "v", "emptyDir": {}}], "containers": [container]})));
     agent.expect("p", MESSAGE, "missing value for A, B").await;
 }
@@ -136,7 +136,7 @@ async fn a_token_is_renewed_during_the_grace_period() {
     fs::create_dir_all(&dir).unwrap();
     let volume = json!({"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}});
     let pod = pod("p", json!({"volumes": [volume], "containers": [{"volumeMounts": mounts(&["v"])}]}));
-    let agent = machine.start(Options::default());
+    let agent = machine.start();
     agent.run(&pod).await;
 
     machine.state.lock().stalled.push("StopContainer");
