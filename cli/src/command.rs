@@ -150,14 +150,10 @@ async fn perform(task: Task) -> Result<()> {
         Task::Master(flags) => master::run(*flags, stop).await,
         Task::MasterChild(flags) => master::child::run(flags, stop).await,
         Task::Store(flags) => Ok(xebec_store::command(*flags, stop).await?),
-        Task::Apiserver(flags) => Ok(flags.own.run(stop).await?),
-        Task::Scheduler(flags) => {
-            Ok(xebec_scheduler::run_limited(flags.own.flags, flags.own.rate_limit, SharedCaches::default(), stop)
-                .await?)
-        }
+        Task::Apiserver(flags) => Ok(xebec_apiserver::internal::run(flags.own, stop).await?),
+        Task::Scheduler(flags) => Ok(xebec_scheduler::internal::run(flags.own, SharedCaches::default(), stop).await?),
         Task::Controllers(flags) => {
-            Ok(xebec_controllers::run_limited(flags.own.flags, flags.own.rate_limit, SharedCaches::default(), stop)
-                .await?)
+            Ok(xebec_controllers::internal::run(flags.own, SharedCaches::default(), stop).await?)
         }
         Task::CloudController(flags) => xebec_controllers::cloud_manager::run(flags.own, stop).await,
         Task::Node(flags) => Ok(xebec_node::internal::run(flags.own, stop).await?),

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use xebec_api::feature_gates;
-use xebec_client::RateLimit;
 use xebec_store::LogLevel;
 
 use crate::master::overrides::Overrides;
@@ -23,18 +22,9 @@ pub(crate) struct Component<F: Args> {
     feature_gates: Vec<()>,
 }
 
-/// The flags of the scheduler or the controller manager.
-#[derive(Args, Debug)]
-pub(crate) struct ControlLoop<F: Args> {
-    #[command(flatten)]
-    pub(crate) flags: F,
-    #[command(flatten)]
-    pub(crate) rate_limit: RateLimit,
-}
-
-pub(crate) type Apiserver = Component<xebec_apiserver::CommandLine>;
-pub(crate) type Scheduler = Component<ControlLoop<xebec_scheduler::Flags>>;
-pub(crate) type Controllers = Component<ControlLoop<xebec_controllers::Flags>>;
+pub(crate) type Apiserver = Component<xebec_apiserver::internal::Flags>;
+pub(crate) type Scheduler = Component<xebec_scheduler::internal::Flags>;
+pub(crate) type Controllers = Component<xebec_controllers::internal::Flags>;
 pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags>;
 pub(crate) type Node = Component<xebec_node::internal::Flags>;
 

@@ -38,7 +38,7 @@ pub struct Settings {
     /// Whether a pod's default token is signed for a year.
     pub extends_tokens: bool,
     /// How the endpoints of the `kubernetes` Service are maintained.
-    pub endpoint_reconciler: crate::command_line::EndpointReconciler,
+    pub endpoint_reconciler: crate::flags::EndpointReconciler,
     /// The ranges of ClusterIPs: the primary one, and in a dual-stack cluster one of the other family.
     pub service_ranges: Vec<ipnet::IpNet>,
     /// Range of node ports.

@@ -1,5 +1,7 @@
 //! The command line of `xebec apiserver`, with upstream's names.
 
+use crate::runtime_config::{self, Setting};
+use crate::serving::ServingFlags;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -126,9 +128,46 @@ pub struct Flags {
     /// Encryption at rest.
     #[command(flatten)]
     pub encryption: crate::encryption::EncryptionFlags,
+    #[command(flatten)]
+    pub(crate) serving: ServingFlags,
+    /// Time after its last change at which an Event is deleted, such as 1h0m0s.
+    #[arg(long, default_value = "1h", value_parser = duration)]
+    pub(crate) event_ttl: Duration,
+    /// Sign a pod's default token for a year, for programs that read it once. It still ends with its pod.
+    #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) service_account_extend_token_expiration: bool,
+    /// Time at shutdown in which /readyz fails and requests are still served, such as 10s.
+    #[arg(long, default_value = "0s", value_parser = xebec_duration::parse)]
+    pub shutdown_delay_duration: Duration,
+    /// Built-in API versions and resources to turn on or off, such as api/alpha=false,batch/v1/cronjobs=false.
+    #[arg(long, value_name = "KEY=BOOL", value_delimiter = ',')]
+    pub(crate) runtime_config: Vec<Setting>,
+    /// Queue requests by priority level. If false, those beyond the two --max-*-inflight limits get 429; 0 is no limit.
+    #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) enable_priority_and_fairness: bool,
+    /// How the endpoints of the `kubernetes` Service are maintained.
+    #[arg(long, value_enum, default_value = "lease")]
+    pub(crate) endpoint_reconciler_type: EndpointReconciler,
+    /// Do not verify the kubelets' serving certificates, which kubeadm leaves self-signed. Logs and exec can then be intercepted.
+    #[arg(long, default_value = "false", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub(crate) kubelet_insecure_tls: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum EndpointReconciler {
+    /// They are the API servers that hold a lease.
+    Lease,
+    /// They are left alone.
+    None,
 }
 
 impl Flags {
+    /// A stable resource that `--runtime-config` turns off. The control loops and the nodes cannot run without them.
+    pub fn disabled_stable_resource(&self) -> Option<&'static str> {
+        let mut disabled = runtime_config::disabled(&self.runtime_config).into_iter();
+        disabled.find(|resource| runtime_config::maturity(resource) == "ga").map(|resource| resource.plural)
+    }
+
     pub(crate) fn plugins(&self) -> Result<Plugins, crate::Error> {
         let enabled = &self.enable_admission_plugins;
         if let Some(name) = self.disable_admission_plugins.iter().find(|name| enabled.contains(name)) {
@@ -146,9 +185,9 @@ impl Flags {
     }
 }
 
-const ALWAYS_PULL_IMAGES: &str = "AlwaysPullImages";
-const DENY_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
-const SERVICE_ACCOUNT: &str = "ServiceAccount";
+pub(crate) const ALWAYS_PULL_IMAGES: &str = "AlwaysPullImages";
+pub(crate) const DENY_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
+pub(crate) const SERVICE_ACCOUNT: &str = "ServiceAccount";
 /// The admission plugins that are on by default, by upstream's names.
 const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction ClusterTrustBundleAttest \
     DefaultIngressClass DefaultStorageClass DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy \
@@ -156,14 +195,14 @@ const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning Certific
     Priority ResourceQuota RuntimeClass ServiceAccount StorageObjectInUseProtection TaintNodesByCondition \
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
-fn built_in_plugin(name: &str) -> Result<String, &'static str> {
+pub(crate) fn built_in_plugin(name: &str) -> Result<String, &'static str> {
     let is_known = [ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS].contains(&name)
         || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
     is_known.then(|| name.to_owned()).ok_or("Xebec has no such admission plugin; an admission policy may replace it")
 }
 
 /// Parses a boolean flag of which one value can be honoured.
-fn only(text: &str, supported: bool, reason: &str) -> Result<bool, String> {
+pub(crate) fn only(text: &str, supported: bool, reason: &str) -> Result<bool, String> {
     if text.parse() == Ok(supported) { Ok(supported) } else { Err(format!("only {supported} is supported: {reason}")) }
 }
 

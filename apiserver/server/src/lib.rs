@@ -14,10 +14,10 @@ mod authn;
 mod authz;
 mod batching;
 mod cache;
-mod command_line;
 mod config_file;
 mod conversion;
 mod crd_registry;
+mod deprecated;
 mod egress;
 mod encryption;
 mod error;
@@ -46,7 +46,15 @@ mod testing;
 mod watch;
 
 pub use aggregation::AggregationFlags;
-pub use command_line::CommandLine;
+#[allow(deprecated)]
+pub use deprecated::{CommandLine, Flags, run, run_on};
 pub use error::Error;
-pub use flags::Flags;
-pub use server::{run, run_on};
+
+/// The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        flags::Flags,
+        server::{run, run_on},
+    };
+}

@@ -9,11 +9,12 @@ use crate::cache::Caches;
 use crate::egress::Egress;
 use crate::encryption::Encryption;
 use crate::filters::Fairness;
+use crate::flags::Flags;
 use crate::http::serve;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::store::{Store, StoreConfig};
-use crate::{CommandLine, Error, Flags, post_start, router};
+use crate::{Error, post_start, router};
 use futures::{FutureExt as _, future::BoxFuture};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::RangeInclusive;
@@ -31,7 +32,11 @@ const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 /// # Errors
 /// Flags, files or the port cannot be used. An absent store is no error: the server starts and is not ready.
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    CommandLine::from(flags).run(stop)
+    let address = SocketAddr::new(flags.bind_address, flags.secure_port);
+    Box::pin(async move {
+        let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+        run_on(flags, listener, stop).await
+    })
 }
 
 /// Serves on a listener that is open already.
@@ -39,25 +44,11 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
 /// # Errors
 /// As [`run`].
 pub fn run_on(flags: Flags, listener: TcpListener, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    CommandLine::from(flags).run_on(listener, stop)
+    // Boxed: compiled here once, and not into every program that waits for it.
+    serve_on(flags, listener, stop).boxed()
 }
 
-// The futures are boxed: compiled here once, and not into every program that waits for them.
-impl CommandLine {
-    /// As [`run`].
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-        let address = SocketAddr::new(self.flags.bind_address, self.flags.secure_port);
-        Box::pin(async move {
-            let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
-            self.run_on(listener, stop).await
-        })
-    }
-
-    /// As [`run_on`].
-    pub fn run_on(self, listener: TcpListener, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-        serve_on(self, listener, stop).boxed()
-    }
-
+impl Flags {
     /// Reads the flags and their files as a start does, without listening or connecting. It needs a tokio runtime.
     ///
     /// # Errors
@@ -66,8 +57,8 @@ impl CommandLine {
         let stopped = CancellationToken::new();
         stopped.cancel();
 
-        let app = build(self, self.flags.secure_port, &stopped, &stopped)?;
-        self.serving.tls(&self.flags, &app.authenticator).map(drop)
+        let app = build(self, self.secure_port, &stopped, &stopped)?;
+        self.serving.tls(self, &app.authenticator).map(drop)
     }
 }
 
@@ -79,8 +70,7 @@ async fn drain(app: Arc<App>, signal: CancellationToken, delay: Duration) {
     app.stop.cancel();
 }
 
-async fn serve_on(line: CommandLine, listener: TcpListener, signal: CancellationToken) -> Result<(), Error> {
-    let flags = &line.flags;
+async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken) -> Result<(), Error> {
     let local = listener
         .local_addr()
         .map_err(|source| Error::Listen { address: SocketAddr::new(flags.bind_address, 0), source })?;
@@ -89,16 +79,16 @@ async fn serve_on(line: CommandLine, listener: TcpListener, signal: Cancellation
     let stop = CancellationToken::new();
     let _stop_on_drop = stop.clone().drop_guard();
     let background = CancellationToken::new();
-    let app = Arc::new(build(&line, local.port(), &stop, &background)?);
-    let tls = line.serving.tls(flags, &app.authenticator)?;
+    let app = Arc::new(build(&flags, local.port(), &stop, &background)?);
+    let tls = flags.serving.tls(&flags, &app.authenticator)?;
 
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(drain(Arc::clone(&app), signal, line.shutdown_delay_duration));
+    tasks.spawn(drain(Arc::clone(&app), signal, flags.shutdown_delay_duration));
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
     tasks.spawn(Arc::clone(&app.objects.store.encryption).run());
     tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
-    tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), line.event_ttl));
+    tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
     tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
     tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
     tasks.spawn(post_start::register_api_services(Arc::clone(&app)));
@@ -134,13 +124,7 @@ async fn serve_on(line: CommandLine, listener: TcpListener, signal: Cancellation
     Ok(())
 }
 
-fn build(
-    line: &CommandLine,
-    port: u16,
-    streams: &CancellationToken,
-    background: &CancellationToken,
-) -> Result<App, Error> {
-    let flags = &line.flags;
+fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &CancellationToken) -> Result<App, Error> {
     let advertise_address = flags.advertise_address.unwrap_or_else(|| default_address(flags.bind_address));
     let store = Store::new(&StoreConfig {
         identity: SocketAddr::new(advertise_address, port).to_string(),
@@ -151,14 +135,14 @@ fn build(
     })
     .map_err(|error| Error::Flag { flag: "etcd-servers", reason: error.to_string() })?;
 
-    let registry = Registry::built_in().without(&crate::runtime_config::disabled(&line.runtime_config));
+    let registry = Registry::built_in().without(&crate::runtime_config::disabled(&flags.runtime_config));
     let store = store.with_encryption(Encryption::new(&flags.encryption, &flags.etcd_prefix, &registry)?);
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
     let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
 
     let signing_key = SigningKey::read(&flags.service_account_signing_key_file)?;
-    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(line)?, &flags.kubelet_preferred_address_types);
+    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
     let address = SocketAddr::new(advertise_address, port);
     let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;
 
@@ -169,8 +153,8 @@ fn build(
     let settings = Settings {
         pod_security: pod_security.unwrap_or_default(),
         plugins: flags.plugins()?,
-        endpoint_reconciler: line.endpoint_reconciler_type,
-        extends_tokens: line.service_account_extend_token_expiration,
+        endpoint_reconciler: flags.endpoint_reconciler_type,
+        extends_tokens: flags.service_account_extend_token_expiration,
         advertise_address,
         port,
         service_ranges: service_ranges(&flags.service_cluster_ip_range)
@@ -180,7 +164,7 @@ fn build(
         request_timeout: flags.request_timeout,
         max_token_seconds: flags.service_account_max_token_expiration_seconds,
         control_plane: crate::nonresource::ControlPlane::new(&Flags {
-            tls_cert_file: line.serving.cert_file(flags)?,
+            tls_cert_file: flags.serving.cert_file(flags)?,
             ..flags.clone()
         }),
     };
@@ -193,16 +177,15 @@ fn build(
         signing_key,
         egress,
         settings,
-        fairness: Fairness::new(line),
+        fairness: Fairness::new(flags),
         stop: streams.clone(),
         aggregator: Aggregator::new(&flags.aggregation)?,
     }))
 }
 
-fn kubelet_tls(line: &CommandLine) -> Result<Arc<rustls::ClientConfig>, Error> {
-    let flags = &line.flags;
+fn kubelet_tls(flags: &Flags) -> Result<Arc<rustls::ClientConfig>, Error> {
     let alpn = vec![b"http/1.1".to_vec()];
-    if line.kubelet_insecure_tls {
+    if flags.kubelet_insecure_tls {
         tracing::warn!("the kubelets' serving certificates are not verified");
         let own = flags.kubelet_client_certificate.as_deref().zip(flags.kubelet_client_key.as_deref());
         return xebec_pki::unverified_client_config_with(own, &alpn).map_err(|error| Error::Tls(error.to_string()));

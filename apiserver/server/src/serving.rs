@@ -2,7 +2,7 @@
 
 use crate::authn::Authenticator;
 use crate::config_file::file_error;
-use crate::{Error, Flags};
+use crate::{Error, flags::Flags};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};

@@ -114,7 +114,7 @@ async fn run_components(flags: &Flags, stop: CancellationToken) -> Result<()> {
     let components = Components::configure(&master, env::vars_os())?;
     match flags.child {
         Child::Store => Ok(xebec_store::run(components.store, stop).await?),
-        Child::Apiserver => Ok(components.apiserver.run(stop).await?),
+        Child::Apiserver => Ok(xebec_apiserver::internal::run(components.apiserver, stop).await?),
         Child::ControlLoops => run_control_loops(components, stop).await,
     }
 }
@@ -141,19 +141,13 @@ fn attach_to_supervisor() -> Result<super::Flags> {
 }
 
 async fn run_control_loops(components: Components, stop: CancellationToken) -> Result<()> {
-    stop.run_until_cancelled(wait_for_port(&components.apiserver.flags)).await;
+    stop.run_until_cancelled(wait_for_port(&components.apiserver)).await;
 
     let caches = xebec_client::SharedCaches::default();
     let mut loops = JoinSet::new();
-    let scheduler =
-        xebec_scheduler::run_limited(components.scheduler, components.scheduler_limit, caches.clone(), stop.clone());
+    let scheduler = xebec_scheduler::internal::run(components.scheduler, caches.clone(), stop.clone());
     loops.spawn(async { scheduler.await.context("scheduler") });
-    let controllers = xebec_controllers::run_limited(
-        components.controllers,
-        components.controllers_limit,
-        caches.clone(),
-        stop.clone(),
-    );
+    let controllers = xebec_controllers::internal::run(components.controllers, caches.clone(), stop.clone());
     loops.spawn(async { controllers.await.context("controllers") });
     if let Some(flags) = components.cloud_controller {
         let cloud_controller = xebec_controllers::cloud_manager::run(flags, stop.clone());
@@ -169,7 +163,7 @@ async fn run_control_loops(components: Components, stop: CancellationToken) -> R
 }
 
 /// Spares the log a refused connection of every informer while the API server starts.
-async fn wait_for_port(apiserver: &xebec_apiserver::Flags) {
+async fn wait_for_port(apiserver: &xebec_apiserver::internal::Flags) {
     let deadline = Instant::now() + PORT_WAIT;
     while TcpStream::connect((apiserver.bind_address, apiserver.secure_port)).await.is_err()
         && Instant::now() < deadline

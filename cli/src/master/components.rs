@@ -10,7 +10,6 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::json;
-use xebec_client::RateLimit;
 use xebec_controllers::cloud_manager;
 
 use super::{
@@ -28,12 +27,10 @@ const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Components {
     pub(super) store: xebec_store::Flags,
-    pub(super) apiserver: xebec_apiserver::CommandLine,
-    pub(super) scheduler: xebec_scheduler::Flags,
-    pub(super) controllers: xebec_controllers::Flags,
+    pub(super) apiserver: xebec_apiserver::internal::Flags,
+    pub(super) scheduler: xebec_scheduler::internal::Flags,
+    pub(super) controllers: xebec_controllers::internal::Flags,
     pub(super) cloud_controller: Option<cloud_manager::Flags>,
-    pub(super) scheduler_limit: RateLimit,
-    pub(super) controllers_limit: RateLimit,
 }
 
 impl Components {
@@ -47,16 +44,12 @@ impl Components {
         let apiserver = apiserver(master, &store)?;
         let data_dir = &master.data_dir;
         fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
-        let scheduler = scheduler(master, &apiserver.flags)?;
-        let controllers = controllers(master, &apiserver.flags)?;
+        let scheduler = scheduler(master, &apiserver)?;
+        let controllers = controllers(master, &apiserver)?;
         let has_cloud = !master.cloud_controller_arg.is_empty();
         let cloud_controller = has_cloud.then(|| cloud_controller(master, &controllers)).transpose()?;
 
-        let scheduler_limit =
-            Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?.over_defaults()?;
-        let controllers_limit =
-            Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?.over_defaults()?;
-        Ok(Self { store, apiserver, scheduler, controllers, cloud_controller, scheduler_limit, controllers_limit })
+        Ok(Self { store, apiserver, scheduler, controllers, cloud_controller })
     }
 }
 
@@ -66,7 +59,7 @@ pub(crate) fn check(master: &Flags) -> Result<()> {
     apiserver(master, &store)?.check().context("args.apiserver")?;
 
     let scheduler = Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?.over_defaults()?;
-    xebec_scheduler::check(&scheduler).context("args.scheduler")?;
+    xebec_scheduler::internal::check(&scheduler).context("args.scheduler")?;
 
     if !master.cloud_controller_arg.is_empty() {
         let controllers = Overrides::new::<shared_flags::Controllers>("controllers", &[])?.over_defaults()?;
@@ -136,20 +129,19 @@ fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsStri
     Ok(flags)
 }
 
-fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::CommandLine> {
+fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::internal::Flags> {
     let overrides = Overrides::new::<shared_flags::Apiserver>("apiserver", &master.apiserver_arg)?;
-    let mut line: xebec_apiserver::CommandLine = overrides.over_defaults()?;
+    let mut flags: xebec_apiserver::internal::Flags = overrides.over_defaults()?;
     anyhow::ensure!(
-        line.shutdown_delay_duration <= SHUTDOWN_DELAY_MAX,
+        flags.shutdown_delay_duration <= SHUTDOWN_DELAY_MAX,
         "--apiserver-arg: shutdown-delay-duration is at most {SHUTDOWN_DELAY_MAX:?} in a master, which must stop in time"
     );
-    if let Some(resource) = line.disabled_stable_resource() {
+    if let Some(resource) = flags.disabled_stable_resource() {
         bail!(
             "--apiserver-arg: runtime-config turns off {resource}; a master's control loops need all stable versions"
         );
     }
 
-    let flags = &mut line.flags;
     let file = |name: &str| master.cert_dir.join(name);
     let service_ranges = [master.service_cluster_ip_range]
         .into_iter()
@@ -192,12 +184,12 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
             aggregation.proxy_client_key_file: Some(file("front-proxy-client.key")),
         });
     }
-    Ok(line)
+    Ok(flags)
 }
 
-fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_scheduler::Flags> {
+fn scheduler(master: &Flags, apiserver: &xebec_apiserver::internal::Flags) -> Result<xebec_scheduler::internal::Flags> {
     let overrides = Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?;
-    let mut flags: xebec_scheduler::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_scheduler::internal::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {
         kubeconfig: write_kubeconfig(master, apiserver, "scheduler")?,
         leader_elect_identity: Some(master.name.clone()),
@@ -206,9 +198,12 @@ fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec
     Ok(flags)
 }
 
-fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_controllers::Flags> {
+fn controllers(
+    master: &Flags,
+    apiserver: &xebec_apiserver::internal::Flags,
+) -> Result<xebec_controllers::internal::Flags> {
     let overrides = Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?;
-    let mut flags: xebec_controllers::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_controllers::internal::Flags = overrides.over_defaults()?;
 
     let file = |name: &str| Some(master.cert_dir.join(name));
     set_unless_overridden!(flags, overrides, {
@@ -231,7 +226,7 @@ fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xeb
     Ok(flags)
 }
 
-fn cloud_controller(master: &Flags, controllers: &xebec_controllers::Flags) -> Result<cloud_manager::Flags> {
+fn cloud_controller(master: &Flags, controllers: &xebec_controllers::internal::Flags) -> Result<cloud_manager::Flags> {
     let overrides = Overrides::new::<shared_flags::CloudController>("cloud-controller", &master.cloud_controller_arg)?;
     anyhow::ensure!(overrides.has("cloud_provider"), "--cloud-controller-arg: cloud-provider is required");
     let mut flags: cloud_manager::Flags = overrides.over_defaults()?;
@@ -258,7 +253,7 @@ fn bind_address(advertised: IpAddr) -> IpAddr {
 }
 
 /// Writes the kubeconfig with which a component reaches this master's API server, and returns its path.
-fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::Flags, component: &str) -> Result<PathBuf> {
+fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::internal::Flags, component: &str) -> Result<PathBuf> {
     let file = |name: &str| {
         let path = master.cert_dir.join(name);
         fs::canonicalize(&path).with_context(|| format!("failed to find {}", path.display()))

@@ -39,9 +39,9 @@ fn components_are_configured_from_the_masters_flags() {
     assert_eq!((all.store.name.as_str(), all.store.max_txn_ops), ("m1", 7));
     assert_eq!(all.store.listen_client_urls, ["https://192.0.2.1:2379", "https://127.0.0.1:2379"]);
     assert!(all.store.client_cert_auth && all.store.peer_client_cert_auth);
-    assert_eq!(all.apiserver.flags.etcd_servers, ["https://192.0.2.1:2379"]);
-    assert_eq!(all.apiserver.flags.tls_cert_file, dir.path().join("certs/apiserver.crt"));
-    assert_eq!(all.apiserver.flags.etcd_prefix, "/registry");
+    assert_eq!(all.apiserver.etcd_servers, ["https://192.0.2.1:2379"]);
+    assert_eq!(all.apiserver.tls_cert_file, dir.path().join("certs/apiserver.crt"));
+    assert_eq!(all.apiserver.etcd_prefix, "/registry");
     assert_eq!(all.controllers.node_monitor_grace_period, Duration::from_secs(90));
     assert!(fs::read_to_string(all.scheduler.kubeconfig).unwrap().contains("https://127.0.0.1:6443"));
 }
@@ -62,8 +62,8 @@ fn an_operators_flags_reach_their_component_and_take_precedence() {
     ];
     let all = configure(&dir, &extra).unwrap();
     assert_eq!((all.store.quota_backend_bytes, all.store.data_dir), (1024, Some("/srv/store".into())));
-    assert_eq!((all.apiserver.flags.etcd_prefix.as_str(), all.apiserver.flags.secure_port), ("/a=b", 7443));
-    assert_eq!(all.apiserver.flags.service_account_key_file, ["old.pub", "new.pub"].map(std::path::PathBuf::from));
+    assert_eq!((all.apiserver.etcd_prefix.as_str(), all.apiserver.secure_port), ("/a=b", 7443));
+    assert_eq!(all.apiserver.service_account_key_file, ["old.pub", "new.pub"].map(std::path::PathBuf::from));
     assert_eq!(all.scheduler.scheduler_name, "mine");
     assert!(!all.controllers.allocate_node_cidrs);
     assert!(fs::read_to_string(all.controllers.kubeconfig).unwrap().contains("https://127.0.0.1:7443"));

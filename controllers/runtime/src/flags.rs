@@ -108,20 +108,23 @@ pub struct Flags {
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub secure_serving: xebec_client::health::SecureServingFlags,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub rate_limit: xebec_client::RateLimit,
 }
 
 /// clap's own parser rejects the empty path that kubeadm passes when the CA's key is kept elsewhere.
-fn parse_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+pub(crate) fn parse_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
     Ok(text.into())
 }
 
-fn parse_non_negative(text: &str) -> Result<f64, String> {
+pub(crate) fn parse_non_negative(text: &str) -> Result<f64, String> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
     number.ok_or_else(|| format!("{text:?} is not a number of at least 0"))
 }
 
 /// Reads a duration as Go's command lines write it: `40s`, `1h30m`, `500ms`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let nanos = xebec_api::time::parse_duration(text).map_err(|error| error.to_string())?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| "the duration must not be negative".to_owned())
 }

@@ -12,6 +12,7 @@ mod adapter_metrics;
 pub mod cloud_manager;
 mod context;
 mod controllers;
+mod deprecated;
 mod discovery;
 mod engine;
 #[cfg(test)]
@@ -40,6 +41,13 @@ mod wiring_tests;
 mod work_queue;
 mod write_events;
 
-pub use flags::Flags;
-pub use run::{ClientAs, ControllerManager, Error, run, run_limited};
+#[allow(deprecated)]
+pub use deprecated::{Flags, run, run_limited};
+pub use run::{ClientAs, ControllerManager, Error};
 pub use selection::check_selection;
+
+/// The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{flags::Flags, run::run};
+}

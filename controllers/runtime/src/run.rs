@@ -9,10 +9,10 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{
-    Campaign, ConnectError, ConnectOptions, Connection, Fence, RateLimit, Recorder, SharedCaches,
-    health::SecureServingError, run_while_leading,
+    Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, SharedCaches, health::SecureServingError,
+    run_while_leading,
 };
-use xebec_controllers_core::{csr, node::EvictionLimits};
+use xebec_controllers_core::internal::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
 
 use crate::{
@@ -62,31 +62,16 @@ pub enum Error {
     },
 }
 
-/// Runs the controllers until `stop`: caches always, decisions while this process leads.
+/// Runs the controllers until `stop`: caches always, decisions while this process leads. Other components may share the `caches`.
 ///
 /// # Errors
 /// Only for what makes starting impossible; see [`Error`].
-pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    run_limited(flags, RateLimit::default(), SharedCaches::default(), stop)
-}
-
-/// As [`run`], with a limit on the rate of requests, and with caches that other components may share.
-pub fn run_limited(
-    flags: Flags,
-    limit: RateLimit,
-    caches: SharedCaches,
-    stop: CancellationToken,
-) -> BoxFuture<'static, Result<(), Error>> {
+pub fn run(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    run_until(flags, limit, caches, stop).boxed()
+    run_until(flags, caches, stop).boxed()
 }
 
-async fn run_until(
-    mut flags: Flags,
-    limit: RateLimit,
-    caches: SharedCaches,
-    stop: CancellationToken,
-) -> Result<(), Error> {
+async fn run_until(mut flags: Flags, caches: SharedCaches, stop: CancellationToken) -> Result<(), Error> {
     for file in [&mut flags.cluster_signing_cert_file, &mut flags.cluster_signing_key_file] {
         file.take_if(|path| path.as_os_str().is_empty());
     }
@@ -97,13 +82,13 @@ async fn run_until(
         ..ConnectOptions::default()
     })
     .await?
-    .with_rate_limit(limit)
+    .with_rate_limit(flags.rate_limit)
     .with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let client = connection.client()?;
     // Whatever ends first ends everything that was started here.
     let stop = stop.child_token();
     let guard = stop.clone().drop_guard();
-    let manager = ControllerManager::start(&flags, &caches, &client, &stop)?;
+    let manager = ControllerManager::new(&flags, &caches, &client, &stop)?;
     let health = Arc::new(Health { context: Arc::clone(&manager.context), loops: manager.loops.clone() });
     let with_accounts = if flags.use_service_account_credentials { manager.table.as_slice() } else { &[] };
     let credentials = Credentials::new(&connection, with_accounts)?;
@@ -156,7 +141,8 @@ impl ControllerManager {
     ///
     /// # Errors
     /// The flags are invalid, or a file that they name is unusable.
-    pub fn start(
+    #[doc(hidden)]
+    pub fn new(
         flags: &Flags,
         caches: &SharedCaches,
         client: &kube::Client,

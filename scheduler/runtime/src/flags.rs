@@ -30,4 +30,7 @@ pub struct Flags {
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub secure_serving: xebec_client::health::SecureServingFlags,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub rate_limit: xebec_client::RateLimit,
 }

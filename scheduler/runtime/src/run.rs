@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
 use xebec_client::health::{Health, HealthError, SecureServingError};
-use xebec_client::{Campaign, Fence, RateLimit, Recorder, SharedCaches, run_while_leading};
+use xebec_client::{Campaign, Fence, Recorder, SharedCaches, run_while_leading};
 use xebec_scheduler_core::Config;
 
 use crate::devices::Devices;
@@ -41,20 +41,10 @@ pub enum Error {
     },
 }
 
-/// Runs the scheduler until `stop`.
-pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    run_limited(flags, RateLimit::default(), SharedCaches::default(), stop)
-}
-
-/// As [`run`], with a limit on the rate of requests, and with caches that other components may share.
-pub fn run_limited(
-    flags: Flags,
-    limit: RateLimit,
-    caches: SharedCaches,
-    stop: CancellationToken,
-) -> BoxFuture<'static, Result<(), Error>> {
+/// Runs the scheduler until `stop`. Other components may share the `caches`.
+pub fn run(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    run_until(flags, limit, caches, stop).boxed()
+    run_until(flags, caches, stop).boxed()
 }
 
 fn read_config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send + Sync>> {
@@ -80,7 +70,7 @@ fn config(flags: &Flags) -> Result<Config, Error> {
     }
 }
 
-async fn run_until(flags: Flags, limit: RateLimit, caches: SharedCaches, stop: CancellationToken) -> Result<(), Error> {
+async fn run_until(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> Result<(), Error> {
     let mut config = config(&flags)?;
     let election = config.leader_election_name.get_or_insert(flags.leader_elect_resource_name).clone();
     let elects = config.leader_elect.unwrap_or(flags.leader_elect);
@@ -90,7 +80,7 @@ async fn run_until(flags: Flags, limit: RateLimit, caches: SharedCaches, stop: C
         ..ConnectOptions::default()
     })
     .await?
-    .with_rate_limit(limit)
+    .with_rate_limit(flags.rate_limit)
     .with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let client = connection.client()?;
     let stop = stop.child_token();

@@ -27,7 +27,7 @@ use crate::config_file::file_error;
 use crate::egress::Egress;
 use crate::http::Peer;
 use crate::objects::Objects;
-use crate::{Error, Flags};
+use crate::{Error, flags::Flags};
 use certificate::{ClientCas, Issuer};
 use http::{HeaderMap, HeaderName};
 use issuer_discovery::IssuerDiscovery;

@@ -101,7 +101,7 @@ struct Loaded {
 }
 
 impl Settings {
-    pub(super) fn new(flags: &crate::Flags, egress: &Egress) -> Result<Self, Error> {
+    pub(super) fn new(flags: &crate::flags::Flags, egress: &Egress) -> Result<Self, Error> {
         let own = &flags.authentication.oidc;
         let file = own.authentication_config.as_deref().map(ConfigFile::read).transpose()?;
         let settings = Self {

@@ -2,7 +2,7 @@
 
 use super::Exchange;
 use super::max_in_flight::MaxInFlight;
-use crate::CommandLine;
+use crate::flags::Flags;
 use crate::http::Throttle;
 use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue};
@@ -58,9 +58,9 @@ pub struct Permit {
 
 impl Fairness {
     /// The default configuration, until the stored one is read.
-    pub fn new(line: &CommandLine) -> Self {
-        let seats = line.flags.max_requests_inflight + line.flags.max_mutating_requests_inflight;
-        let max_in_flight = (!line.enable_priority_and_fairness).then(|| MaxInFlight::new(&line.flags));
+    pub fn new(flags: &Flags) -> Self {
+        let seats = flags.max_requests_inflight + flags.max_mutating_requests_inflight;
+        let max_in_flight = (!flags.enable_priority_and_fairness).then(|| MaxInFlight::new(flags));
 
         let configuration = Configuration::new(Vec::new(), Vec::new());
         let mut dispatcher = Dispatcher::new(seats.max(1));

@@ -1,6 +1,6 @@
 //! The two plain limits on concurrent requests that apply without priority and fairness.
 
-use crate::Flags;
+use crate::flags::Flags;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 use xebec_apiserver_core::request::Verb;

@@ -6,7 +6,7 @@
 
 use super::{ensure, reconcile};
 use crate::app::App;
-use crate::command_line::EndpointReconciler;
+use crate::flags::EndpointReconciler;
 use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

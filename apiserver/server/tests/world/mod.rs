@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use xebec_apiserver::internal::{Flags, run_on};
 use xebec_pki::{ClientTls, ClusterAuthorities, MasterNames, TlsConnector};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
@@ -32,7 +33,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 #[derive(clap::Parser)]
 struct Cli {
     #[command(flatten)]
-    flags: xebec_apiserver::CommandLine,
+    flags: Flags,
 }
 
 /// Waits until `condition` holds.
@@ -103,7 +104,7 @@ impl World {
     async fn start(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
-        tokio::spawn(self.flags(flags).expect("valid flags").run_on(listener, self.stop.clone()));
+        tokio::spawn(run_on(self.flags(flags).expect("valid flags"), listener, self.stop.clone()));
         url
     }
 
@@ -111,13 +112,13 @@ impl World {
     pub async fn startup_error(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let running = match self.flags(flags) {
-            Ok(flags) => flags.run_on(listener, self.stop.clone()),
+            Ok(flags) => run_on(flags, listener, self.stop.clone()),
             Err(usage) => return usage.to_string(),
         };
         tokio::time::timeout(PATIENCE, running).await.expect("it stops").expect_err("it fails").to_string()
     }
 
-    fn flags(&self, flags: &[&str]) -> Result<xebec_apiserver::CommandLine, clap::Error> {
+    fn flags(&self, flags: &[&str]) -> Result<Flags, clap::Error> {
         let path = |name: &str| self.pki(name).display().to_string();
         let cli = Cli::try_parse_from(
             [

@@ -13,7 +13,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
-use xebec_client::{ConnectOptions, Connection};
+use xebec_client::{ConnectOptions, Connection, SharedCaches};
 use xebec_pki::{ClusterAuthorities, MasterNames};
 
 /// Longest wait for a condition.
@@ -111,7 +111,7 @@ impl Plane {
         flags.push(format!("--etcd-servers={}", store.url));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (url, stop) = (format!("https://{}", listener.local_addr().expect("an address")), CancellationToken::new());
-        tokio::spawn(xebec_apiserver::run_on(parse(&flags), listener, stop.clone()));
+        tokio::spawn(xebec_apiserver::internal::run_on(parse(&flags), listener, stop.clone()));
         let options =
             ConnectOptions { kubeconfig: Some(kubeconfig(&directory, &url, "admin")), ..ConnectOptions::default() };
         let admin = Connection::open(options).await.and_then(|connection| connection.client()).expect("a client");
@@ -135,7 +135,9 @@ impl Plane {
     /// Starts all controllers, each under its own ServiceAccount.
     pub fn controllers(&self) -> Component {
         let (flags, stop, component) = self.component("controller-manager", &["--use-service-account-credentials"]);
-        tokio::spawn(async { xebec_controllers::run(flags, stop).await.expect("the controllers start") });
+        tokio::spawn(async {
+            xebec_controllers::internal::run(flags, SharedCaches::default(), stop).await.expect("the controllers start")
+        });
         component
     }
 
@@ -145,7 +147,7 @@ impl Plane {
         let head = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration";
         std::fs::write(&path, format!("{head}\n{config}")).expect("a configuration file");
         let (flags, stop, component) = self.component("scheduler", &[&format!("--config={}", path.display())]);
-        (component, tokio::spawn(xebec_scheduler::run(flags, stop)))
+        (component, tokio::spawn(xebec_scheduler::internal::run(flags, SharedCaches::default(), stop)))
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, kube::Error> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, FromArgMatches};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use xebec_controllers::{ControllerManager, Flags};
+use xebec_controllers::{ControllerManager, internal::Flags};
 use xebec_scheduler::Scheduler;
 use xebec_scheduler_core::Config;
 
@@ -36,7 +36,7 @@ impl Master {
         let caches = xebec_client::SharedCaches::default();
 
         Ok(Self {
-            controllers: ControllerManager::start(&Flags::from_arg_matches(&flags)?, &caches, &client, &stop)?,
+            controllers: ControllerManager::new(&Flags::from_arg_matches(&flags)?, &caches, &client, &stop)?,
             scheduler: Scheduler::start(
                 Config::from_value(&objects::scheduler_configuration())?,
                 &caches,
