@@ -3,6 +3,7 @@
 mod build_cost;
 mod cycles;
 mod dependencies;
+mod deprecations;
 mod field_names;
 mod go;
 mod java;
@@ -27,6 +28,7 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(crate::dist::licenses::check()?);
     violations.extend(sizes::check()?);
     violations.extend(sources::check()?);
+    violations.extend(deprecations::check()?);
     violations.extend(cycles::check()?);
     violations.extend(field_names::check()?);
     if !quick {
