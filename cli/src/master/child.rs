@@ -131,9 +131,9 @@ async fn run_components(flags: &Flags, stop: CancellationToken) -> Result<()> {
             components::check_data_dir(&master, &store)?;
             Ok(xebec_store::run(store, stop).await?)
         }
-        Child::Apiserver => Ok(components::apiserver(&master, &store)?.run(stop).await?),
+        Child::Apiserver => Ok(xebec_apiserver::internal::run(components::apiserver(&master, &store)?, stop).await?),
         Child::ControlLoops => {
-            let apiserver = components::apiserver(&master, &store)?.flags;
+            let apiserver = components::apiserver(&master, &store)?;
             let loops = ControlLoops::configure(&master, &apiserver)?;
             stop.run_until_cancelled(wait_for_port(&apiserver)).await;
             run_control_loops(loops, stop).await
@@ -176,15 +176,9 @@ async fn send_heartbeats(socket: UnixDatagram) {
 async fn run_control_loops(components: ControlLoops, stop: CancellationToken) -> Result<()> {
     let caches = xebec_client::SharedCaches::default();
     let mut loops = JoinSet::new();
-    let scheduler =
-        xebec_scheduler::run_limited(components.scheduler, components.scheduler_limit, caches.clone(), stop.clone());
+    let scheduler = xebec_scheduler::internal::run(components.scheduler, caches.clone(), stop.clone());
     loops.spawn(async { scheduler.await.context("scheduler") });
-    let controllers = xebec_controllers::run_limited(
-        components.controllers,
-        components.controllers_limit,
-        caches.clone(),
-        stop.clone(),
-    );
+    let controllers = xebec_controllers::internal::run(components.controllers, caches.clone(), stop.clone());
     loops.spawn(async { controllers.await.context("controllers") });
     if let Some(flags) = components.cloud_controller {
         let cloud_controller = xebec_controllers::cloud_manager::run(flags, stop.clone());
@@ -200,7 +194,7 @@ async fn run_control_loops(components: ControlLoops, stop: CancellationToken) ->
 }
 
 /// Spares the log a refused connection of every informer while the API server starts.
-async fn wait_for_port(apiserver: &xebec_apiserver::Flags) {
+async fn wait_for_port(apiserver: &xebec_apiserver::internal::Flags) {
     let deadline = Instant::now() + PORT_WAIT;
     while TcpStream::connect((apiserver.bind_address, apiserver.secure_port)).await.is_err()
         && Instant::now() < deadline

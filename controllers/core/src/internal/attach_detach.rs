@@ -1,0 +1,301 @@
+//! VolumeAttachments for the CSI volumes of a node's pods (upstream `pkg/controller/volume/attachdetach`). The drivers'
+//! attachers do the work.
+
+use std::{sync::Arc, time::Duration};
+
+use k8s_openapi::api::{
+    core::v1::{AttachedVolume, Node, PersistentVolume, Pod},
+    storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec},
+};
+use serde_json::json;
+use xebec_api::typed::{
+    csi,
+    enums::{ConditionStatus, NodeConditionType},
+};
+
+use crate::{action::Action, meta, pods};
+
+/// Time for which a node that is not ready may keep a volume that no pod needs there (upstream's `maxWaitForUnmountDuration`).
+const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+/// A volume that a pod on the node needs attached.
+#[derive(Clone, Debug)]
+pub struct Needed {
+    /// The pod that mounts the volume, and gets the Events.
+    pub pod: Arc<Pod>,
+    /// The volume that the pod's claim is bound to.
+    pub volume: Arc<PersistentVolume>,
+    /// Whether it has an attachment to another node.
+    pub is_attached_elsewhere: bool,
+}
+
+/// An attachment to the node.
+#[derive(Clone, Debug)]
+pub struct Attached {
+    /// The cached VolumeAttachment, which may be terminating.
+    pub attachment: Arc<VolumeAttachment>,
+    /// Its volume, unless that is deleted.
+    pub volume: Option<Arc<PersistentVolume>>,
+    /// For how long no pod on the node has needed it.
+    pub unneeded_for: Duration,
+}
+
+/// What is seen of one node.
+#[derive(Debug)]
+pub struct Observed {
+    /// The node's name, known even after the Node is deleted.
+    pub name: String,
+    /// The Node, unless it is deleted.
+    pub node: Option<Arc<Node>>,
+    /// The Node as it was last seen. Once it is deleted, this tells which volumes its machine may still have mounted.
+    pub last_seen: Option<Arc<Node>>,
+    /// What its pods need.
+    pub needed: Vec<Needed>,
+    /// The VolumeAttachments that name the node.
+    pub attached: Vec<Attached>,
+}
+
+/// Whether the node's kubelet leaves attaching to the controller.
+#[must_use]
+pub fn is_managed(node: &Node) -> bool {
+    meta::annotation(node, "volumes.kubernetes.io/controller-managed-attach-detach") == Some("true")
+}
+
+/// Whether a pod runs or may yet run containers (upstream's `IsPodTerminated` for volumes, negated).
+#[must_use]
+pub fn needs_volumes(pod: &Pod) -> bool {
+    let lists = pod.status.iter().flat_map(|status| {
+        [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
+    });
+    let may_be_running = lists.flatten().flatten().any(|container| {
+        container.state.as_ref().is_none_or(|state| state.terminated.is_none() && state.waiting.is_none())
+    });
+    !pods::is_terminated(pod) && (may_be_running || !meta::is_deleting(pod))
+}
+
+/// The name of the volume's attachment to a node, if it is a CSI volume.
+#[must_use]
+pub fn attachment_name(volume: &PersistentVolume, node: &str) -> Option<String> {
+    volume.spec.as_ref()?.csi.as_ref().map(|source| csi::attachment_name(&source.driver, &source.volume_handle, node))
+}
+
+fn unique_name(volume: &PersistentVolume) -> Option<String> {
+    volume.spec.as_ref()?.csi.as_ref().map(|source| csi::unique_name(&source.driver, &source.volume_handle))
+}
+
+/// VolumeAttachments have no owner, so only the name tells the controller's from another client's. Its form decides, because
+/// the volume from which it was computed may be deleted.
+fn is_own(attachment: &VolumeAttachment) -> bool {
+    csi::is_attachment_name(meta::name(attachment))
+}
+
+/// The Node stops reporting a volume as attached before its attachment is deleted.
+#[must_use]
+pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    let mut reported = Vec::new();
+    let mut actions = Vec::new();
+    let own = observed.attached.iter().filter(|attached| is_own(&attached.attachment));
+    for attached in own.filter(|attached| !meta::is_deleting(&*attached.attachment)) {
+        let attachment = &*attached.attachment;
+        let users = observed.needed.iter().filter(|needed| {
+            attachment_name(&needed.volume, &observed.name).as_deref() == Some(meta::name(attachment))
+        });
+        let users: Vec<_> = users.collect();
+        let status = attachment.status.clone().unwrap_or_default();
+        if users.is_empty() {
+            let Some(wait) = detach_wait(observed.node.as_deref(), observed.last_seen.as_deref(), attached) else {
+                actions.push(Action::delete(attachment));
+                continue;
+            };
+            actions.push(Action::Wake { after: wait });
+        }
+
+        if let Some(message) = status.attach_error.and_then(|error| error.message) {
+            let message = |needed: &Needed| {
+                format!("AttachVolume.Attach failed for volume {:?} : {message}", meta::name(&*needed.volume))
+            };
+            actions.extend(
+                users.iter().map(|needed| Action::warning(&*needed.pod, "FailedAttachVolume", message(needed))),
+            );
+        }
+
+        let name = if status.attached { attached.volume.as_deref().and_then(unique_name) } else { None };
+        if let (Some(node), Some(name)) = (&observed.node, &name)
+            && !is_reported(node, name)
+        {
+            for needed in &users {
+                let message = format!("AttachVolume.Attach succeeded for volume {:?} ", meta::name(&*needed.volume));
+                actions.push(Action::normal(&*needed.pod, "SuccessfulAttachVolume", message));
+            }
+        }
+        reported.extend(name.map(|name| AttachedVolume { name, device_path: String::new() }));
+    }
+
+    let mut known: Vec<String> =
+        observed.attached.iter().map(|attached| meta::name(&*attached.attachment).to_owned()).collect();
+    for needed in &observed.needed {
+        if let Some(name) = attachment_name(&needed.volume, &observed.name).filter(|name| !known.contains(name)) {
+            actions.extend(attach(&observed.name, needed, &name));
+            known.push(name);
+        }
+    }
+
+    // The status is written first, so that the kubelet does not mount a volume that is being detached.
+    reported.sort_by(|a, b| a.name.cmp(&b.name));
+    let node = observed.node.as_deref().filter(|node| is_managed(node));
+    let outdated = node.filter(|node| {
+        node.status.as_ref().and_then(|status| status.volumes_attached.as_deref()).unwrap_or_default() != reported
+    });
+    if let Some(node) = outdated {
+        actions.insert(0, Action::patch_status(node, json!({"volumesAttached": reported})));
+    }
+    actions
+}
+
+fn is_reported(node: &Node, name: &str) -> bool {
+    node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).any(|volume| volume.name == name)
+}
+
+/// `None` if a volume that no pod needs may be detached now; otherwise when to look again.
+fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Attached) -> Option<Duration> {
+    let node = present.or(last_seen)?;
+    let name = unique_name(attached.volume.as_deref()?)?;
+    let status = node.status.as_ref()?;
+
+    let is_ready =
+        status.conditions.iter().flatten().any(|condition| {
+            NodeConditionType::Ready.is(&condition.type_) && ConditionStatus::True.is(&condition.status)
+        });
+    let is_out_of_service =
+        node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
+    match status.volumes_in_use.as_ref()?.contains(&name) && !is_out_of_service {
+        true if is_ready && present.is_some() => Some(UNMOUNT_WAIT_MAX),
+        true => UNMOUNT_WAIT_MAX.checked_sub(attached.unneeded_for),
+        false => None,
+    }
+}
+
+fn attach(node: &str, Needed { pod, volume, is_attached_elsewhere }: &Needed, name: &str) -> Option<Action> {
+    let spec = volume.spec.as_ref()?;
+    if *is_attached_elsewhere && !spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")) {
+        let message = format!(
+            "Multi-Attach error for volume {:?} Volume is already exclusively attached to one node and can't be attached to another",
+            meta::name(&**volume)
+        );
+        return Some(Action::warning(&**pod, "FailedAttachVolume", message));
+    }
+
+    let source =
+        VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
+    let spec = VolumeAttachmentSpec { attacher: spec.csi.as_ref()?.driver.clone(), node_name: node.to_owned(), source };
+    let mut attachment = VolumeAttachment { spec, ..VolumeAttachment::default() };
+    attachment.metadata.name = Some(name.to_owned());
+    Some(Action::create(&attachment))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn volume() -> Arc<PersistentVolume> {
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "csi": {"driver": "d", "volumeHandle": "h"}});
+        serde_json::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap()
+    }
+
+    fn attachment(name: &str) -> Arc<VolumeAttachment> {
+        let spec = json!({"attacher": "d", "nodeName": "n", "source": {"persistentVolumeName": "v"}});
+        serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec, "status": {"attached": true}})).unwrap()
+    }
+
+    fn verbs(node: serde_json::Value, needed: Vec<Needed>, attached: Vec<Attached>) -> Vec<String> {
+        let node = serde_json::from_value(node).unwrap();
+        let actions = reconcile(&Observed { name: "n".into(), node, last_seen: None, needed, attached });
+        actions.iter().map(|action| action.to_string().split(' ').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn a_deleted_pod_needs_its_volumes_while_a_container_runs() {
+        for (state, is_needed) in [("running", true), ("waiting", false), ("terminated", false)] {
+            let status = json!({"containerStatuses": [{"state": {state: {}}}]});
+            let pod = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "status": status});
+            assert_eq!(needs_volumes(&serde_json::from_value(pod).unwrap()), is_needed);
+        }
+    }
+
+    #[test]
+    fn a_new_attachment_is_announced_once() {
+        for (reported, events) in [(json!([]), 1), (json!([{"name": "kubernetes.io/csi/d^h"}]), 0)] {
+            let needed = Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere: false };
+            let attachment = attachment(&csi::attachment_name("d", "h", "n"));
+            let attached = Attached { attachment, volume: Some(volume()), unneeded_for: Duration::ZERO };
+            let node = json!({"status": {"volumesAttached": reported}});
+            assert_eq!(verbs(node, vec![needed], vec![attached]), vec!["event"; events]);
+        }
+    }
+
+    #[test]
+    fn an_exclusive_volume_is_attached_to_one_node_at_a_time() {
+        let needed = |is_attached_elsewhere| Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere };
+        assert_eq!(verbs(json!({}), vec![needed(false), needed(false)], Vec::new()), ["create"]);
+        assert_eq!(verbs(json!({}), vec![needed(true)], Vec::new()), ["event"]);
+    }
+
+    #[test]
+    fn an_attachment_of_another_client_is_neither_deleted_nor_reported() {
+        let unneeded = |name: &str, volume| {
+            let annotations = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
+            let attached = Attached { attachment: attachment(name), volume, unneeded_for: UNMOUNT_WAIT_MAX };
+            verbs(json!({"metadata": {"annotations": annotations}}), Vec::new(), vec![attached])
+        };
+        for volume in [Some(volume()), None] {
+            assert_eq!(unneeded(&csi::attachment_name("d", "h", "n"), volume.clone()), ["delete"]);
+            for name in ["backup", "csi-backup", "csi-0a", &format!("csi-{}", "z".repeat(64))] {
+                assert_eq!(unneeded(name, volume.clone()), Vec::<String>::new(), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_mounted_volume_is_detached_only_from_a_node_that_has_been_lost_for_long() {
+        let detach = |ready: &str, in_use: &[&str], seconds| {
+            let node = json!({"status": {"conditions": [{"type": "Ready", "status": ready}], "volumesInUse": in_use}});
+            verbs(
+                node,
+                Vec::new(),
+                vec![Attached {
+                    attachment: attachment(&csi::attachment_name("d", "h", "n")),
+                    volume: Some(volume()),
+                    unneeded_for: Duration::from_secs(seconds),
+                }],
+            )
+        };
+        let mounted = ["kubernetes.io/csi/d^h"];
+        assert_eq!(detach("True", &[], 0), ["delete"]);
+        assert_eq!(detach("True", &mounted, 9999), ["wake"]);
+        assert_eq!(detach("Unknown", &mounted, 300), ["wake"]);
+        assert_eq!(detach("Unknown", &mounted, 361), ["delete"]);
+    }
+
+    #[test]
+    fn a_deleted_node_keeps_what_it_had_mounted_for_six_minutes() {
+        let mounted = "kubernetes.io/csi/d^h";
+        for (in_use, taint, seconds, wait) in [
+            (mounted, "other", 60, Some(300)),
+            (mounted, "other", 361, None),
+            (mounted, OUT_OF_SERVICE, 0, None),
+            ("other", "other", 0, None),
+        ] {
+            let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "volumesInUse": [in_use]});
+            let node: Node =
+                serde_json::from_value(json!({"spec": {"taints": [{"key": taint}]}, "status": status})).unwrap();
+            let attached = Attached {
+                attachment: attachment("a"),
+                volume: Some(volume()),
+                unneeded_for: Duration::from_secs(seconds),
+            };
+
+            assert_eq!(detach_wait(None, Some(&node), &attached), wait.map(Duration::from_secs));
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The conditions of a pod (`pkg/kubelet/status/generate.go`).
+
+use k8s_openapi::{
+    api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus},
+    apimachinery::pkg::apis::meta::v1::Time,
+};
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
+
+use super::Inputs;
+use crate::{internal::resize, pod};
+
+const RESIZE_CONDITIONS: [PodConditionType; 2] =
+    [PodConditionType::PodResizePending, PodConditionType::PodResizeInProgress];
+
+#[derive(Clone)]
+struct Condition {
+    name: PodConditionType,
+    holds: bool,
+    reason: Option<&'static str>,
+    message: Option<String>,
+}
+
+impl Condition {
+    fn plain(name: PodConditionType, holds: bool) -> Self {
+        Self { name, holds, reason: None, message: None }
+    }
+
+    fn unmet(name: PodConditionType, reason: &'static str, message: Option<String>) -> Self {
+        Self { name, holds: false, reason: Some(reason), message }
+    }
+}
+
+/// `mains` and `inits` are in the order of the spec.
+pub(super) fn all(
+    inputs: &Inputs<'_>,
+    phase: PodPhase,
+    mains: &[ContainerStatus],
+    inits: &[ContainerStatus],
+    old: &PodStatus,
+) -> Vec<PodCondition> {
+    let containers = containers_ready(inputs.pod, phase, mains, inits);
+    let mut wanted = if phase.is_terminal() { Vec::new() } else { resizes(inputs) };
+    wanted.extend([
+        Condition::plain(PodConditionType::PodReadyToStartContainers, inputs.actual.sandbox().is_some()),
+        initialized(inputs.pod, phase, mains, inits),
+        pod_ready(inputs.pod, old, &containers),
+        containers,
+        Condition::plain(PodConditionType::PodScheduled, true),
+    ]);
+    merge(&wanted, old, inputs)
+}
+
+/// These two are absent unless they hold.
+fn resizes(inputs: &Inputs<'_>) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    if let Some(resize::Refusal { reason, message }) = inputs.details.resize_pending.clone() {
+        conditions.push(Condition {
+            name: PodConditionType::PodResizePending,
+            holds: true,
+            reason: Some(reason),
+            message: Some(message),
+        });
+    }
+
+    if inputs.worker_state.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.worker_state) {
+        let message = inputs.details.resize_error.clone();
+        conditions.push(Condition {
+            name: PodConditionType::PodResizeInProgress,
+            holds: true,
+            reason: message.is_some().then_some("Error"),
+            message,
+        });
+    }
+    conditions
+}
+
+fn initialized(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
+    const NAME: PodConditionType = PodConditionType::Initialized;
+    let incomplete: Vec<&str> = pod::init_containers(pod)
+        .iter()
+        .zip(inits)
+        .filter(|(spec, status)| if pod::is_sidecar(spec) { status.started != Some(true) } else { !status.ready })
+        .map(|(spec, _)| spec.name.as_str())
+        .collect();
+
+    if phase == PodPhase::Succeeded {
+        Condition { reason: Some("PodCompleted"), ..Condition::plain(NAME, true) }
+    } else if incomplete.is_empty() || mains.iter().any(|status| status.container_id.is_some()) {
+        Condition::plain(NAME, true)
+    } else {
+        Condition::unmet(
+            NAME,
+            "ContainersNotInitialized",
+            Some(format!("containers with incomplete status: [{}]", incomplete.join(" "))),
+        )
+    }
+}
+
+fn containers_ready(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
+    const NAME: PodConditionType = PodConditionType::ContainersReady;
+    let sidecars =
+        pod::init_containers(pod).iter().zip(inits).filter(|(spec, _)| pod::is_sidecar(spec)).map(|(_, status)| status);
+    let unready: Vec<&str> =
+        sidecars.chain(mains).filter(|status| !status.ready).map(|status| status.name.as_str()).collect();
+
+    // A pod that is deleted before all its containers were created keeps saying which ones it waited for.
+    let was_pending =
+        pod.metadata.deletion_timestamp.is_some() && mains.iter().any(|status| status.container_id.is_none());
+    match phase {
+        PodPhase::Succeeded => Condition::unmet(NAME, "PodCompleted", None),
+        PodPhase::Failed if !was_pending => Condition::unmet(NAME, "PodFailed", None),
+        _ if unready.is_empty() => Condition::plain(NAME, true),
+        _ => Condition::unmet(
+            NAME,
+            "ContainersNotReady",
+            Some(format!("containers with unready status: [{}]", unready.join(" "))),
+        ),
+    }
+}
+
+/// Readiness gates may keep a pod unready whose containers are ready (KEP-580).
+fn pod_ready(pod: &Pod, old: &PodStatus, containers: &Condition) -> Condition {
+    let objection = |gate: &str| match old.conditions.iter().flatten().find(|found| found.type_ == gate) {
+        None => Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist.")),
+        Some(found) if ConditionStatus::True.is(&found.status) => None,
+        Some(found) => Some(format!("the status of pod readiness gate {gate:?} is not \"True\", but {}", found.status)),
+    };
+    let objections: Vec<_> =
+        pod::spec(pod).readiness_gates.iter().flatten().filter_map(|gate| objection(&gate.condition_type)).collect();
+
+    if containers.holds && !objections.is_empty() {
+        return Condition::unmet(PodConditionType::Ready, "ReadinessGatesNotReady", Some(objections.join(", ")));
+    }
+    Condition { name: PodConditionType::Ready, ..containers.clone() }
+}
+
+fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodCondition> {
+    let old = old.conditions.as_deref().unwrap_or_default();
+    let mut merged: Vec<PodCondition> = wanted
+        .iter()
+        .map(|condition| {
+            let before = old.iter().find(|found| condition.name.is(&found.type_));
+            let status = ConditionStatus::from(condition.holds);
+            let since =
+                before.filter(|found| status.is(&found.status)).and_then(|found| found.last_transition_time.clone());
+            let since = since.unwrap_or(Time(inputs.now));
+            let asked_in = if condition.name == PodConditionType::PodResizePending {
+                inputs.details.resize_generation
+            } else {
+                None
+            };
+
+            PodCondition {
+                type_: condition.name.to_string(),
+                status: status.to_string(),
+                reason: condition.reason.map(str::to_owned),
+                message: condition.message.clone(),
+                last_probe_time: RESIZE_CONDITIONS.contains(&condition.name).then(|| since.clone()),
+                last_transition_time: Some(since),
+                observed_generation: asked_in.or(inputs.pod.metadata.generation),
+            }
+        })
+        .collect();
+
+    let computed: Vec<_> = wanted.iter().map(|own| own.name).chain(RESIZE_CONDITIONS).collect();
+    merged.extend(old.iter().filter(|found| !computed.iter().any(|name| name.is(&found.type_))).cloned());
+    merged
+}

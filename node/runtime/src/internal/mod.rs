@@ -1,0 +1,8 @@
+//! The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice
+//! (docs/compatibility.md).
+
+pub mod runtime;
+mod settings;
+
+pub use self::settings::Settings;
+pub use crate::{flags::Flags, run::run};
