@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod cleanup;
 mod clocks;
 mod cluster;
 mod command;
@@ -14,6 +15,8 @@ mod down;
 mod example;
 pub mod images;
 mod installed;
+#[doc(hidden)]
+pub mod internal;
 pub mod kubectl;
 mod leaders;
 mod master;

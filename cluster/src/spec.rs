@@ -156,6 +156,11 @@ impl ClusterSpec {
     }
 }
 
+/// The host of a master or store member, counted from 0; also beyond the reference cluster's three.
+pub fn master(spec: &ClusterSpec, index: u8) -> Host {
+    spec.host(Role::Master, index)
+}
+
 impl Host {
     /// The number in its name, counted from 1.
     pub fn number(&self) -> Option<u8> {

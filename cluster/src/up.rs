@@ -10,6 +10,7 @@ use xebec_pki::ClusterAuthorities;
 use crate::{
     Cluster, Host, Role, State, Worker,
     admin::Admin,
+    cleanup::with_cleanup,
     images, network,
     process::{Launch, wait_for},
     progress::{Progress, Step},
@@ -26,13 +27,21 @@ const NODE_READY_LIMIT: Duration = Duration::from_secs(180);
 /// # Errors
 /// A prerequisite is missing, or a step failed. After a failed first start, all processes are stopped again.
 pub fn up(cluster: &Cluster) -> Result<()> {
+    start_or_resume(cluster, &[])
+}
+
+/// As [`up`], with further flags for every master.
+///
+/// # Errors
+/// As for [`up`].
+pub fn start_or_resume(cluster: &Cluster, master_arguments: &[String]) -> Result<()> {
     let spec = &cluster.spec;
     check(cluster)?;
     let first_start = State::load(&spec.dir)?.is_none();
-    let result = start(cluster);
+    let result = start(cluster, master_arguments);
     if result.is_err() && first_start && std::env::var_os("XEBEC_KEEP").is_none() {
         // A partly started new cluster is of no use.
-        crate::down::stop(cluster).context("and cleaning up failed as well")?;
+        return with_cleanup(result, crate::down::stop(cluster));
     }
     result
 }
@@ -59,7 +68,7 @@ fn check(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn start(cluster: &Cluster) -> Result<()> {
+fn start(cluster: &Cluster, master_arguments: &[String]) -> Result<()> {
     let spec = &cluster.spec;
     fs::create_dir_all(&spec.dir).with_context(|| format!("cannot create {}", spec.dir.display()))?;
 
@@ -71,7 +80,9 @@ fn start(cluster: &Cluster) -> Result<()> {
         network::ensure_bridge(spec)?;
         for host in &masters {
             network::ensure_host(spec, host)?;
-            cluster.start_master(host)?;
+            let mut launch = cluster.master_launch(host);
+            launch.argv.extend_from_slice(master_arguments);
+            cluster.component(host).start(&launch)?;
         }
         start_balancer(cluster)
     })?;
@@ -196,10 +207,11 @@ fn join_as(cluster: &Cluster, token: &str, number: u8) -> Result<Host> {
     let joined = join_host(cluster, &host, &entry, &mut state);
     if let Err(error) = joined {
         // A host that failed to join is removed again.
-        crate::down::remove_worker(cluster, &host).context("and cleaning up failed as well")?;
-        state.workers.retain(|joined| *joined != number);
-        state.save(&spec.dir)?;
-        return Err(error);
+        let removed = crate::down::remove_worker(cluster, &host).and_then(|()| {
+            state.workers.retain(|joined| *joined != number);
+            state.save(&spec.dir)
+        });
+        return with_cleanup(Err(error), removed);
     }
     Ok(host)
 }
