@@ -11,7 +11,7 @@ use kube::client::Body;
 use serde_json::Value;
 use xebec_client::{ConnectOptions, Connection, fence::FENCE_HEADER};
 
-/// Timeout of a request; its outcome is then unknown.
+/// Default timeout of a request; its outcome is then unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of a request.
@@ -33,6 +33,7 @@ pub type Lines = Pin<Box<dyn Stream<Item = io::Result<String>> + Send>>;
 pub struct ApiClient {
     client: kube::Client,
     impersonated: Option<&'static str>,
+    timeout: Duration,
 }
 
 impl ApiClient {
@@ -42,17 +43,22 @@ impl ApiClient {
     /// # Errors
     /// The kubeconfig is missing or malformed.
     pub async fn open(kubeconfig: &Path, server: Option<&str>) -> Result<Self> {
+        Self::open_with_timeout(kubeconfig, server, REQUEST_TIMEOUT).await
+    }
+
+    /// As [`Self::open`], for a client that gives requests up after `timeout`.
+    pub(crate) async fn open_with_timeout(kubeconfig: &Path, server: Option<&str>, timeout: Duration) -> Result<Self> {
         let options = ConnectOptions {
             kubeconfig: Some(kubeconfig.to_owned()),
             servers: server.map(str::to_owned).into_iter().collect(),
             component: "chaos".to_owned(),
-            head_timeout: Some(REQUEST_TIMEOUT),
+            head_timeout: Some(timeout),
             // A cancelled HTTP/1 request closes its connection, so no later request waits on a dead master.
             http1_only: true,
             ..ConnectOptions::default()
         };
         let connection = Connection::open(options).await.context("cannot use the kubeconfig")?;
-        Ok(Self { client: connection.client()?, impersonated: None })
+        Ok(Self { client: connection.client()?, impersonated: None, timeout })
     }
 
     /// The same client, whose requests other than streams are made as this user.
@@ -101,8 +107,8 @@ impl ApiClient {
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<&Value>, fence: Option<&str>) -> Outcome {
-        match tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(method, path, body, fence)).await {
-            Err(_) => Outcome::Unknown(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())),
+        match tokio::time::timeout(self.timeout, self.exchange(method, path, body, fence)).await {
+            Err(_) => Outcome::Unknown(format!("no answer within {:?}", self.timeout)),
             Ok(Err(error)) if never_sent(&error) => {
                 Outcome::Refused(0, serde_json::json!({"message": error.to_string()}))
             }

@@ -50,6 +50,14 @@ const VERDICT: u16 = SUBSYSTEM | 1;
 const CONFIG: u16 = SUBSYSTEM | 2;
 const REQUEST: u16 = 1;
 
+/// How long packets are held.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Latency {
+    /// Half of this mean, plus a random part with a long tail.
+    Varying(Duration),
+    Constant(Duration),
+}
+
 /// A delay on the packets from some hosts to one host, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Delay {
@@ -65,8 +73,8 @@ pub(crate) fn is_possible() -> bool {
 }
 
 impl Delay {
-    /// Delays packets from these hosts, in order: by half the mean, plus a random part with a long tail.
-    pub(crate) fn start(namespace: &str, from: Vec<Ipv4Addr>, mean: Duration) -> Result<Self> {
+    /// Delays packets from these hosts, in order.
+    pub(crate) fn start(namespace: &str, from: Vec<Ipv4Addr>, latency: Latency) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let (ready, started) = mpsc::channel();
         let path = format!("/run/netns/{namespace}");
@@ -75,7 +83,7 @@ impl Delay {
             Ok(socket) => {
                 // The receiver may have given up.
                 drop(ready.send(Ok(())));
-                Queue { socket, waiting: VecDeque::new(), mean }.serve(&stopped);
+                Queue { socket, waiting: VecDeque::new(), latency }.serve(&stopped);
             }
             Err(error) => drop(ready.send(Err(error))),
         });
@@ -90,7 +98,8 @@ impl Delay {
         for address in &self.from {
             let address = address.to_string();
             let queue = QUEUE.to_string();
-            let rule = ["-s", &address, "-j", "NFQUEUE", "--queue-num", &queue, "--queue-bypass"];
+            // Not on the loopback interface: the host may hold one of the addresses itself, as a virtual IP.
+            let rule = ["-i", "eth0", "-s", &address, "-j", "NFQUEUE", "--queue-num", &queue, "--queue-bypass"];
             run("ip", &[&["netns", "exec", &self.namespace, "iptables", "-w", action, "INPUT"], &rule[..]].concat())?;
         }
         Ok(())
@@ -192,7 +201,7 @@ struct Queue {
     socket: OwnedFd,
     /// Packets by the time at which they are let go.
     waiting: VecDeque<(Instant, u32)>,
-    mean: Duration,
+    latency: Latency,
 }
 
 impl Queue {
@@ -231,7 +240,11 @@ impl Queue {
     }
 
     fn keep(&mut self, id: u32) {
-        let due = Instant::now() + delay(self.mean, rand::random());
+        let held = match self.latency {
+            Latency::Varying(mean) => delay(mean, rand::random()),
+            Latency::Constant(held) => held,
+        };
+        let due = Instant::now() + held;
         let due = self.waiting.back().map_or(due, |(last, _)| due.max(*last));
         self.waiting.push_back((due, id));
     }

@@ -92,6 +92,18 @@ impl Etcd {
         Ok(unsigned(response.header.map_or(0, |header| header.revision)))
     }
 
+    /// Writes any text.
+    pub(crate) async fn put_text(&self, key: &str, value: String) -> Result<(), Failure> {
+        KvClient::new(self.channel()).put(put(key, value, 0)).await.map(drop).map_err(failure)
+    }
+
+    /// Removes all keys with a prefix; the revision after it.
+    pub(crate) async fn delete_prefix(&self, prefix: &str) -> Result<u64, Failure> {
+        let request = DeleteRangeRequest { key: bytes(prefix), range_end: prefix_end(prefix), prev_kv: false };
+        let response = KvClient::new(self.channel()).delete_range(request).await.map_err(failure)?.into_inner();
+        Ok(unsigned(response.header.map_or(0, |header| header.revision)))
+    }
+
     /// Removes a key; the revision after it.
     pub async fn delete(&self, key: &str) -> Result<u64, Failure> {
         let request = DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() };

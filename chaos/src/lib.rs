@@ -3,14 +3,17 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod cpu_quota;
 mod delay;
 mod deprecated;
 pub mod etcd;
 pub mod faults;
 mod installed;
+mod own_command;
 mod packet_filter;
 pub mod plane;
 pub mod run;
+mod slowdown;
 pub mod stores;
 pub mod workload;
 pub mod workloads;

@@ -36,7 +36,7 @@ pub enum Judgement {
     Holds,
     /// There was nothing to look at.
     Empty,
-    /// The search gave up at a bound: nothing is known. Never counts as a pass.
+    /// The search gave up at a bound, or there was too little to check: nothing is known. Never counts as a pass.
     Undecided,
     /// Something forbidden was seen.
     Violated,

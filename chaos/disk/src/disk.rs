@@ -49,7 +49,7 @@ pub enum Names {
 /// A disk, mounted until it is dropped.
 #[derive(Debug)]
 pub struct Disk {
-    state: Arc<State>,
+    pub(crate) state: Arc<State>,
     mountpoint: PathBuf,
     session: Mutex<Option<BackgroundSession>>,
 }

@@ -105,9 +105,9 @@ fn sync_later(state: &Arc<State>, work: impl FnOnce(&State) -> Result<(), Errno>
 
 /// Waits out a slow sync; returns whether it then fails.
 fn endure_sync(state: &State) -> bool {
-    let delay = state.present.get().sync_delay;
+    let delay = state.present.next_sync_delay();
     if !delay.is_zero() {
-        state.present.endure(delay + delay.mul_f64(rand::random::<f64>()));
+        state.present.endure(delay);
     }
     let fails = state.present.get().sync_fails;
     if fails {

@@ -12,6 +12,8 @@ mod conditions;
 mod content;
 mod disk;
 mod filesystem;
+#[doc(hidden)]
+pub mod internal;
 mod state;
 mod tree;
 

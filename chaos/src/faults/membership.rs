@@ -30,9 +30,11 @@ pub struct Replace {
     is_out: bool,
 }
 
-/// A fourth member joins as a learner, votes for a while, and leaves.
+/// A further member joins as a learner, votes for a while, and leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guest {
+    /// Index of the spare host.
+    host: usize,
     id: Option<u64>,
 }
 
@@ -47,17 +49,17 @@ pub struct Handover {
 
 /// Replaces a random member.
 pub(super) fn replace(state: ClusterState, rng: &mut StdRng) -> FaultAction {
-    FaultAction::Replace(Replace { member: rng.random_range(0..state.members), is_out: false })
+    FaultAction::Replace(Replace::of(rng.random_range(0..state.members)))
 }
 
 /// The leader.
 pub(super) fn replace_leader(state: ClusterState, rng: &mut StdRng) -> FaultAction {
-    FaultAction::Replace(Replace { member: state.leader_or_any(rng), is_out: false })
+    FaultAction::Replace(Replace::of(state.leader_or_any(rng)))
 }
 
 /// On the host that is spare.
-pub(super) fn guest(_: ClusterState, _: &mut StdRng) -> FaultAction {
-    FaultAction::Guest(Guest { id: None })
+pub(super) fn guest(state: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Guest(Guest { host: state.members, id: None })
 }
 
 /// To another one.
@@ -67,6 +69,10 @@ pub(super) fn handover(state: ClusterState, rng: &mut StdRng) -> FaultAction {
 }
 
 impl Replace {
+    pub(super) fn of(member: usize) -> Self {
+        Self { member, is_out: false }
+    }
+
     pub(super) async fn inject(&mut self, hosts: &Hosts) -> Result<()> {
         let member = hosts.member(self.member);
         let others = others(hosts, self.member)?;
@@ -123,7 +129,7 @@ impl Handover {
 }
 
 /// Clients of all members but one.
-fn others(hosts: &Hosts, but: usize) -> Result<Vec<Etcd>> {
+pub(super) fn others(hosts: &Hosts, but: usize) -> Result<Vec<Etcd>> {
     let members = hosts.members().iter().enumerate().filter(|(index, _)| *index != but);
     members.map(|(_, member)| member.client()).collect()
 }
@@ -185,7 +191,7 @@ pub(super) async fn serving(member: &Member) -> Result<()> {
 }
 
 /// Retries a request across the members until one succeeds.
-async fn ask<T, F>(members: &[Etcd], what: &str, work: impl Fn(Etcd) -> F) -> Result<T>
+pub(super) async fn ask<T, F>(members: &[Etcd], what: &str, work: impl Fn(Etcd) -> F) -> Result<T>
 where
     F: Future<Output = Result<T, Failure>>,
 {
@@ -214,7 +220,7 @@ impl fmt::Display for Replace {
 
 impl fmt::Display for Guest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "m4")
+        write!(out, "m{}", self.host + 1)
     }
 }
 

@@ -1,31 +1,41 @@
-//! Faults. Pure code plans each one from a seed, and a [`FaultAction`] carries it out. A new fault is a file with its plans and an
-//! entry in [`ALL_FAULTS`].
+//! Faults. Pure code plans each one from a seed, and an `Injection` carries it out. A new fault is a file with its plans and an
+//! entry in `catalog.rs`.
 
 mod action;
+mod catalog;
 mod certificates;
 mod child;
 pub(crate) mod clock;
+mod command;
+mod degraded;
 mod disks;
 mod flip;
+mod full_store;
+mod injection;
 mod kill;
 mod limits;
 mod membership;
 mod node;
+mod old_image;
 mod overlap;
+mod partial;
 mod partition;
 mod pause;
 mod requirements;
 mod restore;
 mod rolling;
+mod silent;
 
 use rand::{rngs::StdRng, seq::SliceRandom as _};
 use xebec_chaos_core::checks::plane::QUORUM_LOST;
 
 pub use action::{FaultAction, Link};
+pub(crate) use catalog::{FaultKind, Hold, Need, Selection, built_in, capabilities};
 pub use certificates::Rotation;
 pub use clock::Clock;
 pub use disks::{DiskTrouble, PowerLoss};
 pub use flip::Flip;
+pub(crate) use injection::{FaultTarget, Injection};
 pub use limits::Limit;
 pub use membership::{Guest, Handover, Replace};
 pub use node::{LOST_NODE, NodeTrouble};
@@ -90,7 +100,8 @@ pub enum Lasts {
     UntilMissed,
 }
 
-/// Every fault. New ones go last: the deprecated `FAULTS` is the beginning of this list.
+/// The faults that a [`FaultAction`] carries out; `xebec chaos --faults list` has more. The deprecated `FAULTS` is the
+/// beginning of this list.
 pub const ALL_FAULTS: &[Fault] = &[
     fault("kill-one", "SIGKILL for a member", Requirement::Processes, kill::one),
     fault("kill-leader", "SIGKILL for the leader", Requirement::Processes, kill::leader),
@@ -171,7 +182,7 @@ pub const ALL_FAULTS: &[Fault] = &[
         Requirement::Store,
         membership::replace_leader,
     ),
-    fault("member-guest", "a fourth member: learner, voter, removed", Requirement::Store, membership::guest),
+    fault("member-guest", "a further member: learner, voter, removed", Requirement::Store, membership::guest),
     fault("handover", "leader transfer", Requirement::Store, membership::handover),
     fault(
         "rolling-restart",

@@ -78,11 +78,11 @@ pub(super) fn slow(state: ClusterState, rng: &mut StdRng) -> FaultAction {
     FaultAction::Slow(both_ways(&[member], &others(state, member)), mean)
 }
 
-fn others(state: ClusterState, member: usize) -> Vec<usize> {
+pub(super) fn others(state: ClusterState, member: usize) -> Vec<usize> {
     (0..state.members).filter(|other| *other != member).collect()
 }
 
-fn both_ways(left: &[usize], right: &[usize]) -> Vec<Link> {
+pub(super) fn both_ways(left: &[usize], right: &[usize]) -> Vec<Link> {
     let pairs = left.iter().flat_map(|left| right.iter().map(move |right| (*left, *right)));
     pairs.flat_map(|(left, right)| [Link { from: left, to: right }, Link { from: right, to: left }]).collect()
 }

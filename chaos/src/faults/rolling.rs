@@ -5,25 +5,26 @@ use std::{fmt, path::PathBuf};
 use anyhow::{Context as _, Result};
 use rand::rngs::StdRng;
 
-use super::{ClusterState, FaultAction, membership::serving};
+use super::{ClusterState, FaultAction, membership::serving, names};
 use crate::stores::Hosts;
 
 /// Members are restarted in turn; the next one when the one before serves again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rolling {
+    members: usize,
     upgrade: bool,
     /// What they run from now on.
     program: Option<PathBuf>,
 }
 
 /// As they are.
-pub(super) fn restart(_: ClusterState, _: &mut StdRng) -> FaultAction {
-    FaultAction::Rolling(Rolling { upgrade: false, program: None })
+pub(super) fn restart(state: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Rolling(Rolling { members: state.members, upgrade: false, program: None })
 }
 
 /// As the build of `--upgrade-to`; when all of them are, back again.
-pub(super) fn upgrade(_: ClusterState, _: &mut StdRng) -> FaultAction {
-    FaultAction::Rolling(Rolling { upgrade: true, program: None })
+pub(super) fn upgrade(state: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Rolling(Rolling { members: state.members, upgrade: true, program: None })
 }
 
 impl Rolling {
@@ -54,9 +55,10 @@ impl Rolling {
 
 impl fmt::Display for Rolling {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let members = names(&(0..self.members).collect::<Vec<_>>());
         match &self.program {
-            Some(program) => write!(out, "m1 m2 m3 to {}", program.display()),
-            None => write!(out, "m1 m2 m3"),
+            Some(program) => write!(out, "{members} to {}", program.display()),
+            None => write!(out, "{members}"),
         }
     }
 }

@@ -60,8 +60,8 @@ impl Cluster {
 
         let names = if flags.disk == DiskNames::Journal { Names::Journal } else { Names::Strict };
         let binary = flags.program()?;
-        let host = |number| {
-            let host = Host::create(number, folder, scratch, names)?;
+        let host = |number: u8| {
+            let host = Host::create(format!("m{number}"), number, folder, scratch, names)?;
             host.install_package(&binary)?;
             anyhow::Ok(host)
         };

@@ -7,12 +7,15 @@ use std::{
     os::unix::{fs::symlink, process::CommandExt as _},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicBool, AtomicU32, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
     thread,
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use nix::{
     sched::{CloneFlags, setns},
     sys::signal::Signal,
@@ -26,10 +29,14 @@ use xebec_machine::{
     shell,
 };
 
+use crate::cpu_quota::CpuGroup;
+
 pub const VIRTUAL_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 100);
 pub const BRIDGE: &str = "br0";
 /// Followed by the run's process ID and the host's name.
 const NAMESPACE_PREFIX: &str = "xebec-installed-";
+/// The number of the host of a hollow node, after the masters'.
+const NODE: u8 = 11;
 const KILL_MAX: Duration = Duration::from_secs(60);
 
 pub struct Host {
@@ -41,7 +48,9 @@ pub struct Host {
     is_left_out: AtomicBool,
     is_connected: AtomicBool,
     commands: AtomicU32,
-    namespace: String,
+    pub namespace: String,
+    /// If its CPU time can be limited: the cgroup of its commands, and of the master that they start.
+    cpu_group: OnceLock<CpuGroup>,
     /// The run's folder, which outlasts it, and its directory for everything else.
     folder: PathBuf,
     scratch: PathBuf,
@@ -65,6 +74,7 @@ pub fn sweep() -> Result<()> {
         let owner = namespace.strip_prefix(NAMESPACE_PREFIX).and_then(|rest| rest.split_once('-'));
         if owner.is_some_and(|(pid, _)| !Path::new("/proc").join(pid).exists()) {
             remove_namespace(namespace)?;
+            CpuGroup::sweep(namespace);
         }
     }
     Ok(xebec_chaos_disk::sweep().map(drop)?)
@@ -86,8 +96,7 @@ fn remove_namespace(namespace: &str) -> Result<()> {
 }
 
 impl Host {
-    pub fn create(number: u8, folder: &Path, scratch: &Path, names: Names) -> Result<Self> {
-        let name = format!("m{number}");
+    pub fn create(name: String, number: u8, folder: &Path, scratch: &Path, names: Names) -> Result<Self> {
         let host = Self {
             address: Ipv4Addr::new(10, 77, 0, 10 + number),
             disk: Disk::mount(&scratch.join(&name), &scratch.join(format!("{name}.disk")), names)?,
@@ -95,6 +104,7 @@ impl Host {
             is_left_out: false.into(),
             is_connected: true.into(),
             commands: 0.into(),
+            cpu_group: OnceLock::new(),
             namespace: format!("{NAMESPACE_PREFIX}{}-{name}", std::process::id()),
             folder: folder.to_owned(),
             scratch: scratch.to_owned(),
@@ -181,7 +191,48 @@ impl Host {
         let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0).spawn()?;
 
         let title = format!("{:.3} {}# xebec {}", jiff::Timestamp::now(), self.name, words.join(" "));
-        Ok(Running { child, title, output, log: self.folder.join("commands.log") })
+        let running = Running { child, title, output, log: self.folder.join("commands.log") };
+        if let Some(group) = self.cpu_group.get() {
+            group.add(running.child.id().try_into()?)?;
+        }
+        Ok(running)
+    }
+
+    /// Makes its CPU time limitable; call it before any command.
+    pub fn create_cpu_group(&self) -> Result<()> {
+        self.cpu_group.set(CpuGroup::create(&self.namespace)?).ok().context("the host has a CPU cgroup already")
+    }
+
+    pub fn cpu_group(&self) -> Result<&CpuGroup> {
+        self.cpu_group.get().context("the host has no CPU cgroup")
+    }
+
+    /// A further host with a hollow node, which has this master's program and its administrator's credentials.
+    pub fn start_hollow_node(&self) -> Result<Self> {
+        let node = Self::create("n1".to_owned(), NODE, &self.folder, &self.scratch, Names::Journal)?;
+        let argv = vec![
+            self.program().display().to_string(),
+            "node".to_owned(),
+            "--hollow=1".to_owned(),
+            format!("--node-name={}", node.name),
+            format!("--node-ip={}", node.address),
+            format!("--data-dir={}", node.data_dir().display()),
+            format!("--kubeconfig={}", self.config_dir().join("admin.kubeconfig").display()),
+        ];
+
+        // The log is kept with the masters'.
+        let slot = Slot::new(&self.scratch, &node.name);
+        symlink(node.log(), slot.log())?;
+        slot.start(&Launch { argv, network_namespace: Some(node.namespace.clone()), env: Vec::new() })?;
+        Ok(node)
+    }
+
+    pub fn check_no_panic(&self) -> Result<()> {
+        let log = fs::read(self.log())?;
+        match String::from_utf8_lossy(&log).lines().find(|line| line.contains("panicked")) {
+            Some(line) => bail!("{}: {line}", self.name),
+            None => Ok(()),
+        }
     }
 
     /// The master, as the installer runs it without systemd.

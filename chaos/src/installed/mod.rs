@@ -2,6 +2,8 @@
 //!
 //! Each round begins with a healthy cluster, runs one [operation](operations) under one [fault](faults), heals the fault, and then
 //! [follows the advice](operator) of `xebec status` until that is content. A [client] writes Secrets throughout.
+//!
+//! With `--slow`, the same hosts are tested on [slow] hardware instead.
 
 mod client;
 mod cluster;
@@ -13,5 +15,7 @@ mod operator;
 mod round;
 mod runner;
 mod schedule;
+mod slow;
 
 pub(crate) use runner::run;
+pub(crate) use slow::SlowFlags;

@@ -81,7 +81,14 @@ fn follow(cluster: &Cluster, host: &Host, status: &str) -> Result<()> {
     Ok(())
 }
 
-pub fn join(cluster: &Cluster, host: &Host, master: &Host) -> Result<()> {
+/// Makes a cluster of the three hosts.
+pub fn install(cluster: &Cluster) -> Result<()> {
+    let [first, others @ ..] = &cluster.hosts;
+    cluster.require(first, &words(&format!("init --name {} --address {}", first.name, first.address)))?;
+    others.iter().try_for_each(|host| join(cluster, host, first))
+}
+
+fn join(cluster: &Cluster, host: &Host, master: &Host) -> Result<()> {
     cluster.require(host, &cluster.join_command(host, master)?)?;
     host.set_left_out(false);
     Ok(())

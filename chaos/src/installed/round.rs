@@ -1,8 +1,8 @@
 //! One command under one fault, and the checks around it.
 
-use std::{fs, thread, time::Duration};
+use std::{thread, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{
     cluster::{Cluster, SERVE_MAX, words},
@@ -103,11 +103,7 @@ fn check_healthy(cluster: &Cluster) -> Result<()> {
     cluster.wait_for_write()?;
     for host in &cluster.hosts {
         cluster.check_writes(host)?;
-        if let Some(line) =
-            String::from_utf8_lossy(&fs::read(host.log())?).lines().find(|line| line.contains("panicked"))
-        {
-            bail!("{}: {line}", host.name);
-        }
+        host.check_no_panic()?;
     }
     cluster.ledger().check_revisions()
 }

@@ -9,22 +9,24 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use tokio_util::sync::CancellationToken;
+use xebec_cluster::internal::with_cleanup;
 use xebec_machine::{preflight, shell};
 
 use super::{
-    cluster::{Cluster, words},
+    cluster::Cluster,
     faults::{self, Fault},
     host,
     operations::Operation,
     operator, round,
     schedule::{self, Round},
+    slow::{self, SlowFlags},
 };
 use crate::run::Flags;
 
 /// A rotation rewrites every Secret, so there should not be many.
 const WRITES_PER_SECOND_DEFAULT: u32 = 3;
 
-pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
+pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Result<()> {
     if flags.faults == ["list"] || flags.workload == ["list"] {
         print!(
             "{}",
@@ -35,11 +37,11 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
 
     // Not a thread of tokio's pool: it enters another network namespace for good.
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    thread::spawn(move || sender.send(run_in_folder(&flags, &stop)).ok());
+    thread::spawn(move || sender.send(run_in_folder(&flags, &slow, &stop)).ok());
     receiver.await.context("the run panicked")?
 }
 
-fn run_in_folder(flags: &Flags, stop: &CancellationToken) -> Result<()> {
+fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> Result<()> {
     let seed = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let rounds = schedule::rounds(
         seed,
@@ -61,22 +63,22 @@ fn run_in_folder(flags: &Flags, stop: &CancellationToken) -> Result<()> {
     fs::create_dir_all(&folder)
         .and_then(|()| fs::create_dir(&scratch))
         .with_context(|| format!("failed to create {}", scratch.display()))?;
-    println!("{} --installed", flags.command(seed));
 
-    let result = Cluster::create(flags, &folder, &scratch, stop.child_token())
-        .and_then(|cluster| run_on(&cluster, flags, rounds));
+    let result = Cluster::create(flags, &folder, &scratch, stop.child_token()).and_then(|cluster| {
+        if !slow.conditions.is_empty() {
+            return slow::run(&cluster, slow, flags.time);
+        }
+        println!("{} --installed", flags.command(seed));
+        run_on(&cluster, flags, rounds)
+    });
     let removed = fs::remove_dir_all(&scratch).with_context(|| format!("failed to remove {}", scratch.display()));
     println!("the commands' output and the masters' logs are in {}", folder.display());
     ensure!(!stop.is_cancelled(), "interrupted");
-    result.and(removed)
+    with_cleanup(result, removed)
 }
 
 fn run_on(cluster: &Cluster, flags: &Flags, rounds: impl Iterator<Item = Round>) -> Result<()> {
-    let [first, others @ ..] = &cluster.hosts;
-    cluster.require(first, &words(&format!("init --name {} --address {}", first.name, first.address)))?;
-    for host in others {
-        operator::join(cluster, host, first)?;
-    }
+    operator::install(cluster)?;
 
     let pause = Duration::from_secs(1) / flags.rate.unwrap_or(WRITES_PER_SECOND_DEFAULT);
     let count = thread::scope(|scope| {

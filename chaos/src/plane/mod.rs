@@ -17,8 +17,8 @@ pub use kinds::{Kind, WATCHED_KINDS};
 pub use leaders::{Loops, observe_loops};
 pub use recovery::measure_recovery;
 pub use target::{Choice, Target};
-pub(crate) use workloads::all as all_workloads;
 pub use workloads::{PLANE_WORKLOADS, PlaneWorkload, WorkloadContext, find};
+pub(crate) use workloads::{all as all_workloads, write_register};
 
 #[allow(deprecated, reason = "keeps the released paths")]
 pub use crate::deprecated::{KINDS, Stage, World};

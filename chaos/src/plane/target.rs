@@ -9,13 +9,16 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use xebec_chaos_disk::{Disk, Names};
-use xebec_cluster::{Cluster, ClusterSpec, Host, Placement, images};
+use xebec_chaos_disk::Disk;
+use xebec_cluster::{
+    Cluster, ClusterSpec, Host, Placement, images,
+    internal::{start_or_resume, with_cleanup},
+};
 
 use crate::{
     api::{ApiClient, Outcome},
     etcd::Etcd,
-    stores::{Claim, Hosts, Member, OF_PLANES, StoreOptions},
+    stores::{Claim, ClusterOptions, Hosts, Member, OF_PLANES},
 };
 
 /// Where clusters lie while they run: sockets' paths must be short.
@@ -85,6 +88,7 @@ pub struct Target {
     hosts: Option<Hosts>,
     apis: Vec<(String, ApiClient)>,
     stores: Vec<Etcd>,
+    kubeconfig: PathBuf,
     folder: PathBuf,
 }
 
@@ -97,36 +101,33 @@ impl Target {
         choice: &Choice,
         plan: Option<ClusterPlan>,
         folder: &Path,
-        options: &StoreOptions,
+        options: &ClusterOptions,
+        request_timeout: Duration,
     ) -> Result<Self> {
-        let folder = folder.to_owned();
-        if let Choice::Kubeconfig(path) = choice {
-            let apis = vec![("api".to_owned(), ApiClient::open(path, None).await?)];
-            return Ok(Self { _plan: None, cluster: None, hosts: None, apis, stores: Vec::new(), folder });
-        }
-
-        let plan = plan.context("whatever is no kubeconfig's is made")?;
-        let cluster = Cluster::new(plan.spec.clone());
-        let mut target = Self {
-            _plan: Some(plan),
-            cluster: Some(cluster.clone()),
-            hosts: None,
-            apis: Vec::new(),
-            stores: Vec::new(),
-            folder,
+        let cluster = plan.as_ref().map(|plan| Cluster::new(plan.spec.clone()));
+        let kubeconfig = match (choice, &cluster) {
+            (Choice::Kubeconfig(path), _) => path.clone(),
+            (_, cluster) => cluster.as_ref().context("whatever is no kubeconfig's is made")?.kubeconfig(),
         };
 
-        let connected = target.bring_up(cluster, options).await;
-        match connected {
+        let folder = folder.to_owned();
+        let mut target =
+            Self { _plan: plan, cluster, hosts: None, apis: Vec::new(), stores: Vec::new(), kubeconfig, folder };
+        match target.connect(options, request_timeout).await {
             Ok(()) => Ok(target),
-            Err(error) => {
-                target.remove().await.context("and cleaning up failed as well")?;
-                Err(error.context("the cluster does not come up"))
-            }
+            Err(error) => with_cleanup(Err(error), target.remove().await),
         }
     }
 
-    async fn bring_up(&mut self, cluster: Cluster, options: &StoreOptions) -> Result<()> {
+    async fn connect(&mut self, options: &ClusterOptions, request_timeout: Duration) -> Result<()> {
+        if let Some(cluster) = self.cluster.clone() {
+            self.bring_up(cluster, options).await.context("the cluster does not come up")?;
+        }
+        self.apis = self.open_clients(request_timeout).await?;
+        Ok(())
+    }
+
+    async fn bring_up(&mut self, cluster: Cluster, options: &ClusterOptions) -> Result<()> {
         // What an interrupted run left behind.
         xebec_chaos_disk::sweep().context("cannot look for disks of dead runs")?;
         blocking(&cluster, xebec_cluster::down).await?;
@@ -134,18 +135,35 @@ impl Target {
         if options.clocks {
             make_clocks(&cluster)?;
         }
-        let members = cluster.spec.masters().into_iter().map(|host| member(&cluster, host, options.disks));
+        let members = cluster.spec.masters().into_iter().map(|host| member(&cluster, host, options));
         let mut hosts = Hosts::new(cluster.spec.clone(), members.collect::<Result<_>>()?);
         hosts.programs = [cluster.spec.binary.clone()].into_iter().chain(options.upgrade_to.clone()).collect();
         self.hosts = Some(hosts);
 
-        blocking(&cluster, xebec_cluster::up).await?;
+        let arguments = options.arguments.clone();
+        blocking(&cluster, move |cluster| start_or_resume(cluster, &arguments)).await?;
         for host in cluster.spec.masters() {
-            let api = ApiClient::open(&cluster.kubeconfig(), Some(&host.api_url())).await?;
-            self.apis.push((host.name.clone(), api));
             self.stores.push(Etcd::with_tls(&host.store_client_url(), &host.store_tls())?);
         }
         Ok(())
+    }
+
+    /// New clients as in [`Self::apis`], which give requests up after `timeout`.
+    pub(crate) async fn open_clients(&self, timeout: Duration) -> Result<Vec<(String, ApiClient)>> {
+        let Some(cluster) = &self.cluster else {
+            return Ok(vec![("api".to_owned(), ApiClient::open_with_timeout(&self.kubeconfig, None, timeout).await?)]);
+        };
+
+        let mut clients = Vec::new();
+        for host in cluster.spec.masters() {
+            let api = ApiClient::open_with_timeout(&self.kubeconfig, Some(&host.api_url()), timeout).await?;
+            clients.push((host.name, api));
+        }
+        Ok(clients)
+    }
+
+    pub(crate) fn kubeconfig(&self) -> &Path {
+        &self.kubeconfig
     }
 
     /// The masters, if the run may break them.
@@ -261,16 +279,18 @@ impl Drop for Target {
     }
 }
 
-async fn blocking(cluster: &Cluster, work: fn(&Cluster) -> Result<()>) -> Result<()> {
+async fn blocking(cluster: &Cluster, work: impl FnOnce(&Cluster) -> Result<()> + Send + 'static) -> Result<()> {
     let cluster = cluster.clone();
     tokio::task::spawn_blocking(move || work(&cluster)).await.context("starting the cluster panicked")?
 }
 
-/// A master that is not started yet; with `disk`, its data directory is a simulated disk.
-fn member(cluster: &Cluster, host: Host, disk: Option<Names>) -> Result<Member> {
-    let mut member =
-        Member::new(host.clone(), cluster.component(&host), cluster.master_launch(&host), host.store_tls());
-    if let Some(names) = disk {
+/// A master that is not started yet; its data directory may be a simulated disk.
+fn member(cluster: &Cluster, host: Host, options: &ClusterOptions) -> Result<Member> {
+    let mut launch = cluster.master_launch(&host);
+    launch.argv.extend_from_slice(&options.arguments);
+
+    let mut member = Member::new(host.clone(), cluster.component(&host), launch, host.store_tls());
+    if let Some(names) = options.disks {
         let mounted = Disk::mount(&member.data(), &host.dir.join("disk"), names);
         member.disk = Some(mounted.with_context(|| format!("cannot mount a disk for {}", host.name))?);
     }
@@ -287,18 +307,20 @@ fn hosts(cluster: &Cluster) -> impl Iterator<Item = Host> {
     cluster.spec.masters().into_iter().chain(workers)
 }
 
+/// Every step is tried whatever failed before it: the cluster's directory has the CA's key.
 fn remove(cluster: &Cluster, masters: Option<Hosts>, folder: &Path) -> Result<()> {
-    for host in hosts(cluster) {
-        keep_log(cluster, &host, folder)?;
-    }
+    let mut steps: Vec<Result<()>> = hosts(cluster).map(|host| keep_log(cluster, &host, folder)).collect();
 
     for member in masters.iter().flat_map(Hosts::members) {
+        member.remove_delay();
         if let Some(disk) = &member.disk {
-            member.kill()?;
-            disk.remove().with_context(|| format!("cannot remove the disk of {}", member.name()))?;
+            steps.push(member.kill());
+            steps.push(disk.remove().with_context(|| format!("cannot remove the disk of {}", member.name())));
         }
     }
-    xebec_cluster::down(cluster)
+
+    steps.push(xebec_cluster::down(cluster));
+    steps.into_iter().collect()
 }
 
 fn keep_log(cluster: &Cluster, host: &Host, folder: &Path) -> Result<()> {

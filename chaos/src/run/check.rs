@@ -8,26 +8,42 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use xebec_chaos_core::{
-    checks::check_all,
-    history,
-    report::{self, Results},
+    internal::{self, check_all, faults_left_out, render},
+    report::Results,
 };
 
-/// Checks `history.jsonl` in a run's folder, and writes `report.html` and `verdicts.json` beside it.
+use super::options::{Export, RunOptions};
+
+/// Checks `history.jsonl` in a run's folder, and writes `report.html`, `verdicts.json` and the exports beside it. Returns
+/// the results, and a line for each reason for which faults were left out.
 ///
 /// # Errors
 /// The history cannot be read or the results not be written.
-pub(super) fn check_folder(folder: &Path) -> Result<Results> {
+pub(super) fn check_folder(folder: &Path, options: &RunOptions) -> Result<(Results, Vec<String>)> {
     let path = folder.join("history.jsonl");
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let history =
-        history::read(BufReader::new(file)).with_context(|| format!("{} is not a history", path.display()))?;
-    let verdicts = check_all(&history);
-    fs::write(folder.join("report.html"), report::render(&history, &verdicts)).context("cannot write the report")?;
+    let (history, mut settings) =
+        internal::read(BufReader::new(file)).with_context(|| format!("{} is not a history", path.display()))?;
+    if let Some(outage_max) = options.outage_max {
+        settings.outage_max = u64::try_from(outage_max.as_nanos())?;
+    }
+
+    for format in &options.export {
+        let (name, text) = match format {
+            Export::Porcupine => ("porcupine.json", internal::porcupine(&history)),
+            Export::Elle => ("elle.edn", internal::elle(&history)),
+        };
+        fs::write(folder.join(name), text).with_context(|| format!("failed to write {name}"))?;
+    }
+
+    let verdicts = check_all(&history, &settings);
+    fs::write(folder.join("report.html"), render(&history, &settings, &verdicts)).context("cannot write the report")?;
     let results = Results::new(&history, verdicts);
     fs::write(folder.join("verdicts.json"), serde_json::to_vec_pretty(&results)?)
         .context("cannot write the verdicts")?;
-    Ok(results)
+
+    let left_out = faults_left_out(&history, &settings).into_iter();
+    Ok((results, left_out.map(|(reason, names)| format!("left out ({reason}): {}", names.join(" "))).collect()))
 }
 
 /// Reads the `verdicts.json` of each folder.

@@ -2,9 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
+use futures::{FutureExt as _, future::LocalBoxFuture};
 use tokio_util::sync::CancellationToken;
 
-use super::Flags;
+use super::{Flags, options::RunOptions, runner};
+use crate::installed::{self, SlowFlags};
 
 /// All flags of `xebec chaos`: the released [`Flags`], and later ones.
 #[derive(Clone, Debug, Args)]
@@ -12,9 +14,14 @@ use super::Flags;
 pub struct CommandLine {
     #[command(flatten)]
     flags: Flags,
+    #[command(flatten)]
+    pub(super) options: RunOptions,
     /// Test three installed masters. The workloads are operators' commands, mistaken ones included.
     #[arg(long, conflicts_with_all = ["endpoints", "etcd", "hollow", "reference", "kubeconfig", "judge", "summary"])]
+    #[arg(conflicts_with = "RunOptions")]
     installed: bool,
+    #[command(flatten)]
+    slow: SlowFlags,
 }
 
 impl CommandLine {
@@ -23,6 +30,20 @@ impl CommandLine {
     /// # Errors
     /// Something was violated or left undecided, or the run could not be made.
     pub async fn run(self, stop: CancellationToken) -> Result<()> {
-        if self.installed { crate::installed::run(self.flags, stop).await } else { super::run(self.flags, stop).await }
+        self.boxed(stop).await
+    }
+
+    /// With the defaults for all later flags.
+    pub(crate) fn of_released(flags: Flags) -> Self {
+        Self { flags, options: RunOptions::default(), installed: false, slow: SlowFlags::default() }
+    }
+
+    /// Boxed: compiled here once, and not into every program that waits for it.
+    pub(crate) fn boxed(self, stop: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
+        let Self { flags, options, installed, slow } = self;
+        if installed {
+            return installed::run(flags, slow, stop).boxed_local();
+        }
+        async move { runner::run(&flags, &options, &stop).await }.boxed_local()
     }
 }

@@ -8,7 +8,7 @@ use xebec_pki::ClientTls;
 
 use crate::{
     etcd::Etcd,
-    faults::{self, ALL_FAULTS, Fault, Requirement},
+    faults,
     plane::{self, Choice, PLANE_WORKLOADS, PlaneWorkload},
     workloads::{self, Pace, WORKLOADS, Workload},
 };
@@ -38,13 +38,13 @@ pub struct Flags {
     /// Faults by name, comma-separated; `none` for none, `list` to list them [default: all that are possible].
     #[arg(long, value_delimiter = ',')]
     pub faults: Vec<String>,
-    /// Workloads by name, comma-separated; `list` to list them [default: all, with --endpoints all but `compaction`].
+    /// Workloads by name, comma-separated; `none` for none, `list` to list them [default: all, with --endpoints all but `compaction`].
     #[arg(long, value_delimiter = ',')]
     pub workload: Vec<String>,
     /// Limit on requests per second, over all workloads [default: none].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
-    /// Client URLs of a running store: run clients and checks only, without faults. The run's keys, below `chaos/`, are
+    /// Client URLs of a running store: run clients and checks only, without built-in faults. The run's keys, below `chaos/`, are
     /// deleted at the end; the store is compacted only with `--workload compaction`.
     #[arg(long, value_delimiter = ',', conflicts_with = "etcd")]
     pub endpoints: Vec<String>,
@@ -63,7 +63,7 @@ pub struct Flags {
     /// Test a control plane with real containers.
     #[arg(long, conflicts_with_all = ["endpoints", "etcd", "hollow"])]
     pub reference: bool,
-    /// Test the running cluster of this kubeconfig: clients and checks only, without faults.
+    /// Test the running cluster of this kubeconfig: clients and checks only, without built-in faults.
     #[arg(long, value_name = "PATH", conflicts_with_all = ["endpoints", "etcd", "hollow", "reference"])]
     pub kubeconfig: Option<PathBuf>,
     /// Path of an etcd binary to test instead of xebec store.
@@ -93,46 +93,14 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// The requested faults, or all whose requirements are met.
-    ///
-    /// # Errors
-    /// A name is unknown, or its requirement is not met.
-    pub(super) fn chosen_faults(&self, available: &[Requirement]) -> Result<Vec<&'static Fault>> {
-        let possible = |fault: &Fault| available.contains(&fault.needs);
-        if self.faults.is_empty() {
-            return Ok(ALL_FAULTS.iter().filter(|fault| possible(fault)).collect());
-        }
-        if self.faults == ["none"] {
-            return Ok(Vec::new());
-        }
-
-        let mut chosen = Vec::new();
-        for name in &self.faults {
-            // A family by the beginning of its names: kill, pause.
-            let named: Vec<_> = ALL_FAULTS
-                .iter()
-                .filter(|fault| fault.name == name || fault.name.split('-').next() == Some(name))
-                .collect();
-            let Some(fault) = faults::find(name).or(named.first().copied()) else {
-                bail!("unknown fault {name}; --faults list shows them")
-            };
-            if !possible(fault) {
-                bail!("{name} {}", fault.needs.sentence());
-            }
-
-            match faults::find(name) {
-                Some(fault) => chosen.push(fault),
-                None => chosen.extend(named.into_iter().filter(|fault| possible(fault))),
-            }
-        }
-        Ok(chosen)
-    }
-
     /// The workloads that were asked for.
     ///
     /// # Errors
     /// A name is unknown.
     pub(super) fn chosen_workloads(&self) -> Result<Vec<&'static Workload>> {
+        if self.workload == ["none"] {
+            return Ok(Vec::new());
+        }
         if self.workload.is_empty() {
             // An external store is compacted only on request.
             let is_theirs = !self.endpoints.is_empty();
@@ -149,16 +117,17 @@ impl Flags {
     /// # Errors
     /// It is no URL, or one of https:// without --cacert, or a certificate file is missing or malformed.
     pub(super) fn client_of(&self, endpoint: &str) -> Result<Etcd> {
-        match &self.cacert {
-            Some(ca) => {
-                let ca = ca.clone();
-                let cert = self.cert.clone();
-                let key = self.key.clone();
-                Etcd::with_tls(endpoint, &ClientTls { ca, cert, key, alpn: vec![b"h2".to_vec()] })
-            }
+        match self.tls() {
+            Some(tls) => Etcd::with_tls(endpoint, &tls),
             None if endpoint.starts_with("https://") => bail!("{endpoint} needs --cacert (and often --cert and --key)"),
             None => Etcd::new(endpoint).with_context(|| format!("invalid URL {endpoint}")),
         }
+    }
+
+    /// The clients' TLS configuration for --endpoints, if they have one.
+    pub(super) fn tls(&self) -> Option<ClientTls> {
+        let ca = self.cacert.clone()?;
+        Some(ClientTls { ca, cert: self.cert.clone(), key: self.key.clone(), alpn: vec![b"h2".to_vec()] })
     }
 
     /// The clients' rate limit, if any.
@@ -189,6 +158,9 @@ impl Flags {
     /// # Errors
     /// A name is unknown.
     pub(super) fn chosen_plane_workloads(&self) -> Result<Vec<&'static PlaneWorkload>> {
+        if self.workload == ["none"] {
+            return Ok(Vec::new());
+        }
         if self.workload.is_empty() {
             let is_theirs = self.kubeconfig.is_some();
             return Ok(if is_theirs { PLANE_WORKLOADS.iter().collect() } else { plane::all_workloads().collect() });
@@ -218,7 +190,7 @@ impl Flags {
         };
 
         if self.faults == ["list"] {
-            return Some(lines(ALL_FAULTS.iter().map(|fault| (fault.name, fault.about)).collect()));
+            return Some(lines(faults::built_in().iter().map(|fault| (fault.name.as_str(), fault.about)).collect()));
         }
 
         let asked = self.workload == ["list"];
@@ -275,42 +247,10 @@ mod tests {
         Line::parse_from([&["x"], arguments].concat()).flags
     }
 
-    const ALL: [Requirement; 9] = [
-        Requirement::Processes,
-        Requirement::Networks,
-        Requirement::Disks,
-        Requirement::Clocks,
-        Requirement::Queues,
-        Requirement::Cgroups,
-        Requirement::Builds,
-        Requirement::Store,
-        Requirement::Ours,
-    ];
-
     #[test]
     fn lengths_of_time_have_units() {
         let seconds = |text| flags(&["--time", text]).time.as_secs();
         assert_eq!([seconds("90"), seconds("90s"), seconds("10m"), seconds("3h")], [90, 90, 600, 10_800]);
-    }
-
-    #[test]
-    fn faults_are_chosen_by_name_or_family() {
-        let names = |arguments: &[&str], rich| {
-            let available = if rich { &ALL[..] } else { &ALL[..1] };
-            let chosen = flags(arguments).chosen_faults(available)?;
-            anyhow::Ok(chosen.iter().map(|fault| fault.name).collect::<Vec<_>>())
-        };
-        assert_eq!(names(&["--faults", "kill-leader,halves"], true).unwrap(), ["kill-leader", "halves"]);
-        assert_eq!(names(&["--faults", "pause"], false).unwrap(), ["pause-leader", "pause-one", "pause-all"]);
-        assert_eq!(names(&["--faults", "none"], true).unwrap(), Vec::<&str>::new());
-        let of_planes =
-            [Requirement::ControlPlane, Requirement::Nodes, Requirement::Containers, Requirement::NodeClocks];
-        let of_stores = ALL_FAULTS.iter().filter(|fault| !of_planes.contains(&fault.needs));
-        assert_eq!(names(&[], true).unwrap().len(), of_stores.count());
-        names(&["--faults", "kill-scheduler"], true).expect_err("a store has no scheduler");
-        assert!(!names(&[], false).unwrap().contains(&"halves"));
-        names(&["--faults", "halves"], false).expect_err("no networks");
-        names(&["--faults", "meteor"], true).expect_err("no such fault");
     }
 
     #[test]

@@ -6,8 +6,7 @@ use anyhow::{Context as _, Result};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::{
-    checks::check_all,
-    history,
+    internal::{check_all, read},
     verdict::{Judgement, Verdict},
 };
 
@@ -67,10 +66,10 @@ async fn look(recorder: Arc<Recorder>, over: CancellationToken, found: Cancellat
 
 fn is_violated(recorder: &Recorder) -> Result<bool> {
     let lines = BufReader::new(recorder.so_far().context("cannot read the history")?);
-    let history = history::read(lines).context("cannot parse the history")?;
+    let (history, settings) = read(lines).context("cannot parse the history")?;
     // A search that gave up may be one that a longer history decides.
     let bad = |verdict: &Verdict| verdict.outcome == Judgement::Violated;
-    Ok(check_all(&history).iter().any(bad))
+    Ok(check_all(&history, &settings).iter().any(bad))
 }
 
 #[cfg(test)]

@@ -3,20 +3,27 @@
 mod check;
 mod cleanup;
 mod command_line;
+mod command_workload;
+mod context;
 mod flags;
 mod live_checker;
 mod nemesis;
 mod observer;
+mod options;
 mod output;
 mod plane;
+mod probe;
 mod progress;
 mod recorder;
 mod runner;
 mod schedule;
 mod stall_detector;
+mod store;
 mod ticker;
 
 pub use command_line::CommandLine;
 pub use flags::{DiskNames, Flags};
 pub use recorder::{Counts, Recorder};
-pub use runner::run;
+
+#[allow(deprecated, reason = "keeps the released path")]
+pub use crate::deprecated::run;

@@ -7,11 +7,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Event, Fault, FaultPhase};
 
-use super::{Recorder, progress::Line, schedule::ScheduledFault};
-use crate::{
-    faults::{ClusterState, FaultAction},
-    stores::Hosts,
-};
+use super::{progress::Line, schedule::ScheduledFault};
+use crate::faults::{ClusterState, FaultAction, FaultTarget, Injection};
 
 /// After the last fault is healed, clients go on for so long.
 const RECOVERY: Duration = Duration::from_secs(5);
@@ -26,18 +23,14 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn inject_faults(
     time: Duration,
     turns: Vec<ScheduledFault>,
-    hosts: Option<&Hosts>,
+    target: &FaultTarget<'_>,
     state: impl Fn() -> ClusterState,
-    recorder: &Recorder,
     stop: &CancellationToken,
 ) -> Result<()> {
     let start = Instant::now();
     let line = Line::new(time);
-    let mut nemesis = Nemesis { start, end: start + time, recorder, stop, line, broken: Vec::new(), done: 0 };
-    let mut outcome = match hosts {
-        Some(hosts) => nemesis.run_schedule(turns, hosts, state).await,
-        None => Ok(()),
-    };
+    let mut nemesis = Nemesis { start, end: start + time, target, stop, line, broken: Vec::new(), done: 0 };
+    let mut outcome = nemesis.run_schedule(turns, state).await;
 
     // After a failure, heal what is still active at once.
     while let Some(broken) = nemesis.broken.pop() {
@@ -56,19 +49,18 @@ pub(super) async fn inject_faults(
 struct Nemesis<'run> {
     start: Instant,
     end: Instant,
-    recorder: &'run Recorder,
+    target: &'run FaultTarget<'run>,
     stop: &'run CancellationToken,
     line: Line,
     /// The active faults, innermost last.
-    broken: Vec<ActiveFault<'run>>,
+    broken: Vec<ActiveFault>,
     done: usize,
 }
 
 /// An active fault.
-struct ActiveFault<'run> {
-    hosts: &'run Hosts,
+struct ActiveFault {
     turn: ScheduledFault,
-    action: FaultAction,
+    action: Injection,
     /// When it is due to be healed.
     until: Instant,
     /// Time and count of the phase changes of a flapping or two-phase fault.
@@ -76,13 +68,8 @@ struct ActiveFault<'run> {
     changes: u32,
 }
 
-impl<'run> Nemesis<'run> {
-    async fn run_schedule(
-        &mut self,
-        turns: Vec<ScheduledFault>,
-        hosts: &'run Hosts,
-        state: impl Fn() -> ClusterState,
-    ) -> Result<()> {
+impl Nemesis<'_> {
+    async fn run_schedule(&mut self, turns: Vec<ScheduledFault>, state: impl Fn() -> ClusterState) -> Result<()> {
         // A slow fault delays the later ones, so that each lasts its full time.
         let mut late = Duration::ZERO;
         for turn in turns {
@@ -96,7 +83,7 @@ impl<'run> Nemesis<'run> {
                 break;
             }
 
-            self.begin(turn, hosts, state()).await?;
+            self.begin(turn, state()).await?;
             late = self.since(due);
         }
 
@@ -106,12 +93,12 @@ impl<'run> Nemesis<'run> {
         Ok(())
     }
 
-    async fn begin(&mut self, mut turn: ScheduledFault, hosts: &'run Hosts, state: ClusterState) -> Result<()> {
-        let action = (turn.fault.plan)(state, &mut turn.rng);
+    async fn begin(&mut self, mut turn: ScheduledFault, state: ClusterState) -> Result<()> {
+        let action = turn.fault.plan(state, &mut turn.rng);
         let now = Instant::now();
-        let mut broken = ActiveFault { hosts, turn, action, until: now, changed: now, changes: 0 };
+        let mut broken = ActiveFault { turn, action, until: now, changed: now, changes: 0 };
         self.mark(&broken, FaultPhase::Begin);
-        let injected = broken.action.inject(hosts).await.with_context(|| format!("fault {broken}"));
+        let injected = broken.action.inject(self.target).await.with_context(|| format!("fault {broken}"));
         broken.changed = Instant::now();
         broken.until = broken.changed + broken.turn.hold;
         // Also after a failure: it may be partly injected.
@@ -132,20 +119,20 @@ impl<'run> Nemesis<'run> {
         Ok(self.since(due))
     }
 
-    async fn heal(&mut self, mut broken: ActiveFault<'run>) -> Result<()> {
-        broken.action.heal(broken.hosts).await.with_context(|| format!("fault {broken}"))?;
+    async fn heal(&mut self, mut broken: ActiveFault) -> Result<()> {
+        broken.action.heal(self.target).await.with_context(|| format!("fault {broken}"))?;
         // A fault that could not be healed gets no end mark, so that what follows is not counted against the system.
         self.mark(&broken, FaultPhase::End);
         self.done += 1;
         Ok(())
     }
 
-    fn mark(&self, broken: &ActiveFault<'_>, phase: FaultPhase) {
-        let time = self.recorder.now();
+    fn mark(&self, broken: &ActiveFault, phase: FaultPhase) {
+        let time = self.target.recorder.now();
         let id = broken.turn.id;
         let name = broken.turn.name();
         let detail = broken.action.to_string();
-        self.recorder.record(&Event::Fault(Fault { time, id, name, phase, detail }));
+        self.target.recorder.record(&Event::Fault(Fault { time, id, name, phase, detail }));
     }
 
     /// Time since a moment of the schedule.
@@ -157,9 +144,9 @@ impl<'run> Nemesis<'run> {
     async fn wait(&mut self, until: Instant) -> Result<bool> {
         while Instant::now() < until {
             let told: Vec<_> = self.broken.iter().map(ToString::to_string).collect();
-            self.line.tell(self.recorder, &told.join(", "), self.done);
+            self.line.tell(self.target.recorder, &told.join(", "), self.done);
             for broken in &mut self.broken {
-                broken.advance().await.with_context(|| format!("fault {broken}"))?;
+                broken.advance(self.target).await.with_context(|| format!("fault {broken}"))?;
             }
             tokio::select! {
                 () = tokio::time::sleep_until(until.min(Instant::now() + PROGRESS_INTERVAL)) => {}
@@ -170,10 +157,11 @@ impl<'run> Nemesis<'run> {
     }
 }
 
-impl ActiveFault<'_> {
+impl ActiveFault {
     /// Advances a flapping or two-phase fault when it is due.
-    async fn advance(&mut self) -> Result<()> {
-        let pause = match self.action {
+    async fn advance(&mut self, target: &FaultTarget<'_>) -> Result<()> {
+        let Injection::Action(action) = &mut self.action else { return Ok(()) };
+        let pause = match action {
             FaultAction::Flap(_) => FLAP,
             FaultAction::Turn(..) if self.changes == 0 => TURN,
             _ => return Ok(()),
@@ -183,15 +171,15 @@ impl ActiveFault<'_> {
         }
         self.changed = Instant::now();
         self.changes += 1;
-        match self.action {
-            FaultAction::Flap(_) if self.changes.is_multiple_of(2) => self.action.inject(self.hosts).await,
-            FaultAction::Flap(_) => self.action.heal(self.hosts).await,
-            _ => self.action.turn(self.hosts),
+        match action {
+            FaultAction::Flap(_) if self.changes.is_multiple_of(2) => action.inject(target.hosts()?).await,
+            FaultAction::Flap(_) => action.heal(target.hosts()?).await,
+            _ => action.turn(target.hosts()?),
         }
     }
 }
 
-impl fmt::Display for ActiveFault<'_> {
+impl fmt::Display for ActiveFault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {}", self.turn.name(), self.action)
     }

@@ -1,28 +1,31 @@
 //! A run on the control plane.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use rand::{SeedableRng as _, rngs::StdRng};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
+use xebec_chaos_core::internal::RunSettings;
+use xebec_cluster::internal::with_cleanup;
 
 use super::{
-    Flags, Recorder,
+    Recorder,
+    context::Run,
     live_checker::LiveChecker,
     nemesis::inject_faults,
     observer::{Leader, observe},
     output,
-    runner::{header, settle_disk, store_options},
-    schedule::schedule,
+    probe::probe,
     stall_detector,
 };
 use crate::{
     api::ApiClient,
-    faults::{ClusterState, Fault, Requirement, plane_capabilities},
+    faults::{ClusterState, FaultTarget, Requirement, Selection, capabilities, plane_capabilities},
+    own_command::CommandEnvironment,
     plane::{self, Choice, InformerCaches, PlaneWorkload, Target, WorkloadContext},
     stores::Hosts,
-    workloads::{Client, Pace},
+    workloads::Client,
 };
 
 /// Informers must have listed everything within this time.
@@ -32,50 +35,41 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Once nothing is waited for any more, clients end within this time.
 const CLIENTS_END_MAX: Duration = Duration::from_secs(10);
 
-/// Runs the workloads and faults against a control plane, and writes the history to `folder`.
+/// Runs the workloads and faults against a control plane, and writes the history to the run's folder.
 ///
 /// # Errors
 /// The cluster does not come up, or a client or fault fails in a way of its own.
-pub(super) async fn execute(
-    flags: &Flags,
-    choice: &Choice,
-    seed: u64,
-    folder: &Path,
-    stop: &CancellationToken,
-) -> Result<()> {
+pub(super) async fn execute(run: &Run<'_>, choice: &Choice) -> Result<()> {
     // Flags are validated before a cluster is started.
+    let flags = run.flags;
     let workloads = flags.chosen_plane_workloads()?;
-    let plan = choice.plan(flags.program()?, folder)?;
-    let mut available = plan.as_ref().map(|plan| plane_capabilities(&plan.spec)).unwrap_or_default();
+    let plan = choice.plan(flags.program()?, run.folder)?;
+    let mut basic = plan.as_ref().map(|plan| plane_capabilities(&plan.spec)).unwrap_or_default();
     if plan.is_some() && flags.upgrade_to.is_some() {
-        available.push(Requirement::Builds);
+        basic.push(Requirement::Builds);
     }
-    let faults = flags.chosen_faults(&available)?;
+    let faults = run.select_faults(&capabilities(&basic, run.options.members().into()))?;
 
-    let mut target = Target::start(choice, plan, folder, &store_options(flags, &faults)).await?;
-    let namespace = format!("chaos-{seed}-{}", jiff::Timestamp::now().as_second());
-    let outcome = work(flags, seed, folder, &target, &namespace, (&workloads, &faults), stop).await;
+    let options = run.cluster_options(&faults);
+    let mut target = Target::start(choice, plan, run.folder, &options, run.options.request_timeout()).await?;
+    let namespace = format!("chaos-{}-{}", run.seed, jiff::Timestamp::now().as_second());
+    let outcome = work(run, &target, &namespace, &workloads, &faults).await;
 
     let left = target.leave(&namespace).await;
-    let removed = target.remove().await;
-    outcome?;
-    left?;
-    removed.context("cannot remove the cluster under test")
+    let removed = target.remove().await.context("cannot remove the cluster under test");
+    with_cleanup(outcome, left.and(removed))
 }
 
 async fn work(
-    flags: &Flags,
-    seed: u64,
-    folder: &Path,
+    run: &Run<'_>,
     target: &Target,
     namespace: &str,
-    (workloads, faults): (&[&'static PlaneWorkload], &[&'static Fault]),
-    stop: &CancellationToken,
+    workloads: &[&'static PlaneWorkload],
+    faults: &Selection,
 ) -> Result<()> {
     let (nodes, image) = target.prepare(namespace).await?;
-    settle_disk(folder).await?;
-    let recorder = Arc::new(Recorder::create(&folder.join("history.jsonl"), &header(flags, seed))?);
-    eprintln!("seed {seed}, folder {}", folder.display());
+    let workload_names: Vec<&str> = workloads.iter().map(|workload| workload.name).collect();
+    let recorder = run.begin_history(faults, &workload_names).await?;
 
     let world = Arc::new(InformerCaches::new());
     let observing = CancellationToken::new();
@@ -89,7 +83,7 @@ async fn work(
     plane::measure_recovery(target, &world, &recorder, &observing, &mut observers);
     let stores = Arc::new(target.stores().to_vec());
     let leader = (!stores.is_empty()).then(|| observe(&stores, &names, &recorder, &observing, &mut observers));
-    informed(&world, target.apis().len() * plane::WATCHED_KINDS.len(), stop).await?;
+    informed(&world, target.apis().len() * plane::WATCHED_KINDS.len(), run.stop).await?;
 
     let stall_detector = stall_detector::start(&recorder)?;
     let listening = output::listen(&recorder, target.hosts().map(Hosts::logs).unwrap_or_default())?;
@@ -104,8 +98,9 @@ async fn work(
         pace: target.pace(),
         deadline: deadline.clone(),
     });
-    let pace = flags.pace();
-    start_clients(workloads, (seed, pace), &recorder, target.apis(), &stage, &working, &mut clients);
+    start_clients(run, workloads, &recorder, target, &stage, &working, &mut clients).await?;
+    let environment = environment(run, target).with("NAMESPACE", namespace);
+    let commands = run.start_commands(&environment, &recorder, &working);
 
     let state = || ClusterState {
         members: names.len(),
@@ -114,15 +109,17 @@ async fn work(
         controllers: loops.controllers(),
         workers: target.hosts().map_or(0, |hosts| hosts.spec.workers),
     };
-    let turns = schedule(faults, flags.time, seed);
-    let live_checker = LiveChecker::begin(flags.until_violated, &recorder, stop);
-    let broken = inject_faults(flags.time, turns, target.hosts(), state, &recorder, &live_checker.over).await;
+    let turns = run.schedule(faults, run.options.outage_max() * RunSettings::CONTROL_LOOPS_FACTOR);
+    let fault_target = FaultTarget { hosts: target.hosts(), recorder: &recorder, environment: &environment };
+    let live_checker = LiveChecker::begin(run.flags.until_violated, &recorder, run.stop);
+    let broken = inject_faults(run.flags.time, turns, &fault_target, state, &live_checker.over).await;
 
     // The history so far is checked whatever went wrong.
     working.cancel();
     let mut ended = all_end(&mut clients, SETTLE_MAX).await;
     deadline.cancel();
-    ended = ended || all_end(&mut clients, CLIENTS_END_MAX).await;
+    ended = ended || all_end(&mut clients, CLIENTS_END_MAX + run.options.request_timeout()).await;
+    let exited = commands.end().await;
 
     // After a violation there is no need to wait for the cluster to settle.
     let rested = match live_checker.end().await {
@@ -136,12 +133,17 @@ async fn work(
     drop((stall_detector, listening));
     recorder.finish().context("cannot write the history")?;
 
-    broken?;
-    rested?;
+    broken.and(exited).and(rested)?;
     if !ended || !silent {
         bail!("the clients did not stop in time");
     }
     Ok(())
+}
+
+fn environment(run: &Run<'_>, target: &Target) -> CommandEnvironment {
+    let masters = target.hosts().into_iter().flat_map(Hosts::members);
+    let endpoints = masters.map(|master| master.host.api_url()).collect();
+    CommandEnvironment::new(run.folder, run.seed, endpoints).with("KUBECONFIG", target.kubeconfig())
 }
 
 async fn all_end(tasks: &mut JoinSet<()>, limit: Duration) -> bool {
@@ -162,26 +164,37 @@ async fn informed(world: &InformerCaches, informers: usize, stop: &CancellationT
     Ok(())
 }
 
-fn start_clients(
+async fn start_clients(
+    run: &Run<'_>,
     workloads: &[&'static PlaneWorkload],
-    (seed, pace): (u64, Option<Arc<Pace>>),
     recorder: &Arc<Recorder>,
-    apis: &[(String, ApiClient)],
+    target: &Target,
     stage: &Arc<WorkloadContext>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
-) {
-    let members: Arc<Vec<ApiClient>> = Arc::new(apis.iter().map(|(_, api)| api.clone()).collect());
-    let mut number = seed;
+) -> Result<()> {
+    let members: Arc<Vec<ApiClient>> = Arc::new(target.apis().iter().map(|(_, api)| api.clone()).collect());
+    let mut number = run.seed;
     for workload in workloads {
-        for index in 0..workload.clients {
+        // Workloads that measure latency have a client for each figure, and are exempt from the rate limit.
+        let count = if workload.measures { workload.clients } else { run.options.clients(workload.clients) };
+        let pace = if workload.measures { None } else { run.pace.clone() };
+
+        for index in 0..count {
             number = number.wrapping_add(0x9e37_79b9);
-            let of = (index, workload.clients);
             let rng = StdRng::seed_from_u64(number);
-            let client = Client::new(of, rng, Arc::clone(recorder), Arc::clone(&members), "", stop.clone());
-            // Latency probes are exempt from the rate limit.
-            let client = client.at_pace(if workload.measures { None } else { pace.clone() });
+            let client = Client::new((index, count), rng, Arc::clone(recorder), Arc::clone(&members), "", stop.clone());
+            let client = client.at_pace(pace.clone()).with_timeout(run.options.request_timeout());
             tasks.spawn((workload.work)(client, Arc::clone(stage)));
         }
     }
+
+    if !workloads.is_empty() {
+        let timeout = run.options.outage_max();
+        let apis = target.open_clients(timeout).await?.into_iter().map(|(_, api)| api).collect();
+        let stage = Arc::clone(stage);
+        let write = move |api, key: &str, value| plane::write_register(api, Arc::clone(&stage), key.to_owned(), value);
+        tasks.spawn(probe(apis, timeout, Arc::clone(recorder), stop.clone(), write));
+    }
+    Ok(())
 }

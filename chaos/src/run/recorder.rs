@@ -14,6 +14,7 @@ use std::{
 
 use xebec_chaos_core::{
     history::{Event, Fault, FaultPhase, Header, Writer},
+    internal::{self, RunSettings},
     live::Live,
 };
 
@@ -62,7 +63,11 @@ impl Recorder {
     /// # Errors
     /// The file cannot be written.
     pub fn create(path: &Path, header: &Header) -> io::Result<Self> {
-        let writer = Writer::new(BufWriter::new(File::create(path)?), header)?;
+        Self::begin(path, header, &RunSettings::default())
+    }
+
+    pub(super) fn begin(path: &Path, header: &Header, settings: &RunSettings) -> io::Result<Self> {
+        let writer = internal::writer(BufWriter::new(File::create(path)?), header, settings)?;
         let sink =
             Mutex::new(Sink { writer, error: None, live: Live::default(), active: Vec::new(), healed: HashMap::new() });
         let path = path.to_owned();

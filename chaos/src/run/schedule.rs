@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-use crate::faults::{Fault, Lasts, goes_within};
+use crate::faults::{FaultKind, Hold, Lasts};
 
 /// Before the first fault, so that there is something to compare with.
 const LEAD_IN: Duration = Duration::from_secs(4);
-/// Milliseconds that a fault lasts.
-const HOLD_MILLIS: std::ops::Range<u64> = 2_000..6_000;
-/// Milliseconds between a fault's end and the next one's begin.
-const QUIET_MILLIS: std::ops::Range<u64> = 3_000..7_000;
+/// Percent by which a fault's duration, and the time between two faults, differ from their means.
+const DURATION_SPREAD_PERCENT: u64 = 50;
+const INTERVAL_SPREAD_PERCENT: u64 = 40;
+/// Extra duration of a fault that outlasts the longest allowed outage: the system may serve for a moment after it begins.
+const OUTAGE_MARGIN: Duration = Duration::from_secs(4);
 /// Extra duration that lets the control plane notice a lost host and replace its pods. The reference cluster's grace period
 /// is 8 s, and the second of a host's two hollow nodes is tainted 10 s after the first.
 const UNTIL_MISSED: Duration = Duration::from_secs(22);
@@ -24,10 +25,21 @@ const OVERLAP_MARGIN: Duration = Duration::from_secs(1);
 /// After the last fault, so that its end is seen.
 const LEAD_OUT: Duration = Duration::from_secs(6);
 
+/// The pace of faults.
+#[derive(Clone, Copy)]
+pub(super) struct Timing {
+    /// Mean duration of a fault.
+    pub(super) duration: Duration,
+    /// Mean time between a fault's end and the next one's start.
+    pub(super) interval: Duration,
+    /// The longest bound of the run's liveness checks.
+    pub(super) outage_max: Duration,
+}
+
 /// One occurrence of a fault in the schedule.
 pub(super) struct ScheduledFault {
     /// The kind of fault.
-    pub(super) fault: &'static Fault,
+    pub(super) fault: FaultKind,
     /// Counted from 1.
     pub(super) id: u64,
     /// Since the run's start.
@@ -54,11 +66,11 @@ impl ScheduledFault {
 
 /// The faults that fit into `time`, ordered by start; they are sequential or nested. The same seed and faults give the
 /// same schedule.
-pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> Vec<ScheduledFault> {
+pub(super) fn schedule(faults: &[FaultKind], time: Duration, timing: Timing, seed: u64) -> Vec<ScheduledFault> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut turns = Vec::new();
     let mut begin = LEAD_IN;
-    let mut bag: Vec<&'static Fault> = Vec::new();
+    let mut bag: Vec<&FaultKind> = Vec::new();
 
     while !faults.is_empty() {
         if bag.is_empty() {
@@ -67,11 +79,12 @@ pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> 
         }
         let fault = bag.swap_remove(rng.random_range(0..bag.len()));
 
-        let hold = Duration::from_millis(rng.random_range(HOLD_MILLIS));
-        let hold = match fault.lasts {
-            Lasts::Seconds => hold,
-            Lasts::Unmissed => hold.min(UNMISSED_MAX),
-            Lasts::UntilMissed => hold + UNTIL_MISSED,
+        let hold = about(timing.duration, DURATION_SPREAD_PERCENT, &mut rng);
+        let hold = match fault.hold {
+            Hold::Basic(Lasts::Seconds) => hold,
+            Hold::Basic(Lasts::Unmissed) => hold.min(UNMISSED_MAX),
+            Hold::Basic(Lasts::UntilMissed) => hold + UNTIL_MISSED,
+            Hold::BeyondOutageMax => hold + timing.outage_max + OUTAGE_MARGIN,
         };
 
         let outer = around(fault, faults, &mut rng);
@@ -86,7 +99,7 @@ pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> 
         for (fault, begin, hold) in spans {
             let id = turns.len() as u64 + 1;
             turns.push(ScheduledFault {
-                fault,
+                fault: fault.clone(),
                 id,
                 begin,
                 hold,
@@ -95,14 +108,21 @@ pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> 
             });
         }
 
-        begin = end + Duration::from_millis(rng.random_range(QUIET_MILLIS));
+        begin = end + about(timing.interval, INTERVAL_SPREAD_PERCENT, &mut rng);
     }
     turns
 }
 
+/// Whole milliseconds, uniformly within `spread_percent` of `mean`.
+fn about(mean: Duration, spread_percent: u64, rng: &mut StdRng) -> Duration {
+    let mean = mean.as_millis() as u64;
+    let spread = mean * spread_percent / 100;
+    Duration::from_millis(rng.random_range(mean - spread..mean + spread.max(1)))
+}
+
 /// Another fault that lasts while this one comes and goes, now and then.
-fn around(fault: &Fault, faults: &[&'static Fault], rng: &mut StdRng) -> Option<&'static Fault> {
-    let fitting: Vec<_> = faults.iter().copied().filter(|outer| goes_within(fault, outer)).collect();
+fn around<'kinds>(fault: &FaultKind, faults: &'kinds [FaultKind], rng: &mut StdRng) -> Option<&'kinds FaultKind> {
+    let fitting: Vec<_> = faults.iter().filter(|outer| fault.goes_within(outer)).collect();
     if fitting.is_empty() || rng.random_range(0..OVERLAP_ONE_IN) > 0 {
         return None;
     }
@@ -112,13 +132,18 @@ fn around(fault: &Fault, faults: &[&'static Fault], rng: &mut StdRng) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::faults::ALL_FAULTS;
+    use crate::faults::built_in;
 
     /// Time for every fault.
-    const LONG: Duration = Duration::from_secs(900);
+    const LONG: Duration = Duration::from_secs(1_200);
+    const TIMING: Timing = Timing {
+        duration: Duration::from_secs(4),
+        interval: Duration::from_secs(5),
+        outage_max: Duration::from_secs(10),
+    };
 
     fn turns(seed: u64) -> Vec<ScheduledFault> {
-        schedule(&ALL_FAULTS.iter().collect::<Vec<_>>(), LONG, seed)
+        schedule(&built_in(), LONG, TIMING, seed)
     }
 
     fn names(seed: u64) -> Vec<(String, Duration)> {
@@ -134,9 +159,9 @@ mod tests {
     #[test]
     fn every_fault_has_its_turn_and_they_end_in_time() {
         let turns = turns(5);
-        assert!(ALL_FAULTS.iter().all(|fault| turns.iter().any(|turn| turn.fault.name == fault.name)));
+        assert!(built_in().iter().all(|fault| turns.iter().any(|turn| turn.fault.name == fault.name)));
         assert!(turns.iter().all(|turn| turn.end() + LEAD_OUT <= LONG));
-        assert!(schedule(&[], LONG, 1).is_empty());
+        assert!(schedule(&[], LONG, TIMING, 1).is_empty());
     }
 
     #[test]
@@ -149,7 +174,7 @@ mod tests {
                 let beside: Vec<_> = turns.iter().filter(|other| other.id != turn.id).filter(is_beside).collect();
                 assert_eq!(beside.len(), usize::from(turn.overlaps));
                 for outer in beside.into_iter().filter(|other| other.begin < turn.begin) {
-                    assert!(goes_within(turn.fault, outer.fault) && turn.end() < outer.end() && outer.id < turn.id);
+                    assert!(turn.fault.goes_within(&outer.fault) && turn.end() < outer.end() && outer.id < turn.id);
                     within += 1;
                 }
             }
@@ -158,8 +183,24 @@ mod tests {
     }
 
     #[test]
+    fn slowness_outlasts_the_longest_allowed_outage() {
+        let turns = turns(5);
+        let degraded: Vec<_> = turns.iter().filter(|turn| turn.name().starts_with("degraded-")).collect();
+        assert!(degraded.len() >= 3 && degraded.iter().all(|turn| turn.hold > TIMING.outage_max + OUTAGE_MARGIN));
+    }
+
+    #[test]
+    fn the_timing_sets_the_pace() {
+        let timing = Timing { duration: Duration::from_millis(1), interval: Duration::from_secs(100), ..TIMING };
+        let turns = schedule(&built_in()[..1], LONG, timing, 5);
+
+        assert!(turns.len() > 1 && turns.iter().all(|turn| turn.hold == timing.duration));
+        assert!(turns.windows(2).all(|pair| (60..140).contains(&(pair[1].begin - pair[0].end()).as_secs())));
+    }
+
+    #[test]
     fn faults_of_one_family_do_not_overlap() {
-        let killed: Vec<_> = ALL_FAULTS.iter().filter(|fault| fault.name.starts_with("kill-")).collect();
-        assert!(schedule(&killed, LONG, 5).iter().all(|turn| !turn.overlaps));
+        let killed: Vec<_> = built_in().into_iter().filter(|fault| fault.name.starts_with("kill-")).collect();
+        assert!(schedule(&killed, LONG, TIMING, 5).iter().all(|turn| !turn.overlaps));
     }
 }

@@ -11,8 +11,6 @@ use xebec_cluster::Placement;
 
 /// Runs of a kind at the same time on one machine.
 const RUNS_MAX: u8 = 8;
-/// Ports of a run.
-const PORTS: u16 = 50;
 
 /// The name prefixes and address ranges of one kind of run.
 #[derive(Debug)]
@@ -25,12 +23,16 @@ pub(crate) struct Kind {
     subnet: u8,
     /// First port of the first run, where hosts cannot be made.
     base_port: u16,
+    /// Ports of a run: ten for each host, and ten for the balancer.
+    ports: u16,
 }
 
 /// Runs on a store.
-pub(crate) const OF_STORES: Kind = Kind { name: "xchaos", lock: "xebec-chaos-", subnet: 78, base_port: 24_700 };
+pub(crate) const OF_STORES: Kind =
+    Kind { name: "xchaos", lock: "xebec-chaos-", subnet: 78, base_port: 24_400, ports: 90 };
 /// Runs on a control plane.
-pub(crate) const OF_PLANES: Kind = Kind { name: "xplane", lock: "xebec-chaos-plane-", subnet: 100, base_port: 25_200 };
+pub(crate) const OF_PLANES: Kind =
+    Kind { name: "xplane", lock: "xebec-chaos-plane-", subnet: 100, base_port: 25_200, ports: 50 };
 
 /// A run's slot number, locked until it is dropped.
 #[derive(Debug)]
@@ -65,7 +67,7 @@ impl Claim {
     pub(crate) fn placement(&self) -> Placement {
         match nix::unistd::geteuid().is_root() {
             true => Placement::Namespaces { subnet: self.kind.subnet + self.number },
-            false => Placement::Loopback { base_port: self.kind.base_port + PORTS * u16::from(self.number) },
+            false => Placement::Loopback { base_port: self.kind.base_port + self.kind.ports * u16::from(self.number) },
         }
     }
 }
@@ -93,6 +95,6 @@ mod tests {
     fn kinds_of_runs_have_nothing_in_common() {
         let last = RUNS_MAX - 1;
         assert!(OF_STORES.subnet + last < OF_PLANES.subnet);
-        assert!(OF_STORES.base_port + PORTS * u16::from(RUNS_MAX) <= OF_PLANES.base_port);
+        assert!(OF_STORES.base_port + OF_STORES.ports * u16::from(RUNS_MAX) <= OF_PLANES.base_port);
     }
 }

@@ -1,4 +1,4 @@
-//! Three members on hosts of their own.
+//! Members on hosts of their own.
 
 use std::{
     fs,
@@ -9,7 +9,9 @@ use anyhow::{Context as _, Result};
 
 use xebec_chaos_disk::{Disk, Names};
 use xebec_cluster::{
-    ClusterSpec, Host, network,
+    ClusterSpec, Host,
+    internal::{master, with_cleanup},
+    network,
     process::{Launch, Slot},
 };
 
@@ -37,28 +39,34 @@ impl Program {
 #[derive(Debug)]
 pub struct StoreCluster {
     hosts: Hosts,
+    /// The members' hosts, and last the spare one.
+    machines: Vec<Host>,
     /// Held as long as the names and addresses are in use.
     _claim: Claim,
     removed: bool,
 }
 
-/// Options for the members of a store under test.
-#[derive(Clone, Debug, Default)]
-pub struct StoreOptions {
+/// Options for the members or masters under test.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterOptions {
+    /// Members of a store; a control plane has three masters.
+    pub(crate) members: u8,
+    /// Further flags for each.
+    pub(crate) arguments: Vec<String>,
     /// Put each member's data on its own [`Disk`], with this durability of directory entries.
-    pub disks: Option<Names>,
+    pub(crate) disks: Option<Names>,
     /// Each has a wall clock of its own.
-    pub clocks: bool,
+    pub(crate) clocks: bool,
     /// Another build to move members to and from.
-    pub upgrade_to: Option<PathBuf>,
+    pub(crate) upgrade_to: Option<PathBuf>,
 }
 
 impl StoreCluster {
     /// Makes hosts and starts a member on each. Without root, members share the loopback address.
     ///
     /// # Errors
-    /// A host cannot be made or a member not be started.
-    pub fn start(program: &Program, dir: &Path, options: &StoreOptions) -> Result<Self> {
+    /// A host cannot be made or a member not be started; what was made is removed again.
+    pub(crate) fn create(program: &Program, dir: &Path, options: &ClusterOptions) -> Result<Self> {
         let claim = Claim::take(&OF_STORES)?;
         let swept = xebec_chaos_disk::sweep().context("cannot look for disks of dead runs")?;
         tracing::debug!(swept, "disks that a killed run left behind");
@@ -67,33 +75,34 @@ impl StoreCluster {
         let name = claim.name();
         let placement = claim.placement();
         let spec = ClusterSpec { name, dir: dir.to_owned(), binary, placement, workers: 0, hollow: None };
-        let mut cluster = Self { hosts: Hosts::new(spec, Vec::new()), _claim: claim, removed: false };
-        network::ensure_bridge(&cluster.hosts.spec)?;
+        let machines = (0..=options.members).map(|index| master(&spec, index)).collect();
+        let mut cluster = Self { hosts: Hosts::new(spec, Vec::new()), machines, _claim: claim, removed: false };
 
-        let identities = Identities::create(dir.join("certs"))?;
-        let hosts = cluster.hosts.spec.masters();
-        let peers: Vec<_> = hosts.iter().map(|host| format!("{}={}", host.name, host.store_peer_url())).collect();
-        for host in hosts {
-            let member = cluster.make(program, host, options, (&identities, &peers.join(",")))?;
-            cluster.hosts.members.push(member);
+        match cluster.bring_up(program, options) {
+            Ok(()) => Ok(cluster),
+            Err(error) => with_cleanup(Err(error), cluster.remove()),
         }
-        let spare = cluster.hosts.spec.spare_master();
-        cluster.hosts.spare = Some(cluster.make(program, spare, options, (&identities, ""))?);
-        cluster.hosts.identities = Some(identities);
-
-        let first = cluster.hosts.members.first().map(Member::program);
-        cluster.hosts.programs = first.into_iter().chain(options.upgrade_to.clone()).collect();
-        cluster.hosts.members.iter().try_for_each(Member::start)?;
-        Ok(cluster)
     }
 
-    fn make(
-        &self,
-        program: &Program,
-        host: Host,
-        options: &StoreOptions,
-        (identities, initial_cluster): (&Identities, &str),
-    ) -> Result<Member> {
+    fn bring_up(&mut self, program: &Program, options: &ClusterOptions) -> Result<()> {
+        network::ensure_bridge(&self.hosts.spec)?;
+        self.hosts.identities = Some(Identities::create(self.hosts.spec.dir.join("certs"))?);
+
+        let (spare, voters) = self.machines.split_last().context("there are no hosts")?;
+        let peers: Vec<_> = voters.iter().map(|host| format!("{}={}", host.name, host.store_peer_url())).collect();
+        for host in voters {
+            let member = self.make(program, host.clone(), options, &peers.join(","))?;
+            self.hosts.members.push(member);
+        }
+        self.hosts.spare = Some(self.make(program, spare.clone(), options, "")?);
+
+        let first = self.hosts.members.first().map(Member::program);
+        self.hosts.programs = first.into_iter().chain(options.upgrade_to.clone()).collect();
+        self.hosts.members.iter().try_for_each(Member::start)
+    }
+
+    fn make(&self, program: &Program, host: Host, options: &ClusterOptions, initial_cluster: &str) -> Result<Member> {
+        let identities = self.hosts.identities()?;
         fs::create_dir_all(&host.dir).with_context(|| format!("cannot make {}", host.dir.display()))?;
         network::ensure_host(&self.hosts.spec, &host)?;
         identities.issue_member(&host)?;
@@ -113,6 +122,7 @@ impl StoreCluster {
         ];
         argv.extend(flags.iter().map(|(flag, value)| format!("{flag}={value}")));
         argv.extend(identities.flags(&host));
+        argv.extend_from_slice(&options.arguments);
 
         if options.clocks {
             self.hosts.spec.make_clock(&host)?;
@@ -160,15 +170,14 @@ impl StoreCluster {
         }
 
         // Private keys must not outlive the run.
-        for dir in self.hosts.identities.take().iter().flat_map(|identities| identities.dirs(&self.hosts.spec)) {
+        for dir in self.hosts.identities.take().iter().flat_map(|identities| identities.dirs(&self.machines)) {
             if dir.exists() {
                 keep(fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display())));
             }
         }
 
-        let spec = &self.hosts.spec;
-        for host in spec.masters().into_iter().chain([spec.spare_master()]) {
-            keep(network::remove_host(spec, &host));
+        for host in &self.machines {
+            keep(network::remove_host(&self.hosts.spec, host));
         }
         self.removed = true;
         keep(network::remove_bridge(&self.hosts.spec));

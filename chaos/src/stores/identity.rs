@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use xebec_cluster::{ClusterSpec, Host};
+use xebec_cluster::Host;
 use xebec_pki::{Authority, CertificateRequest, ClientTls, Usage};
 
 /// Longer than any run.
@@ -84,9 +84,8 @@ impl Identities {
     }
 
     /// Where certificates and keys lie.
-    pub(crate) fn dirs(&self, spec: &ClusterSpec) -> Vec<PathBuf> {
-        let members = spec.masters().into_iter().chain([spec.spare_master()]);
-        members.map(|host| certificates(&host)).chain([self.dir.clone()]).collect()
+    pub(crate) fn dirs(&self, hosts: &[Host]) -> Vec<PathBuf> {
+        hosts.iter().map(certificates).chain([self.dir.clone()]).collect()
     }
 
     /// The clients' TLS configuration, which reloads its files.

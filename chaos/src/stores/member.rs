@@ -16,7 +16,11 @@ use xebec_cluster::{
 use xebec_pki::ClientTls;
 
 use super::Hosts;
-use crate::{delay::Delay, etcd::Etcd, packet_filter};
+use crate::{
+    delay::{Delay, Latency},
+    etcd::Etcd,
+    packet_filter,
+};
 
 /// A member that the run started.
 #[derive(Debug)]
@@ -140,6 +144,13 @@ impl Member {
         self.launch.lock().expect("the lock is not poisoned").argv[0] = program.display().to_string();
     }
 
+    /// Sets an environment variable for its next start; `None` takes that back.
+    pub(crate) fn set_variable(&self, name: &str, value: Option<String>) {
+        let mut launch = self.launch.lock().expect("the lock is not poisoned");
+        launch.env.retain(|(other, _)| other != name);
+        launch.env.extend(value.map(|value| (name.to_owned(), value)));
+    }
+
     /// Makes its next start join an existing cluster of these members, itself included.
     pub fn joins(&self, initial_cluster: &str) {
         let mut launch = self.launch.lock().expect("the lock is not poisoned");
@@ -232,9 +243,13 @@ impl Member {
     /// # Errors
     /// The packet queue cannot be set up.
     pub fn hear_late(&self, hosts: &Hosts, members: &[usize], mean: std::time::Duration) -> Result<()> {
+        self.delay_from(hosts, members, Latency::Varying(mean))
+    }
+
+    pub(crate) fn delay_from(&self, hosts: &Hosts, members: &[usize], latency: Latency) -> Result<()> {
         let namespace = self.host.network_namespace.as_deref().context("members share one network: nothing to slow")?;
         let from = members.iter().map(|member| hosts.member(*member).host.address).collect();
-        let delay = Delay::start(namespace, from, mean)?;
+        let delay = Delay::start(namespace, from, latency)?;
         *self.late.lock().expect("the lock is not poisoned") = Some(delay);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Stores under test: three members started by the run, ours or stock etcd's, or any that run elsewhere.
+//! Stores under test: members started by the run, ours or stock etcd's, or any that run elsewhere.
 
 mod claim;
 mod cluster;
@@ -7,10 +7,11 @@ mod identity;
 mod member;
 
 pub(crate) use claim::{Claim, OF_PLANES, OF_STORES};
-pub use cluster::{Program, StoreCluster, StoreOptions};
+pub(crate) use cluster::ClusterOptions;
+pub use cluster::{Program, StoreCluster};
 pub use hosts::Hosts;
 pub(crate) use identity::{Identities, member_leaf};
 pub use member::Member;
 
 #[allow(deprecated, reason = "keeps the released paths")]
-pub use crate::deprecated::Making;
+pub use crate::deprecated::{Making, StoreOptions};

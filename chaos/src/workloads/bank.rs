@@ -50,8 +50,7 @@ async fn open(client: &mut Client) {
     while client.goes_on() {
         let puts = (0..ACCOUNTS).map(|account| put_op(&key(account, client), BALANCE.to_string())).collect();
         let first = created_at(&key(0, client), 0);
-        let opening =
-            tokio::time::timeout(super::REQUEST_TIMEOUT, client.etcd().txn(vec![first], puts, Vec::new())).await;
+        let opening = tokio::time::timeout(client.timeout, client.etcd().txn(vec![first], puts, Vec::new())).await;
         if matches!(opening, Ok(Ok(_))) {
             return;
         }

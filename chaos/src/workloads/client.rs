@@ -12,7 +12,7 @@ use crate::{
     workloads::Pace,
 };
 
-/// Timeout of a request; its outcome is then unknown.
+/// Default timeout of a request; its outcome is then unknown.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a failure a client waits this long before it turns to the next member.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
@@ -38,6 +38,7 @@ pub struct Client<M = Etcd> {
     member: usize,
     made: i64,
     pace: Option<Arc<Pace>>,
+    pub(crate) timeout: Duration,
 }
 
 impl Client {
@@ -60,13 +61,31 @@ impl<M: Clone> Client<M> {
         let process = recorder.new_process();
         let member = process as usize % members.len();
         let prefix = prefix.to_owned();
-        Self { index, count, rng, stop, prefix, recorder, process, members, member, made: 0, pace: None }
+        Self {
+            index,
+            count,
+            rng,
+            stop,
+            prefix,
+            recorder,
+            process,
+            members,
+            member,
+            made: 0,
+            pace: None,
+            timeout: REQUEST_TIMEOUT,
+        }
     }
 
     /// Sets the rate limit, which it shares with other clients.
     pub fn at_pace(mut self, pace: Option<Arc<Pace>>) -> Self {
         self.pace = pace;
         self
+    }
+
+    /// Sets the timeout of [`Self::perform`].
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// The server it currently uses.
@@ -142,13 +161,13 @@ impl<M: Clone> Client<M> {
         answer
     }
 
-    /// As [`Client::perform_within`], within [`REQUEST_TIMEOUT`].
+    /// As [`Client::perform_within`], within the run's request timeout: by default [`REQUEST_TIMEOUT`].
     pub async fn perform(
         &mut self,
         action: Action,
         work: impl Future<Output = Result<Answer, Failure>>,
     ) -> Option<Answer> {
-        self.perform_within(REQUEST_TIMEOUT, action, work).await
+        self.perform_within(self.timeout, action, work).await
     }
 
     /// Waits, or ends early with the run.

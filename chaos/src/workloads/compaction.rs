@@ -16,7 +16,7 @@ pub async fn run(mut client: Client) {
     while client.goes_on() {
         client.rest(PAUSE).await;
         let etcd = client.etcd();
-        let current = tokio::time::timeout(super::REQUEST_TIMEOUT, etcd.get("\0")).await;
+        let current = tokio::time::timeout(client.timeout, etcd.get("\0")).await;
         let Ok(Ok((_, current))) = current else {
             client.move_on();
             continue;

@@ -62,7 +62,7 @@ async fn watch(mut client: Client) {
     while client.goes_on() {
         let from = match next {
             Some(next) => next,
-            None => match tokio::time::timeout(super::REQUEST_TIMEOUT, client.etcd().get("\0")).await {
+            None => match tokio::time::timeout(client.timeout, client.etcd().get("\0")).await {
                 Ok(Ok((_, revision))) => revision + 1,
                 _ => {
                     client.move_on();
@@ -93,7 +93,7 @@ async fn session(client: &mut Client, name: &str, from: u64) -> u64 {
 
     let folder = client.key(FOLDER);
     let opening = open(client.etcd(), &folder, from, &requests, receiver);
-    let mut stream = match tokio::time::timeout(super::REQUEST_TIMEOUT, opening).await {
+    let mut stream = match tokio::time::timeout(client.timeout, opening).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(status)) => return close(say, next, status.message()),
         Err(_) => return close(say, next, "no answer in time"),

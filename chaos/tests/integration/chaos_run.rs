@@ -13,12 +13,16 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use nix::fcntl::{Flock, FlockArg};
 use tokio_util::sync::CancellationToken;
-use xebec_chaos::run::{Flags, run};
+use xebec_chaos::run::CommandLine;
 use xebec_cluster::process::wait_for;
+use xebec_machine::cgroups;
 
+/// Two runs of a development build at full load share two cores, so an election can take many times as long as usual.
+const SHARED_MACHINE: &str = "--outage-max=30s";
 /// Long enough for each of these faults. `power-loss-all` guards against a regression: data directories whose own directory
 /// entries are not synced.
-const STORE: [&str; 4] = [
+const STORE: [&str; 5] = [
+    SHARED_MACHINE,
     "--time=200s",
     "--seed=20261121",
     "--rate=600",
@@ -28,12 +32,26 @@ const STORE: [&str; 4] = [
 ];
 /// Long enough for each of these faults. The first four guard against a retried creation that resurrects a deleted Service,
 /// the clock jumps against tolerations that are timed by the wall clock.
-const PLANE: [&str; 4] = [
+const PLANE: [&str; 5] = [
+    SHARED_MACHINE,
     "--time=150s",
     "--seed=20261121",
     "--hollow=2",
     "--faults=kill-leader,pause-scheduler,leader-alone,node-lost,node-cut,kill-controllers,agent-killed,\
      clock-jump,node-clock,slow",
+];
+/// Long enough for each fault that strikes all members at once, and for the others that slow or old hardware brings. The load
+/// is light, so that the faults and not the clients slow the members down.
+const SLOW_HARDWARE: [&str; 9] = [
+    "--time=220s",
+    "--seed=20261230",
+    "--members=5",
+    "--rate=20",
+    "--workload=register,set",
+    "--outage-max=15s",
+    "--fault-duration=2s",
+    "--fault-interval=3s",
+    "--faults=degraded,partial,store-full,old-image,silent-leader",
 ];
 /// Runs that a machine has at the same time (`stores/claim.rs`).
 const RUNS: std::ops::Range<u8> = 0..8;
@@ -43,18 +61,18 @@ const BEGUN_MAX: Duration = Duration::from_secs(120);
 #[derive(Parser)]
 struct Line {
     #[command(flatten)]
-    flags: Flags,
+    line: CommandLine,
 }
 
 fn binary() -> Result<OsString> {
     env::var_os("XEBEC_BINARY").context("XEBEC_BINARY is not set: run `cargo xtask test`")
 }
 
-fn flags(out: &Path, arguments: &[&str]) -> Result<Flags> {
+fn flags(out: &Path, arguments: &[&str]) -> Result<CommandLine> {
     let binary = binary()?;
     let given = arguments.iter().map(OsStr::new);
     let own = [OsStr::new("--binary"), &binary, OsStr::new("--out"), out.as_os_str()];
-    Ok(Line::try_parse_from([OsStr::new("chaos")].into_iter().chain(given).chain(own))?.flags)
+    Ok(Line::try_parse_from([OsStr::new("chaos")].into_iter().chain(given).chain(own))?.line)
 }
 
 /// The two runs are concurrent, to save time.
@@ -67,11 +85,48 @@ async fn a_store_and_a_control_plane_pass_all_checks_under_faults() -> Result<()
     let upgrade = format!("--upgrade-to={}", next.display());
     let store = [&STORE[..], &[upgrade.as_str()]].concat();
     let (store, plane) = tokio::join!(
-        run(flags(out[0].path(), &store)?, CancellationToken::new()),
-        run(flags(out[1].path(), &PLANE)?, CancellationToken::new()),
+        flags(out[0].path(), &store)?.run(CancellationToken::new()),
+        flags(out[1].path(), &PLANE)?.run(CancellationToken::new()),
     );
     store.context("the run on a store")?;
     plane.context("the run on a control plane")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_members_serve_on_slow_hardware_and_through_partial_partitions() -> Result<()> {
+    let out = tempfile::tempdir()?;
+    flags(out.path(), &SLOW_HARDWARE)?.run(CancellationToken::new()).await?;
+    nothing_is_left(out.path())
+}
+
+/// The fault stops all members for longer than the bound, and claims that a majority remains.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fault_of_ones_own_is_injected_and_healed_and_its_outage_is_found() -> Result<()> {
+    const STOP_ALL: &str = r#"--fault-command=stop-all=
+        [ $XEBEC_CHAOS_PHASE = inject ] && signal=STOP || signal=CONT
+        kill -$signal $(cat "$XEBEC_CHAOS_FOLDER"/m?/store.pid | grep -Po 'pid":\K[0-9]+')"#;
+
+    let out = tempfile::tempdir()?;
+    let timing = ["--time=20s", "--seed=1", "--fault-duration=6s", "--outage-max=2s", "--rate=20"];
+    let own = ["--workload=register", "--faults=none", STOP_ALL, "--fault-keeps-quorum=stop-all"];
+
+    let outcome = flags(out.path(), &[&timing[..], &own].concat())?.run(CancellationToken::new()).await;
+    let told = format!("{:#}", outcome.err().context("the outage must fail the run")?);
+    ensure!(told.contains("checks failed: availability (unavailable"), "{told}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_cannot_start_says_why_and_leaves_nothing_behind() -> Result<()> {
+    for target in ["--hollow=2", "--members=3"] {
+        let out = tempfile::tempdir()?;
+        let flags = flags(out.path(), &[target, "--faults=power-loss", "--member-arg=--no-such-flag"])?;
+
+        let told = flags.run(CancellationToken::new()).await.err().context("the start must fail")?;
+        ensure!(format!("{told:#}").contains("no-such-flag"), "{told:#}");
+        nothing_is_left(out.path())?;
+    }
+    Ok(())
 }
 
 /// Whether a fault has begun in the run whose folder is made in `out`.
@@ -93,7 +148,7 @@ async fn an_interrupted_run_leaves_nothing_behind() -> Result<()> {
         stop.cancel();
         seen
     };
-    let (outcome, seen) = tokio::join!(run(flags, stop.clone()), interrupt);
+    let (outcome, seen) = tokio::join!(flags.run(stop.clone()), interrupt);
     seen??;
     outcome?;
     nothing_is_left(out.path())
@@ -106,20 +161,26 @@ async fn an_interrupted_start_fails_and_leaves_nothing_behind() -> Result<()> {
     let stop = CancellationToken::new();
     stop.cancel();
     let flags = flags(out.path(), &["--time=5m", "--seed=7", "--hollow=2", "--faults=none"])?;
-    let told = run(flags, stop).await.err().context("an interrupted start must fail")?;
+    let told = flags.run(stop).await.err().context("an interrupted start must fail")?;
     ensure!(format!("{told:#}").contains("interrupted"), "{told:#}");
     nothing_is_left(out.path())
 }
 
-/// Fails if a run left a disk or hosts behind.
+/// Fails if a run left a disk, hosts, a cgroup or a cluster's keys behind.
 fn nothing_is_left(out: &Path) -> Result<()> {
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     ensure!(!mounts.contains(&out.display().to_string()), "a disk is left: {mounts}");
     let hosts = String::from_utf8(Command::new("ip").args(["netns", "list"]).output()?.stdout)?;
     for number in RUNS {
-        let lock = fs::File::create(env::temp_dir().join(format!("xebec-chaos-{number}.lock")))?;
-        let is_over = Flock::lock(lock, FlockArg::LockExclusiveNonblock).is_ok();
-        ensure!(!is_over || !hosts.contains(&format!("xchaos{number}-")), "hosts are left: {hosts}");
+        for (lock, name) in [("xebec-chaos", "xchaos"), ("xebec-chaos-plane", "xplane")] {
+            let lock = fs::File::create(env::temp_dir().join(format!("{lock}-{number}.lock")))?;
+            let Ok(_held) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else { continue };
+
+            let name = format!("{name}{number}");
+            ensure!(!hosts.contains(&format!("{name}-")), "hosts are left: {hosts}");
+            ensure!(cgroups::find(&format!("{name}-m1-cpu")).is_empty(), "a cgroup of {name} is left");
+            ensure!(!Path::new("/var/lib/xebec").join(&name).exists(), "the directory of {name} is left");
+        }
     }
     Ok(())
 }

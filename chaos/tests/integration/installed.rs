@@ -37,6 +37,21 @@ fn a_reset_that_ignores_the_stores_refusal_is_found() -> Result<()> {
     Ok(())
 }
 
+/// The conditions are mild, since a development build shares the machine; `cargo xtask slow` has the real ones.
+#[test]
+fn installed_masters_serve_when_disks_and_links_become_slow() -> Result<()> {
+    let binary = env::var("XEBEC_BINARY").context("XEBEC_BINARY is not set: run `cargo xtask test`")?;
+    let out = tempfile::tempdir()?;
+
+    let mut command = Command::new(binary);
+    command.args(["chaos", "--installed", "--slow=syncs=100ms,round-trip=100ms", "--mid-run", "--time=20s"]);
+    let output = command.arg("--out").arg(out.path()).output()?;
+
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success() && printed.contains("passed"), "{printed}");
+    Ok(())
+}
+
 /// In network and PID namespaces of its own, so the master ends with the script.
 #[test]
 fn an_archive_of_the_last_release_is_restored_with_its_secrets_and_settings() -> Result<()> {

@@ -1,15 +1,16 @@
 //! Every checker there is.
 
-use super::{bank, counter, fenced, lease, panics, plane, recovery, revisions, set, watch};
+use super::{availability, bank, counter, evidence, fenced, lease, panics, plane, revisions, set, watch};
 use crate::{
     cycles,
     history::History,
+    internal::RunSettings,
     linear::{self, Limits},
     verdict::{Judgement, Verdict},
 };
 
 /// Every checker that found something to look at in the history.
-pub fn check_all(history: &History) -> Vec<Verdict> {
+pub fn check_all(history: &History, settings: &RunSettings) -> Vec<Verdict> {
     let verdicts = [
         linear::check(history, Limits::default()),
         cycles::check(history),
@@ -21,7 +22,9 @@ pub fn check_all(history: &History) -> Vec<Verdict> {
         lease::check(history),
         revisions::check(history),
         watch::check(history),
-        recovery::check(history),
+        availability::writes(history, settings),
+        availability::scheduling(history, settings),
+        availability::reconciling(history, settings),
         panics::check(history),
         plane::objects(history),
         plane::lives(history),
@@ -33,5 +36,7 @@ pub fn check_all(history: &History) -> Vec<Verdict> {
         plane::healthy_nodes(history),
         plane::eviction_rate(history),
     ];
-    verdicts.into_iter().filter(|verdict| verdict.outcome != Judgement::Empty).collect()
+
+    let weighed = verdicts.into_iter().map(|verdict| evidence::weigh(verdict, history));
+    weighed.filter(|verdict| verdict.outcome != Judgement::Empty).collect()
 }

@@ -11,8 +11,12 @@ pub mod revisions;
 pub mod set;
 pub mod watch;
 
-mod all;
+pub(crate) mod all;
+mod availability;
+mod evidence;
+mod quorum;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use all::check_all;
+#[allow(deprecated, reason = "keeps the released path")]
+pub use crate::deprecated::check_all;

@@ -1,4 +1,4 @@
-//! Liveness checker: the system serves requests again after each fault.
+//! The released liveness checker: the system serves requests again after each fault. Runs use `availability` instead.
 
 use crate::{
     history::{Action, FaultPhase, History, Operation},
@@ -15,6 +15,7 @@ const SHOWN_MAX: usize = 3;
 
 /// Checks that requests succeeded within [`RECOVERY_MAX`] after each fault that was followed by so long a quiet period, and
 /// kept succeeding until the next one. An unavailable system violates no safety property, so no other checker detects it.
+#[deprecated(note = "misses outages during faults and between frequent ones; `check_all` finds them")]
 pub fn check(history: &History) -> Verdict {
     let end = history.operations.iter().map(ended).max().unwrap_or(0);
     let answered = history.operations.iter().filter(|operation| operation.answer().is_some());
@@ -77,6 +78,7 @@ fn ended(operation: &Operation) -> u64 {
 }
 
 #[cfg(test)]
+#[allow(deprecated, reason = "tests the released checker")]
 mod tests {
     use super::*;
     use crate::{

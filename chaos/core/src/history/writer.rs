@@ -2,6 +2,8 @@
 
 use std::io::{self, Write};
 
+use serde::Serialize;
+
 use super::{Event, Header};
 
 /// Writes a history, line by line.
@@ -15,8 +17,12 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// The sink fails.
-    pub fn new(mut sink: W, header: &Header) -> io::Result<Self> {
-        serde_json::to_writer(&mut sink, header)?;
+    pub fn new(sink: W, header: &Header) -> io::Result<Self> {
+        Self::with_first_line(sink, header)
+    }
+
+    pub(super) fn with_first_line(mut sink: W, line: &impl Serialize) -> io::Result<Self> {
+        serde_json::to_writer(&mut sink, line)?;
         sink.write_all(b"\n")?;
         Ok(Self { sink })
     }

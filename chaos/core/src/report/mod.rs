@@ -2,15 +2,18 @@
 
 mod axis;
 mod counterexample;
-mod figures;
+pub(crate) mod figures;
 mod gaps;
 mod lanes;
-mod page;
+pub(crate) mod left_out;
+pub(crate) mod page;
 mod panels;
 mod results;
 mod spread;
 
 pub use figures::{Distribution, FaultGap, Figures};
-pub use page::render;
 pub use results::{Results, summary};
 pub use spread::{Spread, spreads};
+
+#[allow(deprecated, reason = "keeps the released path")]
+pub use crate::deprecated::render;

@@ -4,10 +4,13 @@ use super::{
     axis::{Time, escape, length, whole, write_to},
     counterexample,
     figures::{Distribution, Figures, longest_standstill},
-    gaps, lanes, panels, spread,
+    gaps, lanes,
+    left_out::faults_left_out,
+    panels, spread,
 };
 use crate::{
     history::{FORMAT_VERSION, History},
+    internal::RunSettings,
     verdict::{Judgement, Verdict},
 };
 
@@ -16,7 +19,7 @@ const STYLE: &str = include_str!("style.css");
 const HOVER: &str = include_str!("hover.js");
 
 /// Draws a run. The same history and verdicts give the same page.
-pub fn render(history: &History, verdicts: &[Verdict]) -> String {
+pub fn render(history: &History, settings: &RunSettings, verdicts: &[Verdict]) -> String {
     let figures = Figures::of(history);
     let time = Time { begin: 0, end: figures.duration };
     let good = verdicts.iter().all(Verdict::passes) && !verdicts.is_empty();
@@ -58,6 +61,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
         out += "</section>";
     }
 
+    out += &left_out(history, settings);
     out += &operations(&figures);
     out += &footer(history);
     out + &format!("</main><div id=tip hidden></div><script>{HOVER}</script></html>\n")
@@ -153,6 +157,19 @@ fn over_time(history: &History, figures: &Figures, time: Time) -> String {
         write_to(&mut out, format_args!("<h3>Who led</h3>{}", lanes::leadership(&history.leaderships, time)));
     }
     out + "</section>"
+}
+
+fn left_out(history: &History, settings: &RunSettings) -> String {
+    let by_reason = faults_left_out(history, settings);
+    if by_reason.is_empty() {
+        return String::new();
+    }
+
+    let mut out = "<section><h2>Faults left out</h2><table><thead><tr><th>faults<th>why</tr></thead><tbody>".to_owned();
+    for (reason, names) in by_reason {
+        write_to(&mut out, format_args!("<tr><td>{}<td>{}</tr>", escape(&names.join(", ")), escape(reason)));
+    }
+    out + "</tbody></table></section>"
 }
 
 fn operations(figures: &Figures) -> String {

@@ -2,8 +2,8 @@ use std::collections::HashMap;
 
 use super::*;
 use crate::{
-    checks::check_all,
     history::{Action, Answer, Fault, FaultPhase, Header, Leadership, Outcome, Standstill},
+    internal::check_all,
     made::{Dice, play},
 };
 
@@ -71,10 +71,10 @@ fn keep(name: &str, page: &str) {
 #[test]
 fn a_good_run_is_one_page_that_needs_nothing_else() {
     let history = run();
-    let verdicts = check_all(&history);
-    let page = render(&history, &verdicts);
+    let verdicts = check_all(&history, &RunSettings::default());
+    let page = render(&history, &RunSettings::default(), &verdicts);
     keep("good.html", &page);
-    assert!(page.contains("The one check holds"), "{verdicts:?}");
+    assert!(page.contains("All 2 checks hold"), "{verdicts:?}");
     for outside in ["http://", "https://", "src=", "href=", "@import", "url("] {
         assert!(!page.contains(outside), "{outside}");
     }
@@ -82,7 +82,7 @@ fn a_good_run_is_one_page_that_needs_nothing_else() {
     assert!(page.contains("xebec chaos --time 1m --seed 7"));
     assert!(page.contains("kill-leader (3)"));
     assert!(page.contains("nothing ran for 500 ms at 0:15 · the hypervisor took 250 ms"));
-    assert_eq!(page, render(&history, &verdicts));
+    assert_eq!(page, render(&history, &RunSettings::default(), &verdicts));
 }
 
 #[test]
@@ -91,16 +91,22 @@ fn a_bad_run_shows_its_counterexample() {
     let victim =
         history.operations.iter().rposition(|operation| matches!(operation.action, Action::Read { .. })).unwrap();
     history.operations[victim].outcome = Outcome::Ok(Answer::default());
-    let verdicts = check_all(&history);
-    let page = render(&history, &verdicts);
+    let verdicts = check_all(&history, &RunSettings::default());
+    let page = render(&history, &RunSettings::default(), &verdicts);
     keep("bad.html", &page);
-    assert!(page.contains("Not held: 1 of 1 checks"));
+    assert!(page.contains("Not held: 1 of 2 checks"));
     assert!(page.contains("not-linearizable"));
     assert!(page.contains("op guilty"));
 }
 
 #[test]
 fn a_run_without_checks_is_not_called_good() {
-    let page = render(&History::default(), &[]);
+    let page = render(&History::default(), &RunSettings::default(), &[]);
     assert!(page.contains("Nothing was checked"));
+}
+
+#[test]
+fn the_faults_that_were_left_out_are_named() {
+    let settings = RunSettings { faults: vec!["kill-leader".into(), "bit-flip".into()], ..RunSettings::default() };
+    assert!(render(&run(), &settings, &[]).contains("<td>bit-flip<td>the run ended first"));
 }

@@ -19,6 +19,8 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Action, Answer, Event};
 
+pub(crate) use registers::write_register;
+
 use super::{InformerCaches, Kind, facts::revision};
 use crate::{
     api::{ApiClient, Outcome},

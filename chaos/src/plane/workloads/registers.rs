@@ -34,9 +34,8 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
             }
             4..7 => {
                 let value = client.new_value();
-                let collection = stage.collection("configmaps");
-                let object = register(&key, value, None);
-                client.perform(Action::Write { key, value }, write(api, collection, path, object)).await;
+                let work = write_register(api, Arc::clone(&stage), key.clone(), value);
+                client.perform(Action::Write { key, value }, work).await;
             }
             7..9 => swap(&mut client, key, api, path).await,
             _ => {
@@ -75,10 +74,17 @@ async fn read(api: &ApiClient, path: &str) -> Result<(Option<i64>, String), Fail
     }
 }
 
-async fn write(api: ApiClient, collection: String, path: String, object: Value) -> Result<Answer, Failure> {
-    match api.replace(&path, &object).await {
+/// Sets a register whatever it holds.
+pub(crate) async fn write_register(
+    api: ApiClient,
+    stage: Arc<WorkloadContext>,
+    key: String,
+    value: i64,
+) -> Result<Answer, Failure> {
+    let object = register(&key, value, None);
+    match api.replace(&stage.path("configmaps", &key), &object).await {
         // Nothing there to replace, and nothing done.
-        Outcome::Refused(404, _) => Ok(told(api.create(&collection, &object).await)?.0),
+        Outcome::Refused(404, _) => Ok(told(api.create(&stage.collection("configmaps"), &object).await)?.0),
         outcome => Ok(told(outcome)?.0),
     }
 }

@@ -1,0 +1,146 @@
+//! When the faults of a run left a healthy, connected majority.
+//!
+//! A fault's `detail` names what it strikes: `m2` is a member, and `m1⇸m2` a link that loses or delays packets. A majority
+//! is healthy and connected if none of its members is named, and none of the links between them. [`effect`] lists the
+//! faults for which that reading is wrong.
+
+use std::ops::Range;
+
+use crate::{
+    history::{Fault, FaultPhase, History},
+    internal::RunSettings,
+};
+
+/// Separates the sender and the receiver of a link.
+const LINK: char = '\u{21f8}';
+/// All subsets of the members are tried, so a history that claims more is not checked.
+const MEMBERS_MAX: usize = 15;
+
+enum Effect<'fault> {
+    /// A majority is as able to serve as without the fault.
+    Harmless,
+    /// No write can be expected.
+    NoWrites,
+    /// The members and links in this text are out of order.
+    Strikes(&'fault str),
+}
+
+fn effect<'fault>(fault: &'fault Fault, settings: &RunSettings) -> Effect<'fault> {
+    let name = fault.name.trim_end_matches('+');
+    match name {
+        _ if settings.faults_without_quorum.iter().any(|own| own == name) => Effect::NoWrites,
+        "store-full" => Effect::NoWrites,
+        // A slow member is not a failed one.
+        "degraded-disks" | "degraded-links" | "degraded-cpus" => Effect::Harmless,
+        // At most one member is down at a time.
+        "rolling-restart" | "rolling-upgrade" => Effect::Harmless,
+        "handover" | "snapshot-restore" => Effect::Harmless,
+        // Its two partitions follow each other, and each isolates one member.
+        "left-behind" => Effect::Strikes(fault.detail.rsplit("then").next().unwrap_or_default()),
+        _ => Effect::Strikes(&fault.detail),
+    }
+}
+
+/// The intervals without a healthy, connected majority, in order. One that lasts to the end of the run ends at `u64::MAX`.
+pub(super) fn spans_without_quorum(history: &History, settings: &RunSettings) -> Vec<Range<u64>> {
+    let mut spans = Vec::new();
+    let mut active: Vec<&Fault> = Vec::new();
+    let mut lost_at = None;
+
+    for fault in &history.faults {
+        match fault.phase {
+            FaultPhase::Begin => active.push(fault),
+            FaultPhase::End => active.retain(|begun| begun.id != fault.id),
+        }
+
+        if has_quorum(&active, settings) {
+            spans.extend(lost_at.take().map(|from| from..fault.time));
+        } else {
+            lost_at.get_or_insert(fault.time);
+        }
+    }
+
+    spans.extend(lost_at.map(|from| from..u64::MAX));
+    spans
+}
+
+fn has_quorum(active: &[&Fault], settings: &RunSettings) -> bool {
+    let members = settings.members;
+    if members > MEMBERS_MAX {
+        return false;
+    }
+
+    // Sets of members, as bits, of which a majority must not contain all: a failed member, or both ends of a failed link.
+    let mut failed: Vec<u32> = Vec::new();
+    for fault in active {
+        match effect(fault, settings) {
+            Effect::Harmless => {}
+            Effect::NoWrites => return false,
+            Effect::Strikes(detail) => failed.extend(detail.split([' ', ',']).filter_map(|word| named(word, members))),
+        }
+    }
+
+    let mut majorities = (0..1_u32 << members).filter(|set| set.count_ones() as usize > members / 2);
+    majorities.any(|majority| failed.iter().all(|set| majority & set != *set))
+}
+
+/// The member or the two ends of the link that a word names, as bits.
+fn named(word: &str, members: usize) -> Option<u32> {
+    let mut set = 0;
+    for name in word.split(LINK) {
+        let number: usize = name.strip_prefix('m')?.parse().ok()?;
+        if !(1..=members).contains(&number) {
+            return None;
+        }
+        set |= 1 << (number - 1);
+    }
+    Some(set)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn remains(members: usize, faults: &[(&str, &str)]) -> bool {
+        let begun = |(name, detail): &(&str, &str)| Fault {
+            time: 0,
+            id: 1,
+            name: (*name).into(),
+            phase: FaultPhase::Begin,
+            detail: (*detail).into(),
+        };
+        let faults: Vec<Fault> = faults.iter().map(begun).collect();
+        let settings = RunSettings { members, faults_without_quorum: vec!["own".into()], ..RunSettings::default() };
+        has_quorum(&faults.iter().collect::<Vec<_>>(), &settings)
+    }
+
+    #[test]
+    fn a_majority_outlasts_the_loss_of_a_minority() {
+        assert!(remains(3, &[("kill-one", "m2")]));
+        assert!(!remains(3, &[("kill-majority", "m1 m2")]));
+        assert!(remains(5, &[("kill-minority", "m1 m2")]));
+        assert!(remains(3, &[("node-lost", "n1 host"), ("member-guest", "m4")]));
+    }
+
+    #[test]
+    fn overlapping_faults_count_together() {
+        let lossy = ("lossy+", "20 % of m1⇸m2 m2⇸m1 m1⇸m3 m3⇸m1");
+        assert!(remains(3, &[lossy, ("kill-one+", "m1")]));
+        assert!(!remains(3, &[lossy, ("kill-one+", "m2")]));
+    }
+
+    #[test]
+    fn the_members_of_a_majority_all_reach_each_other() {
+        assert!(remains(5, &[("partial-leader", "m2 down, m1⇸m4 m4⇸m1 m1⇸m5 m5⇸m1")]));
+        assert!(!remains(5, &[("partial-ring", "m1⇸m3 m1⇸m4 m2⇸m4 m2⇸m5 m3⇸m5")]));
+        assert!(remains(3, &[("left-behind", "m1⇸m2 m1⇸m3, then m2⇸m1 m2⇸m3")]));
+    }
+
+    #[test]
+    fn slow_members_must_serve_and_a_full_store_need_not() {
+        assert!(remains(3, &[("degraded-disks", "m1 m2 m3, syncs of 200 ms")]));
+        assert!(remains(3, &[("rolling-upgrade", "m1 m2 m3")]));
+        assert!(!remains(3, &[("store-full", "")]));
+        assert!(!remains(3, &[("own", "")]));
+    }
+}
