@@ -23,6 +23,7 @@ mod release_check;
 mod rocksdb;
 mod scenarios;
 mod sim;
+mod slow;
 mod tests;
 mod tidy;
 mod vm;
@@ -117,6 +118,8 @@ enum Command {
     /// injected bug, which the run should detect
     #[command(after_help = "--time 5m --seed S --faults NAMES --workload NAMES ...; all of them: -- --help")]
     Chaos(Forwarded),
+    /// Require that three installed masters start and serve on slow disks, long links and throttled CPUs
+    Slow(slow::Flags),
     /// Inject each known bug into the store or the API server, and verify that chaos runs and simulations detect it
     #[command(alias = "mutations")]
     Failpoints {
@@ -157,6 +160,8 @@ enum Bench {
         --against BINARY --turns N (1) --no-stock --stock-nodes N (100) --service-percent N (20) \
         --config-percent N (10) --idle-seconds N (40) --soak DURATION --soak-rate N (60)")]
     Scale(Forwarded),
+    /// The store's write gap after its leader is killed and after it loses power, beside another build's
+    Failover(bench::failover::Flags),
     /// The store: the same workloads on three Xebec members and three etcd members, as a table of ratios
     Store {
         /// The etcd binary to compare with; without it only Xebec is measured
@@ -209,6 +214,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Tidy { quick } => tidy::run(quick),
         Command::RecordExported { checkout } => exported::record(&checkout.unwrap_or_else(build::root)),
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
+        Command::Slow(flags) => slow::run(&flags),
         Command::Failpoints { quick, only } => {
             let extent = if quick { failpoints::Extent::Quick } else { failpoints::Extent::All };
             failpoints::run(extent, only.as_deref())
@@ -217,6 +223,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Bench { what: Bench::Cluster } => bench::cluster::run(),
         Command::Bench { what: Bench::Apiserver(Forwarded { words }) } => bench::control_plane::apiserver(&words),
         Command::Bench { what: Bench::Scale(Forwarded { words }) } => bench::control_plane::scale(&words),
+        Command::Bench { what: Bench::Failover(flags) } => bench::failover::run(&flags),
         Command::Bench { what: Bench::Store { against, options } } => bench::store::run(against.as_deref(), &options),
     }
 }

@@ -18,8 +18,8 @@ use crate::{
     conformance::oci::digest,
 };
 
-/// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 14] = [
+/// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
+const STEPS: [(&str, &str); 18] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -31,8 +31,12 @@ const STEPS: [(&str, &str); 14] = [
     ("parity-loops", "parity loops"),
     ("sim-loops", "sim loops"),
     ("chaos-store", "chaos --time 10m --out OUT"),
+    ("chaos-five", "chaos --members 5 --time 10m --out OUT"),
+    ("chaos-upgrade", "chaos --binary PREVIOUS --upgrade-to THIS --faults rolling-upgrade --time 3m --out OUT"),
     ("chaos-cluster", "chaos --reference --time 10m --out OUT"),
     ("chaos-installed", "chaos --installed --time 10m --out OUT"),
+    ("failover", "bench failover --against PREVIOUS --out OUT"),
+    ("slow", "slow --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
 ];
 /// Hashes the checkout as it is, committed or not, without the pages that no step reads.
@@ -41,7 +45,7 @@ const HASH_SOURCES: &str = "cd \"$0\"; { git ls-files -zco --exclude-standard ':
 
 #[derive(Args)]
 pub struct Flags {
-    /// The last release's `xebec`, for the step `upgrade`
+    /// The last release's `xebec`, for the steps that upgrade from it or compare with it
     #[arg(long, value_name = "BINARY")]
     previous: Option<PathBuf>,
     /// Run only these steps; the table still has all
@@ -60,7 +64,8 @@ struct Results {
 pub fn run(flags: &Flags) -> Result<()> {
     let is_selected = |name: &str| flags.only.is_empty() || flags.only.iter().any(|only| only == name);
     let previous = flags.previous.as_deref().map(Path::canonicalize).transpose().context("--previous")?;
-    ensure!(previous.is_some() || !is_selected("upgrade"), "name the last release's binary with --previous");
+    let needs_previous = STEPS.iter().any(|(name, arguments)| is_selected(name) && arguments.contains("PREVIOUS"));
+    ensure!(previous.is_some() || !needs_previous, "name the last release's binary with --previous");
     ensure!(preflight::is_root(), "the steps run real containers, which needs root");
 
     build::install_missing(Need::Cluster)?;
@@ -75,6 +80,7 @@ pub fn run(flags: &Flags) -> Result<()> {
 
         let arguments = arguments.split(' ').map(|word| match word {
             "PREVIOUS" => previous.clone().unwrap_or_default(),
+            "THIS" => results.dir.join("xebec"),
             "OUT" => results.dir.join(name),
             word => word.into(),
         });
