@@ -21,16 +21,6 @@ mod generated {
 
 pub use generated::*;
 
-/// The schemas of `internal/`, which may gain fields.
-#[doc(hidden)]
-pub mod internal {
-    /// The Container Runtime Interface v1.
-    pub mod cri {
-        #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
-        include!(concat!(env!("OUT_DIR"), "/internal/runtime.v1.rs"));
-    }
-}
-
 /// The most transactions in one `BatchTxn` call.
 pub const BATCH_TXNS_MAX: usize = 128;
 

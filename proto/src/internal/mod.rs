@@ -3,3 +3,9 @@
 mod latencies;
 
 pub use latencies::Latencies;
+
+/// The Container Runtime Interface v1, from `internal/cri.proto`. Its messages may gain fields.
+pub mod cri {
+    #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
+    include!(concat!(env!("OUT_DIR"), "/internal/runtime.v1.rs"));
+}

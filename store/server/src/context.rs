@@ -237,6 +237,11 @@ impl Context {
         self.health.note_full_at(live_bytes);
         let alarm = Alarm { member: self.member.id(), kind: AlarmKind::NoSpace };
         self.propose(Command::AlarmActivate(alarm)).await?;
+        tracing::warn!(
+            live_bytes,
+            quota_bytes = self.limits.quota_bytes,
+            "NOSPACE alarm raised: database space exceeded"
+        );
         Err(RequestError::NoSpace.into_status())
     }
 

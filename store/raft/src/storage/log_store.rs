@@ -22,7 +22,7 @@ use xebec_store_log::{Log, LogEntry, LogError};
 use crate::{
     blocking::blocking,
     timing::ElectionTimer,
-    types::{Entry, LogId, TypeConfig, Vote},
+    types::{Entry, LogId, MemberId, TypeConfig, Vote, position},
     wire,
 };
 
@@ -30,6 +30,9 @@ use crate::{
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Poll interval while the log's queue is full, as it is on a full or stalled disk.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(20);
+
+/// No member has this ID.
+const NOBODY: MemberId = 0;
 
 /// A Raft entry as the log keeps it.
 #[derive(Debug, Clone)]
@@ -147,7 +150,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        self.log.vote().map(|bytes| wire::decode(&bytes).map_err(io::Error::other)).transpose()
+        if let Some(bytes) = self.log.vote() {
+            return wire::decode(&bytes).map(Some).map_err(io::Error::other);
+        }
+
+        // A restored member has a log position and no vote. Its first leader must not reuse that position's term.
+        let last = self.get_log_state().await?.last_log_id;
+        Ok(last.map(|last| position(&last).term).filter(|term| *term > 0).map(|term| Vote::new(term, NOBODY)))
     }
 }
 
