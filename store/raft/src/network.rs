@@ -148,7 +148,9 @@ impl PeerClient {
         let mut client = self.client()?;
         let mut request = Request::new(self.request(rpc)?);
         let lacks_quorum = self.leader_contact.lacks_quorum() && !AvailabilityBug::LeaderBlocksVotes.is_enabled();
-        LeaderHeaders { election_timeout: self.timer.measured(), lacks_quorum }.write(request.metadata_mut());
+        let quorum_sync = self.leader_contact.quorum_sync();
+        LeaderHeaders { election_timeout: self.timer.measured(), quorum_sync, lacks_quorum }
+            .write(request.metadata_mut());
 
         let mut response = pin!(within(&self.timer, async {
             let response = client.heartbeat(request).await;

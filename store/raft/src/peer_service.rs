@@ -171,7 +171,10 @@ impl Raft for PeerService {
         let result = node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
         let response = HeartbeatResponse::from(result);
         match response {
-            HeartbeatResponse::Success => node.timer().set_announced(headers.election_timeout),
+            HeartbeatResponse::Success => {
+                node.timer().set_announced(headers.election_timeout);
+                node.leader_contact().set_quorum_sync(headers.quorum_sync);
+            }
             // A heartbeat names only an entry that this member has synced.
             HeartbeatResponse::Conflict => tracing::error!(
                 "this member has lost log entries that it acknowledged, as after a return to an older disk image; catching up"

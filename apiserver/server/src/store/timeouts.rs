@@ -1,7 +1,7 @@
 //! The timeouts that follow the store's measured latencies (ADR 0115).
 //!
-//! Xebec's store reports its election timeout and its sync time with each lease renewal. That election timeout grows when any
-//! member's link or CPU is slow, so these grow on all masters together.
+//! Xebec's store reports its election timeout and a quorum's sync time with each lease renewal. Both are the same at every
+//! member, so these grow on all masters together, and a master whose disk alone hangs is replaced as quickly as ever.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,8 +36,8 @@ impl Default for Timeouts {
 impl Timeouts {
     /// Adopts what a response reported; `None` if the store reports nothing.
     pub fn observe(&self, latencies: Option<&Latencies>) {
-        let (election_timeout, sync) =
-            latencies.map_or((ETCDS_ELECTION_TIMEOUT, Duration::ZERO), |found| (found.election_timeout, found.sync));
+        let (election_timeout, sync) = latencies
+            .map_or((ETCDS_ELECTION_TIMEOUT, Duration::ZERO), |found| (found.election_timeout, found.quorum_sync));
         let failover = election_timeout * FAILOVER_ELECTION_TIMEOUTS + sync * FAILOVER_SYNCS;
         self.silence_millis.store(millis(failover.clamp(SILENCE_MIN, SILENCE_MAX)), Ordering::Relaxed);
     }
@@ -72,7 +72,7 @@ mod tests {
         let seconds = |reported: Option<(u64, u64)>| {
             let latencies = reported.map(|(election_millis, sync_millis)| Latencies {
                 election_timeout: Duration::from_millis(election_millis),
-                sync: Duration::from_millis(sync_millis),
+                quorum_sync: Duration::from_millis(sync_millis),
                 ..Latencies::default()
             });
             timeouts.observe(latencies.as_ref());

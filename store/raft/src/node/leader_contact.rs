@@ -31,6 +31,8 @@ pub(crate) struct LeaderContact {
     last: Mutex<Last>,
     followers: Mutex<Followers>,
     past: Mutex<PastLeaders>,
+    /// As the last leader measured it; zero if it has not said.
+    quorum_sync: Mutex<Duration>,
     /// Notified when the leader is found dead.
     pub leader_died: Notify,
 }
@@ -60,6 +62,7 @@ impl LeaderContact {
             last: Mutex::default(),
             followers: Mutex::default(),
             past: Mutex::default(),
+            quorum_sync: Mutex::default(),
             leader_died: Notify::new(),
         }
     }
@@ -144,6 +147,14 @@ impl LeaderContact {
             is_quorum(voters, &answered)
         });
         completing.map_or(Duration::ZERO, |(at, _)| at)
+    }
+
+    pub fn quorum_sync(&self) -> Duration {
+        *self.quorum_sync.lock()
+    }
+
+    pub fn set_quorum_sync(&self, time: Duration) {
+        *self.quorum_sync.lock() = time;
     }
 
     /// Whether this member leads without a quorum, as of the last liveness check.

@@ -1,5 +1,7 @@
 //! The loop that publishes the leader that this member can reach, and drives the election timer.
 
+use std::{collections::BTreeSet, time::Duration};
+
 use openraft::{async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics};
 use tokio::time::timeout;
 
@@ -49,6 +51,7 @@ fn reachable_leader(node: &RaftNode, metrics: &RaftServerMetrics<TypeConfig>) ->
         // The previous leader's measurements are out of date.
         node.timer().set_announced(node.timer().floor());
         let voters = metrics.membership_config.membership().get_joint_config();
+        contact.set_quorum_sync(quorum_sync(node, voters));
         node.timer().time_left(contact.quorum_heard(node.id(), voters), 1)
     } else {
         node.timer().time_left(contact.leader_heard(), SILENT_ELECTION_TIMEOUTS)
@@ -56,6 +59,17 @@ fn reachable_leader(node: &RaftNode, metrics: &RaftServerMetrics<TypeConfig>) ->
 
     contact.set_lacks_quorum(leads && time_left.is_zero());
     metrics.current_leader.filter(|_| !time_left.is_zero())
+}
+
+/// The sync time of the slowest member of the quickest majority, as the leader knows it.
+fn quorum_sync(node: &RaftNode, voters: &[BTreeSet<MemberId>]) -> Duration {
+    let Some(voters) = voters.last() else { return Duration::ZERO };
+    let followers = voters.iter().filter(|id| **id != node.id()).map(|id| node.traffic().with(*id));
+
+    let mut syncs = vec![node.sync_time()];
+    syncs.extend(followers.filter(|counts| counts.is_in_contact()).map(|counts| counts.sync_time()));
+    syncs.sort_unstable();
+    syncs[(voters.len() / 2).min(syncs.len() - 1)]
 }
 
 fn publish(node: &RaftNode, leader: Option<MemberId>) {

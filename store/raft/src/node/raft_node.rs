@@ -162,7 +162,11 @@ impl RaftNode {
             let followers = self.traffic().all().into_iter().filter(|(_, counts)| counts.is_in_contact());
             round_trips.extend(followers.filter_map(|(id, counts)| Some((id, counts.recent_round_trip()?))));
         }
-        Latencies { election_timeout: self.election_timeout(), sync: self.sync_time(), round_trips }
+
+        let sync = self.sync_time();
+        let announced = self.leader_contact().quorum_sync();
+        let quorum_sync = if announced.is_zero() { sync } else { announced };
+        Latencies { election_timeout: self.election_timeout(), sync, quorum_sync, round_trips }
     }
 
     pub fn peers(&self) -> &Peers {
