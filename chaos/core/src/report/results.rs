@@ -78,6 +78,8 @@ pub fn summary(runs: &[Results]) -> String {
     for run in runs {
         let Results { run: Header { started, command, .. }, duration, faults, violations, .. } = run;
         let operations = whole(run.operations);
+        // A command of the user's own may have what would end the table's cell or row.
+        let command = command.replace('|', "\\|").replace('\n', " ");
         let held = run.held();
         let checks = run.verdicts.len();
         write_to(

@@ -93,7 +93,8 @@ impl<'cluster> Run<'cluster> {
             self.cluster.hosts.iter().map(observers::store_client).collect::<Result<_>>()?
         };
         self.spawn(observers::follow_store(members, self.record.clone()));
-        self.spawn(observers::follow_control_loops(self.client()?, self.record.clone()));
+        let logs = self.cluster.hosts.iter().map(|host| (host.name.clone(), host.log())).collect();
+        self.spawn(observers::follow_control_loops(logs, self.record.clone()));
 
         let is_held =
             |record: &Record| ROLES.iter().all(|name| record.roles.get(name).is_some_and(|role| role.is_held()));
