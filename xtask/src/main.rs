@@ -20,6 +20,7 @@ mod lifecycle;
 mod parity;
 mod profile;
 mod release_check;
+mod robustness;
 mod rocksdb;
 mod scenarios;
 mod sim;
@@ -120,6 +121,8 @@ enum Command {
     Chaos(Forwarded),
     /// Require that three installed masters start and serve on slow disks, long links and throttled CPUs
     Slow(slow::Flags),
+    /// Check the store under faults with the traffic and the validators of etcd's robustness tests
+    Robustness(robustness::Flags),
     /// Inject each known bug into the store or the API server, and verify that chaos runs and simulations detect it
     #[command(alias = "mutations")]
     Failpoints {
@@ -215,6 +218,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::RecordExported { checkout } => exported::record(&checkout.unwrap_or_else(build::root)),
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
         Command::Slow(flags) => slow::run(&flags),
+        Command::Robustness(flags) => robustness::run(&flags),
         Command::Failpoints { quick, only } => {
             let extent = if quick { failpoints::Extent::Quick } else { failpoints::Extent::All };
             failpoints::run(extent, only.as_deref())

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 18] = [
+const STEPS: [(&str, &str); 19] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -30,6 +30,7 @@ const STEPS: [(&str, &str); 18] = [
     ("parity-node", "parity node"),
     ("parity-loops", "parity loops"),
     ("sim-loops", "sim loops"),
+    ("robustness", "robustness --out OUT"),
     ("chaos-store", "chaos --time 10m --out OUT"),
     ("chaos-five", "chaos --members 5 --time 10m --out OUT"),
     ("chaos-upgrade", "chaos --binary PREVIOUS --upgrade-to THIS --faults rolling-upgrade --time 3m --out OUT"),
