@@ -195,7 +195,7 @@ fn a_nodes_address_serves_only_the_ports_that_were_granted() {
     }))
     .unwrap();
 
-    let served = service_ports(&options(), [&edited], []);
+    let served = options().service_ports(None, [&edited], []);
     assert_eq!(
         served.iter().map(|port| (port.port, port.load_balancer_ips.len())).collect::<Vec<_>>(),
         [(80, 1), (22, 0)]

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
-use xebec_failpoints::{Failpoint, VARIABLE};
+use xebec_failpoints::VARIABLE;
 
 use super::table::{Case, Run, System};
 use crate::build;
@@ -60,7 +60,7 @@ impl Detector {
     }
 
     /// One chaos run; `None` if everything holds.
-    pub fn run(&self, bug: Option<Failpoint>, run: &Run, seed: u64) -> Result<Option<Found>> {
+    pub fn run(&self, bug: Option<&str>, run: &Run, seed: u64) -> Result<Option<Found>> {
         let folder = &self.folder;
         if folder.exists() {
             fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
@@ -72,7 +72,8 @@ impl Detector {
         command.args(["--time", &format!("{}s", run.seconds), "--seed", &seed.to_string()]);
         command.args(["--workload", run.workloads, "--faults", run.faults]);
         command.args((run.system == System::Plane).then_some("--hollow"));
-        command.envs(bug.map(|bug| (VARIABLE, bug.name())));
+        command.args((run.system == System::StoreOfFive).then_some("--members=5"));
+        command.envs(bug.map(|bug| (VARIABLE, bug)));
         let output = command.output().context("cannot start a chaos run")?;
 
         let Some(run_dir) = fs::read_dir(folder).ok().and_then(|mut runs| runs.next()) else {
@@ -145,13 +146,13 @@ fn end(lines: &[(f64, String)]) -> f64 {
 }
 
 /// Simulates until the bug is found: how many seeds, and how many seconds.
-pub fn simulate(simulator: &Path, bug: Failpoint) -> Result<String> {
+pub fn simulate(simulator: &Path, bug: &str) -> Result<String> {
     let (first, count) = SIMULATED_SEEDS;
     let begun = Instant::now();
 
     let mut command = Command::new(simulator);
     command.args(["--seeds", &count.to_string(), "--seed", &first.to_string(), "--steps", SIMULATED_MILLIS]);
-    let output = command.args(["--failpoint", bug.name()]).output().context("cannot simulate")?;
+    let output = command.args(["--failpoint", bug]).output().context("cannot simulate")?;
 
     let text = String::from_utf8_lossy(&output.stdout);
     let found = text.lines().find(|line| line.starts_with("seed "));
@@ -162,6 +163,6 @@ pub fn simulate(simulator: &Path, bug: Failpoint) -> Result<String> {
             let seconds = begun.elapsed().as_secs_f64();
             Ok(format!("{seeds}, {seconds:.0}: {}", promise.unwrap_or("a seed ended early")))
         }
-        None => bail!("{} is not found in simulations: {text}", bug.name()),
+        None => bail!("{bug} is not found in simulations: {text}"),
     }
 }

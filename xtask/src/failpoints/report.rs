@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
-use xebec_failpoints::Failpoint;
 
 use super::{
     build,
@@ -29,11 +28,11 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     install_missing(Need::Build)?;
 
     let wanted = |case: &&Case| match only {
-        Some(name) => case.bug.name() == name,
+        Some(name) => case.bug == name,
         None => extent == Extent::All || case.is_quick,
     };
     let chosen: Vec<&Case> = CASES.iter().filter(wanted).collect();
-    let names = Failpoint::LIST.iter().map(|failpoint| failpoint.name()).collect::<Vec<_>>().join(", ");
+    let names = CASES.map(|case| case.bug).join(", ");
     ensure!(!chosen.is_empty(), "unknown bug; the bugs are {names}");
     let detector = Detector::new(xebec(Profile::Dev)?, build::mutable()?, extent == Extent::All);
 
@@ -48,9 +47,9 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     let mut lines = Vec::new();
     let mut missed = Vec::new();
     for case in &chosen {
-        let found = timed(case.bug.name(), || detector.find(case))?;
+        let found = timed(case.bug, || detector.find(case))?;
         if found.is_none() {
-            missed.push(case.bug.name());
+            missed.push(case.bug);
         }
         lines.push(line(case, found.as_ref()));
     }
@@ -59,7 +58,7 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
         let simulator = build::simulator()?;
         for (case, line) in chosen.iter().zip(&mut lines) {
             let work = || simulate(&simulator, case.bug);
-            let simulated = case.is_simulated.then(|| timed(case.bug.name(), work));
+            let simulated = case.is_simulated.then(|| timed(case.bug, work));
             *line += &format!(" {} |", simulated.transpose()?.unwrap_or_default());
         }
     }
@@ -94,5 +93,5 @@ fn line(case: &Case, found: Option<&Found>) -> String {
         Some(found) => (found.by.as_str(), format!("{:.1}", found.seconds)),
         None => ("NOT FOUND", String::new()),
     };
-    format!("| `{}`: {about} | {on}{} | {} | {by} | {seconds} |", bug.name(), run.workloads, run.faults)
+    format!("| `{bug}`: {about} | {on}{} | {} | {by} | {seconds} |", run.workloads, run.faults)
 }

@@ -1,12 +1,14 @@
 //! The bugs, and which runs find them.
 
-use xebec_failpoints::Failpoint;
+use xebec_failpoints::{Failpoint, internal::AvailabilityBug};
 
 /// What a chaos run works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum System {
     /// Three members of the store.
     Store,
+    /// Five members of the store.
+    StoreOfFive,
     /// Three masters with hollow nodes.
     Plane,
 }
@@ -27,8 +29,8 @@ pub struct Run {
 /// A bug, and what finds it.
 #[derive(Debug)]
 pub struct Case {
-    /// The bug.
-    pub bug: Failpoint,
+    /// The bug's name.
+    pub bug: &'static str,
     /// In one line.
     pub about: &'static str,
     /// The run that finds it.
@@ -62,116 +64,131 @@ pub const CLEAN_QUICK: [Run; 2] = [
 ];
 
 /// All of them.
-pub const CASES: [Case; 16] = [
+pub const CASES: [Case; 18] = [
     Case {
-        bug: Failpoint::AcknowledgeBeforeQuorum,
+        bug: Failpoint::AcknowledgeBeforeQuorum.name(),
         about: "acknowledges a write before a quorum has it on disk",
         run: store("register,set,append", "leader-alone", 30),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::SkipFsync,
+        bug: Failpoint::SkipFsync.name(),
         about: "reports entries as flushed without an fsync",
         run: store("register,set,append", "power-loss-all", 20),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::IgnoreFence,
+        bug: Failpoint::IgnoreFence.name(),
         about: "treats a transaction's fencing comparison as true",
         run: store("lock,election", "none", 25),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::DropWatchEvent,
+        bug: Failpoint::DropWatchEvent.name(),
         about: "drops one watch event in fifty",
         run: store("register,watch", "none", 12),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::ReuseRevision,
+        bug: Failpoint::ReuseRevision.name(),
         about: "reuses the last revision after a restart",
         run: store("register,set,watch", "kill-leader", 30),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::VoteForStaleLogs,
+        bug: Failpoint::VoteForStaleLogs.name(),
         about: "votes for any candidate, whatever its log",
         run: store("register,set,append", "left-behind", 40),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::StaleRead,
+        bug: Failpoint::StaleRead.name(),
         about: "serves reads without confirming its leadership",
         run: store("register", "leader-alone", 30),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::ForgetLease,
+        bug: Failpoint::ForgetLease.name(),
         about: "a new leader overlooks a lease",
         run: store("lease", "kill-leader", 75),
         is_quick: false,
         is_simulated: true,
     },
     Case {
-        bug: Failpoint::ForgetBindingPrecondition,
+        bug: Failpoint::ForgetBindingPrecondition.name(),
         about: "the API server binds a pod without checking that it is still unbound",
         run: plane("bindings", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::IgnoreFencingToken,
+        bug: Failpoint::IgnoreFencingToken.name(),
         about: "the API server leaves the fence out of a leader's write",
         run: plane("leadership", 25),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::DropCacheEvent,
+        bug: Failpoint::DropCacheEvent.name(),
         about: "the watch cache drops one ConfigMap event in twenty",
         run: plane("objects", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::ShareQuota,
+        bug: Failpoint::ShareQuota.name(),
         about: "the API server charges a quota without comparing its revision",
         run: plane("quotas", 60),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::ForgetDisruption,
+        bug: Failpoint::ForgetDisruption.name(),
         about: "evictions are not charged to their disruption budget",
         run: plane("evictions", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::StaleCacheRead,
+        bug: Failpoint::StaleCacheRead.name(),
         about: "consistent reads come from a cache that may be behind",
         run: plane("api-register,objects", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::SkipNodeGraceReset,
+        bug: Failpoint::SkipNodeGraceReset.name(),
         about: "a new leader of the controllers counts the masters' outage against the nodes",
         run: Run { faults: "quorum-lost", ..plane("deployments", 80) },
         is_quick: false,
         is_simulated: false,
     },
     Case {
-        bug: Failpoint::IgnoreEvictionRate,
+        bug: Failpoint::IgnoreEvictionRate.name(),
         about: "all unreachable nodes are tainted for eviction at once",
         run: Run { faults: "node-lost", ..plane("deployments", 40) },
+        is_quick: false,
+        is_simulated: false,
+    },
+    // The simulator finds these two only with `--sustained`, which its own tests run.
+    Case {
+        bug: AvailabilityBug::ShortPeerDeadlines.name(),
+        about: "drops a peer's late response",
+        run: store("register", "degraded-links", 35),
+        is_quick: false,
+        is_simulated: false,
+    },
+    Case {
+        bug: AvailabilityBug::LeaderBlocksVotes.name(),
+        about: "a leader without a quorum keeps its follower from voting",
+        run: Run { system: System::StoreOfFive, ..store("register", "partial-leader", 35) },
         is_quick: false,
         is_simulated: false,
     },
@@ -183,8 +200,9 @@ mod tests {
 
     #[test]
     fn every_bug_has_a_run_that_finds_it() {
-        for &bug in Failpoint::LIST {
-            assert_eq!(CASES.iter().filter(|case| case.bug == bug).count(), 1, "{}", bug.name());
+        let failpoints = Failpoint::LIST.iter().map(|bug| bug.name());
+        for bug in failpoints.chain(AvailabilityBug::ALL.map(AvailabilityBug::name)) {
+            assert_eq!(CASES.iter().filter(|case| case.bug == bug).count(), 1, "{bug}");
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn check() -> Result<Vec<String>> {
     }
 
     // Not the conformance suite: its one file only imports Kubernetes' specs, which take a quarter of an hour to compile.
-    for module in [operator::MODULE, clients::GO_MODULE] {
+    for module in [operator::MODULE, clients::GO_MODULE, crate::robustness::GO_MODULE] {
         violations.extend(programs::go_vet(module).err().map(|error| format!("{error:#}")));
     }
     Ok(violations)
