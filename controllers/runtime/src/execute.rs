@@ -161,11 +161,13 @@ impl Executor {
             let batch: Vec<Step> = rest.by_ref().take(size).collect();
             let run = |step: Step| async move {
                 let result = self.one(step.action.clone()).await;
-                (step, result)
+                let found = self.read_back(&step.action, result.as_ref().err()).await;
+                (step, result, found)
             };
             let results: Vec<_> = stream::iter(batch).map(run).buffered(WRITES_AT_ONCE_MAX).collect().await;
 
-            for (step, result) in results {
+            for (step, result, found) in results {
+                done.written.extend(found);
                 self.record_events(&step, result.as_ref().err());
                 match result {
                     Ok(written) => done.written.extend(written),
@@ -174,6 +176,20 @@ impl Executor {
             }
             size = size.saturating_mul(2);
         }
+    }
+
+    /// The object's version after an update whose response was lost. It may have been committed, and the next reconcile must not
+    /// decide on a cache without it: a Deployment would exceed its surge.
+    async fn read_back(&self, action: &Action, error: Option<&Error>) -> Option<PendingWrite> {
+        let (Action::Update { target, subresource: None, .. }, Error::Request { source, .. }) = (action, error?) else {
+            return None;
+        };
+        if failure::status(source).is_some_and(|(code, _)| code != http::StatusCode::GATEWAY_TIMEOUT) {
+            return None;
+        }
+
+        let object = self.send(Method::GET, target, None, &Value::Null).await.ok()?;
+        Some(written(target, &object, false))
     }
 
     /// A failed deletion is reported as such. The Events of another failed write would not be true.

@@ -28,6 +28,12 @@ fn a_budget_is_counted_again_after_discovery_has_failed() {
 }
 
 #[test]
+fn a_rollout_keeps_its_surge_after_a_response_was_lost() {
+    let (passed, output) = simulate(&["--seed=377"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in ["--seed=2", "--seed=12"] {
         let first = simulate(&[seed]);
