@@ -2,7 +2,10 @@
 
 use serde_json::Value;
 
-use crate::{operate::etcd::etcdctl, processes::Cluster};
+use crate::{
+    operate::etcd::etcdctl,
+    processes::{Cluster, wait_for},
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stock_etcdctl_reaches_every_member_by_url_and_moves_the_leader() {
@@ -18,7 +21,9 @@ async fn stock_etcdctl_reaches_every_member_by_url_and_moves_the_leader() {
     let of_all = |what| -> Vec<Value> {
         serde_json::from_str(&etcdctl(&[&endpoints, "endpoint", what, "--cluster", "--write-out=json"])).unwrap()
     };
-    assert_eq!(of_all("hashkv").len(), 3);
+    // A member serves before it has published its client URLs.
+    wait_for("three members with client URLs", || std::future::ready((of_all("hashkv").len() == 3).then_some(())))
+        .await;
     assert_eq!(etcdctl(&[&endpoints, "defrag", "--cluster"]).matches("Finished defragmenting").count(), 3);
 
     let statuses = of_all("status");
