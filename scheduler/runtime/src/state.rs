@@ -101,14 +101,14 @@ struct Inner {
     gated: HashSet<String>,
 }
 
-/// When a pod whose attempt has failed is tried again.
+/// What a pod whose attempt has failed waits for.
 pub(crate) enum Retry {
     /// The failure was transient, such as a rejected write.
-    AfterBackoff,
-    /// After an event that frees something, and that the hint allows.
-    AfterEvent(Option<Box<QueueingHint>>),
+    Backoff,
+    /// An event that frees something, and that the hint allows.
+    Event(Option<Box<QueueingHint>>),
     /// Another pod's arrival may help it too.
-    AfterAnyPodEvent,
+    AnyPodEvent,
 }
 
 /// What a pod is to the scheduler.
@@ -427,14 +427,14 @@ impl State {
     pub(crate) fn failed(&self, key: &str, retry: Retry) {
         let now = self.now();
         let mut inner = self.inner.lock();
-        if matches!(retry, Retry::AfterAnyPodEvent) && inner.queue.contains(key) {
+        if matches!(retry, Retry::AnyPodEvent) && inner.queue.contains(key) {
             inner.awaiting_pods.insert(key.to_owned());
         } else {
             inner.awaiting_pods.remove(key);
         }
 
-        let is_transient = matches!(retry, Retry::AfterBackoff);
-        if let Retry::AfterEvent(hint) = retry {
+        let is_transient = matches!(retry, Retry::Backoff);
+        if let Retry::Event(hint) = retry {
             inner.queue.set_hint(key, hint.map(|hint| *hint));
         }
         inner.queue.failed(key, is_transient, now);

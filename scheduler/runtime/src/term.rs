@@ -140,7 +140,7 @@ impl Attempt {
             if problem != ClaimProblem::NotReady {
                 self.event(&self.pod, EventType::Warning, "FailedScheduling", problem.to_string());
             }
-            self.term.state.failed(name, Retry::AfterEvent(None));
+            self.term.state.failed(name, Retry::Event(None));
             return None;
         }
 
@@ -169,7 +169,7 @@ impl Attempt {
                     return Some((self.unschedulable(name, &timed, &unfit), false));
                 };
 
-                self.term.state.failed(name, Retry::AfterEvent(None));
+                self.term.state.failed(name, Retry::Event(None));
                 self.finish("unschedulable");
                 let deallocated = self.term.devices.deallocate(self.key, claim);
                 let logged =
@@ -184,7 +184,7 @@ impl Attempt {
         self.finish("error");
         self.event(&self.pod, EventType::Warning, Panic::REASON, format!("{COMPONENT}: {panic}"));
 
-        self.term.state.failed(&self.key.to_string(), Retry::AfterBackoff);
+        self.term.state.failed(&self.key.to_string(), Retry::Backoff);
         self.term.state.forget(&self.key, &self.pod, true);
     }
 
@@ -240,11 +240,11 @@ impl Attempt {
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
         let retry = if awaits_pods || plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread") {
-            Retry::AfterAnyPodEvent
+            Retry::AnyPodEvent
         } else if nominated.is_some() {
-            Retry::AfterEvent(None)
+            Retry::Event(None)
         } else {
-            Retry::AfterEvent(QueueingHint::of(&self.profile.0, &self.pod).map(Box::new))
+            Retry::Event(QueueingHint::of(&self.profile.0, &self.pod).map(Box::new))
         };
         term.state.failed(name, retry);
 
@@ -300,7 +300,7 @@ impl Attempt {
                 Err(error) if failure::is_not_found(&error) => {}
                 Err(error) => {
                     tracing::warn!(victim = %key, %error, "failed to preempt pod");
-                    return term.state.failed(&self.key.to_string(), Retry::AfterBackoff);
+                    return term.state.failed(&self.key.to_string(), Retry::Backoff);
                 }
             }
         }

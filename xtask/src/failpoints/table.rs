@@ -181,7 +181,7 @@ pub const CASES: [Case; 18] = [
     Case {
         bug: AvailabilityBug::ShortPeerDeadlines.name(),
         about: "drops a peer's late response",
-        run: store("register", "degraded-links", 35),
+        run: store("register", "degraded-election", 35),
         is_quick: false,
         is_simulated: false,
     },
