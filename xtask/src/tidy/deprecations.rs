@@ -8,10 +8,11 @@ use anyhow::Result;
 use super::sources::rust_files;
 use crate::build;
 
-const EXCEPTIONS: [&str; 4] = [
+const EXCEPTIONS: [&str; 5] = [
     // Deprecated items and their tests, beside the private code that they use.
     "api/src/codec/census.rs",
     "apiserver/core/src/limits.rs",
+    "chaos/core/src/checks/recovery.rs",
     "proto/src/lib.rs",
     // A function that tokio has deprecated for an unsafe one.
     "node/runtime/src/announcer/link.rs",
