@@ -18,16 +18,16 @@ fn a_healthy_majority_takes_writes_during_sustained_faults() {
     assert!(output.status.success() && text.contains("4 seeds (0 failed)"), "{text}");
 }
 
-/// Seed 4 has slow syncs, and then a leader that reaches one member.
+/// Seed 2 has long round trips, and seed 5 a leader that reaches one member.
 #[cfg(feature = "failpoints")]
 #[test]
 fn short_deadlines_and_a_leader_that_blocks_votes_are_detected() {
-    let seed = ["--seed", "4", "--seeds", "1", "--members", "5"];
-    let (output, text) = simulate(&seed);
-    assert!(output.status.success(), "{text}");
+    for (bug, seed) in [("short-peer-deadlines", "2"), ("leader-blocks-votes", "5")] {
+        let run = ["--seed", seed, "--seeds", "1", "--members", "5"];
+        let (output, text) = simulate(&run);
+        assert!(output.status.success(), "seed {seed} without a bug: {text}");
 
-    for bug in ["short-peer-deadlines", "leader-blocks-votes"] {
-        let (_, text) = simulate(&[&seed[..], &["--failpoint", bug]].concat());
+        let (_, text) = simulate(&[&run[..], &["--failpoint", bug]].concat());
         assert!(text.contains("violated: a healthy majority takes writes"), "{bug}: {text}");
     }
 }
