@@ -14,8 +14,14 @@ pub mod disk;
 pub mod entropy;
 pub mod faults;
 pub mod history;
+mod log_clock;
 pub mod machine;
 pub mod network;
 pub mod operator;
 pub mod simulation;
 pub mod trace;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::log_clock::LogClock;
+}

@@ -254,6 +254,7 @@ impl World {
     /// One simulated millisecond.
     fn step(&mut self, quiet: bool) -> Result<Option<Violation>> {
         self.now += 1;
+        crate::log_clock::LogClock::set(self.now);
         self.faults.advance(self.now, &mut self.machines, &self.network, quiet)?;
         self.network.advance(self.now * 1_000);
         let mut order: Vec<usize> = (0..self.machines.len()).collect();

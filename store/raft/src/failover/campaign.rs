@@ -104,6 +104,11 @@ impl Campaign {
         if is_granted && request.vote.leader_id.voted_for < self.node.id() {
             *self.granted_to_lower.lock() = Some(Instant::now());
         }
+
+        // The follower that a leader without a quorum still reaches has the longest log, so no other member may be able to win.
+        if request.last_log_id < state.last_log_id {
+            self.node.leader_contact().give_up_leader_without_quorum();
+        }
         Some(VoteResponse::new(state.vote, state.last_log_id, is_granted))
     }
 
@@ -167,11 +172,11 @@ impl Campaign {
         }
     }
 
-    /// Sleeps, unless the leader dies sooner.
+    /// Sleeps, unless the leader is lost sooner.
     async fn pause(&self, time: Duration) {
         tokio::select! {
             biased;
-            () = self.node.leader_contact().leader_died.notified() => {}
+            () = self.node.leader_contact().leader_lost.notified() => {}
             () = sleep(time) => {}
         }
     }

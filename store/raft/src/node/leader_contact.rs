@@ -33,8 +33,8 @@ pub(crate) struct LeaderContact {
     past: Mutex<PastLeaders>,
     /// As the last leader measured it; zero if it has not said.
     quorum_sync: Mutex<Duration>,
-    /// Notified when the leader is found dead.
-    pub leader_died: Notify,
+    /// Notified when the leader is given up before its timeout.
+    pub leader_lost: Notify,
 }
 
 /// The last leader that sent a message.
@@ -63,7 +63,7 @@ impl LeaderContact {
             followers: Mutex::default(),
             past: Mutex::default(),
             quorum_sync: Mutex::default(),
-            leader_died: Notify::new(),
+            leader_lost: Notify::new(),
         }
     }
 
@@ -82,7 +82,7 @@ impl LeaderContact {
         let mut last = self.last.lock();
         last.is_gone = last.vote.is_some_and(|vote| vote.leader_id.voted_for == leader);
         if last.is_gone {
-            self.leader_died.notify_one();
+            self.leader_lost.notify_one();
         }
         last.is_gone
     }
@@ -96,6 +96,15 @@ impl LeaderContact {
     /// Whether the last leader heard from has said that no quorum answers it.
     pub fn leader_lacks_quorum(&self) -> bool {
         self.last.lock().lacks_quorum
+    }
+
+    /// Stops waiting for a leader that has said that no quorum answers it, until it has one again.
+    pub fn give_up_leader_without_quorum(&self) {
+        let mut last = self.last.lock();
+        if last.lacks_quorum {
+            last.at = Duration::ZERO;
+            self.leader_lost.notify_one();
+        }
     }
 
     /// Records entries or a snapshot from this vote's leader.
@@ -208,8 +217,12 @@ mod tests {
         contact.note_heartbeat(&Vote::new_committed(2, 9), false);
         assert_eq!(contact.leader_heard(), first);
 
+        contact.give_up_leader_without_quorum();
+        assert_eq!(contact.leader_heard(), Duration::ZERO);
+
         let repaired = later(&contact).await;
         contact.note_heartbeat(&leader, false);
+        contact.give_up_leader_without_quorum();
         assert_eq!(contact.leader_heard(), repaired);
     }
 
