@@ -148,7 +148,7 @@ pub fn run_schedule(plan: &Plan, schedule: Schedule) -> Result<Outcome> {
         Schedule::Random => world.run_random_faults(plan.millis)?,
         Schedule::Sustained => world.run_sustained_faults(plan.millis, plan.members)?,
     };
-    let violation = if violation.is_some() { violation } else { world.quiesce()? };
+    let violation = if violation.is_some() { violation } else { world.quiesce(schedule)? };
     let seen = space::seen(&world.history.operations(), &world.faults.shortages);
     let tail = if violation.is_some() { world.trace.tail(TAIL_LINES) } else { Vec::new() };
     Ok(Outcome {
@@ -233,8 +233,9 @@ impl World {
     }
 
     /// Ends all faults, lets the cluster quiesce, and checks it.
-    fn quiesce(&mut self) -> Result<Option<Violation>> {
-        let millis = self.now;
+    fn quiesce(&mut self, schedule: Schedule) -> Result<Option<Violation>> {
+        // Sustained faults have had their own check of availability. The clients' rate says little on disks that slow.
+        let millis = if schedule == Schedule::Random { self.now } else { 0 };
         self.faults.heal_all(self.now, &mut self.machines, &self.network);
         self.done.store(true, Ordering::Relaxed);
         let limit = self.now + REST_MILLIS_MAX;

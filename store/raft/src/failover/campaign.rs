@@ -3,7 +3,8 @@
 //! A member is *without a leader* once its leader's process is [dead](super::fast_failover), or has been silent for the
 //! [election timeout in effect](crate::timing). Only then does it grant votes, and only then does it campaign:
 //!
-//! 1. It waits for its turn, by member ID, to avoid a split vote.
+//! 1. It waits for its turn, by member ID, to avoid a split vote. If it has just granted another member a pre-vote, it gives way,
+//!    once, for as long as that one needs to save its vote and ask for the others'.
 //! 2. It asks each voter for a pre-vote (Raft thesis, 9.6), again and again, until a quorum grants it or a leader appears. So a
 //!    member that is cut off raises no term. No response is too late, and since a member answers only after it has saved its
 //!    last vote, slow disks and links slow the rounds down instead of making them overlap.
@@ -36,6 +37,8 @@ use crate::{
 const TURN: Duration = Duration::from_millis(80);
 /// The pause before a voter is asked again. It doubles up to the election timeout: voters lose a leader at nearly the same time.
 const ASK_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Saving a vote syncs its file and its directory.
+const VOTE_SYNCS: u32 = 2;
 
 /// What Raft's core knows. Reading it waits for a vote that is being saved.
 #[derive(Clone, Copy, Debug)]
@@ -48,24 +51,36 @@ pub(crate) struct VoteState {
 #[derive(Clone)]
 pub(crate) struct Campaign {
     node: RaftNode,
-    /// When this member last granted a pre-vote to a lower ID.
-    granted_to_lower: Arc<Mutex<Option<Instant>>>,
+    grants: Arc<Mutex<Grants>>,
+}
+
+/// When this member last granted a pre-vote.
+#[derive(Clone, Copy, Default)]
+struct Grants {
+    to_any: Option<Instant>,
+    to_lower_id: Option<Instant>,
 }
 
 impl Campaign {
     pub fn new(node: RaftNode) -> Self {
-        Self { node, granted_to_lower: Arc::default() }
+        Self { node, grants: Arc::default() }
     }
 
     /// Campaigns whenever this member is without a leader.
     pub async fn run(self) {
         let mut failed_elections = 0;
-        let mut has_given_way = false;
+        let mut gave_way_at = None;
 
         while let Some((state, had_leader)) = self.wait_until_due().await {
             if had_leader {
                 failed_elections = 0;
-                has_given_way = false;
+            }
+
+            let may_give_way = gave_way_at != Some(state.vote);
+            let earlier = self.grants.lock().to_any;
+            if may_give_way && self.give_way(earlier).await {
+                gave_way_at = Some(state.vote);
+                continue;
             }
 
             let begun = Instant::now();
@@ -73,10 +88,9 @@ impl Campaign {
                 continue;
             }
 
-            let is_tied = self.granted_to_lower.lock().is_some_and(|at| at + self.node.election_timeout() > begun);
-            has_given_way = is_tied && !has_given_way;
-            if has_given_way {
-                self.pause(self.node.election_timeout()).await;
+            let tied = self.grants.lock().to_lower_id.filter(|granted| *granted >= begun);
+            if may_give_way && self.give_way(tied).await {
+                gave_way_at = Some(state.vote);
                 continue;
             }
 
@@ -101,8 +115,12 @@ impl Campaign {
         let state = self.vote_state().await?;
         let is_granted = !self.has_leader(&state) && would_grant(&state, request);
 
-        if is_granted && request.vote.leader_id.voted_for < self.node.id() {
-            *self.granted_to_lower.lock() = Some(Instant::now());
+        if is_granted {
+            let mut grants = self.grants.lock();
+            grants.to_any = Some(Instant::now());
+            if request.vote.leader_id.voted_for < self.node.id() {
+                grants.to_lower_id = grants.to_any;
+            }
         }
 
         // The follower that a leader without a quorum still reaches has the longest log, so no other member may be able to win.
@@ -170,6 +188,18 @@ impl Campaign {
                 self.pause(if time_left.is_zero() { self.node.timer().floor() } else { time_left }).await;
             }
         }
+    }
+
+    /// Waits for the election of a member that was `granted` a pre-vote then; `false` if that is too long ago.
+    async fn give_way(&self, granted: Option<Instant>) -> bool {
+        // The last vote may have been saved before the disk became slow.
+        let vote_save = self.node.timer().last_vote_save().max(self.node.sync_time() * VOTE_SYNCS);
+        let head_start = self.node.election_timeout() + vote_save * 2;
+        let Some(time_left) = granted.and_then(|granted| head_start.checked_sub(granted.elapsed())) else {
+            return false;
+        };
+        sleep(time_left.min(self.node.timer().ceiling())).await;
+        true
     }
 
     /// Sleeps, unless the leader is lost sooner.

@@ -121,6 +121,11 @@ impl ElectionTimer {
         self.state.lock().vote_saved = Some((now, took.min(VOTE_SAVE_MAX)));
     }
 
+    /// How long the last vote took to save.
+    pub fn last_vote_save(&self) -> Duration {
+        self.state.lock().vote_saved.map_or(Duration::ZERO, |(_, took)| took)
+    }
+
     /// The time left until a silence that began at `heard` has lasted for `timeouts` election timeouts. A vote that was saved
     /// since then restarts it.
     pub fn time_left(&self, heard: RunningTime, timeouts: u32) -> Duration {
