@@ -145,7 +145,11 @@ fn spawn(arguments: &Arguments, seed: u64) -> Result<Child> {
 fn one(arguments: &Arguments) -> Result<()> {
     if arguments.verbose {
         let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
-        tracing_subscriber::fmt().with_timer(xebec_store_sim::internal::LogClock).with_ansi(false).with_env_filter(filter).init();
+        tracing_subscriber::fmt()
+            .with_timer(xebec_store_sim::internal::LogClock)
+            .with_ansi(false)
+            .with_env_filter(filter)
+            .init();
     }
     let memory = PathBuf::from("/dev/shm");
     let plan = Plan {
