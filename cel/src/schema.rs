@@ -31,6 +31,6 @@ pub trait Schema: std::fmt::Debug {
     /// Whether the keys are property names, not data.
     fn is_object(&self) -> bool;
 
-    /// The bound on a list's items or a map's entries.
+    /// The bound on a list's items, a map's entries or a string's bytes.
     fn length_max(&self) -> Option<u64>;
 }

@@ -30,7 +30,7 @@ pub use schema::{Additional, ListType, Schema};
 
 pub(crate) use conform::check;
 pub(crate) use conversion::{REVIEW_VERSIONS, has_invalid_ca_bundle};
-pub(crate) use cost::Cardinality;
+pub(crate) use cost::{Cardinality, Costs};
 pub(crate) use definition::set_condition;
 pub(crate) use kind::steps;
 pub(crate) use limits::exceeded_limit;

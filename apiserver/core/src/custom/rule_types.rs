@@ -1,8 +1,8 @@
-//! Checks a CRD's rules when it is written: their types against the schema, and their estimated cost.
+//! Checks a CRD's rules when it is written: their types against the schema. It also estimates their cost.
 
 use std::cell::OnceCell;
 
-use super::cost::{self, Cardinality};
+use super::cost::Cardinality;
 use super::pruning::META_FIELDS;
 use super::schema::{Additional, Schema};
 use crate::cel::{CompileError, Environment, Type};
@@ -50,19 +50,17 @@ impl<'s> RuleChecker<'s> {
         Self { schema, is_root, cardinality, self_type: OnceCell::new() }
     }
 
-    /// What is wrong with a `rule`, or else with a `messageExpression`, in upstream's words.
-    pub(crate) fn problem(&self, expression: &str, is_rule: bool, is_old_optional: bool) -> Option<String> {
+    /// The estimated cost of a `rule`, or else of a `messageExpression`; or what is wrong with it, in upstream's words.
+    pub(crate) fn check(&self, expression: &str, is_rule: bool, is_old_optional: bool) -> Result<f64, String> {
         let own = self.self_type.get_or_init(|| self.schema.cel_type(self.is_root));
         let old = if is_old_optional { Type::optional(own.clone()) } else { own.clone() };
         let environment = Environment::default().variable("self", own.clone()).variable("oldSelf", old);
 
-        Some(match environment.compile(expression, &[if is_rule { Type::Bool } else { Type::String }]) {
-            Ok(program) if cost::is_excessive(&program, self.schema, self.cardinality) => {
-                "estimated rule cost exceeds budget by factor of more than 100x (try simplifying the rule, or adding \
-                 maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared)"
-                    .to_owned()
-            }
-            Ok(_) => return None,
+        // Upstream counts a message once.
+        let times = if is_rule { self.cardinality.of(self.schema) } else { 1.0 };
+
+        Err(match environment.compile(expression, &[if is_rule { Type::Bool } else { Type::String }]) {
+            Ok(program) => return Ok(program.estimate_steps(self.schema) * times),
             Err(CompileError::ResultType { .. }) if is_rule => "cel expression must evaluate to a bool".to_owned(),
             Err(CompileError::ResultType { .. }) => "messageExpression must evaluate to a string".to_owned(),
             Err(error) if is_rule => error.to_string(),
@@ -77,7 +75,7 @@ mod tests {
     use serde_json::json;
 
     fn problems(rule: &str, schema: &Schema, is_root: bool, cardinality: Cardinality) -> Vec<String> {
-        RuleChecker::new(schema, is_root, cardinality).problem(rule, true, false).into_iter().collect()
+        RuleChecker::new(schema, is_root, cardinality).check(rule, true, false).err().into_iter().collect()
     }
 
     #[test]
@@ -108,22 +106,30 @@ mod tests {
             ("self.a.b.shout()", "undeclared reference to 'shout'"),
             ("self.a.b > 1", "found no matching overload for '_>_' applied to '(string, int)'"),
             ("self.a.b", "cel expression must evaluate to a bool"),
-            ("self.list.all(x, self.list.all(y, x.c == y.c))", "exceeds budget"),
         ] {
             let problems = problems(bad, &schema, true, Cardinality::ONE);
             assert!(problems.first().is_some_and(|problem| problem.contains(what)), "{bad}: {problems:?}");
         }
     }
 
+    fn cost(rule: &str, schema: &serde_json::Value, cardinality: Cardinality) -> f64 {
+        RuleChecker::new(&Schema::parse(schema), false, cardinality).check(rule, true, false).unwrap()
+    }
+
+    #[test]
+    fn a_cost_follows_the_bounds_of_strings_and_lists() {
+        let rule = "self.all(x, x.matches('^[a-z]+$'))";
+        let bounded = json!({"type": "array", "maxItems": 32, "items": {"type": "string", "maxLength": 63}});
+        assert_eq!(cost(rule, &bounded, Cardinality::ONE) as u64, 2 + 32 * (3 + 1 + 26 * 2));
+
+        let unbounded = json!({"type": "array", "maxItems": 32, "items": {"type": "string"}});
+        assert!(cost(rule, &unbounded, Cardinality::ONE) > 2e7);
+    }
+
     #[test]
     fn rules_in_lists_count_for_every_item() {
-        let strings = Schema::parse(&json!({"type": "array", "items": {"type": "string"}}));
-        let rule = "self.all(s, s == 'string constant')";
-        assert_eq!(problems(rule, &strings, false, Cardinality::ONE.each(Some(10))), Vec::<String>::new());
-        assert!(problems(rule, &strings, false, Cardinality::ONE.each(None))[0].contains("exceeds budget"));
-        assert_eq!(
-            problems("size(self) > 1", &strings, false, Cardinality::ONE.each(None).each(None)),
-            Vec::<String>::new()
-        );
+        let number = json!({"type": "integer"});
+        assert_eq!(cost("self > 1", &number, Cardinality::ONE.each(Some(10))) as u64, 20);
+        assert_eq!(cost("self > 1", &number, Cardinality::ONE.each(None).each(Some(10))) as u64, 3 * 1024 * 1024);
     }
 }

@@ -240,7 +240,7 @@ impl xebec_cel::Schema for Schema {
     }
 
     fn length_max(&self) -> Option<u64> {
-        self.limits.items_max.or(self.limits.properties_max)
+        self.size_max()
     }
 }
 

@@ -8,7 +8,7 @@ use xebec_api::field::{Error, Path};
 use xebec_api::meta;
 
 use super::structural;
-use crate::custom::{self, Cardinality, RuleChecker, Schema, Unknown};
+use crate::custom::{self, Cardinality, Costs, RuleChecker, Schema, Unknown};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 /// What OpenAPI has and CRDs may not use.
@@ -59,7 +59,9 @@ pub(super) fn root(schema: &Value, has_status: bool, path: &Path) -> Vec<Error> 
     // Rules and defaults of a schema that makes no sense would be complained of in ways that do not help.
     if errors.is_empty() {
         let around = Around { is_root: true, times: Cardinality::ONE, uncorrelated: None };
-        semantics(schema, &around, path, &mut errors);
+        let mut costs = Costs::default();
+        semantics(schema, &around, path, &mut costs, &mut errors);
+        errors.extend(costs.into_errors(path));
     }
     errors
 }
@@ -249,7 +251,7 @@ struct Around {
 }
 
 /// Defaults are valid themselves, and rules can be read.
-fn semantics(schema: &Value, around: &Around, path: &Path, errors: &mut Vec<Error>) {
+fn semantics(schema: &Value, around: &Around, path: &Path, costs: &mut Costs, errors: &mut Vec<Error>) {
     let rules = meta::list_at(schema, &["x-kubernetes-validations"]);
     let default = schema.get("default").filter(|default| !default.is_null());
     if !rules.is_empty() || default.is_some() {
@@ -260,13 +262,13 @@ fn semantics(schema: &Value, around: &Around, path: &Path, errors: &mut Vec<Erro
         let checker = RuleChecker::new(&parsed, around.is_root, around.times);
         for (index, rule) in rules.iter().enumerate() {
             let at = path.child("x-kubernetes-validations").index(index);
-            errors.extend(rule_errors(rule, &parsed, &checker, around, &at));
+            errors.extend(rule_errors(rule, &parsed, &checker, around, &at, costs));
         }
     }
 
     for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         let around = Around { is_root: false, uncorrelated: around.uncorrelated.clone(), ..*around };
-        semantics(property, &around, &path.child("properties").key(name), errors);
+        semantics(property, &around, &path.child("properties").key(name), costs, errors);
     }
 
     for (key, most) in [("items", "maxItems"), ("additionalProperties", "maxProperties")] {
@@ -274,7 +276,7 @@ fn semantics(schema: &Value, around: &Around, path: &Path, errors: &mut Vec<Erro
             let times = around.times.each(schema.get(most).and_then(Value::as_u64));
             let has_keys = key != "items" || meta::str_at(schema, &["x-kubernetes-list-type"]) == "map";
             let uncorrelated = around.uncorrelated.clone().or_else(|| (!has_keys).then(|| path.clone()));
-            semantics(value, &Around { is_root: false, times, uncorrelated }, &path.child(key), errors);
+            semantics(value, &Around { is_root: false, times, uncorrelated }, &path.child(key), costs, errors);
         }
     }
 }
@@ -288,7 +290,14 @@ fn default_errors(default: &Value, schema: &Schema, path: &Path) -> Vec<Error> {
     custom::check(schema, default, None, path.as_str())
 }
 
-fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around: &Around, path: &Path) -> Vec<Error> {
+fn rule_errors(
+    rule: &Value,
+    schema: &Schema,
+    checker: &RuleChecker<'_>,
+    around: &Around,
+    path: &Path,
+    costs: &mut Costs,
+) -> Vec<Error> {
     let text = |key: &str| meta::str_at(rule, &[key]);
     let expression = text("rule").trim();
     let message = text("message");
@@ -328,8 +337,10 @@ fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around:
 
     for (key, expression) in [("rule", expression), ("messageExpression", message)] {
         if !expression.is_empty() {
-            let problem = checker.problem(expression, key == "rule", meta::bool_at(rule, &["optionalOldSelf"]));
-            errors.extend(problem.map(|problem| Error::invalid(&path.child(key), rule.clone(), problem)));
+            match checker.check(expression, key == "rule", meta::bool_at(rule, &["optionalOldSelf"])) {
+                Ok(cost) => costs.record(path, key, cost),
+                Err(problem) => errors.push(Error::invalid(&path.child(key), rule.clone(), problem)),
+            }
         }
     }
 
