@@ -211,6 +211,13 @@ impl<K: Cached> Cache<K> {
         keys.into_iter().flatten().map(|key| ObjectKey::clone(key)).collect()
     }
 
+    /// How many objects [`Self::indexed`] has.
+    #[doc(hidden)]
+    pub fn indexed_count(&self, index: &'static str, value: &str) -> usize {
+        let store = self.0.store.read();
+        store.indexes.get(index).and_then(|index| index.keys.get(value)).map_or(0, |keys| keys.len())
+    }
+
     /// How many objects there are.
     pub fn len(&self) -> usize {
         self.0.store.read().objects.len()

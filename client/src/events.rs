@@ -1,5 +1,6 @@
-//! Events about objects: recorded without waiting, written in the background, repeated ones counted.
+//! Events about objects: recorded without waiting, written side by side in the background, repeated ones counted.
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Patch, PatchParams, PostParams};
@@ -13,10 +14,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use xebec_metrics::Counter;
+
 use crate::failure;
 
 /// Events waiting to be written; beyond it the oldest is dropped and counted.
 pub const PENDING_EVENTS_MAX: usize = 1_000;
+/// Writes in flight. Those about one object go in order.
+const WRITES_AT_ONCE_MAX: usize = 8;
 /// Events remembered for counting repetitions (client-go `maxLruCacheEntries`).
 const REMEMBERED_EVENTS_MAX: usize = 4_096;
 /// A repetition after this long is a new event (client-go `defaultAggregateIntervalInSeconds`).
@@ -26,6 +31,11 @@ const SPAM_BURST: u32 = 25;
 const SPAM_INTERVAL: Duration = Duration::from_secs(300);
 /// Longest message, in bytes (validation limit of `events.k8s.io`).
 const MESSAGE_BYTES_MAX: usize = 1_024;
+
+static DROPPED: Counter = Counter::new(
+    "xebec_events_dropped_total",
+    "Events that were dropped, because too many waited or their write failed",
+);
 
 /// The kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,11 +80,24 @@ struct PendingEvent {
 #[derive(PartialEq, Eq, Hash, Clone)]
 struct EventKey(String, String, String, String);
 
+#[derive(Clone)]
 struct Written {
     namespace: String,
     name: String,
     count: i32,
     last: Instant,
+}
+
+impl Written {
+    /// Counts a repetition; `None` if it comes too late to be one.
+    fn repeat(&mut self) -> Option<Self> {
+        if self.last.elapsed() >= AGGREGATION_WINDOW {
+            return None;
+        }
+        self.count = self.count.saturating_add(1);
+        self.last = Instant::now();
+        Some(self.clone())
+    }
 }
 
 /// A rate limit for each object and type of event. Holds the time at which each could send a whole burst again.
@@ -139,52 +162,69 @@ impl Recorder {
             if pending.len() >= PENDING_EVENTS_MAX {
                 pending.pop_front();
                 self.0.dropped.fetch_add(1, Ordering::Relaxed);
+                DROPPED.inc(&[("cause", "queue_full")]);
             }
             pending.push_back(note);
         }
         self.0.wake.notify_one();
     }
 
-    /// How many events were dropped because too many waited: the metric `events_dropped_total`.
+    /// How many events were dropped because too many waited.
     pub fn dropped(&self) -> u64 {
         self.0.dropped.load(Ordering::Relaxed)
     }
 }
 
 async fn write_all(shared: Arc<Shared>, client: Client) {
-    let mut written: HashMap<EventKey, Written> = HashMap::new();
+    let written = Mutex::new(HashMap::new());
     let mut spam_filter = SpamFilter::default();
-    loop {
-        let note = shared.pending.lock().pop_front();
-        let Some(note) = note else {
-            tokio::select! {
-                () = shared.stop.cancelled() => return,
-                () = shared.wake.notified() => continue,
-            }
-        };
+    let mut writes = FuturesUnordered::new();
+    let mut in_flight: Vec<ObjectReference> = Vec::new();
 
-        if !spam_filter.allows(&note, Instant::now()) {
-            continue;
+    loop {
+        while in_flight.len() < WRITES_AT_ONCE_MAX {
+            let Some(note) = take_next(&mut shared.pending.lock(), &in_flight) else { break };
+            if spam_filter.allows(&note, Instant::now()) {
+                in_flight.push(note.regarding.clone());
+                writes.push(write_or_drop(&shared, &client, note, &written));
+            }
         }
 
-        let writing = write(&shared, &client, &note, &mut written);
-        let result = tokio::select! {
+        tokio::select! {
             () = shared.stop.cancelled() => return,
-            result = writing => result,
-        };
-        if let Err(error) = result {
-            // Events are best effort: one that cannot be written is logged and dropped.
-            let object = note.regarding.name.as_deref().unwrap_or_default();
-            tracing::debug!(%error, object, reason = note.reason, message = note.message, "failed to write an event");
+            () = shared.wake.notified() => {}
+            Some(regarding) = writes.next() => in_flight.retain(|other| *other != regarding),
         }
     }
+}
+
+/// The oldest event about an object that has none in flight.
+fn take_next(pending: &mut VecDeque<PendingEvent>, in_flight: &[ObjectReference]) -> Option<PendingEvent> {
+    let is_same = |a: &ObjectReference, b: &ObjectReference| (&a.uid, &a.name) == (&b.uid, &b.name);
+    let index = pending.iter().position(|note| !in_flight.iter().any(|other| is_same(other, &note.regarding)))?;
+    pending.remove(index)
+}
+
+/// Events are best effort. Returns the object that the event was about.
+async fn write_or_drop(
+    shared: &Shared,
+    client: &Client,
+    note: PendingEvent,
+    written: &Mutex<HashMap<EventKey, Written>>,
+) -> ObjectReference {
+    if let Err(error) = write(shared, client, &note, written).await {
+        DROPPED.inc(&[("cause", "write_failed")]);
+        let object = note.regarding.name.as_deref().unwrap_or_default();
+        tracing::debug!(%error, object, reason = note.reason, message = note.message, "failed to write an event");
+    }
+    note.regarding
 }
 
 async fn write(
     shared: &Shared,
     client: &Client,
     note: &PendingEvent,
-    written: &mut HashMap<EventKey, Written>,
+    written: &Mutex<HashMap<EventKey, Written>>,
 ) -> Result<(), kube::Error> {
     let regarding = &note.regarding;
     let event_key = EventKey(
@@ -194,11 +234,8 @@ async fn write(
         note.message.clone(),
     );
 
-    if let Some(earlier) = written.get_mut(&event_key)
-        && earlier.last.elapsed() < AGGREGATION_WINDOW
-    {
-        earlier.count = earlier.count.saturating_add(1);
-        earlier.last = Instant::now();
+    let repeated = written.lock().get_mut(&event_key).and_then(Written::repeat);
+    if let Some(earlier) = repeated {
         let events: Api<Event> = Api::namespaced(client.clone(), &earlier.namespace);
         let patch = serde_json::json!({ "count": earlier.count, "lastTimestamp": Time(note.at) });
         match events.patch(&earlier.name, &PatchParams::default(), &Patch::Merge(patch)).await {
@@ -215,6 +252,7 @@ async fn write(
     let events: Api<Event> = Api::namespaced(client.clone(), &namespace);
     events.create(&PostParams::default(), &event).await?;
 
+    let mut written = written.lock();
     if written.len() >= REMEMBERED_EVENTS_MAX {
         written.retain(|_, earlier| earlier.last.elapsed() < AGGREGATION_WINDOW / 10);
         if written.len() >= REMEMBERED_EVENTS_MAX {
@@ -257,6 +295,23 @@ fn build(shared: &Shared, note: &PendingEvent) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_waits_only_for_those_about_its_own_object() {
+        let about = |name: &str| ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
+        let event = |name| PendingEvent {
+            regarding: about(name),
+            kind: EventType::Normal,
+            reason: String::new(),
+            message: String::new(),
+            at: jiff::Timestamp::MIN,
+        };
+        let mut pending = VecDeque::from(["a", "b"].map(event));
+
+        assert_eq!(take_next(&mut pending, &[about("a")]).unwrap().regarding, about("b"));
+        assert!(take_next(&mut pending, &[about("a")]).is_none());
+        assert_eq!(take_next(&mut pending, &[]).unwrap().regarding, about("a"));
+    }
 
     #[test]
     fn an_object_gets_a_burst_of_events_of_each_type_and_then_one_for_each_interval() {

@@ -30,6 +30,7 @@ pub mod panics;
 pub mod queue;
 mod rate_limit;
 mod reflect;
+mod relay;
 mod service_account;
 mod shared_caches;
 mod single_flight;
@@ -49,3 +50,8 @@ pub use queue::{Outcome, Queue};
 pub use rate_limit::RateLimit;
 pub use service_account::ServiceAccountToken;
 pub use shared_caches::SharedCaches;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::relay::{LINGER_MAX, relay};
+}

@@ -101,7 +101,7 @@ impl Metrics {
     }
 
     pub(crate) fn encode(&self) -> String {
-        let mut encoded = xebec_metrics::encode(&["rest_client_", "xebec_panics_"]);
+        let mut encoded = xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"]);
         text::encode(&mut encoded, &self.registry).expect("writing to a String cannot fail");
         encoded
     }

@@ -111,7 +111,7 @@ impl Metrics {
             self.cache_size.get_or_create(&[("type", kind.to_owned())]).set(value(count));
         }
         self.cache_nodes.set(value(sizes.nodes));
-        let mut encoded = xebec_metrics::encode(&["rest_client_", "xebec_panics_"]);
+        let mut encoded = xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"]);
         text::encode(&mut encoded, &self.registry).expect("writing to a String cannot fail");
         encoded
     }
