@@ -49,3 +49,9 @@ pub use context::{RequestContext, SYSTEM_MASTERS, User};
 pub use deprecated::vigil;
 pub use recorder::Recorder;
 pub use xebec_cel as cel;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::conversion::stored_versions::to_storage_version;
+    pub use crate::patch::apply::versions::{Versions, across_versions};
+}

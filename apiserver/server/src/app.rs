@@ -5,7 +5,7 @@ use crate::aggregation::Aggregator;
 use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
-use crate::batching::{self, Batching};
+use crate::batching;
 use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
@@ -81,8 +81,6 @@ pub struct App {
     pub metrics: Metrics,
     /// Priority and fairness.
     pub fairness: Fairness,
-    /// The ticks that nodes' requests share.
-    pub batching: Batching,
     /// Ends watches and streams at shutdown.
     pub stop: CancellationToken,
     /// Takes the server out of load balancers and of the `kubernetes` Service, before `stop`.
@@ -125,7 +123,6 @@ impl App {
             policies: Policies::default(),
             metrics: Metrics::new(),
             fairness,
-            batching: Batching::default(),
             store_health: Arc::new(StoreHealth::new(stop.clone())),
             draining: stop.child_token(),
             stop,

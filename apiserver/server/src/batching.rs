@@ -1,12 +1,11 @@
-//! Requests that no user waits for share a tick (ADR 0112).
+//! Nodes' heartbeats share a tick (ADR 0112). No other request waits for one: a client that writes in sequence would get one write a
+//! tick.
 //!
 //! Alone, a write wakes every process of every master, and costs three fsyncs. Requests that arrive together share linearizable
 //! reads, Raft entries, fsyncs and watch responses. Each is still a transaction of its own, acknowledged only once it is durable.
 
-use parking_lot::Mutex;
 use std::cell::Cell;
 use std::time::{Duration, SystemTime};
-use tokio::time::Instant;
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::request::{RequestInfo, Verb};
 
@@ -15,67 +14,9 @@ const RENEWAL_TICK: Duration = Duration::from_millis(500);
 /// The ticks of deferred commits and reads. A write that reads first can still make the next commit.
 pub const COMMIT_TICK: Duration = Duration::from_millis(100);
 pub const READ_TICK: Duration = Duration::from_millis(50);
-/// A server is busy for one window after nodes have made this many writes, renewals aside, within one.
-const BUSY_WRITES: usize = 30;
-const BUSY_WINDOW: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     static IS_DEFERRED: Cell<bool>;
-}
-
-/// Decides which requests wait for a tick. Their seats bound how many do.
-pub struct Batching {
-    load: Mutex<Load>,
-}
-
-/// The rate of nodes' writes.
-struct Load {
-    window_end: Instant,
-    writes: usize,
-    busy_until: Instant,
-}
-
-impl Default for Batching {
-    fn default() -> Self {
-        let now = Instant::now();
-        let load = Load { window_end: now, writes: 0, busy_until: now };
-        Self { load: Mutex::new(load) }
-    }
-}
-
-impl Batching {
-    /// Counts a request, and says whether to defer it: a renewal, and on a busy server what nodes and elected control loops send.
-    pub fn defers(&self, info: &RequestInfo, user: &User, is_elected: bool) -> bool {
-        if is_renewal(info, user) {
-            return true;
-        }
-
-        let is_node = user.node_name().is_some();
-        if is_node && matches!(info.verb, Verb::Create | Verb::Update | Verb::Patch | Verb::Delete) {
-            self.count_write();
-        }
-
-        // The deletion of a collection would wait once for each object.
-        (is_node || is_elected) && info.verb != Verb::DeleteCollection && self.is_busy()
-    }
-
-    fn count_write(&self) {
-        let now = Instant::now();
-        let mut load = self.load.lock();
-        if now >= load.window_end {
-            load.window_end = now + BUSY_WINDOW;
-            load.writes = 0;
-        }
-
-        load.writes += 1;
-        if load.writes >= BUSY_WRITES {
-            load.busy_until = now + BUSY_WINDOW;
-        }
-    }
-
-    fn is_busy(&self) -> bool {
-        Instant::now() < self.load.lock().busy_until
-    }
 }
 
 /// Runs a request's handler, in which [`is_deferred`] then has this value.
@@ -102,7 +43,8 @@ pub async fn delay_renewal(info: &RequestInfo, user: &User) {
     }
 }
 
-fn is_renewal(info: &RequestInfo, user: &User) -> bool {
+/// Whether a request is a heartbeat, and so is deferred.
+pub fn is_renewal(info: &RequestInfo, user: &User) -> bool {
     matches!(info.verb, Verb::Update | Verb::Patch)
         && info.resource == "leases"
         && info.namespace == "kube-node-lease"
@@ -129,26 +71,6 @@ mod tests {
             let now = Duration::from_millis(now);
             assert_eq!(now + until_multiple(now, RENEWAL_TICK), Duration::from_millis(tick));
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nodes_and_control_loops_wait_while_the_server_is_busy_and_users_never() {
-        let batching = Batching::default();
-        let info = RequestInfo::new("POST", "/api/v1/namespaces/a/events", &Query::default());
-        let node = User::new("system:node:n", &["system:nodes"]);
-        let admin = User::new("admin", &[]);
-        let waits = || {
-            [(&node, false), (&admin, true), (&admin, false)]
-                .map(|(user, is_elected)| batching.defers(&info, user, is_elected))
-        };
-
-        for _ in 1..BUSY_WRITES {
-            assert_eq!(waits(), [false; 3]);
-        }
-        assert_eq!(waits(), [true, true, false]);
-
-        tokio::time::advance(BUSY_WINDOW).await;
-        assert_eq!(waits(), [false; 3]);
     }
 
     #[tokio::test]

@@ -15,6 +15,7 @@ use serde_json::Value;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
+use xebec_apiserver_core::internal::to_storage_version;
 
 /// Time a reader of cached objects waits for a cache that has just been started.
 const FILL_WAIT: Duration = Duration::from_secs(2);
@@ -35,7 +36,7 @@ pub struct Stored {
     pub object: Value,
     /// Revision of its last change.
     pub revision: i64,
-    /// Whether it is stored under an old encryption key, or in another version than its CRD's storage version.
+    /// Whether it is stored under an old encryption key, or in another version than the storage version.
     pub is_stale: bool,
     /// The size of its stored form.
     pub size_bytes: usize,
@@ -132,12 +133,13 @@ impl Objects {
 
     /// A stored value in the version served.
     pub async fn decode(&self, served: &ServedResource, key: String, kv: &Kv) -> Result<Stored, Status> {
-        let mut object = codec::decode_any(&kv.value)
-            .map_err(|error| Status::internal_error(&format!("the stored object cannot be read: {error}")))?;
+        let unreadable = |error| Status::internal_error(&format!("the stored object cannot be read: {error}"));
+        let converted = to_storage_version(&kv.value, &served.storage).map_err(unreadable)?;
+        let mut object = codec::decode_any(converted.as_deref().unwrap_or(&kv.value)).map_err(unreadable)?;
         meta::set_resource_version(&mut object, kv.mod_revision.unsigned_abs());
 
-        let needs_migration =
-            served.descriptor.custom.is_some() && meta::api_version(&object) != served.storage.api_version();
+        let needs_migration = converted.is_some()
+            || (served.descriptor.custom.is_some() && meta::api_version(&object) != served.storage.api_version());
         if let Some(webhook) = served.conversion_webhook() {
             webhook.default_stored(&mut object);
         }
@@ -390,7 +392,9 @@ impl Objects {
 }
 
 fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Result<Entry, String> {
-    let protobuf = codec::set_resource_version(stored, revision.unsigned_abs()).ok().map(Bytes::from);
+    let converted = to_storage_version(stored, &served.storage).map_err(|error| error.to_string())?;
+    let current = converted.as_deref().unwrap_or(stored);
+    let protobuf = codec::set_resource_version(current, revision.unsigned_abs()).ok().map(Bytes::from);
     if served.is_transcodable()
         && let Some(envelope) = &protobuf
         && let Ok(entry) = Entry::of_protobuf(revision, envelope.clone())
@@ -398,7 +402,7 @@ fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Resul
         return Ok(entry.read_from(stored, protobuf));
     }
 
-    let mut object = codec::decode_any(stored).map_err(|error| error.to_string())?;
+    let mut object = codec::decode_any(current).map_err(|error| error.to_string())?;
     meta::set_resource_version(&mut object, revision.unsigned_abs());
     let api_version = served.descriptor.custom.as_ref().map(|_| meta::api_version(&object).into());
     let mut entry = served.entry(object, revision).read_from(stored, protobuf);

@@ -1,6 +1,7 @@
 //! Server-side apply and the ownership of fields (KEP-555, structured-merge-diff `merge.Updater`).
 
 mod configuration;
+pub(crate) mod versions;
 
 pub(crate) use configuration::merge_configuration;
 
@@ -9,9 +10,10 @@ use xebec_api::schema::built_in_schema;
 use xebec_api::status::Cause;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
 
+use self::versions::{OtherVersions, Versions};
 use super::fieldset::{FieldSet, Shape, Walk};
 use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
-use super::structured_merge::{key_errors, merge, prune};
+use super::structured_merge::{key_errors, merge};
 use crate::context::RequestContext;
 use crate::custom::Schema;
 
@@ -40,11 +42,13 @@ pub struct Target<'a> {
     pub(crate) schema: Option<&'a Schema>,
     /// Whether `status` is written through a subresource only.
     pub(crate) has_status: bool,
+    /// Without them, a path means the same field in every version.
+    pub(crate) versions: Option<&'a dyn Versions>,
 }
 
 impl<'a> From<&'a GroupVersionKind> for Target<'a> {
     fn from(gvk: &'a GroupVersionKind) -> Self {
-        Self { gvk, schema: None, has_status: false }
+        Self { gvk, schema: None, has_status: false, versions: None }
     }
 }
 
@@ -104,9 +108,11 @@ pub fn track_update<'a>(
 
     // An update never conflicts: it takes the fields that it changes from their owners.
     let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
+    let converted = old.map(|old| OtherVersions::of(target, &entries).changes(&entries, new, old)).unwrap_or_default();
     for entry in &mut entries {
-        entry.fields.subtract(&removed, true);
-        entry.fields.subtract(&changed, false);
+        let (changed, removed) = converted.get(&entry.api_version).map_or((&changed, &removed), |(a, b)| (a, b));
+        entry.fields.subtract(removed, true);
+        entry.fields.subtract(changed, false);
     }
 
     if !changed.is_empty() {
@@ -147,23 +153,23 @@ pub fn apply<'a>(
     let mut others = live.map(|live| owners(target, live, ctx)).unwrap_or_default();
     let mut own = Entry::new(writer, APPLY, target.gvk, ctx);
     own.fields = target.writable(ownable(FieldSet::of_value(config, walk)), writer.subresource);
+    let versions = OtherVersions::of(target, &others);
     let previous = others.iter().position(|entry| entry.is_same_manager(&own)).map(|index| others.remove(index));
 
     let base = live.unwrap_or(&nothing);
     let mut merged = merge(base, config, walk);
     // An applier that states the same fields again has dropped none.
     if let Some(previous) = previous.as_ref().filter(|previous| previous.fields != own.fields) {
-        let mut kept = own.fields.clone();
-        for entry in &others {
-            kept.extend(&entry.fields);
-        }
-        prune(&mut merged, &previous.fields, &kept, walk);
+        versions.prune(&mut merged, previous, &others.iter().chain([&own]).collect::<Vec<_>>());
     }
 
     let (changed, removed) = target.changes(&merged, base);
+    let converted = versions.changes(&others, &merged, base);
     if !force {
         let contested = changed.difference(&client_side_applied(target, base, writer));
-        let conflicts = others.iter().map(|entry| (entry, entry.fields.intersection(&contested)));
+        let contested_for =
+            |entry: &Entry| converted.get(&entry.api_version).map_or(&contested, |(changed, _)| changed);
+        let conflicts = others.iter().map(|entry| (entry, entry.fields.intersection(contested_for(entry))));
         let conflicts: Vec<_> = conflicts.filter(|(_, fields)| !fields.is_empty()).collect();
         if !conflicts.is_empty() {
             return Err(conflict(&conflicts));
@@ -171,8 +177,9 @@ pub fn apply<'a>(
     }
 
     for entry in &mut others {
-        entry.fields.subtract(&removed, true);
-        entry.fields.subtract(&changed, false);
+        let (changed, removed) = converted.get(&entry.api_version).map_or((&changed, &removed), |(a, b)| (a, b));
+        entry.fields.subtract(removed, true);
+        entry.fields.subtract(changed, false);
     }
     if changed.is_empty()
         && removed.is_empty()
@@ -435,7 +442,7 @@ mod tests {
             "set": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}},
             "list": {"type": "array", "items": {"type": "string"}}}}}}));
         let gvk = GroupVersionKind::new("e.com", "v1", "Widget");
-        let target = Target { gvk: &gvk, schema: Some(&schema), has_status: false };
+        let target = Target { gvk: &gvk, schema: Some(&schema), has_status: false, versions: None };
         let ctx = test_context(User::default());
         let config = |name: &str| {
             json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "labels": {name: "x"}},

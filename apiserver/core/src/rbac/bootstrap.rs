@@ -213,10 +213,9 @@ fn bindings() -> Vec<Value> {
         let column = |n: usize| columns.get(n).copied().unwrap_or("");
         binding(column(0), column(1), column(2))
     });
-    // Xebec's controllers share one identity, which may mint these ServiceAccounts' tokens anyway.
     let controllers = parse_roles(CONTROLLER_ROLES).into_iter().map(|role| {
         let name = format!("system:controller:{}", role.name);
-        binding(&name, &name, &format!("sa:kube-system/{} user:system:kube-controller-manager", role.name))
+        binding(&name, &name, &format!("sa:kube-system/{}", role.name))
     });
     fixed.chain(controllers).collect()
 }
@@ -307,10 +306,11 @@ mod tests {
             (&scheduler, "get coordination.k8s.io leases kube-scheduler", true),
             (&scheduler, "update - nodes n", false),
             (&scheduler, "post /xebec.io/v1/leaderships/kube-scheduler", true),
-            (&controllers, "update apps deployments/status", true),
-            (&controllers, "update certificates.k8s.io certificatesigningrequests/approval", true),
-            (&controllers, "update - namespaces/finalize", true),
-            (&controllers, "patch - pods/status", true),
+            (&controllers, "watch apps deployments", true),
+            (&controllers, "create - serviceaccounts/token", true),
+            (&controllers, "update apps deployments/status", false),
+            (&controllers, "update certificates.k8s.io certificatesigningrequests/approval", false),
+            (&controllers, "delete - pods", false),
             (&joining, "create certificates.k8s.io certificatesigningrequests", true),
             (&joining, "list - secrets", false),
             (&joining, "get /apis/apps/v1", true),

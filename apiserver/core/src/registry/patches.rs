@@ -10,7 +10,7 @@ use crate::patch::apply::Target;
 impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
     fn from(descriptor: &'a ResourceDescriptor) -> Self {
         let schema = descriptor.custom.as_ref().and_then(|kind| kind.schema());
-        Self { gvk: &descriptor.gvk, schema, has_status: descriptor.status == StatusRule::Subresource }
+        Self { gvk: &descriptor.gvk, schema, has_status: descriptor.status == StatusRule::Subresource, versions: None }
     }
 }
 

@@ -3,7 +3,6 @@
 //! webpki gets a copy with that one byte cleared, and so makes all its other checks. The issuer's signature is verified
 //! over the original bytes.
 
-use super::ecdsa::PROVIDER;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{
@@ -12,6 +11,7 @@ use rustls::pki_types::{
 use rustls::server::ParsedCertificate;
 use std::ops::Range;
 use x509_parser::oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS;
+use xebec_pki::internal::PROVIDER;
 
 #[derive(Debug)]
 pub(super) struct CaLeaf<'a> {

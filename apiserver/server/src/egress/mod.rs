@@ -3,10 +3,10 @@
 //! Each connection has the identity of its purpose. The kubelet client certificate is presented to kubelets only; pods
 //! and Services get the TLS configuration that the caller passes, which has no client certificate unless the purpose
 //! needs one. Masters need no route to the pod network: a pod is reached through its node's agent (HTTP CONNECT).
+//! Pods outlive that agent, and while it is down another node's is asked.
 
 mod ca_leaf;
 mod connection;
-mod ecdsa;
 mod proxy;
 pub mod tls;
 mod webhook_client;
@@ -18,6 +18,7 @@ pub use webhook_client::{ClientConfigError, WebhookClient};
 use crate::objects::Objects;
 use connection::{Tunnel, dial};
 use proxy::Proxy;
+use rand::seq::SliceRandom as _;
 use rustls::ClientConfig;
 use std::sync::Arc;
 use xebec_api::{GroupResource, Status, meta};
@@ -26,6 +27,8 @@ use xebec_pki::Identity;
 
 /// Endpoints of a Service that one connection attempt tries.
 const ENDPOINT_ATTEMPTS_MAX: usize = 3;
+/// Other nodes that are asked for a pod whose own agent is down.
+const RELAY_ATTEMPTS_MAX: usize = 3;
 
 /// A port of a Service, as webhook configurations and APIServices name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,11 +96,9 @@ impl Egress {
 
     /// Connects to an address, through its node's agent if it has a node.
     pub async fn connect(&self, endpoint: &Endpoint, tls: Option<&Tls>) -> Result<Connection, EgressError> {
-        let connection = match self.tunnel(endpoint).await {
-            Tunnel::Open(connection) => connection,
-            Tunnel::Refused(why) => return Err(EgressError::Failed(why)),
-            // A stock kubelet has no tunnel, and pods outlive their node's agent. A route may exist.
-            Tunnel::Unavailable => dial(endpoint).await?,
+        let connection = match self.through_own_node(endpoint).await {
+            Some(result) => result?,
+            None => self.without_own_node(endpoint).await?,
         };
         match tls {
             Some(tls) => connection.secure(tls).await,
@@ -115,8 +116,23 @@ impl Egress {
         }
 
         let mut failure = EgressError::Failed("no endpoint was tried".into());
-        for candidate in self.endpoints(&found, &service.port.to_string()).await?.iter().take(ENDPOINT_ATTEMPTS_MAX) {
-            match self.connect(&candidate.endpoint, Some(tls)).await {
+        let mut without_agent = Vec::new();
+        for candidate in
+            self.endpoints(&found, &service.port.to_string()).await?.into_iter().take(ENDPOINT_ATTEMPTS_MAX)
+        {
+            let Some(connection) = self.through_own_node(&candidate.endpoint).await else {
+                without_agent.push(candidate.endpoint);
+                continue;
+            };
+            match async { connection?.secure(tls).await }.await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => failure = error,
+            }
+        }
+
+        // These come last, since a NetworkPolicy may drop what another node sends, which takes seconds to notice.
+        for endpoint in without_agent {
+            match async { self.without_own_node(&endpoint).await?.secure(tls).await }.await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }
@@ -133,12 +149,44 @@ impl Egress {
         Ok(endpoints)
     }
 
-    async fn tunnel(&self, endpoint: &Endpoint) -> Tunnel {
-        let Some(node) = &endpoint.node else { return Tunnel::Unavailable };
-        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint, None).await };
-        opened.await.unwrap_or_else(|error| {
-            tracing::debug!(node, %error, "failed to open a tunnel through the node agent");
-            Tunnel::Unavailable
+    /// `None` if the endpoint's node has no agent that responds.
+    async fn through_own_node(&self, endpoint: &Endpoint) -> Option<Result<Connection, EgressError>> {
+        let Some(node) = &endpoint.node else { return Some(dial(endpoint).await) };
+        Some(match self.tunnel(node, endpoint).await? {
+            Tunnel::Open(connection) => Ok(connection),
+            Tunnel::Refused(why) => Err(EgressError::Failed(why)),
+            // A stock kubelet has no tunnel. A route may exist.
+            Tunnel::Unavailable => dial(endpoint).await,
         })
     }
+
+    async fn without_own_node(&self, endpoint: &Endpoint) -> Result<Connection, EgressError> {
+        let mut nodes = self.objects.all_cached("", "nodes", "").await?;
+        nodes.retain(|node| is_ready(node) && Some(meta::name(node)) != endpoint.node.as_deref());
+        nodes.shuffle(&mut rand::rng());
+
+        for node in nodes.iter().take(RELAY_ATTEMPTS_MAX) {
+            match self.tunnel(meta::name(node), endpoint).await {
+                Some(Tunnel::Open(connection)) => return Ok(connection),
+                // Other nodes would fare no better.
+                Some(Tunnel::Refused(_)) => break,
+                Some(Tunnel::Unavailable) | None => {}
+            }
+        }
+        dial(endpoint).await
+    }
+
+    /// `None` if the node's agent does not respond.
+    async fn tunnel(&self, node: &str, endpoint: &Endpoint) -> Option<Tunnel> {
+        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint, None).await };
+        opened
+            .await
+            .inspect_err(|error| tracing::debug!(node, %error, "failed to open a tunnel through the node agent"))
+            .ok()
+    }
+}
+
+fn is_ready(node: &serde_json::Value) -> bool {
+    let conditions = meta::list_at(node, &["status", "conditions"]);
+    conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }

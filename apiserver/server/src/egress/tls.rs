@@ -1,7 +1,6 @@
 //! The TLS settings of an outgoing connection.
 
 use super::ca_leaf::CaLeaf;
-use super::ecdsa::PROVIDER;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject as _;
@@ -9,6 +8,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::sync::Arc;
+use xebec_pki::internal::PROVIDER;
 
 /// How a server is verified, and which client certificate it gets, if any.
 #[derive(Clone)]

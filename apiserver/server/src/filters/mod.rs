@@ -9,7 +9,6 @@ pub use fairness::Fairness;
 
 use crate::app::App;
 use crate::audit::RequestAudit;
-use crate::handlers::FENCE_HEADER;
 use crate::http::{Peer, Reply};
 use crate::{authn, batching, nonresource, router};
 use http::Request;
@@ -108,7 +107,7 @@ async fn authenticated(
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
     app.authorizer.check(&user, info, query, recorder).await?;
 
-    let is_deferred = app.batching.defers(info, &user, request.headers().contains_key(FENCE_HEADER));
+    let is_deferred = batching::is_renewal(info, &user);
     let handler = std::pin::pin!(router::route(exchange, user, request));
     let mut reply = batching::scope(is_deferred, app.fairness.execute(&seat, handler)).await?;
     seat.describe(reply.headers_mut());

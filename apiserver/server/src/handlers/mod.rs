@@ -81,6 +81,8 @@ pub struct ResourceRequest {
     pub admission: Scope,
     /// The revision that caches must reach before admission reads them.
     pub freshness: Arc<Freshness>,
+    /// What conversion webhooks have answered for the tracking of field ownership.
+    pub conversions: crate::storage::Conversions,
     /// Its part of the memory for large requests.
     memory: RequestMemory,
 }
@@ -147,6 +149,7 @@ impl ResourceRequest {
             recorder: Arc::clone(&exchange.recorder),
             admission: Scope::Full,
             freshness: Arc::default(),
+            conversions: crate::storage::Conversions::default(),
             memory,
         })
     }
@@ -190,6 +193,7 @@ impl ResourceRequest {
             recorder: Arc::default(),
             admission: Scope::BuiltIn,
             freshness: Arc::default(),
+            conversions: crate::storage::Conversions::default(),
             memory,
         }
     }

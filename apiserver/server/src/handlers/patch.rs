@@ -48,7 +48,8 @@ impl Patch<'_> {
     fn applied(&self, live: Option<&Value>, config: &Value) -> Result<Value, Status> {
         let request = self.request;
         let descriptor = &self.request.served.descriptor;
-        let mut merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
+        let mut merged =
+            apply(request.ownership_target(), live, config, writer(request), self.options.force, &request.ctx)?;
 
         // The managed fields were just written, and need no decoding.
         let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);

@@ -121,10 +121,10 @@ impl ObjectUpdater for Scale<'_> {
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
             // The manager that applies a scale owns the workload's replicas (apimachinery `managedfields/scalehandler.go`).
             let stated = scale_statement(&descriptor.gvk, &wanted, &place);
-            return apply(descriptor, Some(stored), &stated, writer, self.options.force, ctx);
+            return apply(self.request.ownership_target(), Some(stored), &stated, writer, self.options.force, ctx);
         }
 
-        track_update(descriptor, &mut scaled, Some(stored), writer, ctx);
+        track_update(self.request.ownership_target(), &mut scaled, Some(stored), writer, ctx);
         Ok(scaled)
     }
 }

@@ -77,12 +77,12 @@ pub fn track(request: &ResourceRequest, new: &mut Value, stored: Option<&Value>)
         request.recorder.warn(warning);
     }
     if !request.info.subresource.is_empty() {
-        return track_update(descriptor, new, stored, writer(request), &request.ctx);
+        return track_update(request.ownership_target(), new, stored, writer(request), &request.ctx);
     }
 
     descriptor.default(new);
     let stored = stored.map(|stored| descriptor.defaulted(stored));
-    track_update(descriptor, new, stored.as_ref(), writer(request), &request.ctx);
+    track_update(request.ownership_target(), new, stored.as_ref(), writer(request), &request.ctx);
 }
 
 struct Replace<'a> {

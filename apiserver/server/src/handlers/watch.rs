@@ -66,7 +66,8 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
-        is_node: request.ctx.user.node_name().is_some(),
+        // Not Services: a container's variables are built once, from those that its node has when the pod arrives.
+        is_paced: request.ctx.user.node_name().is_some() && !request.served.descriptor.is("", "Service"),
         lifetime: lifetime(request, &options),
         scope: Box::new(scope(request)),
         filter,

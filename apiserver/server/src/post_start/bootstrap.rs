@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::rbac::{Rule, bootstrap as policy, covers};
 
-const RBAC: &str = "rbac.authorization.k8s.io";
+pub(super) const RBAC: &str = "rbac.authorization.k8s.io";
 const NAMESPACES: [&str; 5] =
     ["default", "kube-system", "kube-public", "kube-node-lease", xebec_api::typed::network_policy::NAMESPACE];
 /// Pause between two attempts while the store is unavailable.
@@ -20,10 +20,7 @@ const AT_A_TIME: usize = 16;
 const READ_PAUSE: Duration = Duration::from_millis(10);
 const READ_MAX: Duration = Duration::from_secs(5);
 /// Annotation that keeps a bootstrap object from being repaired.
-const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
-/// User under which all controllers of Xebec work, beside upstream's ServiceAccount per controller.
-const CONTROLLER_USER: &str = "system:kube-controller-manager";
-const CONTROLLER_PREFIX: &str = "system:controller:";
+pub(super) const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// Creates and repairs everything, trying until it succeeds.
 pub async fn bootstrap(app: Arc<App>) {
@@ -62,7 +59,7 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
     ensure(app, "", "configmaps", &tracking).await?;
 
     let roles = stream::iter(policy::objects()).map(Ok);
-    roles.try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), with_controller_user(object))).await?;
+    roles.try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), object)).await?;
 
     for (name, value, description) in [
         (
@@ -81,17 +78,6 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
     }
 
     authentication_trust::publish(app).await
-}
-
-/// Adds the user that all controllers share to a binding that upstream has for one controller's ServiceAccount.
-fn with_controller_user(mut binding: Value) -> Value {
-    let of_controller = meta::kind(&binding).ends_with("RoleBinding")
-        && (meta::name(&binding).starts_with(CONTROLLER_PREFIX)
-            || meta::str_at(&binding, &["roleRef", "name"]).starts_with(CONTROLLER_PREFIX));
-    if of_controller && let Some(subjects) = binding.get_mut("subjects").and_then(Value::as_array_mut) {
-        subjects.push(json!({"apiGroup": RBAC, "kind": "User", "name": CONTROLLER_USER}));
-    }
-    binding
 }
 
 /// Adds what is missing: rules of roles, subjects of bindings; what an administrator added stays.

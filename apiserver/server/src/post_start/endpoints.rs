@@ -4,7 +4,7 @@
 //! `pkg/controlplane/reconcilers/lease.go`). After each renewal it reconciles the Endpoints and the EndpointSlice with the
 //! remaining keys, so that a failed master is removed.
 
-use super::{ensure, reconcile};
+use super::{controller_rights, ensure, reconcile};
 use crate::app::App;
 use crate::flags::EndpointReconciler;
 use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 use xebec_api::{GroupVersionKind, Status, codec, known_masters, meta};
 
 /// Time to live of a master's key, in seconds. It allows for two late or lost renewals.
@@ -24,11 +26,22 @@ const REPAIR_ROUNDS: u32 = 5;
 /// Masters read at once.
 const MASTERS_MAX: i64 = 100;
 const LEASES: &str = "masterleases/";
+/// On a master's key: its release. Masters of 0.3 and older have none.
+const RELEASE_ANNOTATION: &str = "xebec.io/release";
+
+/// The masters whose keys exist.
+#[derive(Debug)]
+struct Masters {
+    addresses: BTreeSet<IpAddr>,
+    has_older_release: bool,
+}
 
 /// Keeps this master among the endpoints until the server stops, and the endpoints in line with the masters.
 pub async fn run_endpoint_reconciler(app: Arc<App>) {
     let mut lease = None;
     let mut published: Option<BTreeSet<IpAddr>> = None;
+    let (older_releases, seen) = watch::channel(None);
+    let _lender = AbortOnDropHandle::new(tokio::spawn(controller_rights::lend_while(Arc::clone(&app), seen)));
     let mut rounds = 0u32;
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -46,7 +59,10 @@ pub async fn run_endpoint_reconciler(app: Arc<App>) {
         }
 
         match step(&app, &mut lease, published.as_ref()).await {
-            Ok(masters) => published = Some(masters),
+            Ok(Masters { addresses, has_older_release }) => {
+                published = Some(addresses);
+                older_releases.send_replace(Some(has_older_release));
+            }
             Err(status) => {
                 published = None;
                 tracing::warn!(
@@ -69,7 +85,7 @@ async fn step(
     app: &Arc<App>,
     lease: &mut Option<i64>,
     published: Option<&BTreeSet<IpAddr>>,
-) -> Result<BTreeSet<IpAddr>, Status> {
+) -> Result<Masters, Status> {
     let renewed = match *lease {
         Some(id) => app.objects.store.lease_renew(id, app.objects.store.timeouts.silence()).await?,
         None => false,
@@ -79,8 +95,8 @@ async fn step(
     }
 
     let masters = live_masters(app).await?;
-    if published != Some(&masters) {
-        publish(app, &masters).await?;
+    if published != Some(&masters.addresses) {
+        publish(app, &masters.addresses).await?;
         tracing::debug!(?masters, "published the kubernetes Service's endpoints");
     }
     Ok(masters)
@@ -93,7 +109,8 @@ async fn register(app: &App) -> Result<i64, StoreError> {
     let address = app.settings.advertise_address.to_string();
     let key = app.objects.path(&format!("{LEASES}{address}"));
     let gvk = GroupVersionKind::new("", "v1", "Endpoints");
-    let object = json!({"metadata": {}, "subsets": [{"addresses": [{"ip": address}]}]});
+    let metadata = json!({"annotations": {RELEASE_ANNOTATION: env!("CARGO_PKG_VERSION")}});
+    let object = json!({"metadata": metadata, "subsets": [{"addresses": [{"ip": address}]}]});
     let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
 
     let (found, _) = app.objects.store.get(&key).await?;
@@ -109,11 +126,18 @@ async fn register(app: &App) -> Result<i64, StoreError> {
     }
 }
 
-async fn live_masters(app: &App) -> Result<BTreeSet<IpAddr>, StoreError> {
+async fn live_masters(app: &App) -> Result<Masters, StoreError> {
     let prefix = app.objects.path(LEASES);
     let page = app.objects.store.list(prefix.as_bytes(), &prefix_end(prefix.as_bytes()), MASTERS_MAX, 0).await?;
     let address = |key: &[u8]| std::str::from_utf8(key).ok()?.strip_prefix(&prefix)?.parse::<IpAddr>().ok();
-    Ok(page.kvs.iter().filter_map(|kv| address(&kv.key)).collect())
+    let has_release = |value: &[u8]| {
+        codec::decode_any(value).is_ok_and(|lease| meta::annotation(&lease, RELEASE_ANNOTATION).is_some())
+    };
+
+    Ok(Masters {
+        addresses: page.kvs.iter().filter_map(|kv| address(&kv.key)).collect(),
+        has_older_release: !page.kvs.iter().all(|kv| has_release(&kv.value)),
+    })
 }
 
 async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {

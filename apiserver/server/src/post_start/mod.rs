@@ -5,6 +5,7 @@ mod api_services;
 mod authentication_trust;
 mod bootstrap;
 mod compaction;
+mod controller_rights;
 mod crd;
 mod endpoints;
 mod event_expiry;

@@ -106,9 +106,7 @@ fn switch(client: hyper::upgrade::OnUpgrade, mut response: Response<Incoming>, p
             }
         };
 
-        let mut client = TokioIo::new(client);
-        let mut server = TokioIo::new(server);
-        if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut server).await {
+        if let Err(error) = xebec_client::internal::relay(TokioIo::new(client), TokioIo::new(server)).await {
             tracing::debug!(%error, "proxy: tunnel ended");
         }
     });

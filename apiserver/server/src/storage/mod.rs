@@ -7,12 +7,14 @@ mod own_writes;
 mod partial;
 mod quota;
 mod update;
+mod versions;
 mod written;
 
 pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
 pub use own_writes::OwnWrites;
 pub use update::{ObjectUpdater, scale_to_update, update_object};
+pub use versions::Conversions;
 pub use written::{Written, WrittenObject};
 
 use crate::handlers::ResourceRequest;

@@ -142,7 +142,7 @@ async fn attempt(
     options: &WriteOptions,
     change: &mut dyn ObjectUpdater,
 ) -> Result<Attempt, Status> {
-    let mut new = change.apply(&stored.object)?;
+    let mut new = request.with_conversions(|| change.apply(&stored.object)).await?;
     check_update_preconditions(&request.served.descriptor, &new, &stored.object)?;
 
     let descriptor = &request.served.descriptor;

@@ -42,8 +42,8 @@ pub struct WatchPlan {
     pub initial_end: Option<i64>,
     /// Whether bookmarks are sent.
     pub bookmarks: bool,
-    /// Whether the watcher is a node, whose events are batched if many others get them too.
-    pub is_node: bool,
+    /// Whether its events are batched if many others get them too.
+    pub is_paced: bool,
     /// When the server ends the watch.
     pub lifetime: Duration,
     /// The keys that the request's namespace and name select.
@@ -176,7 +176,7 @@ impl Watcher {
             self.ended = frames.is_err();
             let frames = frames.unwrap_or_else(|status| vec![self.plan.encoder.error(&status)]);
             if !frames.is_empty() {
-                let may_pause = self.plan.is_node && self.plan.cursor.seen().is_some();
+                let may_pause = self.plan.is_paced && self.plan.cursor.seen().is_some();
                 self.pause = if may_pause { batch_pause(self.plan.cursor.fan_out()) } else { Duration::ZERO };
                 return Some(frames);
             }

@@ -109,6 +109,46 @@ async fn every_write_is_stored_in_the_storage_version() {
 }
 
 #[tokio::test]
+async fn ownership_follows_a_field_that_is_renamed() {
+    let world = World::new();
+    let (api, _mock) = set_up(&world).await;
+    let path = format!("{V2}/a");
+    let apply_as = async |manager: &str, config: &Value| {
+        let path = format!("{path}?fieldManager={manager}");
+        api.call(Method::PATCH, &path, "application/apply-patch+yaml", config.to_string()).await
+    };
+    assert!(apply(&api, &format!("{V1}/a"), &v1("a", "first:80")).await.0.is_success());
+
+    let (code, status) = apply_as("other", &v2("a", "second")).await;
+    assert_eq!(code, StatusCode::CONFLICT, "{status}");
+    assert_eq!(status["details"]["causes"][0]["field"], ".spec.hostPort");
+
+    // An update takes the field, so its former owner has nothing left.
+    let (_, updated) = api.merge(&path, &json!({"spec": {"host": "third"}})).await;
+    let owners = updated["metadata"]["managedFields"].as_array().unwrap();
+    assert!(owners.iter().all(|entry| entry["manager"] != "me"), "{updated}");
+}
+
+#[tokio::test]
+async fn an_applier_drops_a_field_that_it_stated_in_another_version() {
+    let world = World::new();
+    let api = admin(&world).await;
+    let path = |version: &str| format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers/a");
+    let autoscaler = |version: &str| {
+        json!({"apiVersion": format!("autoscaling/{version}"), "kind": "HorizontalPodAutoscaler", "metadata": {"name": "a"},
+            "spec": {"maxReplicas": 3, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "a"}}})
+    };
+    let mut with_target = autoscaler("v1");
+    with_target["spec"]["targetCPUUtilizationPercentage"] = json!(35);
+    assert!(apply(&api, &path("v1"), &with_target).await.0.is_success());
+
+    let (code, applied) = apply(&api, &path("v2"), &autoscaler("v2")).await;
+
+    assert_eq!(code, StatusCode::OK, "{applied}");
+    assert_eq!(applied["spec"]["metrics"][0]["resource"]["target"]["averageUtilization"], 80, "the default");
+}
+
+#[tokio::test]
 async fn a_list_of_mixed_versions_takes_one_review_and_an_update_migrates_storage() {
     let world = World::new();
     let (api, mock) = set_up(&world).await;

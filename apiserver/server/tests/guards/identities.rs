@@ -53,6 +53,7 @@ async fn a_component_campaigns_only_in_its_own_elections() {
         ("system:kube-scheduler", "cloud-controller-manager", 403),
         ("system:kube-scheduler", "xebec-virtual-ip", 403),
         ("system:kube-scheduler", "second-scheduler", 200),
+        ("system:kube-controller-manager", "xebec-virtual-ip", 403),
         ("system:kube-controller-manager", "cloud-controller-manager", 200),
     ] {
         let path = format!("/xebec.io/v1/leaderships/{election}?identity=a");
