@@ -145,11 +145,6 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
     let Some(spec) = &volume.spec else { return Vec::new() };
     let phase = VolumePhase::of(volume);
     let deletes_data = phase == Some(VolumePhase::Released) && ReclaimPolicy::of(volume) == Some(ReclaimPolicy::Delete);
-    if deletes_data && node.is_none() && !meta::is_deleting(volume) {
-        let message = "The volume's node does not exist. Its data is deleted when the node returns; if it never will, delete the volume.";
-        return vec![Action::warning(volume, "VolumeFailedDelete", message.to_owned())];
-    }
-
     if !meta::is_deleting(volume) {
         // At this version: an administrator may just have changed the policy.
         let options = crate::action::DeleteOptions {
@@ -169,6 +164,9 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
         let handle = spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
         let patch = json!({"metadata": {"annotations": {format!("{DELETE_LOCAL_PREFIX}{handle}"): ""}}});
         actions.push(Action::patch(node, patch));
+    } else if deletes_data {
+        let message = "The volume's node does not exist. Its data stays on that machine.";
+        actions.push(Action::warning(volume, "VolumeFailedDelete", message.to_owned()));
     }
 
     let kept: Vec<_> =
@@ -204,9 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn a_released_volume_waits_for_its_node() {
-        let volume = json!({"metadata": {}, "status": {"phase": "Released"}, "spec": {"persistentVolumeReclaimPolicy": "Delete"}});
-        assert_eq!(described(reclaim(&serde_json::from_value(volume).unwrap(), None)), ["event VolumeFailedDelete"]);
+    fn a_released_volume_of_a_deleted_node_goes_without_its_data() {
+        let actions = |deleted: Value| {
+            let volume = json!({"metadata": {"deletionTimestamp": deleted}, "status": {"phase": "Released"}, "spec": {"persistentVolumeReclaimPolicy": "Delete"}});
+            described(reclaim(&serde_json::from_value(volume).unwrap(), None))
+        };
+        assert_eq!(actions(Value::Null), ["delete persistentvolumes"]);
+        assert_eq!(actions(json!("2026-01-01T00:00:00Z")), ["event VolumeFailedDelete", "patch persistentvolumes"]);
     }
 
     #[test]

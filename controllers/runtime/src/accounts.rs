@@ -2,16 +2,48 @@
 //!
 //! The names are upstream's, so each is bound to the ClusterRole `system:controller:NAME` on any API server. Informers,
 //! events and leader election keep the process's own identity.
+//!
+//! `system:kube-controller-manager` uses them without that flag too, since it has no other way to write.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use http::Method;
-use kube::Client;
+use k8s_openapi::api::authentication::v1::SelfSubjectReview;
+use kube::{Api, Client, api::PostParams};
 use xebec_client::{ConnectError, Connection, Fence, ServiceAccountToken};
 
 use crate::engine::Controller;
 
 const NAMESPACE: &str = "kube-system";
+const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
+/// The pause before the API server is asked again who this process is.
+const REVIEW_PAUSE: Duration = Duration::from_secs(1);
+
+/// Whether the API server knows this client as the controller manager. Asks until it answers, or until the future is dropped.
+pub(crate) async fn is_controller_manager(client: &Client) -> bool {
+    let reviews = Api::<SelfSubjectReview>::all(client.clone());
+    loop {
+        match reviews.create(&PostParams::default(), &SelfSubjectReview::default()).await {
+            Ok(review) => {
+                let user = review.status.and_then(|status| status.user_info?.username);
+                return user.as_deref() == Some(CONTROLLER_MANAGER);
+            }
+            // The controller manager is authenticated, and so may ask.
+            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
+            Err(error) => tracing::warn!(%error, "failed to look up this process's user; retrying"),
+        }
+        tokio::time::sleep(REVIEW_PAUSE).await;
+    }
+}
+
+/// The cloud controller's client. A master runs it with the controller manager's kubeconfig.
+pub(crate) async fn cloud_controller_client(own: &Connection, fence: &Fence) -> Result<Client, ConnectError> {
+    let client = own.client()?;
+    if !is_controller_manager(&client).await {
+        return own.fenced(fence);
+    }
+    own.anonymous().fenced_as(fence, &ServiceAccountToken::new(client, NAMESPACE, "cloud-controller"))
+}
 
 /// The ServiceAccount of a controller. The token controller has none: as upstream's, it acts as the process.
 pub(crate) fn account(controller: &str) -> Option<&str> {
@@ -95,7 +127,6 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// `controllers` get their ServiceAccounts; all others act as the process.
     pub(crate) fn new(own: &Connection, controllers: &[&'static Controller]) -> Result<Self, ConnectError> {
         let client = own.client()?;
         let names =

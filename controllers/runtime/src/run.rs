@@ -16,7 +16,7 @@ use xebec_controllers_core::internal::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
 
 use crate::{
-    accounts::Credentials,
+    accounts::{Credentials, is_controller_manager},
     context::{Context, Settings, Term},
     controllers,
     engine::{Controller, ControllerLoop},
@@ -90,11 +90,10 @@ async fn run_until(mut flags: Flags, caches: SharedCaches, stop: CancellationTok
     let guard = stop.clone().drop_guard();
     let manager = ControllerManager::new(&flags, &caches, &client, &stop)?;
     let health = Arc::new(Health { context: Arc::clone(&manager.context), loops: manager.loops.clone() });
-    let with_accounts = if flags.use_service_account_credentials { manager.table.as_slice() } else { &[] };
-    let credentials = Credentials::new(&connection, with_accounts)?;
+    let credentials = Credentials::new(&connection, &manager.table)?;
 
     match flags.secure_serving.start(flags.health_address, &connection, health, stop.clone()).await {
-        Ok(()) => campaign(&flags, connection, &manager, &credentials, stop).await,
+        Ok(()) => campaign(&flags, connection, &client, &manager, &credentials, stop).await,
         Err(SecureServingError::Listen(error)) => {
             let (address, source) = error.into_parts();
             return Err(Error::Health { address, source });
@@ -108,12 +107,15 @@ async fn run_until(mut flags: Flags, caches: SharedCaches, stop: CancellationTok
 async fn campaign(
     flags: &Flags,
     connection: Connection,
+    client: &kube::Client,
     manager: &ControllerManager,
     credentials: &Credentials,
     stop: CancellationToken,
 ) {
     let lead = |fence: Fence, term: CancellationToken| async move {
-        manager.lead(&|account| credentials.client(account, &fence), &term).await;
+        let uses_accounts = async { flags.use_service_account_credentials || is_controller_manager(client).await };
+        let Some(uses_accounts) = term.run_until_cancelled(uses_accounts).await else { return };
+        manager.lead(&|account| credentials.client(account.filter(|_| uses_accounts), &fence), &term).await;
     };
     if !flags.leader_elect {
         return lead(Fence::leading(None), stop).await;

@@ -14,7 +14,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, ConnectOptions, Connection, Fence, run_while_leading};
 
-use crate::metrics::Metrics;
+use crate::{accounts::cloud_controller_client, metrics::Metrics};
 pub use flags::Flags;
 
 /// Name of the leadership, and of the Lease that mirrors it.
@@ -53,7 +53,10 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
         async move {
             let (flags, connection, metrics, identity) = &*shared;
             metrics.leading.set(1);
-            let term = async { term::lead(flags, connection.fenced(&fence)?, metrics, identity, &stop).await };
+            let term = async {
+                let client = cloud_controller_client(connection, &fence).await?;
+                term::lead(flags, client, metrics, identity, &stop).await
+            };
             if let Some(Err(error)) = stop.run_until_cancelled(term).await {
                 tracing::error!(error = format!("{error:#}"), "failed to start the cloud controllers");
             }

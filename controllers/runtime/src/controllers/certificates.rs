@@ -152,7 +152,7 @@ fn parse(request: &CertificateSigningRequest) -> Result<csr::Parsed, String> {
     let mut names = csr::Parsed {
         common_name: texts(subject.iter_common_name().collect())?.pop().unwrap_or_default(),
         organizations: texts(subject.iter_organization().collect())?,
-        proven: parsed.verify_signature().is_ok(),
+        proven: xebec_pki::internal::is_self_signed(&parsed),
         ..csr::Parsed::default()
     };
     for extension in parsed.requested_extensions().into_iter().flatten() {

@@ -323,8 +323,13 @@ pub(crate) static TERMINATED_PODS: Controller = Controller {
     },
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
+        // Reading a pod decodes it, and nearly always none is due.
+        let threshold = context.settings.terminated_pods_max;
+        if threshold == 0 || context.informers.pods.indexed_count(TERMINATED, TERMINATED) <= threshold {
+            return Vec::new();
+        }
         let pods = context.informers.pods.indexed(TERMINATED, TERMINATED);
-        pod_gc::reconcile_terminated(&pods, context.settings.terminated_pods_max)
+        pod_gc::reconcile_terminated(&pods, threshold)
     }),
     concurrent: false,
 };
