@@ -2,6 +2,9 @@
 //!
 //! The holder repeats an unsolicited announcement, and the other candidates take over when those stop. No master is involved,
 //! so the address stays reachable and can still move while the control plane is down.
+//!
+//! Only the holder's kernel knows the open connections, and it keeps them while its agent restarts. So a holder that returns
+//! soon resumes at once, and whoever has stood in gives the address back.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -16,6 +19,10 @@ pub const INTERVAL: Duration = Duration::from_millis(500);
 const SILENCE: Duration = Duration::from_secs(2);
 /// Candidates wait up to this much longer, each by its own amount, so that they rarely take over together.
 const SKEW_MAX_MILLIS: u64 = 800;
+/// The time within which a holder that has fallen silent gets its address back. Later, the new connections count for more.
+pub const RETURN_MAX: Duration = Duration::from_secs(30);
+/// For so long a holder that resumes yields to nobody: its stand-in has yet to hear it.
+const RESUMING: Duration = Duration::from_millis(1_500);
 
 /// The addresses that the `metal` provider has given to a Service.
 pub fn addresses(service: &Service) -> Vec<IpAddr> {
@@ -41,12 +48,23 @@ pub struct Candidate {
     is_holder: bool,
     /// The last announcement, its own or another's.
     last: Duration,
+    /// The last other holder, and when it was heard.
+    predecessor: Option<(Mac, Duration)>,
+    resuming_until: Duration,
 }
 
 impl Candidate {
     /// `random` spreads the addresses over the nodes.
     pub fn new(mac: Mac, random: u64, now: Duration) -> Self {
-        Self { mac, patience: SILENCE + Duration::from_millis(random % SKEW_MAX_MILLIS), is_holder: false, last: now }
+        let patience = SILENCE + Duration::from_millis(random % SKEW_MAX_MILLIS);
+        Self { mac, patience, is_holder: false, last: now, predecessor: None, resuming_until: Duration::ZERO }
+    }
+
+    /// Holds the address again after a restart that took less than [`RETURN_MAX`].
+    pub fn resume(&mut self, now: Duration) {
+        self.is_holder = true;
+        self.last = now.saturating_sub(INTERVAL);
+        self.resuming_until = now + RESUMING;
     }
 
     /// Whether it responds to requests for the address.
@@ -63,10 +81,17 @@ impl Candidate {
         is_due
     }
 
-    /// Of two holders, as after a partition, the one with the lower MAC stays.
+    /// Of two holders, the one that has just been replaced stays; otherwise, as after a long partition, the lower MAC.
     pub fn hear(&mut self, from: Mac, now: Duration) {
-        if from != self.mac && (!self.is_holder || from < self.mac) {
-            (self.is_holder, self.last) = (false, now);
+        if from == self.mac || now < self.resuming_until {
+            return;
+        }
+
+        let has_returned = self.predecessor.is_some_and(|(mac, heard)| mac == from && now < heard + RETURN_MAX);
+        if !self.is_holder || has_returned || from < self.mac {
+            self.is_holder = false;
+            self.last = now;
+            self.predecessor = Some((from, now));
         }
     }
 }
@@ -91,6 +116,19 @@ mod tests {
             [(3, 0), (2, 400), (1, 400)].map(|(mac, random)| Candidate::new([mac; 6], random, Duration::ZERO));
         assert_eq!(run(&mut all, 0, 10_000), [3]);
         assert_eq!(run(&mut all[1..], 10_000, 13_000), [1], "of two that took over together, one stays");
-        assert_eq!(run(&mut all, 13_000, 14_000), [1], "the partition has healed");
+        run(&mut all[1..], 13_000, 60_000);
+        assert_eq!(run(&mut all, 60_000, 61_000), [1], "the partition has healed");
+    }
+
+    #[test]
+    fn a_holder_that_restarts_gets_its_address_back() {
+        let mut all = [(3, 0), (1, 400)].map(|(mac, random)| Candidate::new([mac; 6], random, Duration::ZERO));
+        assert_eq!(run(&mut all, 0, 10_000), [3]);
+        assert_eq!(run(&mut all[1..], 10_000, 15_000), [1]);
+
+        all[0] = Candidate::new([3; 6], 0, Duration::from_secs(15));
+        all[0].resume(Duration::from_secs(15));
+
+        assert_eq!(run(&mut all, 15_000, 20_000), [3]);
     }
 }

@@ -93,7 +93,7 @@ pub fn render(options: &Options, ports: &[ServicePort]) -> Ruleset {
 }
 
 /// [`stale_flows`] of IPv4.
-#[deprecated(note = "use `stale_flows`")]
+#[deprecated(note = "use `misdirected_flows`")]
 pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
     stale_flows(before, after)
 }

@@ -15,6 +15,8 @@ pub const CHAIN: &str = "unserved";
 const QUERY: &str = "meta l4proto { tcp, udp } th dport 53";
 const RESPONSE: &str = "meta l4proto { tcp, udp } th sport 53";
 const HAS_SOCKET: &str = "socket wildcard 0";
+/// Before the exemption of these addresses from host ports.
+const FAILOVER_PRIORITY: i32 = -102;
 /// Other nodes that one node checks.
 const CANDIDATES_MAX: usize = 4;
 
@@ -44,7 +46,7 @@ pub fn ruleset(addresses: &[IpAddr], own_ranges: &[IpNet], peers: &[IpAddr]) -> 
             rules += &format!("{ip} daddr {address} {QUERY} dnat {ip} to {peer}\n");
         }
     }
-    table(addresses, &base_chain("nat", "prerouting", -100, &rules))
+    table(addresses, &base_chain("nat", "prerouting", FAILOVER_PRIORITY, &rules))
 }
 
 /// The table beside kube-proxy, which rejects new connections to `kube-dns` since it has no endpoints. Untracked packets

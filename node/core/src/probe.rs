@@ -86,6 +86,24 @@ impl Machine {
         self.verdict = verdict;
     }
 
+    /// Moves a first attempt that is overdue at `now` to where the container's start puts it in the period. Otherwise a
+    /// restart of the agent would run all probes of the node at once, and keep them in step.
+    ///
+    /// A container that waits to become ready is still probed at once, and so is a young one's startup.
+    pub fn keep_phase(&mut self, now: Timestamp) {
+        let overdue = now.duration_since(self.due);
+        let can_wait = match self.kind {
+            Kind::Liveness => overdue.is_positive(),
+            Kind::Startup => overdue >= self.period,
+            Kind::Readiness => self.verdict && overdue.is_positive(),
+        };
+
+        if can_wait {
+            let elapsed = SignedDuration::from_nanos_i128(overdue.as_nanos() % self.period.as_nanos());
+            self.due = now.saturating_add(self.period - elapsed).unwrap_or(Timestamp::MAX);
+        }
+    }
+
     /// Skips an attempt that could not be made; it counts neither as a success nor as a failure.
     pub fn skip(&mut self, now: Timestamp) {
         self.due = now.saturating_add(self.period).unwrap_or(Timestamp::MAX);
@@ -192,5 +210,19 @@ mod tests {
         let now = Timestamp::from_second(0).unwrap();
         let verdicts = KINDS.map(|kind| Machine::new(kind, &Probe::default(), now).verdict());
         assert_eq!(verdicts, [false, true, false]);
+    }
+
+    #[test]
+    fn after_a_restart_of_the_agent_each_probe_keeps_its_place_in_the_period() {
+        let at = |seconds| Timestamp::from_second(seconds).unwrap();
+        let due = |kind, started| {
+            let mut machine = Machine::new(kind, &Probe::default(), at(started));
+            machine.keep_phase(at(1_000));
+            machine.due().as_second()
+        };
+
+        assert_eq!([3, 17, 998].map(|started| due(Kind::Liveness, started)), [1_003, 1_007, 1_008]);
+        assert_eq!([3, 998].map(|started| due(Kind::Startup, started)), [1_003, 998]);
+        assert_eq!(due(Kind::Readiness, 3), 3, "it is not ready");
     }
 }

@@ -120,6 +120,7 @@ fn dns_served_here_and_headless_services_have_no_rules() {
 }
 
 #[test]
+#[allow(deprecated, reason = "tests the released function")]
 fn udp_flows_to_gone_endpoints_are_stale() {
     let options = options();
     let spec = json!({"clusterIP": "10.96.1.1", "ports": [{"name": "p", "port": 53, "protocol": "UDP"}]});
@@ -262,6 +263,24 @@ fn a_restart_deletes_only_the_flows_that_reach_no_endpoint() {
         let stale = misdirected_flows(&line, &ports, &["192.0.2.1".parse().unwrap()]);
         assert_eq!(!stale.is_empty(), is_stale, "{line}");
     }
+}
+
+#[test]
+fn a_flow_to_a_remote_endpoint_is_stale_where_traffic_must_stay_on_the_node() {
+    let ports = json!([{"name": "p", "port": 53, "protocol": "UDP"}]);
+    let service = service("s", json!({"clusterIP": "10.96.1.1", "internalTrafficPolicy": "Local", "ports": ports}));
+    let here = options().node_name;
+    let mut slice = slice("s", &[("10.244.1.2", &here, json!({})), ("10.244.2.2", "elsewhere", json!({}))]);
+    slice.ports.as_mut().unwrap()[0].protocol = Some("UDP".into());
+    let ports = options().service_ports(None, [&service], [&slice]);
+
+    let is_stale = |responder: &str| {
+        let line = format!(
+            "udp 17 29 src=10.0.0.1 dst=10.96.1.1 sport=9 dport=53 src={responder} dst=10.0.0.1 sport=8080 dport=9"
+        );
+        !misdirected_flows(&line, &ports, &[]).is_empty()
+    };
+    assert_eq!(["10.244.1.2", "10.244.1.3", "10.244.2.2"].map(is_stale), [false, true, true]);
 }
 
 #[test]

@@ -184,6 +184,7 @@ pub(crate) async fn run(
         kubelet.clone(),
         server_identity(&flags, &addresses)?,
         config_file::effective(&flags),
+        flags.cluster_cidrs(),
         client.clone(),
         stop.clone(),
     ));
@@ -233,7 +234,7 @@ pub(crate) async fn run(
             let sources = crate::network_policy::Sources { client: client.clone(), pods: pods.clone(), runtime };
             network.enforce_policies(&mut loops, enforcer, sources);
         }
-        network.start(&mut loops, &stop);
+        network.start(kubelet.settings.runtime.clone(), &mut loops, &stop);
     }
 
     if let Some(volumes) = node_volumes {

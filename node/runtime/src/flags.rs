@@ -235,6 +235,11 @@ pub struct Flags {
 }
 
 impl Flags {
+    /// The ranges of all pods, one for each IP family.
+    pub(crate) fn cluster_cidrs(&self) -> Vec<ipnet::IpNet> {
+        [self.cluster_cidr].into_iter().chain(self.secondary.cluster_cidr).collect()
+    }
+
     pub(crate) fn hard_thresholds(&self) -> Signals<Threshold> {
         self.eviction_hard.clone().with_defaults(self.eviction_hard.main_thresholds())
     }

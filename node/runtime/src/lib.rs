@@ -13,6 +13,7 @@ mod cdi;
 pub mod cgroups;
 mod cluster_ca;
 mod config_file;
+mod conntrack;
 pub mod credentials;
 pub mod cri;
 mod deprecated;

@@ -3,7 +3,8 @@
 use xebec_metrics::{Counter, DEFAULT_BUCKETS, Gauge, Histogram};
 
 /// The prefixes of what the kubelet's `/metrics` has of these.
-pub(crate) const KUBELET_PREFIXES: [&str; 5] = ["kubelet_", "kubeproxy_", "rest_client_", "storage_", "xebec_panics_"];
+pub(crate) const KUBELET_PREFIXES: [&str; 6] =
+    ["kubelet_", "kubeproxy_", "rest_client_", "storage_", "xebec_events_", "xebec_panics_"];
 /// In seconds, for what may pull an image or attach a disk.
 const SLOW_BUCKETS: &[f64] =
     &[0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0];

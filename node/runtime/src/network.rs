@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::typed::node_network;
 use xebec_client::Cache;
 use xebec_node_core::{
-    dns_failover, network_policy,
+    dns_failover, egress, network_policy,
     pod_network::Mode,
     proxy::{Family, Options, Ruleset},
 };
@@ -32,7 +32,7 @@ use crate::{
     Enforcer,
     announcer::Announcer,
     dns::{self, failover::Failover},
-    internal::Flags,
+    internal::{Flags, runtime::Runtime},
     machine,
     network_policy::Sources,
     nftables,
@@ -45,8 +45,6 @@ use crate::{
 const MASTERS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Pause before DNS tries again to listen.
 const DNS_RETRY: Duration = Duration::from_secs(2);
-/// kube-proxy's `--conntrack-min`.
-const CONNTRACK_ENTRIES_MIN: u64 = 131_072;
 
 #[derive(Clone)]
 pub(crate) struct Network {
@@ -86,7 +84,7 @@ impl Network {
     }
 
     /// Starts the services that the flags leave on. Their rules and routes stay when they end.
-    pub(crate) fn start(self, loops: &mut Loops, stop: &CancellationToken) {
+    pub(crate) fn start(self, runtime: Arc<dyn Runtime>, loops: &mut Loops, stop: &CancellationToken) {
         loops.tasks.spawn(self.nodes.clone().run(stop.clone()));
         loops.tasks.spawn(self.services.clone().run(stop.clone()));
         loops.tasks.spawn(self.slices.clone().run(stop.clone()));
@@ -94,18 +92,19 @@ impl Network {
 
         if self.flags.pod_network != Mode::None {
             self.enable_forwarding();
-            loops.spawn("pod network", self.clone(), Self::keep_pod_network);
+            loops.spawn("pod network", (self.clone(), runtime), |(network, runtime)| network.keep_pod_network(runtime));
             loops.spawn("routes", self.clone(), Self::keep_routes);
         }
         if !self.flags.disable_proxy {
-            size_conntrack(self.flags.conntrack_max_per_core);
             loops.spawn("service proxy", self.clone(), Self::run_proxy);
         }
         if !self.dns_addresses().is_empty() {
             self.start_dns(loops, stop);
         }
-        loops.spawn("announcer", self, |Self { node_name, nodes, services, slices, .. }| {
-            Announcer { node_name, nodes: nodes.cache, services: services.cache, slices: slices.cache }.run()
+        loops.spawn("announcer", self, |Self { flags, node_name, nodes, services, slices }| {
+            let checkpoint = Checkpoint::new(&flags.data_dir, "announced");
+            Announcer { node_name, nodes: nodes.cache, services: services.cache, slices: slices.cache, checkpoint }
+                .run()
         });
     }
 
@@ -141,6 +140,12 @@ impl Network {
         if self.flags.disable_network_policy || self.flags.pod_network == Mode::None {
             transaction += &removal(network_policy::TABLE);
         }
+        if self.flags.pod_network == Mode::None {
+            transaction += &removal(egress::TABLE);
+            if let Err(error) = self.remove_pod_network().await {
+                tracing::warn!(%error, "failed to remove the built-in pod network");
+            }
+        }
         if self.flags.disable_dns {
             transaction += &removal(dns_failover::TABLE);
             if let Err(error) = dns::interface::remove().await {
@@ -174,12 +179,13 @@ impl Network {
             node_port_ranges: self.flags.nodeport_addresses.clone(),
             nodes: self.nodes.cache,
             health: HealthServers::new(self.flags.proxy_healthz_port),
+            conntrack_max_per_core: Some(self.flags.conntrack_max_per_core),
         };
         proxy.run(self.services.cache, self.slices.cache).await;
     }
 
     fn cluster_cidrs(&self) -> Vec<IpNet> {
-        [self.flags.cluster_cidr].into_iter().chain(self.flags.secondary.cluster_cidr).collect()
+        self.flags.cluster_cidrs()
     }
 
     fn has_ipv6(&self) -> bool {
@@ -247,19 +253,8 @@ impl Network {
     }
 }
 
-fn set_sysctl(path: &Path, value: &str) {
+pub(crate) fn set_sysctl(path: &Path, value: &str) {
     if let Err(error) = fs::write(path, value) {
         tracing::warn!(path = %path.display(), %error, "failed to set a sysctl");
-    }
-}
-
-/// Only ever raises the size. It can be set only in the host's own network namespace.
-fn size_conntrack(entries_per_core: u64) {
-    let path = Path::new("/proc/sys/net/netfilter/nf_conntrack_max");
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    let wanted = entries_per_core.saturating_mul(cores).max(CONNTRACK_ENTRIES_MIN);
-    let current = fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<u64>().ok());
-    if entries_per_core > 0 && current.is_some_and(|current| current < wanted) {
-        set_sysctl(path, &wanted.to_string());
     }
 }

@@ -97,6 +97,18 @@ impl Enforcer {
         tokio::time::timeout(WAIT_MAX, self.applied.subscribe().wait_for(is_covered)).await.is_ok()
     }
 
+    /// Deletes the flows that a new sandbox's addresses have from their previous pods: the rules accept what conntrack knows.
+    pub(crate) async fn delete_inherited_flows(&self, ips: &[String]) {
+        if self.applied.borrow().pods.is_none() {
+            return;
+        }
+        for address in ips.iter().filter_map(|ip| ip.parse().ok()) {
+            if let Err(error) = crate::conntrack::delete_of_address(address).await {
+                tracing::warn!(%address, %error, "failed to delete the conntrack entries of an address's previous pod");
+            }
+        }
+    }
+
     pub(crate) fn forget(&self, uid: &str) {
         self.starting.lock().remove(uid);
         self.change_of_pod();

@@ -175,16 +175,21 @@ impl NodeUpdater {
         let mut reported = None;
         let marked_unknown = self.marked_unknown();
         let mut state = self.config.state.clone();
+        let key = ObjectKey::cluster(self.config.name.clone());
+        let mut is_settled = false;
 
         loop {
-            // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. As upstream's kubelet
-            // does, it reads the Node from the API server, and retries soon after a failure, since it may be marked unreachable
-            // meanwhile.
-            let answer = self.api.get_with(&self.config.name, &GetParams::any()).await;
-            let is_answered = answer.is_ok();
-            if let Some(stored) =
-                answer.ok().and_then(|node| node.status).filter(|stored| contradicts(stored, &written))
-            {
+            // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. While all is well the
+            // watch shows that, and an idle node sends nothing but its heartbeat.
+            let (stored, is_answered) = match self.nodes.get(&key).filter(|_| is_settled) {
+                Some(watched) => (watched.status.clone(), true),
+                None => {
+                    let answer = self.api.get_with(&self.config.name, &GetParams::any()).await;
+                    let is_answered = answer.is_ok();
+                    (answer.ok().and_then(|node| node.status), is_answered)
+                }
+            };
+            if let Some(stored) = stored.filter(|stored| contradicts(stored, &written)) {
                 written = stored;
             }
 
@@ -195,7 +200,10 @@ impl NodeUpdater {
                 .flatten()
                 .any(|found| NodeConditionType::Ready.is(&found.type_) && ConditionStatus::True.is(&found.status));
             let due = reported.is_none_or(|at: tokio::time::Instant| at.elapsed() >= STATUS_REPORT_PERIOD);
-            if due || without_heartbeats(&status) != without_heartbeats(&written) {
+            let must_write = due || without_heartbeats(&status) != without_heartbeats(&written);
+            // The watch may lag behind a write, or have failed with it.
+            is_settled = ready && is_answered && !must_write;
+            if must_write {
                 let mut patch = json!({"status": status});
                 if self.config.external_cloud {
                     patch["status"].as_object_mut().map(|status| status.remove("addresses"));

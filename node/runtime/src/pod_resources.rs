@@ -1,10 +1,17 @@
 //! The PodResources API (KEP-606), from which monitoring agents and network plugins learn each container's devices and CPUs.
 
-use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::PathBuf,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use tokio::net::UnixListener;
-use tonic::{Request, Response, Status, service::Routes};
+use tonic::{Request, Response, Status, server::NamedService, service::Routes};
+use tower::Service;
 use xebec_node_core::{
     cpu_policy::StaticPolicy,
     cpu_set::CpuSet,
@@ -27,9 +34,35 @@ pub(crate) async fn serve(kubelet: Arc<Kubelet>, kubelet_dir: PathBuf) -> io::Re
     let socket = kubelet_dir.join("pod-resources/kubelet.sock");
     grpc_socket::vacate(&socket).await?;
 
-    let routes = Routes::new(PodResourcesListerServer::new(Lister(kubelet.clone())));
+    let server = PodResourcesListerServer::new(Lister(kubelet.clone()));
+    let routes = Routes::new(server.clone()).add_service(V1Alpha1(server));
     kubelet.stop.run_until_cancelled(grpc_socket::serve(UnixListener::bind(socket)?, routes)).await;
     Ok(())
+}
+
+/// The API's first version, which older GPU exporters call. It has only `List`, with a subset of the fields.
+#[derive(Clone)]
+struct V1Alpha1<S>(S);
+
+impl<S> NamedService for V1Alpha1<S> {
+    const NAME: &'static str = "v1alpha1.PodResourcesLister";
+}
+
+impl<S: Service<http::Request<B>>, B> Service<http::Request<B>> for V1Alpha1<S> {
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = S::Future;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: http::Request<B>) -> S::Future {
+        if request.uri().path().ends_with("/List") {
+            *request.uri_mut() = http::Uri::from_static("/v1.PodResourcesLister/List");
+        }
+        self.0.call(request)
+    }
 }
 
 struct Lister(Arc<Kubelet>);

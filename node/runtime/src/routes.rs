@@ -129,6 +129,18 @@ async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTre
     result
 }
 
+/// Removes our routes and the VXLAN device.
+pub(crate) async fn remove_all() -> io::Result<()> {
+    let mut commands: String =
+        present().await?.iter().map(|range| format!("route del {range} proto {PROTOCOL}\n")).collect();
+    if nix::net::if_::if_nametoindex(DEVICE).is_ok() {
+        commands += &format!("link del {DEVICE}\n");
+    }
+    process::output(Command::new("ip").args(["-force", "-batch", "-"]), commands.as_bytes(), process::TIMEOUT)
+        .await
+        .map(drop)
+}
+
 /// The ranges of our routes in the kernel.
 async fn present() -> io::Result<BTreeSet<IpNet>> {
     let listed = process::output(

@@ -159,7 +159,7 @@ fn services(cluster: &Cluster) {
             let options = proxy::Options::default();
             let ports = options.service_ports(Some("a"), [&*service], [&*slice]);
             options.render(&ports, &[]).transaction(None);
-            proxy::stale_flows(&ports, &[]);
+            proxy::misdirected_flows("", &ports, &[]);
             proxy::health_checks("n0", [&*service], [&*slice]);
         });
         cluster.check("DNS", || {

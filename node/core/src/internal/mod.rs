@@ -4,6 +4,7 @@
 pub mod env;
 pub mod files;
 pub mod plan;
+pub mod pod_addresses;
 pub mod resize;
 pub mod resolv;
 pub mod security;

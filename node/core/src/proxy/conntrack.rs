@@ -1,4 +1,4 @@
-//! Stale UDP flows, found in the kernel's own list: after a restart, the proxy does not know what its rules were.
+//! Stale UDP flows, found in the kernel's own list (`pkg/proxy/conntrack/cleanup.go`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,8 @@ use std::{
 
 use super::{Endpoint, Family, ServicePort, UdpTarget};
 
-/// The flows in `listing`, the output of `conntrack -L -p udp`, that go to a Service but to none of its endpoints.
+/// The flows in `listing`, the output of `conntrack -L -p udp`, that go to a Service but to none of its endpoints. Of
+/// two ports with the same address and number, the later one counts.
 pub fn misdirected_flows<A: Family>(
     listing: &str,
     ports: &[ServicePort<A>],
@@ -30,7 +31,13 @@ pub fn misdirected_flows<A: Family>(
             port = frontends.get(&(None, destination.port));
         }
 
-        if port.is_some_and(|port| !port.cluster.contains(&responder) && !port.local.contains(&responder)) {
+        let Some(port) = port else { continue };
+
+        let is_served = match destination.address == port.cluster_ip {
+            true => port.internal_endpoints().contains(&responder),
+            false => port.cluster.contains(&responder) || port.local.contains(&responder),
+        };
+        if !is_served {
             stale.insert(UdpTarget {
                 address: Some(destination.address),
                 port: destination.port,

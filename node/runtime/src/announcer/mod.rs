@@ -16,7 +16,11 @@ use k8s_openapi::api::{
     core::v1::{Node, Service},
     discovery::v1::EndpointSlice,
 };
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior},
+};
+use tokio_util::task::AbortOnDropHandle;
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
     announcement::{self, Candidate, Heard},
@@ -24,13 +28,15 @@ use xebec_node_core::{
 };
 
 use self::link::{Link, Sockets};
-use crate::routes;
+use crate::{network::checkpoint::Checkpoint, routes};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Time between two looks at the Services while this node is a candidate for nothing.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 /// Time after which the addresses are chosen again without a change of a Service: the Node or an interface may have changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two updates of the checkpoint's age, while this node holds an address.
+const TOUCH_INTERVAL: Duration = Duration::from_secs(2);
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
@@ -39,12 +45,16 @@ pub(crate) struct Announcer {
     pub(crate) nodes: Cache<Node>,
     pub(crate) services: Cache<Service>,
     pub(crate) slices: Cache<EndpointSlice>,
+    /// The addresses that this node holds. Its age is the time since their last announcement.
+    pub(crate) checkpoint: Checkpoint,
 }
 
 #[derive(Default)]
 struct State {
     sockets: Sockets,
     candidates: BTreeMap<IpAddr, (Link, Candidate)>,
+    /// What the previous run held, until the first choice.
+    resumed: BTreeSet<IpAddr>,
 }
 
 impl Announcer {
@@ -57,7 +67,15 @@ impl Announcer {
         tokio::join!(self.services.synced(), self.slices.synced(), self.nodes.synced());
 
         let mut state = State::default();
+        if self.checkpoint.age().is_some_and(|age| age < announcement::RETURN_MAX) {
+            state.resumed = self.checkpoint.load().unwrap_or_default();
+        }
+        // Announcements must not wait for a disk.
+        let (saved, held) = watch::channel(state.resumed.clone());
+        let _saver = AbortOnDropHandle::new(tokio::spawn(save_held(self.checkpoint.clone(), held)));
+
         let started = Instant::now();
+        state.choose(&self.wanted(), started.elapsed());
         let mut chosen = Instant::now();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -77,6 +95,12 @@ impl Announcer {
             }
 
             state.announce(started.elapsed());
+
+            let held = state.held();
+            if held != *saved.borrow() {
+                saved.send_replace(held);
+            }
+
             if state.candidates.is_empty() {
                 ticks.reset_after(IDLE_TICK);
             }
@@ -124,11 +148,28 @@ impl Announcer {
     }
 }
 
+async fn save_held(checkpoint: Checkpoint, mut held: watch::Receiver<BTreeSet<IpAddr>>) {
+    loop {
+        let is_holder = !held.borrow().is_empty();
+        tokio::select! {
+            changed = held.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let addresses = held.borrow_and_update().clone();
+                checkpoint.save(&addresses).await;
+            }
+            () = tokio::time::sleep(TOUCH_INTERVAL), if is_holder => checkpoint.touch().await,
+        }
+    }
+}
+
 impl State {
     /// Becomes a candidate for those of the addresses that are on a link of this node.
     fn choose(&mut self, wanted: &BTreeSet<IpAddr>, now: Duration) {
         let interfaces = if wanted.is_empty() { Vec::new() } else { routes::interfaces().unwrap_or_default() };
         let mut before = std::mem::take(&mut self.candidates);
+        let resumed = std::mem::take(&mut self.resumed);
         for address in wanted {
             let on_link = interfaces.iter().find(|(_, subnet)| subnet.contains(address) && subnet.addr() != *address);
             let Some(link) = on_link.and_then(|(name, _)| Link::find(name)) else { continue };
@@ -143,12 +184,23 @@ impl State {
                     }
                 },
             };
-            self.candidates.insert(*address, entry);
+            let (_, candidate) = self.candidates.entry(*address).or_insert(entry);
+            if resumed.contains(address) {
+                candidate.resume(now);
+            }
         }
 
         for (address, (link, _)) in &before {
             self.sockets.leave(*address, link);
         }
+    }
+
+    fn held(&self) -> BTreeSet<IpAddr> {
+        self.candidates
+            .iter()
+            .filter(|(_, (_, candidate))| candidate.is_holder())
+            .map(|(address, _)| *address)
+            .collect()
     }
 
     fn hear(&mut self, heard: Heard, index: usize, sender: link::Sender, now: Duration) {

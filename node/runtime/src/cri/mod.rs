@@ -34,8 +34,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bound on pulling an image. It only frees the slot of a stalled pull: a large image on a slow link takes hours.
 const PULL_TIMEOUT: Duration = Duration::from_hours(6);
-/// What a stop may take beyond the container's grace.
-const STOP_EXTRA: Duration = Duration::from_secs(15);
+/// What a stop may take beyond the container's grace, as upstream's `--runtime-request-timeout`.
+const STOP_EXTRA: Duration = Duration::from_secs(120);
 /// What an exec may take beyond its own timeout. After that its probe has failed, so a slow runtime must not reach it.
 const EXEC_EXTRA: Duration = Duration::from_secs(120);
 /// Largest response, as in upstream's kubelet.

@@ -24,7 +24,8 @@ pub async fn run_proxy(
 ) {
     let nodes = Cache::fixed([]);
     let health = HealthServers::default();
-    let proxy = Proxy { ipv4: options, ipv6: None, node_port_ranges: Vec::new(), nodes, health };
+    let proxy =
+        Proxy { ipv4: options, ipv6: None, node_port_ranges: Vec::new(), nodes, health, conntrack_max_per_core: None };
     stop.run_until_cancelled(proxy.run(services, slices)).await;
 }
 

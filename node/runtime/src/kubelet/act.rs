@@ -107,12 +107,20 @@ impl Worker {
     async fn is_isolated(&self, Step { pod, actual, .. }: &Step) -> bool {
         // A static pod must start while no master responds.
         let is_exempt = labels::is_static_uid(&self.uid) || pod::host_network(pod);
-        match &self.kubelet.settings.network_policy {
-            Some(policies) if !is_exempt => {
-                policies.covers(&self.uid, actual.sandbox().map_or(&[], |sandbox| &sandbox.ips)).await
-            }
-            _ => true,
+        let Some(policies) = self.kubelet.settings.network_policy.as_ref().filter(|_| !is_exempt) else { return true };
+
+        let sandbox = actual.sandbox();
+        if !policies.covers(&self.uid, sandbox.map_or(&[], |sandbox| &sandbox.ips)).await {
+            return false;
         }
+
+        // Once a container has started, the flows may be the pod's own.
+        let Some(sandbox) = sandbox else { return true };
+        let is_first_start = self.starts.lock().sandbox.replace(sandbox.id.clone()).as_ref() != Some(&sandbox.id);
+        if is_first_start && actual.containers.iter().all(|container| container.sandbox_id != sandbox.id) {
+            policies.delete_inherited_flows(&sandbox.ips).await;
+        }
+        true
     }
 
     async fn create_sandbox(&self, pod: &Pod, attempt: u32) -> Result<Outcome, StepError> {

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use flate2::{Compression, write::GzEncoder};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use xebec_node_core::{pod, validate::path_component};
 
@@ -17,6 +18,9 @@ const ROTATE_PERIOD: Duration = Duration::from_secs(10);
 /// Most of a log's end that is read for a termination message.
 const TAIL_BYTES_MAX: u64 = 64 << 10;
 
+/// The extensions of a rotated file once it is compressed, and while it is.
+const COMPRESSED: &str = "gz";
+const UNFINISHED: &str = "tmp";
 /// A file name has at most 255 bytes, `.log` included.
 const LINK_STEM_BYTES_MAX: usize = 251;
 
@@ -40,6 +44,12 @@ impl LogPaths {
     /// The file being written.
     pub fn current(&self) -> PathBuf {
         self.dir.join(format!("{}.log", self.restart_count))
+    }
+
+    /// The files that are not compressed, oldest first. The current one is last.
+    pub fn uncompressed(&self) -> Vec<PathBuf> {
+        let is_compressed = |path: &PathBuf| path.extension().is_some_and(|end| end == COMPRESSED || end == UNFINISHED);
+        self.all().into_iter().filter(|path| !is_compressed(path)).collect()
     }
 
     /// Rotated files, oldest first, then the current one.
@@ -127,7 +137,31 @@ async fn rotate(
     }
     kubelet.settings.runtime.reopen_log(id).await.map_err(io::Error::other)?;
 
-    paths.all().iter().rev().skip(files_max).try_for_each(fs::remove_file)
+    tokio::task::spawn_blocking(move || shrink(&paths, files_max)).await?
+}
+
+/// Removes the oldest files, and compresses the others, since they count against the pod's ephemeral storage. As upstream, the
+/// newest rotated file stays as it is: collectors may still be reading it.
+fn shrink(paths: &LogPaths, files_max: usize) -> io::Result<()> {
+    let (unfinished, files): (Vec<_>, Vec<_>) =
+        paths.all().into_iter().partition(|path| path.extension().is_some_and(|end| end == UNFINISHED));
+    unfinished.iter().chain(files.iter().rev().skip(files_max)).try_for_each(fs::remove_file)?;
+
+    paths.uncompressed().iter().rev().skip(2).try_for_each(|path| compress(path))
+}
+
+fn compress(path: &Path) -> io::Result<()> {
+    let mut log = fs::File::open(path)?;
+    let unfinished = path.with_added_extension(UNFINISHED);
+    let file = fs::File::create(&unfinished)?;
+    file.set_permissions(log.metadata()?.permissions())?;
+
+    let mut encoder = GzEncoder::new(file, Compression::fast());
+    io::copy(&mut log, &mut encoder)?;
+    encoder.finish()?.sync_all()?;
+
+    fs::rename(unfinished, path.with_added_extension(COMPRESSED))?;
+    fs::remove_file(path)
 }
 
 /// The last `bytes_max` bytes of a file.
@@ -161,6 +195,22 @@ pub(super) fn last_lines(path: &Path, lines: usize) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn older_rotated_files_are_compressed_and_the_oldest_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = LogPaths { dir: dir.path().to_owned(), restart_count: 0 };
+        for name in ["0.log.1.gz", "0.log.2", "0.log.2.tmp", "0.log.3", "0.log"] {
+            fs::write(dir.path().join(name), name).unwrap();
+        }
+
+        shrink(&paths, 3).unwrap();
+
+        assert_eq!(paths.all(), ["0.log.2.gz", "0.log.3", "0.log"].map(|name| dir.path().join(name)));
+        assert_eq!(paths.uncompressed(), paths.all()[1..]);
+        let decoder = flate2::read::GzDecoder::new(fs::File::open(&paths.all()[0]).unwrap());
+        assert_eq!(io::read_to_string(decoder).unwrap(), "0.log.2");
+    }
 
     #[test]
     fn output_without_a_final_newline_gets_none() {

@@ -22,6 +22,7 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(5);
 /// Time for an evicted pod to free its resources, beyond its grace period (upstream's `podCleanupTimeout`).
 const CLEANUP_MAX: Duration = Duration::from_secs(30);
+const CLEANUP_POLL: Duration = Duration::from_secs(2);
 
 /// Evicts pods by `policy` until the kubelet stops.
 pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
@@ -154,5 +155,30 @@ async fn evict(kubelet: &Arc<Kubelet>, policy: &Policy, shortage: Option<Shortag
     if tokio::time::timeout(grace + CLEANUP_MAX, kubelet.terminate(pod::uid(victim), termination)).await.is_err() {
         tracing::warn!(pod = name, namespace, "an evicted pod has not stopped in time");
     }
+
+    if shortage.signal.pressure() == Pressure::Disk {
+        let usage = own.map(|own| own.usage_of(part)).unwrap_or_default();
+        let is_of_inodes = matches!(shortage.signal, Signal::NodeFsInodes | Signal::ImageFsInodes);
+        let used = if is_of_inodes { usage.inodes } else { usage.disk_bytes };
+        if tokio::time::timeout(CLEANUP_MAX, wait_until_freed(kubelet, shortage, used)).await.is_err() {
+            tracing::warn!(pod = name, namespace, "an evicted pod's disk space has not become free in time");
+        }
+    }
     Ok(true)
+}
+
+/// The runtime deletes a container's files after it has reported the container removed. A measurement before that would evict
+/// a second pod for the same shortage.
+async fn wait_until_freed(kubelet: &Kubelet, shortage: Shortage, used: u64) {
+    // Others go on writing meanwhile. And `used` may be older and smaller than the truth, so the deletion must have ended too.
+    let expected = shortage.available.saturating_add(used - used / 10);
+    let mut previous = shortage.available;
+    loop {
+        tokio::time::sleep(CLEANUP_POLL).await;
+        let available = measure(kubelet).await.get(&shortage.signal).map_or(0, |measured| measured.available);
+        if available >= expected && available <= previous {
+            return;
+        }
+        previous = available;
+    }
 }

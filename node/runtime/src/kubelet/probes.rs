@@ -122,6 +122,7 @@ impl Probes {
             if let Some(verdict) = self.state.lock().verdicts.get(&key) {
                 machine.resume(*verdict);
             }
+            machine.keep_phase(jiff::Timestamp::now());
 
             let task = ProbeTask {
                 kubelet: self.kubelet.clone(),

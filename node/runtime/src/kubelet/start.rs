@@ -32,13 +32,15 @@ const POST_START_MAX: Duration = Duration::from_hours(7 * 24);
 const RUN_ERROR: &str = "RunContainerError";
 const HOOK_ERROR: &str = "PostStartHookError";
 
-/// What a worker remembers of failed starts.
+/// What a worker remembers of starts.
 #[derive(Default)]
 pub(super) struct Starts {
     /// When a container's failure was last recorded as an Event, by its name.
     recorded: HashMap<String, Instant>,
     /// The last error of each image's pull.
     pub(super) pull_errors: HashMap<String, String>,
+    /// The ID of the last sandbox in which a start was tried under NetworkPolicies.
+    pub(super) sandbox: Option<String>,
 }
 
 /// Why a container was not started: its waiting state, and its Events.

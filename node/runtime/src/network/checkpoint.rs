@@ -1,8 +1,9 @@
-//! A JSON file in `DATA_DIR/network` with a copy of the masters' state (ADR 0090). It can be deleted at any time.
+//! A JSON file in `DATA_DIR/network` with a copy of the masters' state, or of this node's (ADR 0090). It can be deleted at any time.
 
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    time::{Duration, SystemTime},
 };
 
 use serde::{Serialize, de::DeserializeOwned};
@@ -32,6 +33,19 @@ impl Checkpoint {
                 tracing::warn!(path = %self.path().display(), %error, "failed to load a checkpoint; waiting for the masters");
                 None
             }
+        }
+    }
+
+    /// The time since it was saved or touched.
+    pub(crate) fn age(&self) -> Option<Duration> {
+        fs::metadata(self.path()).ok()?.modified().ok()?.elapsed().ok()
+    }
+
+    pub(crate) async fn touch(&self) {
+        let path = self.path();
+        let touching = tokio::task::spawn_blocking(move || fs::File::open(path)?.set_modified(SystemTime::now()));
+        if let Err(error) = touching.await.map_err(io::Error::other).flatten() {
+            tracing::debug!(path = %self.path().display(), %error, "failed to touch a checkpoint");
         }
     }
 

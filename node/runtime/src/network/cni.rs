@@ -1,6 +1,6 @@
 //! What new pods need of the host: masquerading, a way through the firewall, and the CNI configuration.
 
-use std::{fs, sync::Arc};
+use std::{fs, io, sync::Arc};
 
 use futures::TryStreamExt as _;
 use ipnet::IpNet;
@@ -10,11 +10,13 @@ use xebec_client::ObjectKey;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     cni, egress,
+    internal::pod_addresses,
     pod_network::{self, Peer},
 };
 
 use super::{Network, firewall};
 use crate::{
+    internal::runtime::{Runtime, RuntimeError},
     nftables::{self, Table},
     routes,
 };
@@ -23,7 +25,7 @@ use crate::{
 const MTU_MAX: u32 = 65_535;
 
 impl Network {
-    pub(super) async fn keep_pod_network(self) {
+    pub(super) async fn keep_pod_network(self, runtime: Arc<dyn Runtime>) {
         let changed = Arc::new(Notify::new());
         let wake = changed.clone();
         self.nodes.cache.on_change(move |change| {
@@ -35,12 +37,20 @@ impl Network {
 
         let key = ObjectKey::cluster(&self.node_name);
         let mut table = Table::new(["inet", egress::TABLE, egress::CHAIN]);
+        let mut former_ranges = pod_addresses::configured_ranges(&self.cni_config());
         loop {
             let ranges = self.nodes.cache.get(&key).map(|node| Peer::of(&node).ranges).unwrap_or_default();
             if !ranges.is_empty() {
                 self.set_rules(&mut table, &ranges).await;
                 // Last, since it makes the node ready.
                 self.write_cni_config(&ranges, self.pod_mtu().await.unwrap_or(0));
+
+                former_ranges.retain(|range| !ranges.contains(range));
+                match stop_sandboxes_in(&*runtime, &former_ranges, &ranges).await {
+                    Ok(()) => former_ranges.clear(),
+                    Err(error) => tracing::warn!(%error, "failed to stop the pods of a former podCIDR; retrying"),
+                }
+                former_ranges.extend(ranges);
             }
             tokio::time::timeout(nftables::CHECK_INTERVAL, changed.notified()).await.ok();
         }
@@ -48,9 +58,10 @@ impl Network {
 
     async fn set_rules(&self, table: &mut Table, ranges: &[IpNet]) {
         table.check().await;
-        if let Err(error) =
-            table.set(egress::masquerading(ranges, &self.cluster_cidrs()) + &egress::mss_clamping()).await
-        {
+        let rules = egress::masquerading(ranges, &self.cluster_cidrs())
+            + &egress::mss_clamping()
+            + &pod_addresses::host_port_exemption(&self.dns_addresses());
+        if let Err(error) = table.set(rules).await {
             tracing::error!(%error, "failed to set up masquerading; pods cannot reach addresses outside the pod network");
         }
 
@@ -76,17 +87,53 @@ impl Network {
         Some(pod_network::pod_mtu(mode, own, uplink_mtu, &hops))
     }
 
+    /// Removes what an earlier run has left, so that no pod starts on a network that nobody maintains.
+    pub(super) async fn remove_pod_network(&self) -> io::Result<()> {
+        let path = self.flags.cni_conf_dir.join(cni::FILE_NAME);
+        if !path.exists() {
+            return Ok(());
+        }
+
+        routes::remove_all().await?;
+        fs::remove_file(path)
+    }
+
+    /// Empty if there is none.
+    fn cni_config(&self) -> String {
+        fs::read_to_string(self.flags.cni_conf_dir.join(cni::FILE_NAME)).unwrap_or_default()
+    }
+
     fn write_cni_config(&self, ranges: &[IpNet], mtu: u32) {
         let dir = &self.flags.cni_conf_dir;
         let path = dir.join(cni::FILE_NAME);
         let own = cni::conflist(ranges, mtu, &self.flags.data_dir.join("cni-leases").to_string_lossy());
-        let Some(text) = cni::updated(&fs::read_to_string(&path).unwrap_or_default(), &own) else { return };
+        let Some(text) = cni::updated(&self.cni_config(), &own) else { return };
 
         match fs::create_dir_all(dir).and_then(|()| write_atomically(&path, text.as_bytes(), 0o644)) {
             Ok(()) => tracing::info!(path = %path.display(), mtu, "pod network configured"),
             Err(error) => tracing::error!(path = %path.display(), %error, "failed to write the CNI configuration"),
         }
     }
+}
+
+/// A Node that registers again may get another range, and nothing routes to the addresses of its old one. A pod's worker
+/// replaces a stopped sandbox.
+async fn stop_sandboxes_in(runtime: &dyn Runtime, former: &[IpNet], current: &[IpNet]) -> Result<(), RuntimeError> {
+    if former.is_empty() {
+        return Ok(());
+    }
+
+    for fingerprint in runtime.relist().await? {
+        let actual = runtime.observe(&fingerprint.pod.uid).await?;
+        let Some(sandbox) = actual.sandbox().filter(|sandbox| pod_addresses::is_stranded(sandbox, former, current))
+        else {
+            continue;
+        };
+        let pod = &fingerprint.pod;
+        tracing::warn!(pod = pod.name, namespace = pod.namespace, "the node's podCIDR has changed; restarting the pod");
+        runtime.stop_sandbox(&sandbox.id).await?;
+    }
+    Ok(())
 }
 
 /// By netlink, because `/sys/class/net` may belong to another network namespace.

@@ -3,9 +3,14 @@
 //! Fail-static: when the agent ends, or every master is gone, the tables stay as they are.
 
 mod health;
+mod loopback;
 mod table;
 
-use std::{net::Ipv6Addr, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+    time::Duration,
+};
 
 use ipnet::IpNet;
 use k8s_openapi::api::{
@@ -17,8 +22,8 @@ use xebec_client::{ObjectKey, cache::Cache};
 use xebec_node_core::proxy::{Options, Ruleset, health_checks, truncated_services};
 
 pub(crate) use self::health::HealthServers;
-use self::table::Table;
-use crate::{metrics, nftables};
+use self::{loopback::LoopbackPorts, table::Table};
+use crate::{conntrack, metrics, nftables};
 
 #[allow(deprecated)]
 pub use crate::deprecated::network::run_proxy as run;
@@ -69,6 +74,8 @@ pub(crate) struct Proxy {
     /// Has this node, for its zone.
     pub(crate) nodes: Cache<Node>,
     pub(crate) health: HealthServers,
+    /// `None` leaves the settings of connection tracking alone.
+    pub(crate) conntrack_max_per_core: Option<u64>,
 }
 
 /// Removes the tables. Only on request: an agent that merely ends leaves them.
@@ -88,6 +95,9 @@ impl Proxy {
 
         let mut ipv4 = Table::new(self.ipv4.clone());
         let mut ipv6 = self.ipv6.clone().map(Table::new);
+        let covers_loopback = |range: &IpNet| range.contains(&IpAddr::from(Ipv4Addr::LOCALHOST));
+        let serves_loopback = self.node_port_ranges.is_empty() || self.node_port_ranges.iter().any(covers_loopback);
+        let mut loopback = serves_loopback.then(LoopbackPorts::default);
         let mut pause = RETRY_MIN;
         let mut pending = None;
         let mut warned = std::collections::BTreeSet::new();
@@ -126,6 +136,12 @@ impl Proxy {
             }
             pause = RETRY_MIN;
             drop(pending.take());
+            if let Some(entries_per_core) = self.conntrack_max_per_core.take() {
+                conntrack::tune(entries_per_core);
+            }
+            if let Some(loopback) = &mut loopback {
+                loopback.update(ipv4.tcp_node_ports()).await;
+            }
 
             // Waits for a change, and checks meanwhile that no other program has removed the rules.
             while tokio::time::timeout(nftables::CHECK_INTERVAL, changed.notified()).await.is_err() {

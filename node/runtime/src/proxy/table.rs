@@ -1,27 +1,45 @@
 //! One family's table, and what was last applied to it.
+//!
+//! A UDP flow keeps its NAT for as long as packets come, whatever the rules say. So after each change of a UDP port, the kernel's
+//! flows are compared with the endpoints, and those that lead elsewhere are deleted.
 
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
 
 use ipnet::IpNet;
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
-use tokio::{process::Command, time::Instant};
-use xebec_node_core::proxy::{Family, Options, Ruleset, ServicePort, UdpTarget, misdirected_flows, stale_flows};
+use tokio::time::Instant;
+use xebec_node_core::proxy::{Family, Options, Ruleset, ServicePort, misdirected_flows};
 
-use crate::{nftables, process, routes};
+use crate::{conntrack, nftables, routes};
 
-/// UDP flows deleted per change; the others time out by themselves.
+/// Deletions of UDP flows in one round. The next round follows at the next check.
 const FLOWS_DELETED_MAX: usize = 256;
 
 pub(super) struct Table<A: Family> {
     options: Options<A>,
     applied: Option<Ruleset>,
-    ports: Vec<ServicePort<A>>,
+    udp_ports: Vec<ServicePort<A>>,
+    /// The UDP ports as of the last complete comparison with the kernel's flows.
+    compared: Option<Vec<ServicePort<A>>>,
+    tcp_node_ports: BTreeMap<u16, SocketAddr>,
     checked: Instant,
 }
 
 impl<A: Family> Table<A> {
     pub(super) fn new(options: Options<A>) -> Self {
-        Self { options, applied: None, ports: Vec::new(), checked: Instant::now() }
+        Self {
+            options,
+            applied: None,
+            udp_ports: Vec::new(),
+            compared: None,
+            tcp_node_ports: BTreeMap::new(),
+            checked: Instant::now(),
+        }
+    }
+
+    /// The ClusterIP and port behind each TCP node port.
+    pub(super) fn tcp_node_ports(&self) -> &BTreeMap<u16, SocketAddr> {
+        &self.tcp_node_ports
     }
 
     pub(super) async fn sync(
@@ -44,25 +62,45 @@ impl<A: Family> Table<A> {
         }
 
         // Taken, so that the attempt after a failure assumes nothing: another program may have changed the table.
-        let stale = match self.applied.take() {
-            Some(applied) => {
-                nftables::apply(&ruleset.transaction(Some(&applied))).await?;
-                stale_flows(&self.ports, &ports)
-            }
+        match self.applied.take() {
+            Some(applied) => nftables::apply(&ruleset.transaction(Some(&applied))).await?,
             None => {
                 take_over(&ruleset).await?;
-                find_misdirected_flows(&ports).await.unwrap_or_else(|error| {
-                    tracing::debug!(%error, "failed to list conntrack entries");
-                    BTreeSet::new()
-                })
+                self.compared = None;
             }
-        };
+        }
         tracing::debug!(family = A::NAME, ports = ports.len(), "service rules applied");
 
-        delete_flows(stale).await;
         self.applied = Some(ruleset);
-        self.ports = ports;
+        let tcp_ports = ports.iter().filter(|port| port.protocol == "tcp");
+        self.tcp_node_ports = tcp_ports
+            .filter_map(|port| Some((port.node_port?, SocketAddr::new(port.cluster_ip.into(), port.port))))
+            .collect();
+        self.udp_ports = ports.into_iter().filter(|port| port.protocol == "udp").collect();
+        self.reconcile_flows().await;
         Ok(())
+    }
+
+    async fn reconcile_flows(&mut self) {
+        if self.compared.as_ref() == Some(&self.udp_ports) {
+            return;
+        }
+
+        // What was a Service's address, and no longer is, has no endpoints.
+        let mut ports = self.compared.clone().unwrap_or_default();
+        for port in &mut ports {
+            port.cluster.clear();
+            port.local.clear();
+        }
+        ports.extend(self.udp_ports.iter().cloned());
+
+        let is_complete = delete_misdirected_flows(&ports).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to delete stale conntrack entries; UDP clients may have to open new sockets");
+            error.kind() == io::ErrorKind::NotFound
+        });
+        if is_complete {
+            self.compared = Some(self.udp_ports.clone());
+        }
     }
 
     /// Whether the table still has its rules; if not, the next sync replaces it.
@@ -72,6 +110,9 @@ impl<A: Family> Table<A> {
         {
             tracing::warn!(family = A::NAME, "service rules were removed by another program; restoring them");
             self.applied = None;
+        }
+        if self.applied.is_some() {
+            self.reconcile_flows().await;
         }
         self.checked = Instant::now();
         self.applied.is_some()
@@ -90,28 +131,18 @@ async fn take_over(ruleset: &Ruleset) -> io::Result<()> {
     nftables::apply(&ruleset.transaction(None)).await
 }
 
-async fn find_misdirected_flows<A: Family>(ports: &[ServicePort<A>]) -> io::Result<BTreeSet<UdpTarget<A>>> {
-    let mut conntrack = Command::new("conntrack");
-    conntrack.args(["-L", "-f", &A::NAME.to_lowercase(), "-p", "udp"]);
-    let listing = process::output(&mut conntrack, &[], process::TIMEOUT).await?;
-
-    let own: Vec<_> = routes::interfaces()?.iter().map(|(_, subnet)| subnet.addr()).collect();
-    Ok(misdirected_flows(&String::from_utf8_lossy(&listing), ports, &own))
-}
-
-/// Deletes the conntrack entries of UDP flows to endpoints that are gone. Without `conntrack` they time out by themselves.
-async fn delete_flows<A: Family>(targets: BTreeSet<UdpTarget<A>>) {
-    for target in targets.iter().take(FLOWS_DELETED_MAX) {
-        let mut conntrack = Command::new("conntrack");
-        conntrack.args(["-D", "-f", &A::NAME.to_lowercase(), "-p", "udp", "--orig-port-dst", &target.port.to_string()]);
-        for (flag, address) in [("--orig-dst", target.address), ("--reply-src", target.endpoint)] {
-            conntrack.args(address.iter().flat_map(|address| [flag.to_owned(), address.to_string()]));
-        }
-
-        // It also exits with an error when there was nothing to delete.
-        let result = process::output(&mut conntrack, &[], process::TIMEOUT).await;
-        if let Some(error) = result.err().filter(|error| error.kind() != io::ErrorKind::Other) {
-            return tracing::debug!(%error, "failed to delete stale conntrack entries");
-        }
+/// Returns whether that was all of them.
+async fn delete_misdirected_flows<A: Family>(ports: &[ServicePort<A>]) -> io::Result<bool> {
+    if ports.is_empty() {
+        return Ok(true);
     }
+
+    let listing = conntrack::list_udp::<A>().await?;
+    let own: Vec<_> = routes::interfaces()?.iter().map(|(_, subnet)| subnet.addr()).collect();
+    let misdirected = misdirected_flows(&listing, ports, &own);
+
+    for target in misdirected.iter().take(FLOWS_DELETED_MAX) {
+        conntrack::delete_udp(target).await?;
+    }
+    Ok(misdirected.len() <= FLOWS_DELETED_MAX)
 }

@@ -39,6 +39,11 @@ impl Permission {
         Some(Self { verb, subresource })
     }
 
+    /// What is asked for if this one is refused. These subresources were split off `proxy`, which still opens them (KEP-2862).
+    pub(crate) fn broader(self) -> Option<Self> {
+        matches!(self.subresource, "pods" | "healthz" | "configz").then_some(Self { subresource: "proxy", ..self })
+    }
+
     pub(crate) fn on(self, node: &str) -> ResourceAttributes {
         ResourceAttributes {
             verb: Some(self.verb.to_owned()),
@@ -54,6 +59,13 @@ impl Permission {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_proxy_subresource_opens_pods_but_not_metrics() {
+        let broader = |path| Permission::of(&Method::GET, &[path]).unwrap().broader();
+        assert_eq!(broader("pods"), Some(Permission { verb: "get", subresource: "proxy" }));
+        assert_eq!(broader("metrics"), None);
+    }
 
     #[test]
     fn tunnels_and_streams_need_create_on_the_proxy_subresource() {

@@ -1,14 +1,19 @@
 //! `/metrics/cadvisor`: the container metrics that dashboards and alerts read, under cAdvisor's names and labels.
 
+use jiff::Timestamp;
 use xebec_node_core::{pod, resources};
 
-use super::exposition::Exposition;
+use super::{exposition::Exposition, metrics::start_seconds};
 use crate::stats::{Container, PodStats, Snapshot};
 
 /// The order of an interface's counters.
 const NETWORK_COUNTERS: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
 /// The order of a block device's counters.
 const DISK_COUNTERS: [&str; 4] = ["reads_bytes", "writes_bytes", "reads", "writes"];
+
+/// Of the root cgroup, which is the whole machine.
+pub(super) const ROOT_LABELS: [(&str, &str); 6] =
+    [("container", ""), ("id", "/"), ("image", ""), ("name", ""), ("namespace", ""), ("pod", "")];
 
 pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Exposition {
     let mut metrics = Exposition::at(snapshot.time);
@@ -17,7 +22,7 @@ pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Ex
 
     for stats in &snapshot.pods {
         for each in &stats.containers {
-            container(&mut metrics, stats, each, memory_bytes);
+            container(&mut metrics, stats, each, memory_bytes, snapshot.time);
         }
 
         for interface in &stats.interfaces {
@@ -35,7 +40,13 @@ pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Ex
     metrics
 }
 
-fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container, machine_memory_bytes: i64) {
+fn container(
+    metrics: &mut Exposition,
+    of_pod: &PodStats,
+    container: &Container,
+    machine_memory_bytes: i64,
+    now: Timestamp,
+) {
     let pod = &*of_pod.pod;
     let stats = &container.stats;
     let Some(spec) = pod::container(pod, &stats.usage.container) else { return };
@@ -56,11 +67,16 @@ fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container,
         ("memory_usage_bytes", stats.memory_usage_bytes as f64),
         ("memory_rss", stats.rss_bytes as f64),
         ("memory_cache", stats.memory_usage_bytes.saturating_sub(stats.rss_bytes) as f64),
+        ("memory_swap", container.swap_bytes as f64),
+        ("oom_events_total", container.oom_kills as f64),
+        ("processes", container.processes as f64),
+        ("last_seen", now.as_second() as f64),
         ("fs_usage_bytes", stats.layer_bytes as f64),
         ("spec_cpu_shares", limits.cpu_shares as f64),
         ("spec_cpu_period", resources::CPU_PERIOD_MICROS as f64),
         ("spec_memory_limit_bytes", limits.memory_limit_bytes as f64),
     ];
+    values.extend(start_seconds(pod, &spec.name).map(|seconds| ("start_time_seconds", seconds)));
     if limits.cpu_quota_micros > 0 {
         let stat = |key: &str| container.cpu_stat.get(key).copied().unwrap_or(0) as f64;
         values.extend([

@@ -74,7 +74,9 @@ async fn send(client: impl AsyncRead + AsyncWrite + Unpin, protocol: &str, mut c
             },
         };
         let Some(chunk) = chunk else {
-            return socket.send(websocket::normal_closure()).await.map_err(io::Error::other);
+            socket.send(websocket::normal_closure()).await.map_err(io::Error::other)?;
+            websocket::linger(socket).await;
+            return Ok(());
         };
         socket.send(message(chunk?.into_data().unwrap_or_default())).await.map_err(io::Error::other)?;
     }
@@ -107,7 +109,7 @@ mod tests {
             let (sender, chunks) = mpsc::channel(1);
             sender.send(Ok(Frame::data("hi\n".into()))).await.unwrap();
             drop(sender);
-            send(server, protocol, chunks).await.unwrap();
+            tokio::spawn(send(server, protocol, chunks));
             let mut socket = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
             for message in expected.into_iter().chain([websocket::normal_closure()]) {
                 assert_eq!(socket.next().await.unwrap().unwrap(), message);

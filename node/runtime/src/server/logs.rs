@@ -251,7 +251,7 @@ impl Cursor {
 
 impl Reader {
     async fn run(mut self, paths: LogPaths) -> io::Result<()> {
-        let files = paths.all();
+        let files = paths.uncompressed();
         let (first, position) = match self.wanted.tail {
             Some(lines) => tail_start(&files, lines).await?,
             None => (0, 0),
@@ -261,7 +261,7 @@ impl Reader {
         let mut may_grow = self.wanted.follow;
         let mut quiet = 0;
         loop {
-            while let Some(record) = cursor.next(|| paths.all()).await? {
+            while let Some(record) = cursor.next(|| paths.uncompressed()).await? {
                 quiet = 0;
                 if let Some(shown) = self.wanted.shown(&record, &mut self.is_mid_line) {
                     self.send(shown).await?;

@@ -49,19 +49,25 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
         ["cadvisor"] => {
             let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
             metrics = cadvisor::render(&*context.stats.snapshot(kubelet).await?, cores, machine::memory_bytes());
+            add_usage(&mut metrics, "container", &cadvisor::ROOT_LABELS, &[&node_usage()]);
         }
         ["resource"] => {
-            let cpu_nanoseconds = machine::cpu_nanoseconds();
-            let memory_bytes = machine::memory_used_bytes();
-            let node = Usage { cpu_nanoseconds, memory_bytes, ..Usage::default() };
             let stats = kubelet.settings.runtime.container_stats(None).await?;
             let usage: Vec<_> = stats.into_iter().map(|stats| stats.usage).collect();
-            metrics = resource(&node, &kubelet.pods(), &usage, Timestamp::now());
+            metrics = resource(&node_usage(), &kubelet.pods(), &usage, Timestamp::now());
         }
         _ => return Ok(plain(StatusCode::NOT_FOUND, "404 page not found")),
     }
 
     Ok(metrics.response())
+}
+
+fn node_usage() -> Usage {
+    Usage {
+        cpu_nanoseconds: machine::cpu_nanoseconds(),
+        memory_bytes: machine::memory_used_bytes(),
+        ..Usage::default()
+    }
 }
 
 fn own(node: &str, snapshot: &Snapshot) -> Exposition {
@@ -74,10 +80,6 @@ fn own(node: &str, snapshot: &Snapshot) -> Exposition {
     let mut claims = std::collections::BTreeMap::new();
     for stats in &snapshot.pods {
         let namespace = pod::namespace(&stats.pod);
-        // Release 0.1.0 has these two here.
-        for each in &stats.containers {
-            add_container(&mut metrics, &stats.pod, &each.stats.usage);
-        }
         claims.extend(
             stats.volumes.iter().filter_map(|volume| Some(((namespace, volume.claim.as_deref()?), volume.file_system))),
         );
@@ -116,6 +118,17 @@ fn resource(node: &Usage, pods: &[Arc<Pod>], usage: &[Usage], now: Timestamp) ->
 fn add_container(metrics: &mut Exposition, pod: &Pod, usage: &Usage) {
     let labels = [("container", usage.container.as_str()), ("namespace", pod::namespace(pod)), ("pod", pod::name(pod))];
     add_usage(metrics, "container", &labels, &[usage]);
+
+    // metrics-server tells a restart by it.
+    if let Some(seconds) = start_seconds(pod, &usage.container) {
+        metrics.add("container_start_time_seconds", &labels, seconds);
+    }
+}
+
+/// When a running container started, since the epoch.
+pub(super) fn start_seconds(pod: &Pod, container: &str) -> Option<f64> {
+    let status = pod::container_statuses(pod).find(|status| status.name == container)?;
+    Some(status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0.as_second() as f64)
 }
 
 fn add_usage(metrics: &mut Exposition, level: &str, labels: &[(&str, &str)], usage: &[&Usage]) {
@@ -136,12 +149,16 @@ mod tests {
             cpu_nanoseconds: 1_500_000_000,
             memory_bytes: 7,
         };
-        let pod = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "d", "uid": "u"}})).unwrap();
+        let status =
+            json!({"containerStatuses": [{"name": "a", "state": {"running": {"startedAt": "1970-01-01T00:01:00Z"}}}]});
+        let pod = json!({"metadata": {"name": "p", "namespace": "d", "uid": "u"}, "status": status});
+        let pod = serde_json::from_value(pod).unwrap();
         let now = Timestamp::from_millisecond(99).unwrap();
         let text = resource(&usage(""), &[Arc::new(pod)], &[usage("a"), usage("b")], now).text();
         for line in [
             "node_cpu_usage_seconds_total 1.5 99",
             r#"container_memory_working_set_bytes{container="a",namespace="d",pod="p"} 7 99"#,
+            r#"container_start_time_seconds{container="a",namespace="d",pod="p"} 60 99"#,
             r#"pod_cpu_usage_seconds_total{namespace="d",pod="p"} 3 99"#,
         ] {
             assert!(text.lines().any(|found| found == line), "{line} in {text}");

@@ -67,6 +67,7 @@ pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
     reviewer: Reviewer,
     tunnels: ConnectionShares,
+    cluster_cidrs: Vec<ipnet::IpNet>,
     stats: stats::Sampler,
     /// The `KubeletConfiguration` in effect.
     config: serde_json::Value,
@@ -85,6 +86,7 @@ pub(crate) async fn run(
     kubelet: Arc<Kubelet>,
     identity: ServerIdentity,
     kubelet_config: serde_json::Value,
+    cluster_cidrs: Vec<ipnet::IpNet>,
     client: kube::Client,
     stop: CancellationToken,
 ) {
@@ -117,6 +119,7 @@ pub(crate) async fn run(
         reviewer: Reviewer::new(client),
         stats: stats::Sampler::default(),
         config: kubelet_config,
+        cluster_cidrs,
         tunnels: ConnectionShares::new(tunnel::TUNNELS_MAX),
     });
 
@@ -198,7 +201,12 @@ async fn answer(
     let Some(permission) = access::Permission::of(request.method(), &parts) else {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed");
     };
-    match context.reviewer.may(peer, permission.on(&context.kubelet.settings.node_name)).await {
+    let node = &context.kubelet.settings.node_name;
+    let mut decision = context.reviewer.may(peer, permission.on(node)).await;
+    if let (Ok(false), Some(broader)) = (&decision, permission.broader()) {
+        decision = context.reviewer.may(peer, broader.on(node)).await;
+    }
+    match decision {
         Ok(true) => {}
         Ok(false) => {
             let user = &peer.common_name;
@@ -216,7 +224,7 @@ async fn answer(
     }
 
     match (request.method(), parts.as_slice()) {
-        (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,
+        (&Method::CONNECT, _) => tunnel::serve(context, request).await,
         (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
         (&Method::GET, ["metrics", rest @ ..]) => stats_response(metrics::serve(context, rest).await),
         (&Method::GET, ["stats", "summary"]) => {

@@ -150,11 +150,11 @@ async fn pass_through(url: Uri, mut request: Request<Incoming>) -> Result<Respon
     *response.status_mut() = head.status();
     *response.headers_mut() = head.headers().clone();
 
-    if let Some(mut backend) = backend {
+    if let Some(backend) = backend {
         let client = hyper::upgrade::on(&mut request);
         tokio::spawn(async move {
             let Ok(client) = client.await else { return };
-            let copied = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut backend).await;
+            let copied = xebec_client::internal::relay(TokioIo::new(client), backend).await;
             if let Err(error) = copied {
                 tracing::debug!(%error, "stream ended");
             }

@@ -1,7 +1,11 @@
-//! `CONNECT ip:port`: a TCP tunnel to a pod of this node. Masters have no route to the pod network, so the API server
-//! reaches webhooks, aggregated servers and proxied pods this way.
+//! `CONNECT ip:port`: a TCP tunnel to a pod. Masters have no route to the pod network, so the API server reaches webhooks,
+//! aggregated servers and proxied pods this way: through the pod's own node, or through another while that node's agent is down.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -14,8 +18,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xebec_client::connection_shares::ConnectionShares;
 
-use super::{Body, full, plain};
-use crate::kubelet::Kubelet;
+use super::{Body, Context, full, plain};
+use crate::routes;
 
 /// Open tunnels per node, shared among its pods: a tenant that proxies to its own cannot cut off a webhook.
 pub(super) const TUNNELS_MAX: usize = 1_000;
@@ -25,17 +29,24 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// hold a tunnel for ever.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(60);
 
-pub(super) async fn serve(kubelet: &Kubelet, slots: &ConnectionShares, request: Request<Incoming>) -> Response<Body> {
+pub(super) async fn serve(context: &Context, request: Request<Incoming>) -> Response<Body> {
+    let kubelet = &context.kubelet;
+    let is_pod = |address| kubelet.has_pod_at(address) || is_in_pod_network(address, &context.cluster_cidrs);
     let authority = request.uri().authority().map_or("", http::uri::Authority::as_str);
-    let target = authority.parse::<SocketAddr>().ok().filter(|target| kubelet.has_pod_at(target.ip()));
+    let target = authority.parse::<SocketAddr>().ok().filter(|target| is_pod(target.ip()));
     let Some(target) = target else {
-        let node = &kubelet.settings.node_name;
-        return plain(StatusCode::FORBIDDEN, format!("{authority:?} is not the IP and port of a pod on node {node}"));
+        return plain(StatusCode::FORBIDDEN, format!("{authority:?} is not the IP and port of a pod"));
     };
     if !kubelet.settings.runtime.is_real() {
         return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: the pods of a hollow node have no network"));
     }
-    open(target, slots, request, kubelet.stop.clone()).await
+    open(target, &context.tunnels, request, kubelet.stop.clone()).await
+}
+
+/// The node itself has addresses in that network too, and its own services are no pod's.
+fn is_in_pod_network(address: IpAddr, cluster_cidrs: &[ipnet::IpNet]) -> bool {
+    let is_foreign = || routes::interfaces().is_ok_and(|own| own.iter().all(|(_, subnet)| subnet.addr() != address));
+    cluster_cidrs.iter().any(|range| range.contains(&address)) && is_foreign()
 }
 
 /// Dials an allowed `target`, and relays bytes once the 200 has been sent.
@@ -138,6 +149,13 @@ mod tests {
         drop(pod);
         client.read_to_string(&mut received).await.unwrap();
         assert_eq!(received, "ping pong");
+    }
+
+    #[test]
+    fn another_nodes_pod_can_be_dialed_and_the_node_itself_cannot() {
+        let ranges = ["198.51.100.0/24", "127.0.0.0/8"].map(|range| range.parse().unwrap());
+        let addresses = ["198.51.100.7", "127.0.0.1", "203.0.113.7"];
+        assert_eq!(addresses.map(|address| is_in_pod_network(address.parse().unwrap(), &ranges)), [true, false, false]);
     }
 
     #[tokio::test]

@@ -3,13 +3,13 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use futures::{SinkExt, StreamExt};
+use futures::{SinkExt, Stream, StreamExt};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{
-        Message,
+        self, Message,
         handshake::derive_accept_key,
         protocol::{CloseFrame, Role, frame::coding::CloseCode},
     },
@@ -64,6 +64,13 @@ pub(super) fn normal_closure() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 
+/// Reads until the client has answered our Close. Its next ping would otherwise be answered by a reset, which discards what it
+/// has not read yet.
+pub(super) async fn linger(mut from_client: impl Stream<Item = tungstenite::Result<Message>> + Unpin) {
+    let closed = async { while from_client.next().await.is_some_and(|message| message.is_ok()) {} };
+    tokio::time::timeout(xebec_client::internal::LINGER_MAX, closed).await.ok();
+}
+
 /// Relays a v5 WebSocket over the runtime's SPDY streams until either side closes.
 pub(super) async fn translate<C, B>(client: C, backend: B, channels: &[Channel]) -> io::Result<()>
 where
@@ -98,20 +105,26 @@ where
                 Message::Close(_) => return Ok(()),
                 _ => continue,
             };
-            match data.first() {
-                Some(0) => writer.send(Channel::Stdin, data.slice(1..), false).await?,
-                Some(4) => writer.send(Channel::Resize, data.slice(1..), false).await?,
-                Some(&CLOSE) if data.get(1) == Some(&0) => writer.send(Channel::Stdin, Bytes::new(), true).await?,
-                _ => {}
+            let sent = match data.first() {
+                Some(0) => writer.send(Channel::Stdin, data.slice(1..), false).await,
+                Some(4) => writer.send(Channel::Resize, data.slice(1..), false).await,
+                Some(&CLOSE) if data.get(1) == Some(&0) => writer.send(Channel::Stdin, Bytes::new(), true).await,
+                _ => continue,
+            };
+            // The command may have exited with output that is still on its way.
+            if let Err(error) = sent {
+                tracing::debug!(%error, "failed to send input to a container");
             }
         }
         Ok(())
     };
 
     tokio::select! {
-        ended = outward => ended,
-        ended = inward => ended,
+        ended = outward => ended?,
+        ended = inward => return ended,
     }
+    linger(from_client).await;
+    Ok(())
 }
 
 /// Carries raw bytes inside a WebSocket's binary messages.
@@ -139,7 +152,8 @@ where
     let inward = async {
         while let Some(message) = from_client.next().await {
             match message.map_err(io::Error::other)? {
-                Message::Binary(data) => write.write_all(&data).await?,
+                // A runtime that has closed may have sent data that is still on its way.
+                Message::Binary(data) => drop(write.write_all(&data).await),
                 Message::Close(_) => break,
                 _ => {}
             }
@@ -148,7 +162,9 @@ where
     };
 
     tokio::select! {
-        ended = outward => ended,
-        ended = inward => ended,
+        ended = outward => ended?,
+        ended = inward => return ended,
     }
+    linger(from_client).await;
+    Ok(())
 }

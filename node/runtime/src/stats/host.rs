@@ -1,6 +1,12 @@
 //! Usage figures from the kernel. What cannot be read is zero or empty.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{Seek as _, SeekFrom},
+    os::unix::fs::{FileTypeExt as _, MetadataExt},
+    path::Path,
+};
 
 /// Allocated disk space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,9 +26,15 @@ pub(crate) struct FileSystem {
 }
 
 impl FileSystem {
+    /// Of a block device, only the capacity is known.
     pub(crate) fn of(path: &Path) -> Self {
         let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Self::default() };
         let Ok(metadata) = fs::metadata(path) else { return Self::default() };
+
+        if metadata.file_type().is_block_device() {
+            let bytes = fs::File::open(path).and_then(|mut device| device.seek(SeekFrom::End(0))).unwrap_or(0);
+            return Self { id: metadata.rdev(), capacity: DiskUsage { bytes, inodes: 0 }, ..Self::default() };
+        }
 
         let usage = |blocks: u64, inodes: u64| DiskUsage { bytes: blocks * stat.fragment_size(), inodes };
         Self {
@@ -105,6 +117,22 @@ pub(crate) fn working_set_bytes(cgroup: &Path) -> Option<u64> {
     Some(usage.saturating_sub(*stat.get("total_inactive_file").or(stat.get("inactive_file"))?))
 }
 
+/// On cgroup v2 or v1.
+pub(crate) fn swap_bytes(cgroup: &Path) -> u64 {
+    let of_v1 = || key_values(&cgroup.join("memory.stat")).remove("total_swap");
+    number(&cgroup.join("memory.swap.current")).or_else(of_v1).unwrap_or(0)
+}
+
+/// On cgroup v2 or v1.
+pub(crate) fn oom_kills(cgroup: &Path) -> u64 {
+    let count = |file| key_values(&cgroup.join(file)).remove("oom_kill");
+    count("memory.events").or_else(|| count("memory.oom_control")).unwrap_or(0)
+}
+
+pub(crate) fn processes_in(cgroup: &Path) -> u64 {
+    fs::read_to_string(cgroup.join("cgroup.procs")).map_or(0, |pids| pids.lines().count() as u64)
+}
+
 /// The number of processes and threads on the machine.
 pub(crate) fn processes() -> u64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -121,6 +149,20 @@ mod tests {
         fs::write(dir.path().join("io.stat"), "8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=9\n").unwrap();
         fs::write(dir.path().join("blkio.throttle.io_serviced"), "8:16 Read 5\n8:16 Write 6\nTotal 11\n").unwrap();
         assert_eq!(disk_io(dir.path()), [("8:0".into(), [1, 2, 3, 4]), ("8:16".into(), [0, 0, 5, 6])].into());
+    }
+
+    #[test]
+    fn swap_and_oom_kills_are_read_in_both_cgroup_versions() {
+        for files in [
+            [("memory.swap.current", "4096\n"), ("memory.events", "oom 5\noom_kill 2\n")],
+            [("memory.stat", "swap 1\ntotal_swap 4096\n"), ("memory.oom_control", "under_oom 0\noom_kill 2\n")],
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            for (name, content) in files {
+                fs::write(dir.path().join(name), content).unwrap();
+            }
+            assert_eq!((swap_bytes(dir.path()), oom_kills(dir.path())), (4096, 2));
+        }
     }
 
     #[test]

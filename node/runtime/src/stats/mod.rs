@@ -31,6 +31,9 @@ pub(crate) struct Container {
     pub(crate) cpu_stat: BTreeMap<String, u64>,
     /// See [`host::disk_io`]; by the path of the device.
     pub(crate) disk_io: BTreeMap<String, [u64; 4]>,
+    pub(crate) swap_bytes: u64,
+    pub(crate) oom_kills: u64,
+    pub(crate) processes: u64,
 }
 
 /// A volume's usage.
@@ -148,13 +151,17 @@ impl Kubelet {
         let container = |stats: &ContainerStats| {
             // Each runtime and driver names a container's cgroup differently, but always with its ID.
             let own = by_cpu.iter().find(|dir| dir.to_string_lossy().contains(&stats.id));
-            let disk_io =
-                own.and_then(|dir| Some(host::disk_io(&cgroup("blkio")?.join(dir.file_name()?)))).unwrap_or_default();
+            let own_in = |controller| Some(cgroup(controller)?.join(own?.file_name()?));
+            let disk_io = own_in("blkio").map(|dir| host::disk_io(&dir)).unwrap_or_default();
+            let memory = own_in("memory");
             Container {
                 stats: stats.clone(),
                 disk_io: disk_io.into_iter().map(|(number, counters)| (host::device_path(&number), counters)).collect(),
                 logs: DiskUsage::under(&logs.join(&*path_component(&stats.usage.container))),
                 cpu_stat: own.map(|dir| host::key_values(&dir.join("cpu.stat"))).unwrap_or_default(),
+                swap_bytes: memory.as_deref().map_or(0, host::swap_bytes),
+                oom_kills: memory.as_deref().map_or(0, host::oom_kills),
+                processes: own.map_or(0, |dir| host::processes_in(dir)),
             }
         };
         let mut containers: Vec<_> =

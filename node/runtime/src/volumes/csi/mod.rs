@@ -42,12 +42,14 @@ pub(super) struct Csi {
     sizes: Mutex<HashMap<PathBuf, i64>>,
     /// What the Node's `volumesInUse` was last set to.
     reported: tokio::sync::Mutex<Option<BTreeSet<String>>>,
+    /// Held during an update of the CSINode: drivers register side by side.
+    csi_node_turn: tokio::sync::Mutex<()>,
 }
 
 impl Csi {
     pub(super) fn new(dir: PathBuf, node_name: &str, client: kube::Client, records: Arc<Records>) -> Self {
-        let (drivers, locks, sizes, reported) = Default::default();
-        Self { dir, node_name: node_name.to_owned(), client, records, drivers, locks, sizes, reported }
+        let (drivers, locks, sizes, reported, csi_node_turn) = Default::default();
+        Self { dir, node_name: node_name.to_owned(), client, records, drivers, locks, sizes, reported, csi_node_turn }
     }
 
     fn driver(&self, name: &str) -> io::Result<NodeClient<Channel>> {

@@ -1,5 +1,5 @@
 //! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode. Device plugins and
-//! DRA drivers register there too.
+//! DRA drivers register there too. Each socket is registered by itself, so a plugin that hangs delays no other.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc};
 use k8s_openapi::api::{
     core::v1::Node,
     storage::v1::{CSIDriver, CSINode, CSINodeDriver, VolumeNodeResources},
@@ -18,8 +19,10 @@ use kube::{
     Resource as _,
     api::{Api, Patch, PatchParams, PostParams},
 };
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 use xebec_proto::{
     csi::v1::{Empty, NodeGetInfoResponse, node_client::NodeClient},
@@ -33,16 +36,17 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// First and longest pause after a registration has failed.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(120);
+/// A plugin answers `GetInfo` from memory.
+const GET_INFO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Sockets that are registered, or wait for a retry, at one time. Further ones wait.
+const REGISTRATIONS_MAX: usize = 256;
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 
 /// A socket's path, inode and change time: a driver that restarts makes a new one.
 type Socket = (PathBuf, u64, i64, i64);
 
-enum Plugin {
-    Registered(String),
-    /// When to try again, and the pause before that.
-    Failed(Instant, Duration),
-}
+/// The name of each socket's plugin, from when it has said it until its registration fails or the socket goes.
+type Names = Mutex<HashMap<Socket, String>>;
 
 impl Csi {
     pub(in crate::volumes) async fn register_drivers(&self, kubelet: &Arc<Kubelet>) {
@@ -52,44 +56,65 @@ impl Csi {
                 tracing::error!(dir = %dir.display(), %error, "failed to create a directory for CSI drivers");
             }
         }
-        let mut plugins = HashMap::<Socket, Plugin>::new();
+        let names = &Names::default();
+        let (found, sockets) = mpsc::channel::<(Socket, CancellationToken)>(0);
+        let registering = sockets.for_each_concurrent(REGISTRATIONS_MAX, |(socket, gone)| async move {
+            gone.run_until_cancelled(self.register_until_done(kubelet, &socket, names)).await;
+        });
+        tokio::join!(self.scan(&dir, found, names), registering.boxed());
+    }
+
+    /// Reports new sockets, and withdraws the drivers whose sockets have gone.
+    async fn scan(&self, dir: &Path, mut found: mpsc::Sender<(Socket, CancellationToken)>, names: &Names) {
+        let began = Instant::now();
+        let mut known = HashMap::<Socket, DropGuard>::new();
         let mut is_published = false;
         loop {
-            let present = sockets(&dir);
-            plugins.retain(|socket, _| present.contains(socket));
+            let present = sockets(dir);
+            known.retain(|socket, _| present.contains(socket));
+            names.lock().retain(|socket, _| present.contains(socket));
             for socket in present {
-                let pause = match plugins.get(&socket) {
-                    None => RETRY_MIN,
-                    Some(Plugin::Failed(due, pause)) if *due <= Instant::now() => (*pause * 2).min(RETRY_MAX),
-                    Some(_) => continue,
-                };
-                let plugin = self.register(kubelet, &socket.0).await.map_or_else(
-                    |error| {
-                        tracing::warn!(socket = %socket.0.display(), %error, "failed to register a plugin; retrying");
-                        Plugin::Failed(Instant::now() + pause, pause)
-                    },
-                    Plugin::Registered,
-                );
-                plugins.insert(socket, plugin);
+                if !known.contains_key(&socket) {
+                    let gone = CancellationToken::new();
+                    known.insert(socket.clone(), gone.clone().drop_guard());
+                    found.send((socket, gone)).await.ok();
+                }
             }
-            let is_registered =
-                |name: &str| plugins.values().any(|plugin| matches!(plugin, Plugin::Registered(own) if own == name));
+
+            let is_registered = |name: &str| names.lock().values().any(|own| own == name);
             is_published &= self.drivers.lock().extract_if(|name, _| !is_registered(name)).count() == 0;
             if !is_published {
-                let updated =
-                    self.update_csi_node(|drivers| drivers.retain(|driver| is_registered(&driver.name))).await;
-                is_published = updated
-                    .inspect_err(|error| tracing::debug!(%error, "failed to update the CSINode; retrying"))
-                    .is_ok();
+                // After a restart of the agent, the CSINode's drivers stay until all plugins have had time to say their names.
+                let are_names_known = names.lock().len() == known.len() || began.elapsed() > GET_INFO_TIMEOUT;
+                let withdraw = |drivers: &mut Vec<CSINodeDriver>| {
+                    drivers.retain(|driver| !are_names_known || is_registered(&driver.name));
+                };
+                match self.update_csi_node(withdraw).await {
+                    Ok(()) => is_published = are_names_known,
+                    Err(error) => tracing::debug!(%error, "failed to update the CSINode; retrying"),
+                }
             }
+
             tokio::time::sleep(SCAN_INTERVAL).await;
         }
     }
 
-    /// Returns the driver's name.
-    async fn register(&self, kubelet: &Arc<Kubelet>, socket: &Path) -> io::Result<String> {
+    async fn register_until_done(&self, kubelet: &Arc<Kubelet>, socket: &Socket, names: &Names) {
+        let mut pause = RETRY_MIN;
+        while let Err(error) = self.register(kubelet, socket, names).await {
+            names.lock().remove(socket);
+            tracing::warn!(socket = %socket.0.display(), %error, "failed to register a plugin; retrying");
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(RETRY_MAX);
+        }
+    }
+
+    async fn register(&self, kubelet: &Arc<Kubelet>, found: &Socket, names: &Names) -> io::Result<()> {
+        let socket = found.0.as_path();
         let mut plugin = RegistrationClient::new(unix_channel(socket.to_owned()));
-        let info = call("GetInfo", plugin.get_info(InfoRequest {})).await?;
+        let info = tokio::time::timeout(GET_INFO_TIMEOUT, call("GetInfo", plugin.get_info(InfoRequest {}))).await??;
+        names.lock().insert(found.clone(), info.name.clone());
+
         let result = match info.r#type.as_str() {
             "DevicePlugin" => device_plugins::add_discovered(kubelet, &info, endpoint(&info, socket)),
             "DRAPlugin" => match &kubelet.settings.dynamic_resources {
@@ -102,7 +127,7 @@ impl Csi {
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let status = RegistrationStatus { plugin_registered: result.is_ok(), error };
         let notified = call("NotifyRegistrationStatus", plugin.notify_registration_status(status)).await;
-        result.and(notified).map(|_| info.name)
+        result.and(notified).map(drop)
     }
 
     pub(super) async fn add_driver(&self, info: &PluginInfo, socket: &Path) -> io::Result<()> {
@@ -196,6 +221,7 @@ impl Csi {
     }
 
     async fn update_csi_node(&self, change: impl FnOnce(&mut Vec<CSINodeDriver>)) -> Result<(), kube::Error> {
+        let _turn = self.csi_node_turn.lock().await;
         let nodes = Api::<Node>::all(self.client.clone());
         let api = Api::<CSINode>::all(self.client.clone());
         let node = nodes.get(&self.node_name).await?;

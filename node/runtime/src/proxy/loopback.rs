@@ -1,0 +1,93 @@
+//! TCP node ports at 127.0.0.1, where runtimes pull from a registry inside the cluster.
+//!
+//! The agent relays these connections itself. Rules could do it only with `route_localnet`, which lets neighbours reach whatever
+//! listens on this node's loopback address as soon as a guarding rule is missing (CVE-2020-8558).
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
+
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Open connections of one node port; further ones wait.
+const CONNECTIONS_MAX: usize = 256;
+const ACCEPT_RETRY: Duration = Duration::from_secs(1);
+
+/// By node port: its target, and its task unless another program has the port.
+#[derive(Default)]
+pub(super) struct LoopbackPorts(BTreeMap<u16, (SocketAddr, Option<AbortOnDropHandle<()>>)>);
+
+impl LoopbackPorts {
+    pub(super) async fn update(&mut self, wanted: &BTreeMap<u16, SocketAddr>) {
+        // The port is free only once its task has ended.
+        let outdated: Vec<_> = self.0.extract_if(.., |port, (target, _)| wanted.get(port) != Some(target)).collect();
+        for task in outdated.into_iter().filter_map(|(_, (_, task))| task) {
+            task.abort();
+            task.await.ok();
+        }
+
+        for (port, target) in wanted {
+            if self.0.contains_key(port) {
+                continue;
+            }
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).await;
+            let listener =
+                listener.inspect_err(|error| tracing::warn!(port, %error, "failed to serve a node port at 127.0.0.1"));
+            let task = listener.ok().map(|listener| AbortOnDropHandle::new(tokio::spawn(serve(listener, *target))));
+            self.0.insert(*port, (*target, task));
+        }
+    }
+}
+
+async fn serve(listener: TcpListener, target: SocketAddr) {
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
+            Some(_) = connections.join_next() => continue,
+        };
+        match accepted {
+            Ok((client, _)) => drop(connections.spawn(relay(client, target))),
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a connection to a node port");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+            }
+        }
+    }
+}
+
+async fn relay(mut client: TcpStream, target: SocketAddr) -> io::Result<()> {
+    let mut service = TcpStream::connect(target).await?;
+    client.set_nodelay(true)?;
+    service.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut service).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_is_relayed_both_ways() {
+        let service = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node_port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(node_port.local_addr().unwrap()).await.unwrap();
+        let _task = AbortOnDropHandle::new(tokio::spawn(serve(node_port, service.local_addr().unwrap())));
+
+        client.write_u8(1).await.unwrap();
+        let (mut served, _) = service.accept().await.unwrap();
+        assert_eq!(served.read_u8().await.unwrap(), 1);
+
+        served.write_u8(2).await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), 2);
+    }
+}
