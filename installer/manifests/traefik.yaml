@@ -107,6 +107,9 @@ spec:
             - --providers.kubernetesIngress.ingressEndpoint.publishedService=traefik/traefik
             - --providers.kubernetesIngress.allowEmptyServices=true
             - --providers.kubernetesIngress.strictPrefixMatching=true
+            # Otherwise a route in any namespace could name Traefik's own services, or another namespace's backend.
+            - --providers.kubernetesIngress.crossProviderNamespaces=traefik
+            - --providers.kubernetesGateway.crossProviderNamespaces=traefik
             - --providers.kubernetesGateway.statusAddress.service.namespace=traefik
             - --providers.kubernetesGateway.statusAddress.service.name=traefik
           env:

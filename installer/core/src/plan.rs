@@ -26,7 +26,8 @@ impl<S> Plan<S> {
     }
 
     /// Requires a precondition that `--force` overrides; it then becomes a warning.
-    pub(crate) fn require(&mut self, precondition: Result<(), Refusal>, force: bool) -> Result<(), Refusal> {
+    #[doc(hidden)]
+    pub fn require(&mut self, precondition: Result<(), Refusal>, force: bool) -> Result<(), Refusal> {
         let Err(refusal) = precondition else { return Ok(()) };
         if !force {
             return Err(Refusal { is_forceable: true, ..refusal });
@@ -38,7 +39,8 @@ impl<S> Plan<S> {
 }
 
 impl Refusal {
-    pub(crate) fn new(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn new(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { reason: reason.into(), remedy: remedy.into(), evidence: Vec::new(), is_forceable: false }
     }
 

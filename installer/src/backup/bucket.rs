@@ -124,6 +124,14 @@ impl Bucket {
 fn builder(settings: &S3, options: ClientOptions) -> Result<AmazonS3Builder> {
     let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RESUME_MAX, ..RetryConfig::default() };
     let mut builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
+    // Archives are deleted one at a time, and some compatible services lack the bulk request.
+    builder = builder.with_disable_bulk_delete(true);
+    // A bucket with Object Lock takes no part without a checksum. Not every compatible service knows this header.
+    let has_endpoint =
+        settings.endpoint.is_some() || aws_variables()?.iter().any(|(name, _)| name.starts_with("AWS_ENDPOINT"));
+    if !has_endpoint {
+        builder = builder.with_checksum_algorithm(object_store::aws::Checksum::SHA256);
+    }
 
     for (name, value) in aws_variables()? {
         if let Ok(key) = name.to_ascii_lowercase().parse() {

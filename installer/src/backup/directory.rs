@@ -18,10 +18,11 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
     files::{self, TIME_FORMAT},
-    machine::Machine,
+    machine::{Machine, keys::Keys},
     wait::within,
 };
 
+const CLUSTER_DIGITS: usize = 8;
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for a change, and the rate by which the size of an archive extends it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,24 +37,43 @@ pub struct Archive {
     pub path: PathBuf,
 }
 
+/// Whose archives are meant. Several clusters may share a directory or a bucket, and have masters of the same name.
+#[derive(Clone)]
+pub struct Owner {
+    pub master: String,
+    /// The beginning of the cluster's fingerprint.
+    pub cluster: String,
+}
+
+impl Owner {
+    pub fn of(machine: &Machine) -> Self {
+        // Without keys no archive is taken.
+        let mut cluster = Keys::load(machine).map(|keys| keys.fingerprint()).unwrap_or_default();
+        cluster.truncate(CLUSTER_DIGITS);
+        Self { master: machine.installation.name.clone(), cluster }
+    }
+}
+
 impl Archive {
-    /// Reads `MASTER-scheduled-TIME.tar.gz` or `MASTER-manual-TIME.tar.gz`, with `.age` if it is encrypted.
-    pub fn parse(master: &str, path: PathBuf) -> Option<Self> {
-        let name = path.file_name()?.to_str()?.strip_prefix(master)?.strip_prefix('-')?;
-        let (kind, time) = name.trim_end_matches(".age").strip_suffix(".tar.gz")?.split_once('-')?;
+    /// Reads `MASTER-KIND-TIME-CLUSTER.tar.gz`, with `.age` if it is encrypted. Names from release 0.3 and older have no cluster,
+    /// and count as any cluster's.
+    pub fn parse(owner: &Owner, path: PathBuf) -> Option<Self> {
+        let name = path.file_name()?.to_str()?.strip_prefix(&owner.master)?.strip_prefix('-')?;
+        let (kind, rest) = name.trim_end_matches(".age").strip_suffix(".tar.gz")?.split_once('-')?;
+        let (time, cluster) = rest.split_once('-').unwrap_or((rest, &owner.cluster));
+        if cluster != owner.cluster || !["scheduled", "manual"].contains(&kind) {
+            return None;
+        }
+
         let taken = DateTime::strptime(TIME_FORMAT, time).ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp();
-        ["scheduled", "manual"].contains(&kind).then(|| Self {
-            taken,
-            is_scheduled: kind == "scheduled",
-            path: path.clone(),
-        })
+        Some(Self { taken, is_scheduled: kind == "scheduled", path: path.clone() })
     }
 }
 
 /// One master's archives. Masters may share the directory.
 pub struct Directory {
     path: PathBuf,
-    master: String,
+    pub owner: Owner,
     /// Held by the call in progress, so that a hung mount costs one thread.
     turn: Arc<Semaphore>,
 }
@@ -62,7 +82,7 @@ impl Directory {
     pub fn of(machine: &Machine) -> Self {
         Self {
             path: machine.config.backup.directory.clone(),
-            master: machine.installation.name.clone(),
+            owner: Owner::of(machine),
             turn: Arc::new(Semaphore::new(1)),
         }
     }
@@ -75,7 +95,7 @@ impl Directory {
         });
 
         let mut archives: Vec<_> =
-            paths.await?.into_iter().filter_map(|path| Archive::parse(&self.master, path)).collect();
+            paths.await?.into_iter().filter_map(|path| Archive::parse(&self.owner, path)).collect();
         archives.sort();
         Ok(archives)
     }
@@ -99,8 +119,10 @@ impl Directory {
     /// Copies an archive in. It gets its name only when it is synced and has been read back.
     pub async fn publish(&self, source: PathBuf, kind: &str, taken: Timestamp) -> Result<PathBuf> {
         let suffix = if source.extension().is_some_and(|extension| extension == "age") { ".age" } else { "" };
-        let target = self.path.join(format!("{}-{kind}-{}.tar.gz{suffix}", self.master, taken.strftime(TIME_FORMAT)));
-        let partial = self.path.join(format!(".{}-{kind}.partial", self.master));
+        let Owner { master, cluster } = &self.owner;
+        let target =
+            self.path.join(format!("{master}-{kind}-{}-{cluster}.tar.gz{suffix}", taken.strftime(TIME_FORMAT)));
+        let partial = self.path.join(format!(".{master}-{kind}-{cluster}.partial"));
         let limit = copy_timeout(source.metadata()?.len());
 
         let publish = move |dir: &Path| {

@@ -4,14 +4,18 @@ use std::{net::Ipv4Addr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use xebec_installer_core::{encryption::readable_prefixes, settings::Settings};
+use xebec_installer_core::{
+    encryption::readable_prefixes,
+    internal::shared_config::{Difference, differences},
+    settings::Settings,
+};
 
 use super::{CheckArgs, Location, output::one_line};
 use crate::{
     files,
     machine::{
         Installation, Machine, SETTINGS_FILE, config_check, config_file::ConfigFile, encryption, keys::Keys,
-        named_files::NamedFiles, program, records::SETTINGS_KEY, store_client::StoreClient,
+        named_files::NamedFiles, program, records::SETTINGS_KEY, shared_config, store_client::StoreClient,
     },
     provision::is_installed,
     wait::within,
@@ -54,6 +58,7 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     if !is_installed(dir) {
         let file = ConfigFile::load(dir)?.with_context(|| format!("{} has no config.yaml", dir.display()))?;
         check_args(&file.config)?;
+        config_check::check_api_address(&file.config)?;
         let machine = Machine::new(dir, file, Installation::new(String::new(), Ipv4Addr::UNSPECIFIED.into())?);
         NamedFiles::read(&machine).require_for_master(true)?;
         return Ok("config.yaml is valid; this machine is in no cluster");
@@ -71,7 +76,32 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     if !check_secrets(&machine).await? {
         return Ok("config.yaml is valid; the store does not respond, so the keys of its Secrets were not checked");
     }
+    check_shared(&machine).await?;
     Ok("config.yaml is valid, and agrees with the cluster")
+}
+
+/// Fails for a change that the other masters' files lack.
+async fn check_shared(machine: &Machine) -> Result<()> {
+    let published = within(STORE_TIMEOUT, shared_config::published(machine)).await?;
+    let Some(running) = &published.running else { return Ok(()) };
+
+    let own = shared_config::digests(machine, &Keys::load(machine)?);
+    match differences(&own, &published.others).iter().find(|difference| difference.is_new(&own, running)) {
+        Some(difference) => bail!("{difference}"),
+        None => Ok(()),
+    }
+}
+
+/// What `xebec status` says of settings in which the masters already run differently.
+pub(super) async fn shared_differences(machine: &Machine) -> Vec<String> {
+    let published = within(STORE_TIMEOUT, shared_config::published(machine)).await.unwrap_or_default();
+    let Ok(keys) = Keys::load(machine) else { return Vec::new() };
+
+    let own = shared_config::digests(machine, &keys);
+    let found = differences(&own, &published.others);
+    let is_running =
+        |difference: &&Difference| published.running.as_ref().is_some_and(|running| !difference.is_new(&own, running));
+    found.iter().filter(is_running).map(|difference| format!("In config.yaml, {difference}.")).collect()
 }
 
 /// Fails if the configuration lacks the key of a stored Secret. Returns whether the store could be read.

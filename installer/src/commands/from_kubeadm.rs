@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use jiff::Timestamp;
 use xebec_installer_core::{
-    plan::Plan,
+    plan::{Plan, Refusal},
     plans::from_kubeadm::{self, Observation, Step},
 };
 
@@ -89,8 +89,36 @@ async fn observe_pause(source: &Source, snapshot: &Snapshot, machine: &Machine) 
 }
 
 async fn require_paused(flags: &Init, source: &Source, snapshot: &Path, machine: &Machine) -> Result<()> {
-    let seen = observe_pause(source, &read_snapshot(source, snapshot)?, machine).await?;
-    Ok(from_kubeadm::require_paused(&seen, flags.plan.force)?)
+    let snapshot = read_snapshot(source, snapshot)?;
+    from_kubeadm::require_paused(&observe_pause(source, &snapshot, machine).await?, flags.plan.force)?;
+    if !flags.plan.force {
+        require_newest(source, &snapshot)?;
+    }
+    Ok(())
+}
+
+/// A stacked etcd has left its data on this machine, which shows whether the snapshot is the last state.
+fn require_newest(source: &Source, snapshot: &Snapshot) -> Result<(), Refusal> {
+    let data_dir = source.etcd.as_ref().and_then(|etcd| Some(source.locate(etcd, etcd.value("data-dir")?.as_ref())));
+    let Some(database) = data_dir.map(|dir| dir.join("member/snap/db")).filter(|path| path.exists()) else {
+        return Ok(());
+    };
+
+    match snapshot::last_put(&database) {
+        Ok(last) if last > snapshot.revision => {
+            let reason = format!(
+                "the snapshot ends at revision {}, and {} has writes up to {last}, which would be lost",
+                snapshot.revision,
+                database.display()
+            );
+            Err(Refusal::new(reason, "take a snapshot after the API servers have stopped"))
+        }
+        Ok(_) => Ok(()),
+        Err(error) => {
+            eprintln!("warning: failed to compare the snapshot with {}: {error}", database.display());
+            Ok(())
+        }
+    }
 }
 
 /// One run of the command, with input that has passed all checks.
@@ -161,6 +189,9 @@ async fn prepare<'a>(
         ..observe_pause(source, &snapshot, &machine).await?
     };
     let mut plan = from_kubeadm::plan(&seen, flags.options(), flags.plan.dry_run)?;
+    if !flags.plan.dry_run {
+        plan.require(require_newest(source, &snapshot), flags.plan.force)?;
+    }
     plan.warnings.extend(warnings(source, &snapshot, &machine)?);
 
     // In a dry run, the old control plane may hold the ports.

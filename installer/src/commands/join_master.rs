@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use xebec_installer_core::{
     args::{self, ENCRYPTION_FLAG, Move},
+    plan::Refusal,
     plans::join_master::{self, Observation, Step, unstarted_member},
     survey::Response,
 };
@@ -19,7 +20,7 @@ use super::{
 use crate::{
     Role, files,
     machine::{
-        Machine, MasterInstallation, STORE_PEER_PORT, keys::Keys, latency, preflight, service::Service,
+        Machine, MasterInstallation, STORE_PEER_PORT, keys::Keys, latency, ports, preflight, service::Service,
         store_client::StoreClient, store_dir, survey, url,
     },
     maintenance::join_server::{self, Grant, Preview, Rejection, Request},
@@ -55,7 +56,8 @@ impl Joining {
                         true,
                         self.with_node,
                     )
-                    .await?
+                    .await?;
+                    plan.require(self.check_ports().await, flags.force)?;
                 }
                 Err(error) if error.is::<Rejection>() => return Err(error),
                 Err(_) => {
@@ -64,6 +66,24 @@ impl Joining {
             }
         }
         carry_out(plan, flags.dry_run, async |step| self.perform(step).await).await
+    }
+
+    async fn check_ports(&self) -> Result<(), Refusal> {
+        let master = self.target.master;
+        let own = self.machine.installation.address;
+
+        let _listeners = ports::listen(own).await;
+        let asking = join_server::request_blocked_ports(master, &self.target.ca_pem, self.request(), own);
+        let (outgoing, incoming) = tokio::join!(ports::blocked(master), asking);
+
+        for (from, to, blocked) in [(own, master, outgoing), (master, own, incoming.unwrap_or_default())] {
+            if !blocked.is_empty() {
+                let ports: Vec<_> = blocked.iter().map(u16::to_string).collect();
+                let reason = format!("{from} cannot connect to {to} on TCP port {}", ports.join(", "));
+                return Err(Refusal::new(reason, "open it in the firewall, between all masters"));
+            }
+        }
+        Ok(())
     }
 
     fn request(&self) -> Request {

@@ -102,10 +102,7 @@ fn remove_manifests(machine: &Machine, options: Options) -> Result<()> {
         return remove_dir(&dir);
     }
 
-    let kept = files::unused_name(&dir.with_added_extension("replaced"));
-    files::move_dir(&dir, &kept)?;
-    eprintln!("moved the manifests to {}", kept.display());
-    Ok(())
+    crate::manifests::directory::move_aside(machine)
 }
 
 fn remove_master_files(machine: &Machine) -> Result<()> {

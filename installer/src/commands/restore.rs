@@ -42,7 +42,7 @@ use crate::{
         keys::Keys,
         named_files::NamedFiles,
         preflight,
-        records::{FORMER_MASTERS_KEY, MASTER_TOKENS_PREFIX, MASTERS_PREFIX},
+        records::{FORMER_MASTERS_KEY, MASTER_TOKENS_PREFIX, MASTERS_PREFIX, SHARED_CONFIG_PREFIX},
         service::Service,
         store_client::StoreClient,
         store_dir, survey,
@@ -221,7 +221,7 @@ impl Restore {
         let local = if in_place {
             machine.config_file().to_yaml()?
         } else {
-            files::read_optional(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default()
+            crate::machine::config_file::read_text(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default()
         };
         let change = Move { from: manifest.address, to: own.address, is_same_name: manifest.master == own.name };
         contents.config = contents.config.moved(change).under(&local, in_place)?;
@@ -317,7 +317,7 @@ impl Restoring {
     async fn forget_old_masters(&self) -> Result<()> {
         let store = StoreClient::local(&self.machine)?;
         // The restored state may not know that a token was used.
-        for prefix in [MASTER_TOKENS_PREFIX, MASTERS_PREFIX] {
+        for prefix in [MASTER_TOKENS_PREFIX, MASTERS_PREFIX, SHARED_CONFIG_PREFIX] {
             for name in
                 store.list::<IgnoredAny>(prefix).await?.keys().filter(|name| **name != self.machine.installation.name)
             {
@@ -352,7 +352,7 @@ fn put_in_place(installed: &Machine) -> Result<()> {
 
         machine.forget_cluster()?;
         contents.files.install(&machine)?;
-        contents.manifests.install(&machine)?;
+        contents.manifests.restore(&machine)?;
         contents.keys.install(&machine)?;
         machine.save()?;
         store_dir::move_in(&machine, &staged.join(STORE_DIR))?;

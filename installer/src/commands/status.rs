@@ -95,6 +95,9 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         .failures
         .extend(reconcile_error.map(|error| format!("Nothing reconciles ({error}): read the masters' logs.")));
     advice.warnings.extend(control_plane.slowness());
+    if survey.serving().is_some() {
+        advice.warnings.extend(config::shared_differences(machine).await);
+    }
 
     let is_degraded = !advice.failures.is_empty();
     let lines = [advice.failures, advice.warnings].concat();

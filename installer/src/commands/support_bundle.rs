@@ -17,7 +17,7 @@ use tokio::{
     net::TcpStream,
     process::Command,
 };
-use xebec_installer_core::{args, redaction};
+use xebec_installer_core::{args, internal::audit_lines::without_audit_events, redaction};
 
 use super::{CheckArgs, Location, certs, config, join_node, status};
 use crate::{
@@ -111,7 +111,10 @@ async fn master_parts(machine: &Machine, check_args: CheckArgs) -> Vec<Part> {
         ("metrics-store.txt", within(PART_TIMEOUT, store_metrics(machine)).await),
         ("metrics-scheduler.txt", within(PART_TIMEOUT, plain(&entries.scheduler, "127.0.0.1:10259")).await),
         ("metrics-controllers.txt", within(PART_TIMEOUT, plain(&entries.controllers, "127.0.0.1:10257")).await),
-        ("master.log", Service::new(machine, Role::Master).last_log_lines(LOG_LINES_MAX)),
+        (
+            "master.log",
+            Service::new(machine, Role::Master).last_log_lines(LOG_LINES_MAX).map(|log| without_audit_events(&log)),
+        ),
     ]
 }
 

@@ -39,6 +39,18 @@ pub fn checksum(path: &Path) -> Result<[u8; 32], InputError> {
     Ok(SnapshotFile::verify(path, false)?.sha256)
 }
 
+/// The revision of the last put in etcd's own database. Leases that expire after the API servers have stopped only delete.
+pub fn last_put(database: &Path) -> Result<i64, InputError> {
+    let mut last = 0;
+    read_versions(&Database::open(database)?, &mut |version| {
+        if !version.key.is_tombstone {
+            last = version.key.revision.0;
+        }
+        Ok(())
+    })?;
+    Ok(last)
+}
+
 impl Snapshot {
     pub fn read(path: &Path, etcd_prefix: &str) -> Result<Self, InputError> {
         let prefix = format!("/{}/", etcd_prefix.trim_matches('/'));

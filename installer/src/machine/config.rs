@@ -315,6 +315,9 @@ fn lowercase<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error
 
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
     let text = String::deserialize(from)?;
+    if text == "0" {
+        return Ok(SignedDuration::ZERO);
+    }
     parse_duration(&text)
         .map_err(|_| de::Error::custom(format!("backup.interval {text:?} is not a duration such as 30m, 6h or 1d")))
 }

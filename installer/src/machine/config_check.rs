@@ -1,11 +1,11 @@
 //! Comparison of config.yaml with the machine and with its cluster.
 
-use std::path::Path;
+use std::{net::IpAddr, path::Path};
 
 use anyhow::{Result, bail, ensure};
-use xebec_installer_core::settings::Settings;
+use xebec_installer_core::{args, settings::Settings};
 
-use super::{Machine, SETTINGS_FILE, named_files::NamedFiles, preflight};
+use super::{API_PORT, Machine, SETTINGS_FILE, config::Config, named_files::NamedFiles, preflight};
 use crate::{commands::CheckArgs, files};
 
 /// The machine's copy of the cluster's settings. A node's is from its join.
@@ -53,6 +53,21 @@ pub fn check_start(machine: &Machine) -> Result<()> {
     machine.check_settings()
 }
 
+/// A master's own tasks, such as backups and the virtual IP, reach its API server at 127.0.0.1:6443, and the others at its address.
+pub fn check_api_address(config: &Config) -> Result<()> {
+    let flag = |name| args::value(&config.args.apiserver, name);
+    if let Some(address) = flag("bind-address") {
+        ensure!(
+            address.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()),
+            "args.apiserver: bind-address={address} would cut the master off from its own API server; use a firewall instead"
+        );
+    }
+    if let Some(port) = flag("secure-port") {
+        ensure!(port.parse() == Ok(API_PORT), "args.apiserver: secure-port={port}, but masters use {API_PORT}");
+    }
+    Ok(())
+}
+
 /// Everything that can be checked without the store. Returns the machine as its services would load it.
 pub fn check_files(dir: &Path, check_args: CheckArgs) -> Result<Machine> {
     let machine = Machine::load(dir)?;
@@ -64,6 +79,7 @@ pub fn check_files(dir: &Path, check_args: CheckArgs) -> Result<Machine> {
         return Ok(machine);
     }
 
+    check_api_address(&machine.config)?;
     NamedFiles::read(&machine).require_for_master(machine.installation.node.is_some())?;
     if let Some(cluster) = cluster_settings(&machine)?
         && let Some(difference) = machine.config_file().settings().differences(&cluster).first()
@@ -95,6 +111,16 @@ mod tests {
             fs::write(dir.path().join(FILE_NAME), format!("cluster: {{{key}: {value}}}")).unwrap();
             assert!(check_files(dir.path(), |_| Ok(())).err().unwrap().to_string().contains(key));
             assert_eq!(check_start(&Machine::load(dir.path()).unwrap()).is_ok(), starts);
+        }
+    }
+
+    #[test]
+    fn a_flag_that_moves_the_api_server_fails_the_check() {
+        for (arg, is_valid) in
+            [("'bind-address=::'", true), ("bind-address=192.0.2.1", false), ("secure-port=443", false)]
+        {
+            let (dir, _) = testing::machine(&format!("args: {{apiserver: [{arg}]}}"));
+            assert_eq!(check_files(dir.path(), |_| Ok(())).is_ok(), is_valid, "{arg}");
         }
     }
 

@@ -14,6 +14,8 @@ use xebec_installer_core::{
     settings::{Settings, VIRTUAL_IP},
 };
 
+use xebec_yaml::internal::{documents, is_blank};
+
 use super::config::{Args, Config, FILE_NAME};
 use crate::files;
 
@@ -33,12 +35,12 @@ impl ConfigFile {
 
     pub fn read(path: &Path) -> Result<Option<Self>> {
         let parse = |text: String| Self::parse(&text).with_context(|| format!("{} is invalid", path.display()));
-        files::read_optional(path)?.map(parse).transpose()
+        read_text(path)?.map(parse).transpose()
     }
 
     /// Whether the config.yaml in `dir` has the section `cluster`.
     pub fn states_cluster(dir: &Path) -> Result<bool> {
-        let stated: Value = from_yaml(&files::read_optional(&dir.join(FILE_NAME))?.unwrap_or_default())?;
+        let stated: Value = from_yaml(&read_text(&dir.join(FILE_NAME))?.unwrap_or_default())?;
         Ok(!stated["cluster"].is_null())
     }
 
@@ -163,15 +165,40 @@ fn merge_args(mut own: Args, mut archived: Args, in_place: bool) -> Args {
 }
 
 fn from_yaml<T: DeserializeOwned + Default>(text: &str) -> Result<T> {
-    let text = text.trim_start_matches('\u{feff}');
-    // A closing `---` starts no second document worth an error.
-    let text = text.trim_end().strip_suffix("\n---").unwrap_or(text);
+    let mut documents = documents(text).into_iter().filter(|(_, document)| !is_blank(document));
+    let Some((first_line, document)) = documents.next() else { return Ok(T::default()) };
+    if let Some((line, _)) = documents.next() {
+        bail!("a second document begins at line {line}; the file holds one");
+    }
 
-    // The rest of the message quotes the surrounding lines, which may hold secrets.
-    let parsed: Option<T> = serde_saphyr::from_str(text).map_err(|error| {
-        anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+    let parsed: Option<T> = serde_saphyr::from_str(&("\n".repeat(first_line - 1) + &document)).map_err(|error| {
+        // The rest of the message quotes the surrounding lines, which may hold secrets.
+        let message = error.to_string();
+        anyhow!("{}", in_our_words(message.lines().next().unwrap_or_default().trim_start_matches("error: ")))
     })?;
     Ok(parsed.unwrap_or_default())
+}
+
+/// Some of the parser's messages speak to the programmer.
+fn in_our_words(message: &str) -> String {
+    let place = message.split_once(": ").map(|(place, _)| place).filter(|place| place.starts_with("line "));
+    let advice = if message.contains("Option<") {
+        "a key has no value; give it one, or remove it"
+    } else if message.contains("expected string scalar") {
+        "expected text; put it in quotes if it ends with a colon, or has one before a space"
+    } else {
+        return message.to_owned();
+    };
+    place.map_or_else(|| advice.to_owned(), |place| format!("{place}: {advice}"))
+}
+
+/// The text of a config.yaml, if it exists.
+pub fn read_text(path: &Path) -> Result<Option<String>> {
+    let read = || match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => anyhow::Ok(None),
+        bytes => Ok(Some(xebec_yaml::internal::text(&bytes?)?.into_owned())),
+    };
+    read().with_context(|| format!("failed to read {}", path.display()))
 }
 
 fn virtual_ipv6(file: &Value) -> Option<Ipv6Addr> {
@@ -213,6 +240,21 @@ mod tests {
         assert_eq!(file.virtual_ip(), "fd00::1".parse().ok());
         assert_eq!(ConfigFile::parse(&file.to_yaml().unwrap()).unwrap(), file);
         assert_eq!(serde_json::from_value::<ConfigFile>(json!(file)).unwrap(), file);
+    }
+
+    #[test]
+    fn an_error_has_its_line_and_speaks_to_the_operator() {
+        let error = |text| ConfigFile::parse(text).unwrap_err().to_string();
+        for (text, line, words) in [
+            ("# a\n---\ndataDir:\n", "line 3", "a key has no value"),
+            ("args:\n  apiserver:\n  - oidc-username-prefix=oidc:\n", "line 3", "put it in quotes"),
+            ("dataDir: /a\n---\ndataDir: /b\n", "line 2", "a second document"),
+        ] {
+            assert!(error(text).contains(line) && error(text).contains(words), "{}", error(text));
+        }
+
+        let file = ConfigFile::parse("backup: {interval: 0}\n--- # the end\n").unwrap();
+        assert!(file.config.backup.interval.is_zero());
     }
 
     #[test]

@@ -94,7 +94,7 @@ async fn upload_newest(
     }
 
     let names = bucket.list().await?.into_iter();
-    let mut remote: Vec<_> = names.filter_map(|name| Archive::parse(&machine.installation.name, name)).collect();
+    let mut remote: Vec<_> = names.filter_map(|name| Archive::parse(&directory.owner, name)).collect();
     remote.sort();
     for old in expired(&remote, settings.retain.get()).filter(|old| !newest.path.ends_with(old)) {
         bucket.delete(old).await?;
@@ -118,7 +118,8 @@ mod tests {
     use super::*;
 
     fn of_m1(names: &[&str]) -> Vec<Archive> {
-        names.iter().filter_map(|name| Archive::parse("m1", name.into())).collect()
+        let owner = backup::directory::Owner { master: "m1".into(), cluster: "0a1b2c3d".into() };
+        names.iter().filter_map(|name| Archive::parse(&owner, name.into())).collect()
     }
 
     #[test]
@@ -128,8 +129,9 @@ mod tests {
             "m10-scheduled-20260101T000000Z.tar.gz",
             "m1-b-scheduled-20260101T000000Z.tar.gz",
             "m1-scheduled-20260101T000000Z.tar.gz.keep",
+            "m1-scheduled-20260101T000000Z-ffffffff.tar.gz",
             "m1-scheduled-20260102T000000Z.tar.gz",
-            "m1-scheduled-20260103T000000Z.tar.gz.age",
+            "m1-scheduled-20260103T000000Z-0a1b2c3d.tar.gz.age",
             "m1-scheduled-20260104T000000Z.tar.gz",
         ]);
         assert_eq!(expired(&archives, 2).collect::<Vec<_>>(), [Path::new("m1-scheduled-20260102T000000Z.tar.gz")]);

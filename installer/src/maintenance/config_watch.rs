@@ -17,6 +17,9 @@ use crate::{
         Machine, SETTINGS_FILE, config, encryption,
         named_files::NamedFiles,
         program::{self, THIS_PROGRAM},
+        records::SHARED_CONFIG_PREFIX,
+        shared_config::{self, Record},
+        store_client::StoreClient,
     },
     wait::within,
 };
@@ -55,6 +58,32 @@ pub(super) async fn run(state: &State) -> Result<()> {
         }
         checked = inputs;
         checked_at = Instant::now();
+    }
+}
+
+/// Tells the other masters what this one's files say. It is apart from the check, which waits for theirs to say the same.
+pub(super) async fn publish_shared(state: &State) -> Result<()> {
+    state.ready.cancelled().await;
+    let store = StoreClient::local(&state.machine)?;
+    let key = format!("{SHARED_CONFIG_PREFIX}{}", state.machine.installation.name);
+    let mut published = None;
+
+    loop {
+        // A file that cannot be read is reported by the check.
+        if let Ok(machine) = Machine::load(&state.machine.dir) {
+            let record =
+                Record { running: state.shared_config.clone(), files: shared_config::digests(&machine, &state.keys) };
+            if published.as_ref() != Some(&record) {
+                match store.put(&key, serde_json::to_vec(&record)?).await {
+                    Ok(()) => published = Some(record),
+                    Err(error) => tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to publish the configuration's digests; retrying"
+                    ),
+                }
+            }
+        }
+        tokio::time::sleep(POLL).await;
     }
 }
 

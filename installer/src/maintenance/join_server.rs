@@ -23,6 +23,7 @@ use crate::{
         config_file::ConfigFile,
         keys::{Keys, hash},
         named_files::NamedFiles,
+        ports,
         records::{MASTER_TOKENS_PREFIX, MasterToken},
         store_client::StoreClient,
     },
@@ -53,7 +54,14 @@ pub struct Request {
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Message {
-    Preview { preview: Request },
+    Preview {
+        preview: Request,
+    },
+    /// Asks which ports of the joining machine the master cannot reach. Release 0.3 closes the connection.
+    Ports {
+        ports: Request,
+        address: IpAddr,
+    },
     Join(Request),
 }
 
@@ -97,6 +105,10 @@ pub async fn request_grant(master: IpAddr, ca_pem: &str, request: Request) -> Re
 
 pub async fn request_preview(master: IpAddr, ca_pem: &str, request: Request) -> Result<Preview> {
     exchange(master, ca_pem, Message::Preview { preview: request }).await
+}
+
+pub async fn request_blocked_ports(master: IpAddr, ca_pem: &str, request: Request, own: IpAddr) -> Result<Vec<u16>> {
+    exchange(master, ca_pem, Message::Ports { ports: request, address: own }).await
 }
 
 async fn exchange<T: DeserializeOwned>(master: IpAddr, ca_pem: &str, message: Message) -> Result<T> {
@@ -162,7 +174,8 @@ async fn respond(
 }
 
 async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Result<serde_json::Value> {
-    let (Message::Preview { preview: request } | Message::Join(request)) = &message;
+    let (Message::Preview { preview: request } | Message::Ports { ports: request, .. } | Message::Join(request)) =
+        &message;
     let key = format!("{MASTER_TOKENS_PREFIX}{}", request.token_id);
     let found = store.get(&key).await?.context(INVALID_TOKEN)?;
     let token = redeem(serde_json::from_slice(&found.value)?, request, Timestamp::now())?;
@@ -171,6 +184,9 @@ async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Res
     let is_rotating_ca = keys.shared.rotation.as_ref().is_some_and(|rotation| rotation.kinds.contains(&KeyKind::Ca));
     ensure!(!is_rotating_ca, "a rotation of the CAs is in progress; finish it with `xebec certs rotate` on a master");
 
+    if let Message::Ports { address, .. } = message {
+        return Ok(ports::blocked(address).await.into());
+    }
     if matches!(message, Message::Preview { .. }) {
         let mut config = ConfigFile::default();
         config.config.cluster = machine.config.cluster.clone();

@@ -2,16 +2,22 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
 use tokio::time::Instant;
 use xebec_installer_core::{
+    internal::removed_manifests::{Changes, Removal, Removals},
     manifests::{self, Reports, Version},
     report::Report,
 };
 
 use super::State;
 use crate::{
-    machine::{keys::hash, records::MASTERS_PREFIX, store_client::StoreClient},
+    machine::{
+        keys::hash,
+        records::{MASTERS_PREFIX, REMOVED_MANIFESTS_KEY},
+        store_client::StoreClient,
+    },
     manifests::{
         apply::Applier,
         directory::{Listing, Manifests},
@@ -26,33 +32,104 @@ const RESYNC: Duration = Duration::from_secs(10);
 const ERROR_BYTES_MAX: usize = 400;
 
 pub(super) async fn keep_applied(state: &State) -> Result<()> {
-    let mut known = Manifests::default();
-    let mut applier = Applier::default();
+    let mut directory = Directory { listing: Listing::read(&state.machine), ..Directory::default() };
+    state.report().manifests.files = versions(state, &directory.listing.manifests);
+    // Only now, so that the master's first report has its files.
+    state.ready.cancelled().await;
+
     let mut due = Instant::now();
-
     loop {
-        let listing = Listing::read(&state.machine);
-        if listing.manifests != known {
-            known = listing.manifests;
-            let versions = versions(state, &known);
-            state.report().manifests.files = versions;
-            applier = Applier::new(&known);
-            due = Instant::now();
+        if directory.read_again(state) || Instant::now() >= due {
+            due = match directory.apply(state).await {
+                Ok(errors) => {
+                    report(state, errors);
+                    Instant::now() + RESYNC
+                }
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "failed to apply the manifests; retrying");
+                    Instant::now()
+                }
+            };
         }
 
-        // Only now, so that the master's first report has its files.
-        state.ready.cancelled().await;
-        if Instant::now() >= due {
-            match round(state, &mut applier).await {
-                Ok(mut errors) => {
-                    errors.extend(listing.errors.into_iter().map(|(file, error)| (file, error.to_string())));
-                    report(state, errors);
-                    due = Instant::now() + RESYNC;
-                }
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to apply the manifests; retrying"),
-            }
-        }
         tokio::time::sleep(POLL).await;
+    }
+}
+
+/// What the task knows of this master's directory.
+#[derive(Default)]
+struct Directory {
+    listing: Listing,
+    /// What the store does not have yet.
+    unrecorded: Changes,
+    /// The files that no master has removed, and their objects.
+    current: Manifests,
+    applier: Applier,
+}
+
+impl Directory {
+    /// Returns whether a file has changed.
+    fn read_again(&mut self, state: &State) -> bool {
+        let before = std::mem::replace(&mut self.listing, Listing::read(&state.machine)).manifests;
+        let now = &self.listing.manifests;
+
+        // A disk that is not mounted, or a directory that cannot be read, removes nothing.
+        let is_unreadable = |file: &str| {
+            !state.machine.manifests_dir().is_dir() || self.listing.errors.keys().any(|failed| file.starts_with(failed))
+        };
+        for (file, copy) in before.0.iter().filter(|(file, _)| !now.0.contains_key(*file) && !is_unreadable(file)) {
+            let master = state.machine.installation.name.clone();
+            self.unrecorded.insert(file.clone(), Some(Removal { master, time: Timestamp::now().max(copy.modified) }));
+        }
+        for file in now.0.keys().filter(|file| !before.0.contains_key(*file)) {
+            self.unrecorded.insert(file.clone(), None);
+        }
+        *now != before
+    }
+
+    /// Returns the first failure of each file.
+    async fn apply(&mut self, state: &State) -> Result<BTreeMap<String, String>> {
+        let mut errors: BTreeMap<_, _> =
+            self.listing.errors.iter().map(|(file, error)| (file.clone(), error.to_string())).collect();
+
+        let removals = self.exchange_removals(state).await?;
+        let mut current = self.listing.manifests.clone();
+        current.0.retain(|file, copy| {
+            let Some(master) = removals.removed_on(file, copy.modified) else { return true };
+            errors.insert(file.clone(), format!("it was removed on {master}; remove it here too, or touch it"));
+            false
+        });
+
+        state.report().manifests.files = versions(state, &current);
+        if current != self.current {
+            self.applier = Applier::new(&current);
+            self.current = current;
+        }
+
+        errors.extend(round(state, &mut self.applier).await?);
+        Ok(errors)
+    }
+
+    async fn exchange_removals(&mut self, state: &State) -> Result<Removals> {
+        if self.listing.manifests.0.is_empty() && self.unrecorded.is_empty() {
+            return Ok(Removals::default());
+        }
+
+        let store = StoreClient::local(&state.machine)?;
+        let found = store.get(REMOVED_MANIFESTS_KEY).await?;
+        let stored: Removals =
+            found.as_ref().map(|found| serde_json::from_slice(&found.value)).transpose()?.unwrap_or_default();
+
+        let mut removals = stored.clone();
+        removals.record(&self.unrecorded);
+        if removals != stored {
+            let revision = found.map_or(0, |found| found.mod_revision);
+            let is_written =
+                store.compare_and_put(REMOVED_MANIFESTS_KEY, revision, serde_json::to_vec(&removals)?, 0).await?;
+            ensure!(is_written, "another master has recorded a removal at the same time");
+        }
+        self.unrecorded.clear();
+        Ok(removals)
     }
 }
 

@@ -13,16 +13,14 @@ use jiff::Timestamp;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_installer_core::{
+    internal::shared_config::Digests,
     report::{Program, Report},
     settings::Settings,
     survey::Member,
 };
 
 use super::{backup, config_watch, join_server, local_node, local_records, manifests, report, restart, virtual_ip};
-use crate::{
-    files,
-    machine::{Machine, config, config_check, keys::Keys},
-};
+use crate::machine::{Machine, config, config_check, config_file, keys::Keys, shared_config};
 
 /// Time for the tasks to end, above all to release the virtual IP. One that is stuck in a file system is left behind.
 const STOP_MAX: Duration = Duration::from_secs(3);
@@ -45,6 +43,7 @@ pub enum End {
 pub(super) struct State {
     pub machine: Machine,
     pub config_text: String,
+    pub shared_config: Digests,
     pub keys: Keys,
     pub certificates_validity: Range<i64>,
     pub run_id: String,
@@ -98,7 +97,8 @@ impl Maintenance {
 
         let state = State {
             machine: machine.clone(),
-            config_text: files::read_optional(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default(),
+            config_text: config_file::read_text(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default(),
+            shared_config: shared_config::digests(machine, &keys),
             keys,
             certificates_validity,
             run_id,
@@ -128,6 +128,7 @@ impl Maintenance {
             self.spawn("report", &tasks_stop, report::publish)?,
             self.spawn("local-records", &tasks_stop, local_records::keep)?,
             self.spawn("config-watch", &tasks_stop, config_watch::run)?,
+            self.spawn("shared-config", &tasks_stop, config_watch::publish_shared)?,
             self.spawn("restart", &tasks_stop, restart::wait_until_due)?,
             self.spawn("backup", &tasks_stop, backup::on_schedule)?,
             self.spawn("manifests", &tasks_stop, manifests::keep_applied)?,

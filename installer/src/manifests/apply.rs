@@ -11,6 +11,9 @@ use kube::{
     api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams},
 };
 
+use serde_json::Value;
+use xebec_installer_core::redaction;
+
 use super::{
     directory::Manifests,
     objects::{self, Object},
@@ -102,23 +105,48 @@ impl Entry {
             kube::Error::Api(status) if object.kind == "Secret" && status.code != 404 => {
                 ApplyError::Rejected(format!("rejected with status {}; `kubectl apply` shows why", status.code))
             }
-            kube::Error::Api(status) => ApplyError::Rejected(status.message),
+            kube::Error::Api(status) => ApplyError::Rejected(without_values(&status.message, &object.body)),
             other => ApplyError::Connection(other.into()),
         };
         let api = api_of(object, client, discovery).await.map_err(failed)?;
         let api = api.ok_or_else(|| ApplyError::UnknownKind(object.api_version.clone()))?;
 
-        if let Some(found) = api.get_metadata_opt(&object.name).await.map_err(failed)?
+        // A role's name may have spaces, and kube does not encode them.
+        let name = object.name.replace(' ', "%20");
+        if let Some(found) = api.get_metadata_opt(&name).await.map_err(failed)?
             && (object.is_create_only() || found.metadata.resource_version == self.applied_version)
         {
             return Ok(());
         }
 
         let options = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
-        let applied = api.patch(&object.name, &options, &Patch::Apply(&object.body)).await.map_err(failed)?;
+        let applied = api.patch(&name, &options, &Patch::Apply(&object.body)).await.map_err(failed)?;
         self.applied_version = applied.metadata.resource_version;
         Ok(())
     }
+}
+
+/// A message may quote any value, such as a password in `env` that YAML has read as a number. It goes into logs and reports.
+fn without_values(message: &str, body: &Value) -> String {
+    let mut values = Vec::new();
+    let public = ["apiVersion", "kind", "metadata"];
+    let mut pending: Vec<_> = body
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(key, _)| !public.contains(&key.as_str()))
+        .map(|(_, value)| value)
+        .collect();
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::Object(map) => pending.extend(map.iter().filter(|(key, _)| *key != "name").map(|(_, value)| value)),
+            Value::Array(items) => pending.extend(items),
+            Value::String(text) => values.push(text.clone()),
+            Value::Number(number) => values.push(number.to_string()),
+            Value::Bool(_) | Value::Null => {}
+        }
+    }
+    redaction::redact(message, &values)
 }
 
 async fn api_of(
@@ -155,6 +183,14 @@ async fn api_of(
 mod tests {
     use super::*;
     use crate::manifests::directory::ManifestFile;
+
+    #[test]
+    fn a_rejection_quotes_no_value() {
+        let body =
+            serde_json::json!({"kind": "Pod", "spec": {"env": [{"name": "PASSWORD", "value": 73_914_682_055_u64}]}});
+        let message = without_values("env[name=PASSWORD].value: expected string, got 73914682055", &body);
+        assert_eq!(message, "env[name=PASSWORD].value: expected string, got REDACTED");
+    }
 
     #[test]
     fn namespaces_come_first_and_an_object_has_one_file() {

@@ -33,6 +33,8 @@ pub struct ManifestFile {
 pub enum ReadError {
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Encoding(#[from] xebec_yaml::Error),
     #[error("the directory has more than {ENTRIES_MAX} entries or {BYTES_MAX} bytes")]
     TooLarge,
 }
@@ -50,6 +52,15 @@ impl Machine {
     pub(crate) fn manifests_dir(&self) -> PathBuf {
         self.dir.join("manifests")
     }
+}
+
+/// The directory may hold the only copies of its files.
+pub fn move_aside(machine: &Machine) -> anyhow::Result<()> {
+    let dir = machine.manifests_dir();
+    let kept = files::unused_name(&dir.with_added_extension("replaced"));
+    files::move_dir(&dir, &kept)?;
+    eprintln!("moved the manifests to {}", kept.display());
+    Ok(())
 }
 
 impl Listing {
@@ -91,13 +102,24 @@ impl Listing {
             self.bytes += metadata.len();
 
             let modified = metadata.modified()?.try_into().unwrap_or_default();
-            self.manifests.0.insert(name.to_owned(), ManifestFile { modified, text: fs::read_to_string(path)? });
+            let text = xebec_yaml::internal::text(&fs::read(path)?)?.into_owned();
+            self.manifests.0.insert(name.to_owned(), ManifestFile { modified, text });
         }
         Ok(Vec::new())
     }
 }
 
 impl Manifests {
+    /// Makes these the machine's only files. Others would undo a restore within seconds, so they are moved aside.
+    pub fn restore(&self, machine: &Machine) -> anyhow::Result<()> {
+        let is_ours =
+            |(name, file): (&String, &ManifestFile)| self.0.get(name).is_some_and(|own| own.text == file.text);
+        if !Listing::read(machine).manifests.0.iter().all(is_ours) {
+            move_aside(machine)?;
+        }
+        self.install(machine)
+    }
+
     /// Writes the files that the machine lacks. They keep their times, so that a copy of an old file does not count as new.
     pub fn install(&self, machine: &Machine) -> anyhow::Result<()> {
         files::create_dir(&machine.manifests_dir(), 0o700)?;
@@ -139,6 +161,18 @@ mod tests {
         assert!(Listing::read(&machine).manifests == manifests(&["a.yaml", "b/c.json"], "own"));
 
         manifests(&["../f.yaml"], "").install(&machine).unwrap_err();
+    }
+
+    #[test]
+    fn a_restore_moves_later_edits_aside() {
+        let (_dir, machine) = testing::machine("");
+        manifests(&["a.yaml", "b.yaml"], "edited").install(&machine).unwrap();
+
+        manifests(&["a.yaml"], "archived").restore(&machine).unwrap();
+
+        assert!(Listing::read(&machine).manifests == manifests(&["a.yaml"], "archived"));
+        let is_kept = |entry: fs::DirEntry| fs::read(entry.path().join("b.yaml")).is_ok_and(|text| text == b"edited");
+        assert!(machine.dir.read_dir().unwrap().flatten().any(is_kept));
     }
 
     #[test]

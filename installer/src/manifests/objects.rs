@@ -26,7 +26,7 @@ pub enum ParseError {
 
 pub fn parse(text: &str) -> Result<Vec<Object>, ParseError> {
     let mut objects = Vec::new();
-    for (line, document) in documents(text) {
+    for (line, document) in xebec_yaml::internal::documents(text) {
         let mut value = match xebec_yaml::read(document.as_bytes()) {
             Ok(document) => document.value,
             Err(xebec_yaml::Error::Invalid { line: within, .. }) => {
@@ -39,8 +39,10 @@ pub fn parse(text: &str) -> Result<Vec<Object>, ParseError> {
         }
 
         let is_list = value["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
+        let value_is_list = value["kind"] == "List";
         let bodies = match value.get_mut("items") {
             Some(Value::Array(items)) if is_list => std::mem::take(items),
+            Some(Value::Null) | None if value_is_list => Vec::new(),
             _ => vec![value],
         };
         for body in bodies {
@@ -50,26 +52,19 @@ pub fn parse(text: &str) -> Result<Vec<Object>, ParseError> {
     Ok(objects)
 }
 
-/// Each document, with the number of its first line.
-fn documents(text: &str) -> Vec<(usize, String)> {
-    let mut documents: Vec<(usize, String)> = Vec::new();
-    for (line, number) in text.split_inclusive('\n').zip(1..) {
-        let is_start = line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace));
-        match documents.last_mut() {
-            Some((_, document)) if !is_start => document.push_str(line),
-            _ => documents.push((number, line.to_owned())),
-        }
-    }
-    documents
-}
-
 impl Object {
     fn new(body: Value, line: usize) -> Result<Self, ParseError> {
         let text = |field: &'static str| {
             let found = field.split('.').fold(&body, |value, key| &value[key]).as_str();
             found.filter(|text| !text.is_empty()).map(str::to_owned).ok_or(ParseError::Field { line, field })
         };
-        Ok(Self { api_version: text("apiVersion")?, kind: text("kind")?, name: text("metadata.name")?, body })
+        let object = Self { api_version: text("apiVersion")?, kind: text("kind")?, name: text("metadata.name")?, body };
+
+        // It becomes a part of a URL.
+        if object.name.contains(['/', '%', '?', '#']) {
+            return Err(ParseError::Field { line, field: "metadata.name" });
+        }
+        Ok(object)
     }
 
     pub fn namespace(&self) -> &str {
@@ -103,6 +98,12 @@ mod tests {
         let text = format!("\u{feff}# a\n---\r\n{OBJECT}\r\n--- # b\nkind: List\nitems: [{OBJECT}]\n--- {OBJECT}\n---");
         let modes: Vec<_> = parse(&text).unwrap().iter().map(|object| object.body["mode"].clone()).collect();
         assert_eq!(modes, [0o644; 3]);
+    }
+
+    #[test]
+    fn json_objects_may_follow_each_other_and_a_list_may_be_empty() {
+        let object = r#"{"apiVersion": "v1", "kind": "A", "metadata": {"name": "a"}}"#;
+        assert_eq!(parse(&format!(r#"{object} {{"kind": "List"}} {object}"#)).unwrap().len(), 2);
     }
 
     #[test]

@@ -7,6 +7,7 @@
 
 mod builder;
 mod encoding;
+mod files;
 mod indentation;
 mod leniency;
 mod scalar;
@@ -15,6 +16,11 @@ mod tests;
 
 pub use indentation::is_indentable;
 use serde_json::Value;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::files::{documents, is_blank, text};
+}
 
 /// Deepest nesting of maps and lists, aliases expanded.
 pub const DEPTH_MAX: usize = 128;
