@@ -1,6 +1,6 @@
 //! Signing of certificate requests, with the requested subject kept byte for byte.
 
-use rcgen::{CertificateParams, SanType, SubjectPublicKeyInfo};
+use rcgen::{CertificateParams, SanType};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::{
     certification_request::X509CertificationRequest,
@@ -8,7 +8,7 @@ use x509_parser::{
     prelude::{FromDer as _, X509Certificate},
 };
 
-use crate::{Error, certificate_pem, signer::Signer};
+use crate::{Error, certificate_pem, ecdsa::is_self_signed, signer::Signer};
 
 pub(crate) fn parse_error(error: impl ToString) -> Error {
     Error::Parse(error.to_string())
@@ -19,19 +19,20 @@ pub(crate) fn parse_error(error: impl ToString) -> Error {
 pub(crate) fn sign(request_pem: &str, mut params: CertificateParams, signer: &Signer) -> Result<String, Error> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(request_pem.as_bytes()).map_err(parse_error)?;
     let (_, request) = X509CertificationRequest::from_der(&pem.contents).map_err(parse_error)?;
-    request.verify_signature().map_err(parse_error)?;
+    if !is_self_signed(&request) {
+        return Err(parse_error("the signature does not match the public key"));
+    }
 
     for extension in request.requested_extensions().into_iter().flatten() {
         if let ParsedExtension::SubjectAlternativeName(names) = extension {
             for name in &names.general_names {
-                params.subject_alt_names.push(alternative_name(name)?);
+                params.subject_alt_names.extend(alternative_name(name)?);
             }
         }
     }
 
     let info = &request.certification_request_info;
-    let key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw)?;
-    signer.sign(params, &key, Some(info.subject.as_raw()))
+    signer.sign_encoded(&params, info.subject.as_raw(), info.subject_pki.raw)
 }
 
 /// The certificates of a PEM bundle that are not roots. A peer that trusts only the root needs them in the chain.
@@ -47,8 +48,9 @@ pub(crate) fn intermediates(bundle: &str) -> Result<String, Error> {
     Ok(chain)
 }
 
-fn alternative_name(name: &GeneralName<'_>) -> Result<SanType, Error> {
-    Ok(match *name {
+/// `None` for the types that upstream's signer does not grant either, such as a Windows user name.
+fn alternative_name(name: &GeneralName<'_>) -> Result<Option<SanType>, Error> {
+    Ok(Some(match *name {
         GeneralName::DNSName(name) => SanType::DnsName(name.try_into()?),
         GeneralName::RFC822Name(address) => SanType::Rfc822Name(address.try_into()?),
         GeneralName::URI(uri) => SanType::URI(uri.try_into()?),
@@ -56,8 +58,8 @@ fn alternative_name(name: &GeneralName<'_>) -> Result<SanType, Error> {
             let v4 = <[u8; 4]>::try_from(bytes).map(Into::into);
             SanType::IpAddress(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(Into::into)).map_err(parse_error)?)
         }
-        _ => return Err(parse_error("unsupported type of subject alternative name")),
-    })
+        _ => return Ok(None),
+    }))
 }
 
 #[cfg(test)]
@@ -89,6 +91,35 @@ mod tests {
         certificate.verify_signature(Some(ca.public_key())).unwrap();
         let names = certificate.subject_alternative_name().unwrap().unwrap();
         assert_eq!(names.value.general_names, [GeneralName::DNSName("a.example")]);
+    }
+
+    #[test]
+    fn requests_of_the_kinds_that_go_takes_are_signed_for_their_own_key() {
+        let authority = Authority::create("test").unwrap();
+        let options = SignOptions { usages: vec![Usage::Client], validity: Duration::from_secs(600) };
+        let der = |pem: &str| x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap().1.contents;
+
+        for flags in [
+            "P-521",
+            "P-256 -sha512",
+            "P-384 -sha256",
+            "P-256 -addext subjectAltName=otherName:1.3.6.1.4.1.311.20.2.3;UTF8:jo@example.com",
+        ] {
+            let line =
+                format!("req -new -nodes -keyout /dev/null -subj /CN=jo -newkey ec -pkeyopt ec_paramgen_curve:{flags}");
+            let output = std::process::Command::new("openssl").args(line.split(' ')).output().unwrap();
+            let pem = String::from_utf8(output.stdout).unwrap();
+
+            let signed = der(&authority.sign_csr(&pem, &options).unwrap());
+
+            let mut request = der(&pem);
+            let key =
+                X509CertificationRequest::from_der(&request).unwrap().1.certification_request_info.subject_pki.raw;
+            assert_eq!(X509Certificate::from_der(&signed).unwrap().1.public_key().raw, key, "{flags}");
+
+            *request.last_mut().unwrap() ^= 1;
+            assert!(!is_self_signed(&X509CertificationRequest::from_der(&request).unwrap().1), "{flags}");
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod connect;
 mod csr;
 mod deprecated;
 mod discovery;
+mod ecdsa;
 mod identity;
 mod keyring;
 mod master;
@@ -46,6 +47,11 @@ pub use tls::{
     server_config_with, system_client_config,
 };
 pub use unverified::{self_signed_server_config, unverified_client_config, unverified_client_config_with};
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::ecdsa::{PROVIDER, is_self_signed};
+}
 
 use std::path::PathBuf;
 

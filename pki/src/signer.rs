@@ -3,7 +3,7 @@
 //! rcgen holds a name as a map by attribute type. It would drop all but the last `DC=` of a CA, whose certificates then do not
 //! verify, and all but the last `O=` of a user, each of which is a group. So the names in its draft are replaced before signing.
 
-use rcgen::{CertificateParams, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SigningKey as _};
+use rcgen::{Certificate, CertificateParams, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SigningKey as _};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::{
     extensions::ParsedExtension,
@@ -17,6 +17,8 @@ const BIT_STRING: u8 = 0x03;
 /// Positions in a v3 TBSCertificate (RFC 5280, 4.1).
 const ISSUER_INDEX: usize = 3;
 const SUBJECT_INDEX: usize = 5;
+const KEY_INDEX: usize = 6;
+const KEY_ID_BYTES: usize = 20;
 
 /// A CA's key, and its name as DER.
 pub(crate) struct Signer {
@@ -58,8 +60,21 @@ impl Signer {
         key: &impl PublicKeyData,
         subject: Option<&[u8]>,
     ) -> Result<String, Error> {
-        let draft = params.signed_by(key, &self.issuer)?;
+        self.complete(&params.signed_by(key, &self.issuer)?, subject, None)
+    }
 
+    /// Issues a certificate for a name and a SubjectPublicKeyInfo, both as DER. The key may be of a type that rcgen lacks.
+    pub(crate) fn sign_encoded(&self, params: &CertificateParams, subject: &[u8], key: &[u8]) -> Result<String, Error> {
+        let mut params = params.clone();
+        // RFC 7093, method 4, truncated as rcgen does it.
+        let digest = ring::digest::digest(&ring::digest::SHA256, key);
+        params.key_identifier_method = KeyIdMethod::PreSpecified(digest.as_ref()[..KEY_ID_BYTES].to_vec());
+
+        self.complete(&params.signed_by(self.key(), &self.issuer)?, Some(subject), Some(key))
+    }
+
+    /// Replaces fields of rcgen's draft, and signs it again.
+    fn complete(&self, draft: &Certificate, subject: Option<&[u8]>, key: Option<&[u8]>) -> Result<String, Error> {
         // A Certificate is a sequence of the TBSCertificate, the signature algorithm and the signature.
         let malformed = || parse_error("the issued certificate is not DER");
         let parts = elements(draft.der()).ok_or_else(malformed)?;
@@ -68,6 +83,9 @@ impl Signer {
         *fields.get_mut(ISSUER_INDEX).ok_or_else(malformed)? = &self.name;
         if let Some(subject) = subject {
             *fields.get_mut(SUBJECT_INDEX).ok_or_else(malformed)? = subject;
+        }
+        if let Some(key) = key {
+            *fields.get_mut(KEY_INDEX).ok_or_else(malformed)? = key;
         }
 
         let to_be_signed = encode(SEQUENCE, &fields.concat());
