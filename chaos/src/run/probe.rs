@@ -40,7 +40,7 @@ pub(super) async fn probe<M, F>(
 
         let key = format!("probe-{}", number % KEYS);
         let value = client.new_value();
-        let work = write(member.clone(), &key, value);
+        let work = until_stopped(write(member.clone(), &key, value), stop.clone());
         in_flight.spawn(async move { client.perform_within(timeout, Action::Write { key, value }, work).await });
 
         tokio::select! {
@@ -49,6 +49,33 @@ pub(super) async fn probe<M, F>(
         }
     }
 
-    // What is still unanswered then has an unknown outcome in the history.
-    tokio::time::timeout(REQUEST_TIMEOUT, in_flight.join_all()).await.ok();
+    in_flight.join_all().await;
+}
+
+/// Gives a write up soon after `stop`. The history must have that moment: a write without an end would count as waiting, and so
+/// as an outage, for as long as the cluster then takes to settle.
+async fn until_stopped(
+    write: impl Future<Output = Result<Answer, Failure>>,
+    stop: CancellationToken,
+) -> Result<Answer, Failure> {
+    let given_up = async {
+        stop.cancelled().await;
+        tokio::time::sleep(REQUEST_TIMEOUT).await;
+    };
+    tokio::select! {
+        outcome = write => outcome,
+        () = given_up => Err(Failure::Unknown("no answer when the run ended".to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_that_hangs_when_the_run_ends_gets_an_outcome() {
+        let stop = CancellationToken::new();
+        stop.cancel();
+        assert!(matches!(until_stopped(std::future::pending(), stop).await, Err(Failure::Unknown(_))));
+    }
 }
