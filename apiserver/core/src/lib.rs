@@ -53,5 +53,5 @@ pub use xebec_cel as cel;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::conversion::stored_versions::to_storage_version;
-    pub use crate::patch::apply::versions::{Versions, across_versions};
+    pub use crate::patch::apply::versions::{Version, Versions, across_versions};
 }

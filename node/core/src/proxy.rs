@@ -15,9 +15,7 @@ mod table;
 #[allow(deprecated)]
 pub use crate::deprecated::{render, service_ports, stale_udp};
 pub use conntrack::misdirected_flows;
-#[allow(deprecated, reason = "keeps the released name")]
-pub use endpoints::stale_flows;
-pub use endpoints::{Endpoint, ServicePort, UdpTarget, truncated_services};
+pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, truncated_services};
 pub use family::Family;
 pub use health_check::{HealthCheck, health_checks, ready_on};
 pub use table::Ruleset;

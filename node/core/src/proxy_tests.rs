@@ -120,7 +120,6 @@ fn dns_served_here_and_headless_services_have_no_rules() {
 }
 
 #[test]
-#[allow(deprecated, reason = "tests the released function")]
 fn udp_flows_to_gone_endpoints_are_stale() {
     let options = options();
     let spec = json!({"clusterIP": "10.96.1.1", "ports": [{"name": "p", "port": 53, "protocol": "UDP"}]});

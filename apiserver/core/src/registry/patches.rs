@@ -5,12 +5,18 @@ use xebec_api::{GroupVersionKind, codec};
 
 use super::{ResourceDescriptor, StatusRule};
 use crate::admission::policy::Patch;
-use crate::patch::apply::Target;
+use crate::patch::apply::{Target, versions::Version};
 
 impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
     fn from(descriptor: &'a ResourceDescriptor) -> Self {
         let schema = descriptor.custom.as_ref().and_then(|kind| kind.schema());
         Self { gvk: &descriptor.gvk, schema, has_status: descriptor.status == StatusRule::Subresource, versions: None }
+    }
+}
+
+impl Version for ResourceDescriptor {
+    fn target(&self) -> Target<'_> {
+        self.into()
     }
 }
 

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::{Versions, across_versions};
+use xebec_apiserver_core::internal::{Version, Versions, across_versions};
 use xebec_apiserver_core::patch::apply::Target;
-use xebec_apiserver_core::registry::ResourceDescriptor;
 
 use crate::handlers::ResourceRequest;
 use crate::registry::ServedResource;
@@ -73,12 +72,12 @@ impl ResourceRequest {
 }
 
 impl Versions for ResourceRequest {
-    fn descriptor(&self, api_version: &str) -> Option<ResourceDescriptor> {
+    fn descriptor(&self, api_version: &str) -> Option<Box<dyn Version>> {
         let has_same_paths = self.served.descriptor.custom.is_some() && self.served.conversion_webhook().is_none();
         if has_same_paths {
             return None;
         }
-        Some(self.in_version(api_version)?.descriptor.clone())
+        Some(Box::new(self.in_version(api_version)?.descriptor.clone()))
     }
 
     fn convert(&self, object: &Value, api_version: &str) -> Value {

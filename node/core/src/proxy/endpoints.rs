@@ -336,7 +336,8 @@ pub struct UdpTarget<A = Ipv4Addr> {
 }
 
 /// Stale UDP flows: to removed endpoints, and from before a Service had any (`pkg/proxy/conntrack/cleanup.go`).
-#[deprecated(note = "misses changes of local endpoints and of addresses; use `misdirected_flows`")]
+///
+/// It misses changes of local endpoints and of addresses, so the proxy uses [`super::misdirected_flows`].
 pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>]) -> BTreeSet<UdpTarget<A>> {
     let now: BTreeMap<&str, &ServicePort<A>> = after.iter().map(|port| (port.name.as_str(), port)).collect();
     let known: BTreeMap<&str, &ServicePort<A>> = before.iter().map(|port| (port.name.as_str(), port)).collect();

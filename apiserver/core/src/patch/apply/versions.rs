@@ -11,20 +11,24 @@ use super::Target;
 use crate::patch::fieldset::FieldSet;
 use crate::patch::managed_fields::Entry;
 use crate::patch::structured_merge::prune;
-use crate::registry::ResourceDescriptor;
+
+/// One version of a resource.
+pub trait Version {
+    fn target(&self) -> Target<'_>;
+}
 
 /// The other versions of the resource that is written.
 pub trait Versions {
     /// `None` if the version is not served, or has the same fields as the written one.
-    fn descriptor(&self, api_version: &str) -> Option<ResourceDescriptor>;
+    fn descriptor(&self, api_version: &str) -> Option<Box<dyn Version>>;
 
     /// An object, in the version that it names, converted to `api_version`.
     fn convert(&self, object: &Value, api_version: &str) -> Value;
 }
 
 /// A target whose ownership follows fields through conversions.
-pub fn across_versions<'a>(descriptor: &'a ResourceDescriptor, versions: &'a dyn Versions) -> Target<'a> {
-    Target { versions: Some(versions), ..descriptor.into() }
+pub fn across_versions<'a>(descriptor: &'a dyn Version, versions: &'a dyn Versions) -> Target<'a> {
+    Target { versions: Some(versions), ..descriptor.target() }
 }
 
 /// What a write changes, and what it removes.
@@ -33,7 +37,7 @@ pub(super) type Changes = (FieldSet, FieldSet);
 /// The versions of an object's managers in which fields have other paths than in the written one.
 pub(super) struct OtherVersions<'a> {
     target: Target<'a>,
-    descriptors: BTreeMap<String, ResourceDescriptor>,
+    descriptors: BTreeMap<String, Box<dyn Version>>,
 }
 
 impl<'a> OtherVersions<'a> {
@@ -82,7 +86,7 @@ impl<'a> OtherVersions<'a> {
     }
 
     fn target(&self, api_version: &str) -> Target<'_> {
-        self.descriptors.get(api_version).map_or(self.target, Target::from)
+        self.descriptors.get(api_version).map_or(self.target, |version| version.target())
     }
 
     /// Any version but these stands for the written one.
