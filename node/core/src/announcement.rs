@@ -4,7 +4,7 @@
 //! so the address stays reachable and can still move while the control plane is down.
 //!
 //! Only the holder's kernel knows the open connections, and it keeps them while its agent restarts. So a holder that returns
-//! soon resumes at once, and whoever has stood in gives the address back.
+//! soon resumes at once, and the interim holder gives the address back.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 const SKEW_MAX_MILLIS: u64 = 800;
 /// The time within which a holder that has fallen silent gets its address back. Later, the new connections count for more.
 pub const RETURN_MAX: Duration = Duration::from_secs(30);
-/// For so long a holder that resumes yields to nobody: its stand-in has yet to hear it.
+/// For so long a holder that resumes yields to nobody: the interim holder has yet to hear it.
 const RESUMING: Duration = Duration::from_millis(1_500);
 
 /// The addresses that the `metal` provider has given to a Service.
