@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 const SKEW_MAX_MILLIS: u64 = 800;
 /// The time within which a holder that has fallen silent gets its address back. Later, the new connections count for more.
 pub const RETURN_MAX: Duration = Duration::from_secs(30);
-/// For so long a holder that resumes yields to nobody: the interim holder has yet to hear it.
+/// How long a holder that resumes keeps the address against other claims: the interim holder has yet to hear it.
 const RESUMING: Duration = Duration::from_millis(1_500);
 
 /// The addresses that the `metal` provider has given to a Service.

@@ -1,5 +1,5 @@
 //! Objects that another API server has stored in an earlier version, as a kubeadm cluster leaves them. They are converted when
-//! they are read, by the version in their envelope, and stored anew by their next write.
+//! they are read, by the version in their envelope, and stored in the current version by their next write.
 
 use serde_json::{Map, Value};
 use xebec_api::{GroupVersionKind, codec, meta};

@@ -23,7 +23,10 @@ pub(super) async fn lend_while(app: Arc<App>, mut has_older_master: watch::Recei
     let mut is_lent = None;
     while has_older_master.changed().await.is_ok() {
         let wanted = *has_older_master.borrow_and_update();
-        let Some(wanted) = wanted.filter(|_| wanted != is_lent) else { continue };
+        let Some(wanted) = wanted else { continue };
+        if is_lent == Some(wanted) {
+            continue;
+        }
 
         is_lent = match set_lent(&app, wanted).await {
             Ok(()) => Some(wanted),

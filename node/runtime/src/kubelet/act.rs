@@ -106,8 +106,10 @@ impl Worker {
     /// Waits for a while until the pod's NetworkPolicies are enforced.
     async fn is_isolated(&self, Step { pod, actual, .. }: &Step) -> bool {
         // A static pod must start while no master responds.
-        let is_exempt = labels::is_static_uid(&self.uid) || pod::host_network(pod);
-        let Some(policies) = self.kubelet.settings.network_policy.as_ref().filter(|_| !is_exempt) else { return true };
+        if labels::is_static_uid(&self.uid) || pod::host_network(pod) {
+            return true;
+        }
+        let Some(policies) = self.kubelet.settings.network_policy.as_ref() else { return true };
 
         let sandbox = actual.sandbox();
         if !policies.covers(&self.uid, sandbox.map_or(&[], |sandbox| &sandbox.ips)).await {
