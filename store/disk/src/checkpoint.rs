@@ -44,6 +44,8 @@ impl Keyspace {
     pub fn checkpoint(&self, dir: &Path) -> Result<Checkpoint, DiskError> {
         let view = self.view();
         let database = view.database();
+        database.check_not_full()?;
+
         // Flushes first, since there is no write-ahead log to copy.
         rocksdb::checkpoint::Checkpoint::new(database.db())
             .and_then(|checkpoint| checkpoint.create_checkpoint(dir))

@@ -135,6 +135,10 @@ impl Keyspace {
         let view = self.view();
         let database = view.database();
         for column in [Column::ByRevision, Column::Waypoints, Column::Current] {
+            if let Err(error) = database.check_not_full() {
+                tracing::warn!(%error, "failed to reclaim disk space: RocksDB compaction needs some");
+                return;
+            }
             let options = CompactOptions::default();
             database.db().compact_range_cf_opt(database.column(column), None::<&[u8]>, None::<&[u8]>, &options);
         }

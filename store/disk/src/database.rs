@@ -152,8 +152,20 @@ impl Database {
         })
     }
 
+    /// Fails while RocksDB is stopped for lack of disk space. Whatever flushes must ask first: RocksDB would queue the flush, fail
+    /// it and then sleep for a second, and it resumes only once that queue is empty (`DBImpl::ResumeImpl`). So a caller that
+    /// retried more often would keep it stopped for good.
+    pub(crate) fn check_not_full(&self) -> Result<(), DiskError> {
+        match self.write(WriteBatch::default(), false) {
+            Err(error) if error.is_full() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Flushes all commits so far, atomically across column families.
     pub(crate) fn flush(&self) -> Result<(), DiskError> {
+        self.check_not_full()?;
+
         let columns = Column::ALL.map(|column| self.column(column));
         let mut options = FlushOptions::default();
         options.set_wait(true);

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use tonic::{Code, Status, transport::Channel};
 use xebec_proto::etcdserverpb::{
     AlarmRequest, AlarmType, AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
-    AuthenticateRequest, DefragmentRequest, DeleteRangeRequest, DowngradeRequest, MemberAddRequest, PutRequest,
-    RangeRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest, WatchCreateRequest, alarm_request::AlarmAction,
-    auth_client::AuthClient, cluster_client::ClusterClient, downgrade_request::DowngradeAction, kv_client::KvClient,
-    maintenance_client::MaintenanceClient, request_op::Request,
+    AuthenticateRequest, CompactionRequest, DefragmentRequest, DeleteRangeRequest, DowngradeRequest, MemberAddRequest,
+    PutRequest, RangeRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest, WatchCreateRequest,
+    alarm_request::AlarmAction, auth_client::AuthClient, cluster_client::ClusterClient,
+    downgrade_request::DowngradeAction, kv_client::KvClient, maintenance_client::MaintenanceClient,
+    request_op::Request,
 };
 use xebec_store_raft::Reserve;
 
@@ -132,6 +133,39 @@ fn fill_all_but_the_reserve(disk: &SmallDisk, filler: &Path) {
     fill_up(filler);
     let file = File::options().write(true).open(filler).unwrap();
     file.set_len(file.metadata().unwrap().len().saturating_sub(given_up_bytes)).unwrap();
+}
+
+/// Each defragmentation flushes, and so does each retry of a Raft snapshot.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn flushes_on_a_full_disk_do_not_keep_the_keyspace_from_resuming() {
+    if !xebec_machine::skip::has_root("mount a small disk") {
+        return;
+    }
+
+    let mut cluster = Cluster::prepared(1, &[]);
+    let disk = SmallDisk::mount(&cluster.data_dir(0));
+    cluster.start(0);
+    cluster.ready(0).await;
+    let channel = cluster.channel(0);
+    let defragment_and_put = || async {
+        drop(MaintenanceClient::new(channel.clone()).defragment(DefragmentRequest {}).await);
+        KvClient::new(channel.clone()).put(put(b"key", b"value")).await
+    };
+
+    // Another process also takes the reserve that the member gives up, so that a flush fails.
+    let filler = disk.0.join("filler");
+    wait_for("a failed flush", || async {
+        fill_up(&filler);
+        // A rejected compaction still changes the applied index, so there is something to flush.
+        drop(KvClient::new(channel.clone()).compact(CompactionRequest { revision: 1, physical: false }).await);
+        drop(defragment_and_put().await);
+        cluster.log(0).contains("failed to reclaim disk space").then_some(())
+    })
+    .await;
+
+    fs::remove_file(&filler).unwrap();
+    wait_for("a write", || async { defragment_and_put().await.ok() }).await;
+    cluster.kill(0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
