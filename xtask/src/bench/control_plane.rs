@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::{
     build::{self, Need, Profile},
-    conformance::programs,
+    conformance::stock,
 };
 
 /// Installs the stock programs, runs both sides, and prints the table.
@@ -29,7 +29,7 @@ pub fn scale(options: &[String]) -> Result<()> {
 
 fn add_stock_programs(command: &mut Command) -> Result<()> {
     command.arg("--etcd").arg(build::etcd()?.join("etcd"));
-    command.arg("--kubernetes").arg(programs::kubernetes_server()?);
+    command.arg("--kubernetes").arg(stock::programs()?);
     Ok(())
 }
 

@@ -6,6 +6,7 @@ pub mod oci;
 pub mod operator;
 pub mod programs;
 pub mod registry;
+pub mod stock;
 mod tally;
 
 use std::{

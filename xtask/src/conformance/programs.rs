@@ -16,10 +16,11 @@ const MODULE: &str = "xtask/conformance-suite";
 /// The binaries of the module's `tool` directives.
 const TOOLS: [&str; 3] = ["ginkgo", "agnhost", "sample-apiserver"];
 /// Without debug information the build needs much less time and memory.
-const STRIPPED: [&str; 2] = ["-ldflags=-s -w", "-gcflags=all=-dwarf=false"];
+pub(super) const NO_DWARF: &str = "-gcflags=all=-dwarf=false";
+const STRIPPED: [&str; 2] = ["-ldflags=-s -w", NO_DWARF];
 /// The conda-forge package of kubectl; a client may be one minor version behind its server.
 const KUBECTL_PACKAGE: &str = "kubernetes-client=1.34.3";
-/// The conda-forge package of the stock control plane.
+/// The conda-forge package of the control plane that kubeadm installs.
 const SERVER_PACKAGE: &str = "kubernetes-server=1.34.3";
 
 /// Builds `suite.test` and the [`TOOLS`] in `dir`, unless they are there.
@@ -47,8 +48,8 @@ pub fn kubectl() -> Result<PathBuf> {
         .context("no kubectl for the specs; name one with --kubectl")
 }
 
-/// The directory of the stock kube-apiserver and kube-scheduler.
-pub fn kubernetes_server() -> Result<PathBuf> {
+/// The directory of the control plane that goes with [`kubeadm`] and [`kubelet`].
+pub fn kubeadm_control_plane() -> Result<PathBuf> {
     let mut program = from_conda_forge("kubernetes", SERVER_PACKAGE, "kube-apiserver")?;
     program.pop();
     Ok(program)
@@ -88,10 +89,10 @@ pub fn go_test(module: &str, packages: &[&str]) -> Result<Command> {
 
 /// Type-checks and lints a Go module of the checkout.
 pub fn go_vet(module: &str) -> Result<()> {
-    succeed(go(module)?.args(["vet", STRIPPED[1], "./..."]))
+    succeed(go(module)?.args(["vet", NO_DWARF, "./..."]))
 }
 
-fn go(module: &str) -> Result<Command> {
+pub(super) fn go(module: &str) -> Result<Command> {
     let go = shell::find_program("go").map_or_else(|| from_conda_forge("go", "go", "go"), Ok);
     let mut command = Command::new(go.context("Go 1.25 or later is needed")?);
     command.current_dir(build::root().join(module)).env("CGO_ENABLED", "0");
@@ -111,7 +112,7 @@ fn from_conda_forge(name: &str, package: &str, program: &str) -> Result<PathBuf>
     Ok(path)
 }
 
-fn succeed(command: &mut Command) -> Result<()> {
+pub(super) fn succeed(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("failed to run {command:?}"))?;
     ensure!(status.success(), "{command:?} failed ({status})");
     Ok(())

@@ -6,13 +6,13 @@ use anyhow::Result;
 
 use crate::{
     build::{self, Need},
-    conformance::programs,
+    conformance::stock,
 };
 
 /// `cargo xtask parity loops`.
 pub fn compare(arguments: &[String]) -> Result<()> {
     let mut command = program("compare")?;
-    command.arg("--kubernetes").arg(programs::kubernetes_server()?);
+    command.arg("--kubernetes").arg(stock::programs()?);
     command.arg("--logs").arg(build::cache_dir().join("parity-loops"));
     build::run_visibly(command.args(arguments))
 }

@@ -34,7 +34,7 @@ pub fn kubernetes() -> Result<PathBuf> {
             tree.file("/etc/protocols", "tcp 6 TCP\nudp 17 UDP\nsctp 132 SCTP\n")
         })?;
 
-        let server = programs::kubernetes_server()?;
+        let server = programs::kubeadm_control_plane()?;
         for (name, program) in [
             ("kube-apiserver", server.join("kube-apiserver")),
             ("kube-controller-manager", server.join("kube-controller-manager")),

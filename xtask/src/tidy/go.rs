@@ -25,7 +25,8 @@ pub fn check() -> Result<Vec<String>> {
         }
     }
 
-    // Not the conformance suite: its one file only imports Kubernetes' specs, which take a quarter of an hour to compile.
+    // Not the conformance suite, whose one file only imports Kubernetes' specs, nor the stock programs, which are vetted when
+    // they are built. Each takes a quarter of an hour to compile.
     for module in [operator::MODULE, clients::GO_MODULE, crate::robustness::GO_MODULE] {
         violations.extend(programs::go_vet(module).err().map(|error| format!("{error:#}")));
     }
