@@ -1,9 +1,10 @@
 //! Reading of kubeconfig files.
 
-use std::{env, io, path::Path};
+use std::{env, fs, io, path::Path};
 
 use kube::config::{Kubeconfig, KubeconfigError};
 use secrecy::ExposeSecret as _;
+use serde_json::Value;
 
 /// Reads a kubeconfig file, or merges a list of them in the form of `KUBECONFIG`: as with kubectl, the first value wins and
 /// missing files are skipped.
@@ -19,12 +20,59 @@ pub fn read_kubeconfig(paths: &Path) -> Result<Kubeconfig, KubeconfigError> {
 }
 
 fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
-    Kubeconfig::read_from(path).map(as_kubectl_reads_it).map_err(|error| {
+    let unreadable = |cause| KubeconfigError::ReadConfig(cause, path.to_owned());
+    let invalid = |problem: String| unreadable(io::Error::new(io::ErrorKind::InvalidData, problem));
+
+    let bytes = fs::read(path).map_err(unreadable)?;
+    let text = xebec_yaml::internal::text(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let parsed = Kubeconfig::from_yaml(&text).or_else(|error| with_incomplete_contexts(&text).ok_or(error));
+    let mut config = parsed.map_err(|error| {
         let KubeconfigError::Parse(cause) = &error else { return error };
         let line = cause.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
-        let cause = io::Error::new(io::ErrorKind::InvalidData, format!("invalid YAML or field{line}"));
-        KubeconfigError::ReadConfig(cause, path.to_owned())
-    })
+        invalid(format!("invalid YAML or field{line}"))
+    })?;
+
+    resolve_paths(&mut config, path.parent().unwrap_or(path));
+    Ok(as_kubectl_reads_it(config))
+}
+
+/// kubectl minds a context without a cluster only if it is used, and `kubectl config set-context` writes such.
+fn with_incomplete_contexts(text: &str) -> Option<Kubeconfig> {
+    let mut config = xebec_yaml::read(text.as_bytes()).ok()?.value;
+    for named in config.get_mut("contexts")?.as_array_mut()? {
+        if let Some(Value::Object(context)) = named.get_mut("context") {
+            context.retain(|_, value| !value.is_null());
+            context.entry("cluster").or_insert_with(|| "".into());
+        }
+    }
+
+    // A second document would be lost.
+    let documents = xebec_yaml::internal::documents(text);
+    let count = documents.iter().filter(|(_, document)| !xebec_yaml::internal::is_blank(document)).count();
+    (count == 1).then(|| serde_json::from_value(config).ok())?
+}
+
+/// Files are relative to the kubeconfig that names them. So is a plugin's command, unless it is a bare name for `PATH`.
+fn resolve_paths(config: &mut Kubeconfig, dir: &Path) {
+    let resolve = |file: &mut Option<String>| {
+        let resolved = file.as_deref().filter(|file| !file.is_empty()).map(|file| dir.join(file));
+        *file = resolved.map(|path| path.to_string_lossy().into_owned());
+    };
+
+    for cluster in config.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
+        resolve(&mut cluster.certificate_authority);
+    }
+    for user in config.auth_infos.iter_mut().filter_map(|named| named.auth_info.as_mut()) {
+        resolve(&mut user.client_certificate);
+        resolve(&mut user.client_key);
+        resolve(&mut user.token_file);
+
+        if let Some(plugin) = &mut user.exec
+            && plugin.command.as_ref().is_some_and(|command| command.contains('/'))
+        {
+            resolve(&mut plugin.command);
+        }
+    }
 }
 
 /// Go takes an empty string for none, and its base64 may be wrapped.
@@ -46,8 +94,6 @@ fn as_kubectl_reads_it(mut config: Kubeconfig) -> Kubeconfig {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -69,6 +115,19 @@ mod tests {
 
         let cluster = read_kubeconfig(file.path()).unwrap().clusters.remove(0).cluster.unwrap();
         assert_eq!((cluster.tls_server_name, cluster.certificate_authority_data), (None, Some("YWJjZGVm".into())));
+    }
+
+    #[test]
+    fn a_context_may_lack_its_cluster_and_files_are_beside_the_kubeconfig() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config");
+        let users = "users: [{name: a, user: {tokenFile: token, client-key: '', exec: {command: aws}}}]";
+        fs::write(&path, format!("contexts: [{{name: unused, context: {{user: a}}}}]\n{users}")).unwrap();
+
+        let user = read_kubeconfig(&path).unwrap().auth_infos.remove(0).auth_info.unwrap();
+        assert_eq!(user.token_file.as_deref(), dir.path().join("token").to_str());
+        assert_eq!(user.client_key, None);
+        assert_eq!(user.exec.unwrap().command.as_deref(), Some("aws"));
     }
 
     #[test]

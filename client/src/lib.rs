@@ -31,6 +31,7 @@ pub mod queue;
 mod rate_limit;
 mod reflect;
 mod relay;
+mod server_message;
 mod service_account;
 mod shared_caches;
 mod single_flight;
@@ -54,4 +55,5 @@ pub use shared_caches::SharedCaches;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::relay::{LINGER_MAX, relay};
+    pub use crate::server_message::server_message;
 }
