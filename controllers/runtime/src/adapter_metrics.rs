@@ -89,7 +89,7 @@ impl AdapterMetrics<'_> {
 }
 
 fn unavailable(error: kube::Error) -> Unavailable {
-    crate::execute::plain(&error).into()
+    xebec_client::internal::server_message(&error).into()
 }
 
 /// The metric's name, and its selector as the query's `parameter`.

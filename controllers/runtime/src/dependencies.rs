@@ -12,16 +12,21 @@
 use std::{collections::HashSet, mem::discriminant};
 
 use xebec_controllers_core::{Action, Target};
+use xebec_failpoints::control_loops::Bug;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verb {
     Create,
     /// An update or a patch of the object.
     Change,
-    /// The same of its status.
+    /// An adoption or a release: a patch of the owner references.
+    ChangeOwners,
+    /// An update or a patch of its status.
     ChangeStatus,
     Delete,
 }
+
+const ANY_RESOURCE: &str = "*";
 
 /// The writes of one controller on which no other object's write depends, by verb and resource.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,22 +34,39 @@ pub(crate) struct Independent(&'static [(Verb, &'static str)]);
 
 impl Independent {
     pub(crate) fn of(controller: &str) -> Self {
-        use Verb::{Change, ChangeStatus, Create, Delete};
+        use Verb::{Change, ChangeOwners, ChangeStatus, Create, Delete};
+
+        if Bug::FailedActionEndsReconcile.is_enabled() {
+            return Self::default();
+        }
 
         Self(match controller {
-            // A workload's status only reports. An adoption is a prerequisite, since the pod is counted as owned.
-            "replicaset-controller" => &[(ChangeStatus, "replicasets")],
-            "replicationcontroller-controller" => &[(ChangeStatus, "replicationcontrollers")],
-            "daemonset-controller" => {
-                &[(ChangeStatus, "daemonsets"), (Delete, "pods"), (Delete, "controllerrevisions")]
-            }
-            "statefulset-controller" => {
-                &[(ChangeStatus, "statefulsets"), (Delete, "pods"), (Delete, "controllerrevisions")]
-            }
+            // A workload's status only reports. A pod that could not be adopted still counts, since the selector has it.
+            "replicaset-controller" => &[(ChangeStatus, "replicasets"), (ChangeOwners, "pods")],
+            "replicationcontroller-controller" => &[(ChangeStatus, "replicationcontrollers"), (ChangeOwners, "pods")],
+            // Pods need their revision to exist, whatever its number and its owner.
+            "daemonset-controller" | "statefulset-controller" => &[
+                (ChangeStatus, "daemonsets"),
+                (ChangeStatus, "statefulsets"),
+                (Change, "pods"),
+                (ChangeOwners, "pods"),
+                (Delete, "pods"),
+                (Change, "controllerrevisions"),
+                (ChangeOwners, "controllerrevisions"),
+                (Delete, "controllerrevisions"),
+            ],
             // It deletes only its history.
-            "deployment-controller" => &[(Delete, "replicasets")],
+            "deployment-controller" => &[(ChangeOwners, "replicasets"), (Delete, "replicasets")],
             // Adoptions are a reconcile of their own here.
-            "job-controller" | "job-tracking-controller" => &[(Change, "pods"), (Delete, "pods")],
+            "job-controller" | "job-tracking-controller" => {
+                &[(Change, "pods"), (ChangeOwners, "pods"), (Delete, "pods")]
+            }
+            // A new slice is a prerequisite, since it may replace one that is then deleted.
+            "endpointslice-controller" | "endpointslice-mirroring-controller" => {
+                &[(Change, "endpointslices"), (Delete, "endpointslices")]
+            }
+            // The owner's finalizer goes in a later reconcile, once the graph has no dependent left.
+            "garbage-collector-controller" => &[(ChangeOwners, ANY_RESOURCE)],
             "node-lifecycle-controller" => &[(Change, "nodes"), (ChangeStatus, "pods")],
             "namespace-controller" => &[(ChangeStatus, "namespaces")],
             "serviceaccount-controller" => &[(Create, "serviceaccounts")],
@@ -56,7 +78,8 @@ impl Independent {
     }
 
     fn contains(self, action: &Action) -> bool {
-        written(action).is_some_and(|(verb, target)| self.0.contains(&(verb, &*target.resource.plural)))
+        let Some((verb, target)) = written(action) else { return false };
+        self.0.contains(&(verb, &*target.resource.plural)) || self.0.contains(&(verb, ANY_RESOURCE))
     }
 }
 
@@ -64,6 +87,9 @@ fn written(action: &Action) -> Option<(Verb, &Target)> {
     match action {
         Action::Create { target, .. } => Some((Verb::Create, target)),
         Action::Delete { target, .. } => Some((Verb::Delete, target)),
+        Action::Patch { target, subresource: None, body } if body["metadata"].get("ownerReferences").is_some() => {
+            Some((Verb::ChangeOwners, target))
+        }
         Action::Update { target, subresource, .. } | Action::Patch { target, subresource, .. } => match *subresource {
             None => Some((Verb::Change, target)),
             Some("status") => Some((Verb::ChangeStatus, target)),
@@ -156,6 +182,9 @@ mod tests {
     #[test]
     fn independent_writes_of_different_objects_share_a_stage() {
         assert_eq!(shape("job-controller"), [[1, 0, 1], [2, 0, 0], [1, 0, 0], [2, 1, 0]]);
-        assert_eq!(shape("garbage-collector-controller"), [[1, 0, 1], [1, 0, 1], [1, 0, 1], [1, 0, 1], [2, 1, 2]]);
+        assert_eq!(
+            shape("persistentvolume-binder-controller"),
+            [[1, 0, 1], [1, 0, 1], [1, 0, 1], [1, 0, 1], [2, 1, 2]]
+        );
     }
 }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 use xebec_client::failure;
+use xebec_client::internal::server_message;
 use xebec_controllers_core::{Resource, internal::namespace::Remaining};
 
 /// Age at which discovery is refreshed.
@@ -164,7 +165,7 @@ async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
             Ok(Ok(list)) => catalog.add(&version, list),
             // Its last CRD was deleted meanwhile. A broken aggregated server stays listed.
             Ok(Err(error)) if failure::is_not_found(&error) && !group_versions(client).await?.contains(&version) => {}
-            Ok(Err(error)) => catalog.failures.push(format!("{version}: {error}")),
+            Ok(Err(error)) => catalog.failures.push(format!("{version}: {}", server_message(&error))),
             Err(_) => catalog.failures.push(format!("{version}: no response within {GROUP_TIMEOUT:?}")),
         }
     }
@@ -204,7 +205,7 @@ impl DiscoveredResources {
                 Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {}
                 // Nothing else may be deleted while it is unknown whether pods are left.
                 Err(error) if resource == Resource::of::<Pod>() => return Err(error),
-                Err(error) => failures.push(format!("{resource}: {error}")),
+                Err(error) => failures.push(format!("{resource}: {}", server_message(&error))),
             }
         }
         Ok((remaining, failures))

@@ -195,7 +195,7 @@ impl ControllerLoop {
             self.context.informers.keep_unknown_fields(action);
         }
 
-        let done = executor.run(actions).await;
+        let done = executor.run_after(self.queue.failures(key), actions).await;
         // A deadline holds even if an action failed. A batch's request to go on at once does not: it would defeat the back-off.
         if let (Err(_), Some(after)) = (&done.result, done.wake)
             && !after.is_zero()

@@ -1,11 +1,11 @@
 use std::{collections::HashSet, sync::Arc};
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
-use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_controllers_core::{Action, DeleteOptions, Failure, Resource, Target, internal::csr};
+use xebec_client::{EventType, ObjectKey, Recorder, failure, internal::server_message};
+use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, internal::csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::{
@@ -128,6 +128,11 @@ impl Executor {
 
     /// Carries out every action that [depends](crate::dependencies) on none that has failed.
     pub(crate) async fn run(&self, actions: Vec<Action>) -> Execution {
+        self.run_after(0, actions).await
+    }
+
+    /// As [`Self::run`], for a key whose last attempts have ended in this many `failures`.
+    pub(crate) async fn run_after(&self, failures: u32, actions: Vec<Action>) -> Execution {
         let wakes = actions.iter().filter_map(|action| match action {
             Action::Wake { after } => Some(*after),
             _ => None,
@@ -142,7 +147,7 @@ impl Executor {
 
         for mut stage in stages(actions, self.independent) {
             stage.retain(|step| step.object().is_none_or(|object| !done.failed.contains(object)));
-            self.run_stage(stage, &mut done).await;
+            self.run_stage(stage, failures, &mut done).await;
             if done.is_blocked {
                 break;
             }
@@ -151,9 +156,14 @@ impl Executor {
     }
 
     /// Creations start slowly, so that a quota or a broken webhook is met by one request and not by hundreds
-    /// (upstream's `slowStartBatch`).
-    async fn run_stage(&self, stage: Vec<Step>, done: &mut Execution) {
+    /// (upstream's `slowStartBatch`). Each retry starts with another one, or one that is always refused would starve the rest.
+    async fn run_stage(&self, mut stage: Vec<Step>, failures: u32, done: &mut Execution) {
         let starts_slowly = stage.first().is_some_and(|step| matches!(step.action, Action::Create { .. }));
+        if starts_slowly {
+            let first = failures as usize % stage.len();
+            stage.rotate_left(first);
+        }
+
         let mut size = if starts_slowly { 1 } else { usize::MAX };
         let mut rest = stage.into_iter().peekable();
 
@@ -307,7 +317,7 @@ impl Executor {
                 Err(Error::Outdated { action: action.to_owned(), source: Box::new(error) })
             }
             Err(error) => {
-                let message = plain(&error);
+                let message = server_message(&error);
                 self.record(write_events::of_creation(&target.resource.kind, &body, Some(&message)));
                 Err(refused(action, Some(Failure { reason: "FailedCreate", message }), error))
             }
@@ -348,7 +358,7 @@ impl Executor {
                 Err(Error::Outdated { action: action.to_owned(), source: Box::new(error) })
             }
             Err(error) => {
-                let failure = Failure { reason: "FailedDelete", message: plain(&error) };
+                let failure = Failure { reason: "FailedDelete", message: server_message(&error) };
                 Err(refused(action, Some(failure), error))
             }
         }
@@ -356,25 +366,27 @@ impl Executor {
 
     async fn delete_all(&self, action: &str, target: &Target) -> Result<Option<PendingWrite>, Error> {
         let body = json!({ "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background" });
-        match self.send(Method::DELETE, target, None, &body).await {
-            Ok(_) => Ok(None),
-            // Not every resource has the verb `deletecollection`.
-            Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {
-                let list = self.send(Method::GET, target, None, &Value::Null).await;
-                let list = list.map_err(|error| refused(action, None, error))?;
-                let items = list["items"].as_array().cloned().unwrap_or_default();
-                let names = items.iter().filter_map(|item| item["metadata"]["name"].as_str());
-                stream::iter(names.map(str::to_owned).collect::<Vec<_>>())
-                    .map(Ok)
-                    .try_for_each_concurrent(WRITES_AT_ONCE_MAX, |name| {
-                        let target = Target { name, ..target.clone() };
-                        async move { self.delete(action, &target, &DeleteOptions::default()).await.map(drop) }
-                    })
-                    .await
-                    .map(|()| None)
-            }
-            Err(error) => Err(refused(action, Some(Failure { reason: "FailedDelete", message: plain(&error) }), error)),
+        let Err(error) = self.send(Method::DELETE, target, None, &body).await else { return Ok(None) };
+
+        // Not every resource has the verb `deletecollection`, and it ends at the first object that admission refuses.
+        // An overloaded server is not asked for more.
+        if failure::status(&error).is_some_and(|(code, _)| !matches!(code, 429 | 503 | 504)) {
+            return self.delete_each(action, target).await.map(|()| None);
         }
+        Err(refused(action, Some(Failure { reason: "FailedDelete", message: server_message(&error) }), error))
+    }
+
+    /// Deletes a collection's objects one by one, and returns the first error.
+    async fn delete_each(&self, action: &str, collection: &Target) -> Result<(), Error> {
+        let list = self.send(Method::GET, collection, None, &Value::Null).await;
+        let list = list.map_err(|error| refused(action, None, error))?;
+        let names = list["items"].as_array().into_iter().flatten().filter_map(|item| item["metadata"]["name"].as_str());
+        let targets: Vec<_> = names.map(|name| Target { name: name.to_owned(), ..collection.clone() }).collect();
+
+        let options = &DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::default() };
+        let delete = |target: Target| async move { self.delete(action, &target, options).await.err() };
+        let errors: Vec<_> = stream::iter(targets).map(delete).buffered(WRITES_AT_ONCE_MAX).collect().await;
+        errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
     async fn sign(
@@ -451,7 +463,7 @@ fn settle(action: &str, target: &Target, answer: Result<Value, kube::Error>) -> 
             Err(Error::Outdated { action: action.to_owned(), source: Box::new(error) })
         }
         Err(error) => {
-            let failure = Failure { reason: "FailedUpdate", message: plain(&error) };
+            let failure = Failure { reason: "FailedUpdate", message: server_message(&error) };
             Err(refused(action, Some(failure), error))
         }
     }
@@ -473,12 +485,4 @@ fn written(target: &Target, object: &Value, removed: bool) -> PendingWrite {
 
 fn refused(action: &str, failure: Option<Failure>, error: kube::Error) -> Error {
     Error::Request { action: action.to_owned(), failure: failure.map(Box::new), source: Box::new(error) }
-}
-
-/// The API server's own words.
-pub(crate) fn plain(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => status.message.clone(),
-        other => other.to_string(),
-    }
 }

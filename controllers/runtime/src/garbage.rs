@@ -375,7 +375,14 @@ impl GraphBuilder {
     /// The actions for an object, and the object if they delete it after too many failed attempts.
     fn reconcile(&self, uid: &str, absent: BTreeSet<String>) -> (Vec<Action>, Option<Item>) {
         let graph = self.graph.lock();
-        let actions = garbage::reconcile(&garbage::Observed { graph: &graph, uid, absent });
+        let mut actions = garbage::reconcile(&garbage::Observed { graph: &graph, uid, absent });
+
+        // Dependents are orphaned independently of each other, and the owner's finalizer must wait for all of them.
+        // The last one's event brings the owner back.
+        if actions.len() > 1 && graph.get(uid).is_some_and(|item| item.deleting) {
+            actions.pop();
+        }
+
         if !matches!(actions.last(), Some(Action::Delete { .. })) {
             return (actions, None);
         }

@@ -116,6 +116,11 @@ impl WorkQueue {
         self.0.queue.add_rate_limited(key)
     }
 
+    /// How often the key has failed since its last success.
+    pub(crate) fn failures(&self, key: &ObjectKey) -> u32 {
+        self.0.queue.failures(key)
+    }
+
     /// As [`Self::failed`], with a back-off that begins at `first`.
     pub(crate) fn failed_for_at_least(&self, key: ObjectKey, first: Duration) -> Duration {
         self.0.metrics.retries.inc();

@@ -14,6 +14,9 @@ pub enum Bug {
     OwnerIsNotLookedUp,
     /// A Job counts a pod that still has its tracking finalizer.
     PodIsCountedBeforeRelease,
+    /// A reconcile ends at its first failed action.
+    #[doc(hidden)]
+    FailedActionEndsReconcile,
 }
 
 static ENABLED: OnceLock<Bug> = OnceLock::new();
@@ -25,6 +28,7 @@ impl Bug {
         ("volume-forgets-its-claim", Self::VolumeForgetsItsClaim),
         ("owner-is-not-looked-up", Self::OwnerIsNotLookedUp),
         ("pod-is-counted-before-release", Self::PodIsCountedBeforeRelease),
+        ("failed-action-ends-reconcile", Self::FailedActionEndsReconcile),
     ];
 
     /// Enables the bug in this process. False if the build has no failpoints, or if a bug is enabled already.

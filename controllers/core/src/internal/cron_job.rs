@@ -44,17 +44,21 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let mut actions = Vec::new();
     let mut status = status(observed, &mut actions);
 
-    // A finished Job is recorded first: the history limit may delete it, and a failed write ends the reconcile. The
-    // status's watch event brings the key back.
+    // A finished Job is recorded first, since the history limit may delete it. The status's watch event brings the key back.
+    // If that write was rejected, it goes last, so that it does not stop the schedule.
+    let failure = observed.failure.as_ref().map(|failure| failure.reason);
     let last_success = cron_job.status.as_ref().and_then(|status| status.last_successful_time.as_ref());
-    if !actions.is_empty() || status.last_successful_time.as_ref() != last_success {
+    let has_news = !actions.is_empty() || status.last_successful_time.as_ref() != last_success;
+    if has_news && failure != Some("FailedUpdate") {
         actions.insert(0, Action::update_status(&CronJob { status: Some(status), ..cron_job.clone() }));
         return actions;
     }
+    let mut status_events = std::mem::take(&mut actions);
 
-    // Old Jobs go first, since they may use up a quota; but last if that was rejected, so that it does not stop the schedule.
+    // Old Jobs go first, since they may use up a quota; but last if that was rejected, for the same reason.
+    // After the status, they go only once it has recorded them.
     let mut deletions = surplus(observed, spec);
-    if observed.failure.as_ref().is_none_or(|failure| failure.reason != "FailedDelete") {
+    if !has_news && !matches!(failure, Some("FailedDelete" | "FailedUpdate")) {
         actions.append(&mut deletions);
     }
 
@@ -73,7 +77,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         copy.status = Some(status);
         // After the Job, which then is not started again, and before the sleep.
         let at = actions.iter().position(|action| matches!(action, Action::Wake { .. })).unwrap_or(actions.len());
-        actions.insert(at, Action::update_status(&copy));
+        status_events.insert(0, Action::update_status(&copy));
+        actions.splice(at..at, status_events);
     }
     actions.extend(deletions);
     actions
@@ -422,6 +427,22 @@ mod tests {
             assert_eq!(actions.len(), 1);
             assert_eq!(written(&actions)["status"], status);
         }
+    }
+
+    #[test]
+    fn a_rejected_status_does_not_stop_the_schedule() {
+        let complete = json!({ "type": "Complete", "status": "True" });
+        let status = json!({ "completionTime": "1970-01-01T00:00:00Z", "conditions": [complete] });
+        let observed = Observed {
+            cron_job: parse(json!({ "spec": { "schedule": "@hourly", "successfulJobsHistoryLimit": 0 } })),
+            jobs: vec![parse(json!({ "status": status }))],
+            now: meta::after_seconds(Timestamp::UNIX_EPOCH, 3600),
+            failure: Some(Failure { reason: "FailedUpdate", message: String::new() }),
+        };
+
+        let actions = printed(&reconcile(&observed));
+        let verbs: Vec<&str> = actions.iter().filter_map(|action| action.split(' ').next()).collect();
+        assert_eq!(verbs, ["create", "update", "wake", "delete", "event"]);
     }
 
     #[test]

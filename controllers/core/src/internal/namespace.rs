@@ -72,7 +72,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         return actions;
     }
 
-    let status = status(observed, observed.failure.as_ref().filter(|failure| failure.reason == "FailedDelete"));
+    let status = status(observed, deletion_failure(observed));
     if namespace.status.as_ref() != Some(&status) {
         let mut copy = namespace.clone();
         copy.status = Some(status);
@@ -165,7 +165,21 @@ const CONDITIONS: [[&str; 4]; 5] = [
     ],
 ];
 
-fn status(observed: &Observed, deletion_failure: Option<&Failure>) -> NamespaceStatus {
+/// The message of the last failed deletion. A new leader knows of none, and keeps its predecessor's until it has tried itself.
+fn deletion_failure(observed: &Observed) -> Option<String> {
+    if let Some(failure) = observed.failure.as_ref().filter(|failure| failure.reason == "FailedDelete") {
+        return Some(format!("Failed to delete all resource types, 1 remaining: {}", failure.message));
+    }
+    if !observed.remaining.iter().any(Remaining::needs_deletion) {
+        return None;
+    }
+
+    let mut conditions = observed.namespace.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let reported = conditions.find(|condition| condition.reason.as_deref() == Some("ContentDeletionFailed"))?;
+    reported.message.clone()
+}
+
+fn status(observed: &Observed, deletion_failure: Option<String>) -> NamespaceStatus {
     // Upstream counts the content only once all pods are gone.
     let pods_left =
         observed.remaining.iter().any(|left| left.resource.group.is_empty() && left.resource.plural == "pods");
@@ -192,8 +206,7 @@ fn status(observed: &Observed, deletion_failure: Option<&Failure>) -> NamespaceS
         list(&discovery_failed, observed.failures.clone()),
         // Discovery splits a group from its version without parsing either.
         None,
-        deletion_failure
-            .map(|failure| format!("Failed to delete all resource types, 1 remaining: {}", failure.message)),
+        deletion_failure,
         list("Some resources are remaining", kinds),
         list("Some content in the namespace has finalizers remaining", waiting.collect()),
     ];

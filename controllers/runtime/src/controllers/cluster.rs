@@ -74,7 +74,8 @@ fn empty_namespace<'a>(
         let (remaining, failures) = listed.contents(&executor.client, &key.name).await?;
         let mut observed = namespace::Observed { namespace, remaining, failures, failure, now: Timestamp::now() };
         let pods = context.informers.pods.namespace(&key.name);
-        if observed.failure.is_none() {
+        // A pod that has not been deleted yet, perhaps because that is refused, is not overdue.
+        if observed.failure.is_none() && pods.iter().all(|pod| meta::is_deleting(&**pod)) {
             observed.failure = namespace::overdue_pods(&observed, &pods);
         }
 
