@@ -21,10 +21,10 @@ const POLL_MAX: Duration = Duration::from_secs(2);
 /// Why a pod was not bound to the node that was chosen for it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BindError {
-    #[error(transparent)]
+    #[error("{}", xebec_client::internal::server_message(.0))]
     Binding(kube::Error),
     /// A request for a volume, a volume claim or a resource claim failed.
-    #[error(transparent)]
+    #[error("{}", xebec_client::internal::server_message(.0))]
     Claim(kube::Error),
     #[error("provisioning failed for PVC {0:?}")]
     ProvisioningFailed(String),

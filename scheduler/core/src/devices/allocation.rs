@@ -56,6 +56,14 @@ fn configuration(claim: &ResourceClaim, picks: &[Pick<'_>]) -> Vec<DeviceAllocat
             });
         }
     }
+
+    // As upstream, an entry for all requests names none.
+    for entry in &mut entries {
+        let names = entry.requests.as_ref();
+        if picks.iter().all(|pick| pick.request.is_listed(pick.alternative(), names)) {
+            entry.requests = None;
+        }
+    }
     entries
 }
 
