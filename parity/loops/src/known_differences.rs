@@ -13,16 +13,16 @@ use crate::{
 pub const RESYNCED_KINDS: [&str; 6] =
     ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
 
+/// Parts of the names that only one side uses.
+const KNOWN_NAMES: [&str; 0] = [];
+
+pub fn is_known_name(name: &str) -> bool {
+    KNOWN_NAMES.iter().any(|known| name.contains(known))
+}
+
 pub fn remove(objects: &Objects, object: &mut Value) {
     if meta::kind(object) == "Pod" {
         meta::remove(object, &["status", "conditions", "PodScheduled", "message"]);
-    }
-
-    // The stock release sets it, and v1.35 does not.
-    if meta::kind(object) == "ResourceClaim"
-        && let Some(owner) = object.pointer_mut("/metadata/ownerReferences/0")
-    {
-        meta::remove(owner, &["blockOwnerDeletion"]);
     }
 
     // These follow from the revisions that `is_left_out`.

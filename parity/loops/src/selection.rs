@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::scenario::{Family, SETUP_STEPS, Scenario};
+use crate::scenario::{Family, Obstacles, SETUP_STEPS, Scenario};
 
 const DEFAULT_SEEDS: u32 = 120;
 const SEEDS_MAX: i64 = 10_000_000;
@@ -21,6 +21,8 @@ pub struct Selection {
     /// Numbers of steps to leave out, as printed with a shrunk scenario
     #[arg(long, value_delimiter = ',', requires = "seed")]
     without: Vec<usize>,
+    #[command(flatten)]
+    pub obstacles: Obstacles,
 }
 
 impl Selection {
@@ -39,7 +41,9 @@ impl Selection {
 
         let is_wanted = |seed: &u64| self.families.is_empty() || self.families.contains(&Family::of(*seed));
         let seeds = firsts.into_iter().flat_map(|first| (u64::from(first)..).filter(is_wanted).take(count as usize));
-        Ok(seeds.map(|seed| Scenario { seed, without: self.without.clone(), has_ties }).collect())
+        Ok(seeds
+            .map(|seed| Scenario { seed, without: self.without.clone(), has_ties, obstacles: self.obstacles })
+            .collect())
     }
 }
 

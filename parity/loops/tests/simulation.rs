@@ -16,6 +16,23 @@ fn a_minute_of_seeds_passes() {
 }
 
 #[test]
+fn refused_objects_and_a_backlog_hold_up_nobody_else() {
+    let (passed, output) = simulate(&["--seed=0", "--seeds=400", "--seconds=30", "--refusals"]);
+    assert!(passed, "{output}");
+
+    let (passed, output) = simulate(&["--seed=4", "--refusals", "--backlog"]);
+    assert!(passed, "{output}");
+}
+
+/// In turn: a terminating namespace's condition under a new leader, its other pods, a StatefulSet whose revision cannot be
+/// renumbered, and the other dependents of an owner that orphans them.
+#[test]
+fn writes_go_on_past_a_refused_one() {
+    let (passed, output) = simulate(&["--seed=19,66,41,79", "--refusals"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
 fn a_deployment_in_a_terminating_namespace_stops_writing() {
     let (passed, output) = simulate(&["--seed=107523"]);
     assert!(passed, "{output}");
@@ -54,4 +71,12 @@ fn each_injected_bug_is_detected() {
         let (passed, output) = simulate(&["--seed=0", "--seeds=200", "--failpoint", bug, "--families", family]);
         assert!(!passed && output.contains(violation), "{bug}: {output}");
     }
+}
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_reconcile_that_ends_at_its_first_failed_action_is_detected() {
+    let flags = ["--seed=0", "--seeds=200", "--refusals", "--families=job", "--failpoint=failed-action-ends-reconcile"];
+    let (passed, output) = simulate(&flags);
+    assert!(!passed && output.contains("it is not counted"), "{output}");
 }

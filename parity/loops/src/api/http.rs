@@ -20,7 +20,7 @@ use xebec_apiserver_core::{
 };
 
 use super::{
-    Kind, Store, Writer, discovery, metrics,
+    Api, Kind, Store, Writer, discovery, metrics,
     watch::{Event, Selection, encode},
 };
 
@@ -57,14 +57,29 @@ fn bad_request(error: impl ToString) -> Status {
     Status::bad_request(error.to_string())
 }
 
-pub fn handle(writer: &mut Writer<'_>, head: &Parts, body: &[u8]) -> Result<Reply, Status> {
+/// Carries out a request of the client `name`.
+pub async fn handle(api: &Api, name: &str, head: &Parts, body: &[u8]) -> Result<Reply, Status> {
+    let (reply, webhook_wait) = {
+        let mut store = api.lock();
+        let reply = route(&mut Writer { store: &mut store, name }, head, body);
+        (reply, std::mem::take(&mut store.webhook_wait))
+    };
+
+    if !webhook_wait.is_zero() {
+        tokio::time::sleep(webhook_wait).await;
+    }
+    reply
+}
+
+fn route(writer: &mut Writer<'_>, head: &Parts, body: &[u8]) -> Result<Reply, Status> {
     let query = Query::parse(head.uri.query().unwrap_or_default());
     let info = RequestInfo::new(head.method.as_str(), head.uri.path(), &query);
     if !info.is_resource {
         return Ok(Reply::Json(discovery::document(&info.path).ok_or_else(Status::path_not_found)?.to_string()));
     }
-    // Events are not compared: how many there are depends on retries.
+    // How many Events there are depends on retries.
     if info.resource == "events" {
+        writer.store.note_event(&serde_json::from_slice(body).unwrap_or_default());
         return Ok(Reply::Json(r#"{"involvedObject":{},"metadata":{}}"#.to_owned()));
     }
 

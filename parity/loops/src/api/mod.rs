@@ -6,10 +6,12 @@
 mod discovery;
 pub mod http;
 mod metrics;
+mod refusals;
 mod store;
 pub mod watch;
 mod writes;
 
+pub use refusals::{Refusal, Refusals, RefusedWrites};
 pub use store::{Clock, EPOCH, Kind, Store, Write, kind};
 pub use writes::Writer;
 

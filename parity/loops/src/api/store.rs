@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
+    time::Duration,
 };
 
 use jiff::{SignedDuration, Timestamp};
@@ -15,7 +16,7 @@ use xebec_api::{
 };
 use xebec_apiserver_core::admission::Snapshot;
 
-use super::{metrics::Load, watch::Watches};
+use super::{Refusals, metrics::Load, watch::Watches};
 
 pub type Kind = &'static Resource;
 
@@ -77,6 +78,9 @@ pub struct Scope {
     pub journal: Vec<Write>,
     pub step: usize,
     pub load: Load,
+    pub refusals: Refusals,
+    /// The kind, type, reason and source of its Events, as text.
+    pub events: BTreeSet<String>,
     /// How many names each `generateName` has given out.
     pub(super) generated: BTreeMap<String, u32>,
 }
@@ -88,6 +92,8 @@ pub struct Store {
     pub silent_nodes: BTreeSet<String>,
     pub(super) watches: Watches,
     pub(super) revision: u64,
+    /// How long the current request has waited for a webhook.
+    pub(super) webhook_wait: Duration,
     clock: Clock,
     logical_seconds: i64,
 }
@@ -107,6 +113,7 @@ impl Store {
             silent_nodes: BTreeSet::new(),
             watches: Watches::default(),
             revision: 1,
+            webhook_wait: Duration::ZERO,
             clock,
             logical_seconds: 0,
         }
@@ -151,6 +158,22 @@ impl Store {
             scope.journal.push(Write { writer: writer.to_owned(), at: Instant::now(), step: scope.step, old, new });
         }
         object
+    }
+
+    /// Notes what tools match on in an Event of either API group. The Event itself is not stored.
+    pub(super) fn note_event(&mut self, event: &Value) {
+        let text = |paths: &[&str]| {
+            paths.iter().find_map(|path| event.pointer(path)?.as_str().filter(|text| !text.is_empty()))
+        };
+        let field = |paths: &[&str]| text(paths).unwrap_or_default();
+
+        let name = field(&["/involvedObject/name", "/regarding/name"]);
+        let scope = text(&["/involvedObject/namespace", "/regarding/namespace"]).or(name.split('-').next());
+        if let Some(scope) = self.scopes.get_mut(scope.unwrap_or_default()) {
+            let kind = field(&["/involvedObject/kind", "/regarding/kind"]);
+            let source = field(&["/source/component", "/reportingController", "/reportingComponent"]);
+            scope.events.insert(format!("{source} reports {} {} of a {kind}", field(&["/type"]), field(&["/reason"])));
+        }
     }
 
     /// Writes an object again as it is, which wakes its controller.

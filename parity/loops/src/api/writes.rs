@@ -17,12 +17,10 @@ use xebec_apiserver_core::{
     subresource,
 };
 
-use super::{Kind, Store, kind};
+use super::{Kind, Store, kind, refusals::DAEMON_NODE, store::scope_of};
+use crate::driver::DRIVER;
 
 type Written = Result<Arc<Value>, Status>;
-
-/// Where a DaemonSet's pod names its node.
-const DAEMON_NODE: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/0/matchFields/0/values/0";
 
 /// One client's writes.
 pub struct Writer<'a> {
@@ -78,6 +76,7 @@ impl Writer<'_> {
         };
         admission::mutate(self.store, &request, &mut object)?;
         descriptor.before_create(&mut object, namespace, &ctx, 0)?;
+        self.check_refusals(None, Some(&object))?;
         if self.store.get(kind, namespace, &name).is_ok() {
             return Err(Status::already_exists(&descriptor.resource, &name));
         }
@@ -101,6 +100,15 @@ impl Writer<'_> {
         let used = self.store.scopes.get(namespace).and_then(|scope| scope.generated.get(&prefix));
         meta::set_name(object, &format!("{prefix}{:02}", used.unwrap_or(&0)));
         Some(prefix)
+    }
+
+    fn check_refusals(&mut self, old: Option<&Value>, new: Option<&Value>) -> Result<(), Status> {
+        let Some(object) = old.or(new).filter(|_| self.name != DRIVER) else { return Ok(()) };
+        let scope = self.store.scopes.get(scope_of(object));
+        let Some(refusal) = scope.and_then(|scope| scope.refusals.of_write(old, new)) else { return Ok(()) };
+
+        self.store.webhook_wait = refusal.webhook_timeout.unwrap_or_default();
+        Err(refusal.status(object))
     }
 
     /// Validating admission, and the charge to the namespace's quotas.
@@ -129,6 +137,7 @@ impl Writer<'_> {
 
         meta::set_str(&mut new, "resourceVersion", meta::resource_version(old));
         descriptor.before_update(&mut new, old, subresource)?;
+        self.check_refusals(Some(old), Some(&new))?;
         if new == **old {
             return Ok(Arc::clone(old));
         }
@@ -168,6 +177,7 @@ impl Writer<'_> {
     }
 
     pub fn delete(&mut self, old: &Arc<Value>, options: &DeleteOptions) -> Written {
+        self.check_refusals(Some(old), None)?;
         let kind = kind(meta::kind(old));
         let ctx = self.context();
 
@@ -180,6 +190,7 @@ impl Writer<'_> {
 
     pub fn bind(&mut self, pod: &Value, binding: &Value) -> Written {
         let bound = subresource::bind(pod, binding, &self.context())?;
+        self.check_refusals(Some(pod), Some(&bound))?;
         Ok(self.store.commit(self.name, kind("Pod"), bound, false))
     }
 

@@ -2,7 +2,15 @@
 //!
 //! The reference side runs first. The stock side then gets time after each step to reach the same state, and must stay there.
 
-use std::{cell::Cell, fmt::Write as _, fs, ops::Range, path::PathBuf, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    fmt::Write as _,
+    fs,
+    ops::Range,
+    path::PathBuf,
+    time::Duration,
+};
 
 use anyhow::{Context, Result};
 use serde_json::value::RawValue;
@@ -11,7 +19,7 @@ use tokio::{
     time::{self, Instant},
 };
 
-use super::Flags;
+use super::{Flags, names::Usage};
 use crate::{
     api::Api,
     driver::Driver,
@@ -70,6 +78,7 @@ impl Attempt {
 /// Snapshots stay text until their step, since hundreds of scenarios run at once.
 struct Recording {
     snapshots: Vec<Box<RawValue>>,
+    names: BTreeSet<String>,
     log: String,
 }
 
@@ -86,6 +95,8 @@ pub struct Attempts<'a> {
     running: Semaphore,
     /// One at a time, so that the stock programs keep a CPU.
     recording: Semaphore,
+    /// The names of the reference side and of the stock side, in the runs that were equal to their end.
+    pub names: RefCell<[Usage; 2]>,
 }
 
 /// How long the stock side may be quiet before its state counts as final.
@@ -111,6 +122,7 @@ impl<'a> Attempts<'a> {
             started: Cell::new(0),
             running: Semaphore::new(flags.at_once.into()),
             recording: Semaphore::new(1),
+            names: RefCell::default(),
         }
     }
 
@@ -151,6 +163,10 @@ impl<'a> Attempts<'a> {
             }
             attempt = Attempt::Raced(divergence);
         }
+
+        let [ours, stock] = &mut *self.names.borrow_mut();
+        ours.add(scenario.seed, &reference.names);
+        stock.add(scenario.seed, &driver.used_names());
         Ok(attempt)
     }
 
@@ -179,7 +195,8 @@ impl<'a> Attempts<'a> {
         arguments.extend(self.flags.bug.flag());
 
         let output = run_child("record", &arguments).await?;
-        Ok(Recording { snapshots: serde_json::from_slice(&output.stdout)?, log: String::from_utf8(output.stderr)? })
+        let (snapshots, names) = serde_json::from_slice(&output.stdout)?;
+        Ok(Recording { snapshots, names, log: String::from_utf8(output.stderr)? })
     }
 
     async fn record_stock(&self, scenario: &Scenario) -> Result<Recording> {
@@ -195,7 +212,7 @@ impl<'a> Attempts<'a> {
             }
             snapshots.push(serde_json::value::to_raw_value(&driver.snapshot())?);
         }
-        Ok(Recording { snapshots, log: history::describe(&driver.history) })
+        Ok(Recording { snapshots, names: driver.used_names(), log: history::describe(&driver.history) })
     }
 }
 

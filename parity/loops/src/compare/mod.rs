@@ -1,6 +1,7 @@
 //! `compare`: the same scenarios under our control loops and under the stock ones.
 
 mod attempt;
+mod names;
 mod stock;
 
 use std::{fs, path::PathBuf, sync::Arc};
@@ -59,7 +60,7 @@ enum Outcome {
 pub async fn run(flags: &Flags) -> Result<()> {
     let scenarios = flags.selection.scenarios(false)?;
     fs::create_dir_all(&flags.logs).with_context(|| format!("failed to create {}", flags.logs.display()))?;
-    let api = driver::start_cluster(Clock::Logical, stock::HEARTBEAT_PERIOD)?;
+    let api = driver::start_cluster(Clock::Logical, stock::HEARTBEAT_PERIOD, flags.selection.obstacles)?;
     let attempts = Attempts::new(Arc::clone(&api), flags);
 
     let comparisons = scenarios.iter().map(async |scenario| {
@@ -77,7 +78,16 @@ pub async fn run(flags: &Flags) -> Result<()> {
     let [equal, repeated, different] = [Outcome::Equal, Outcome::EqualWhenRepeated, Outcome::Different]
         .map(|wanted| outcomes.iter().filter(|outcome| **outcome == wanted).count());
     println!("{} scenarios: {equal} equal, {repeated} equal in a repeated run, {different} different", outcomes.len());
-    ensure!(different == 0, "the sides differ");
+
+    let [ours, stock] = &*attempts.names.borrow();
+    let lacking = [("ours", ours.lacking_in(stock)), ("stock", stock.lacking_in(ours))];
+    for (side, names) in &lacking {
+        for name in names {
+            println!("only {side}: {name}");
+        }
+    }
+
+    ensure!(different == 0 && lacking.iter().all(|(_, names)| names.is_empty()), "the sides differ");
     Ok(())
 }
 

@@ -17,16 +17,16 @@ use serde_json::json;
 use tokio::{net::TcpListener, process::Command};
 
 use crate::{
-    api::{Api, Writer, http as server},
+    api::{Api, http as server},
     scenario::objects,
 };
 
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(8);
 const BODY_BYTES_MAX: usize = 3 << 20;
 
-/// Two are on by default in v1.35, and off in the release that conda-forge has. The API server in memory has no watch-lists.
-const GATES: &str =
-    "--feature-gates=DeploymentReplicaSetTerminatingReplicas=true,HPAConfigurableTolerance=true,WatchListClient=false";
+const COMMON_FLAGS: [&str; 3] = ["--secure-port=0", "--emulated-version=1.35", GATES];
+/// The API server in memory has no watch-lists. The other gate is one that Xebec lacks.
+const GATES: &str = "--feature-gates=WatchListClient=false,NominatedNodeNameForExpectation=false";
 const CONTROLLER_FLAGS: [&str; 15] = [
     // A node's TTL follows the number of nodes, and so of scenarios that run at once.
     "--controllers=*,-ttl-controller,-root-ca-certificate-publisher-controller,-validatingadmissionpolicy-status-controller",
@@ -68,7 +68,7 @@ pub async fn run(api: Api, programs: &Path, logs: &Path) -> Result<()> {
     let run = async |name: &str, flags: &[&str], file_flag: &str, file: &Path| {
         let log = logs.join(format!("{name}.log"));
         let mut command = Command::new(programs.join(name));
-        command.args(["--secure-port=0", GATES]).args(flags).arg(file_flag).arg(file);
+        command.args(COMMON_FLAGS).args(flags).arg(file_flag).arg(file);
         command.env("TZ", "UTC").env("GOGC", "400").stderr(File::create(&log)?).kill_on_drop(true);
 
         let status = command.status().await.with_context(|| format!("failed to start {name}"))?;
@@ -97,6 +97,6 @@ async fn respond(api: Api, request: Request<Incoming>) -> Result<server::Respons
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?.to_bytes();
     let name = server::header_text(&head, &header::USER_AGENT).rsplit('/').next().unwrap_or_default();
 
-    let reply = server::handle(&mut Writer { store: &mut api.lock(), name }, &head, &body);
+    let reply = server::handle(&api, name, &head, &body).await;
     Ok(server::response(reply, |mut events| stream::poll_fn(move |context| events.poll_recv(context))))
 }

@@ -1,5 +1,6 @@
 //! Carries out a scenario's steps, and follows its objects.
 
+pub mod backlog;
 mod heartbeats;
 mod kubelet;
 mod provisioner;
@@ -18,9 +19,9 @@ use xebec_api::{Status, meta};
 use xebec_apiserver_core::{patch::PatchType, request::DeleteOptions};
 
 use crate::{
-    api::{Api, Clock, Store, Write, Writer, kind},
+    api::{Api, Clock, Refusals, Store, Write, Writer, kind},
     known_differences,
-    scenario::{Step, Target, objects},
+    scenario::{Obstacles, Step, Target, objects},
     snapshot::{Names, Snapshot},
 };
 
@@ -75,13 +76,16 @@ pub fn has_condition(object: &Value, condition_type: &str) -> bool {
 }
 
 /// An API server with what all scenarios share, and a task that renews the nodes' Leases.
-pub fn start_cluster(clock: Clock, heartbeat_period: Duration) -> Result<Api> {
+pub fn start_cluster(clock: Clock, heartbeat_period: Duration, obstacles: Obstacles) -> Result<Api> {
     let mut store = Store::new(clock);
     for object in objects::cluster() {
         Writer { store: &mut store, name: DRIVER }.create(kind(meta::kind(&object)), "", object)?;
     }
 
     let api = Arc::new(Mutex::new(store));
+    if obstacles.backlog {
+        backlog::create(&api)?;
+    }
     tokio::spawn(heartbeats::send(Arc::clone(&api), heartbeat_period));
     Ok(api)
 }
@@ -91,6 +95,7 @@ pub struct Driver {
     api: Api,
     pub namespace: String,
     pub objects: Objects,
+    pub refusals: Refusals,
     /// Every write so far.
     pub history: Vec<Write>,
     /// Where the last step begins in the history.
@@ -113,6 +118,7 @@ impl Driver {
             names: Names::new(&namespace),
             namespace,
             objects: Objects::default(),
+            refusals: Refusals::default(),
             history: Vec::new(),
             step_start: 0,
             rejection: None,
@@ -147,6 +153,16 @@ impl Driver {
         for object in known_differences::RESYNCED_KINDS.iter().flat_map(|kind| self.objects.of(kind)) {
             self.api.lock().touch(object);
         }
+    }
+
+    /// Who has written which kind, and the Events so far.
+    pub fn used_names(&self) -> BTreeSet<String> {
+        let writes = self.history.iter().filter(|write| write.writer != DRIVER);
+        let mut names: BTreeSet<_> =
+            writes.map(|write| format!("{} writes a {}", write.writer, meta::kind(write.object()))).collect();
+
+        names.extend(self.api.lock().scopes.get(&self.namespace).into_iter().flat_map(|scope| scope.events.clone()));
+        names
     }
 
     pub fn snapshot(&self) -> Snapshot {
@@ -206,6 +222,11 @@ impl Driver {
             }
             Step::Pod(index, event) => return self.pod_event(writer, *index, *event),
             Step::Heartbeats { node, sent } => return heartbeats::set(writer, node, *sent),
+            Step::Refuse(target, refusal) => {
+                self.refusals.insert(&*self.find(target)?, *refusal);
+                writer.store.scopes.entry(self.namespace.clone()).or_default().refusals = self.refusals.clone();
+                return Ok(());
+            }
             Step::Load(value) => {
                 writer.store.scopes.entry(self.namespace.clone()).or_default().load.value = *value;
                 return Ok(());

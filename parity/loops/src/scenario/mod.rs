@@ -9,6 +9,7 @@ mod garbage;
 mod jobs;
 pub mod objects;
 mod quotas;
+mod refusals;
 mod scheduling;
 mod services;
 mod step;
@@ -16,6 +17,7 @@ mod volumes;
 mod workloads;
 
 use clap::ValueEnum;
+use serde_json::json;
 
 use builder::Builder;
 pub use step::{PodEvent, Step, Target};
@@ -48,6 +50,29 @@ impl Family {
 /// The first steps, which create the namespace and its nodes.
 pub const SETUP_STEPS: usize = 1 + objects::NODES.len();
 
+/// The steps of a tenant with one node, a Deployment of one pod, and its Service.
+pub fn new_tenant(namespace: &str) -> Vec<Step> {
+    let deployment = Builder::new(0, namespace, true).workload("Deployment", &json!({"replicas": 1}));
+    let manifests = [
+        objects::object("Namespace", namespace, json!({})),
+        objects::node(namespace, objects::NODES[0]),
+        deployment,
+        objects::service("web", "10.96.0.9", &json!({"selector": {"app": "web"}})),
+    ];
+    manifests.into_iter().map(Step::Create).collect()
+}
+
+/// What a scenario has besides its family's operations.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Obstacles {
+    /// Let a policy or a silent webhook refuse all writes of one to three objects in each scenario
+    #[arg(long)]
+    pub refusals: bool,
+    /// Give another tenant 300 pods that fit on no node
+    #[arg(long)]
+    pub backlog: bool,
+}
+
 /// A seed's scenario, perhaps shrunk.
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -56,6 +81,7 @@ pub struct Scenario {
     pub without: Vec<usize>,
     /// Whether it may have steps whose outcome upstream leaves to chance. They can be simulated, but not compared.
     pub has_ties: bool,
+    pub obstacles: Obstacles,
 }
 
 impl Scenario {
@@ -79,12 +105,18 @@ impl Scenario {
         };
         generate(&mut builder);
 
-        builder.finish().into_iter().enumerate().filter(|(number, _)| !self.without.contains(number)).collect()
+        let mut steps = builder.finish();
+        if self.obstacles.refusals {
+            refusals::insert(self, &mut steps);
+        }
+        steps.into_iter().enumerate().filter(|(number, _)| !self.without.contains(number)).collect()
     }
 
     /// The flags that select this scenario.
     pub fn flags(&self) -> Vec<String> {
         let mut flags = vec![format!("--seed={}", self.seed)];
+        flags.extend(self.obstacles.refusals.then(|| "--refusals".to_owned()));
+        flags.extend(self.obstacles.backlog.then(|| "--backlog".to_owned()));
         if !self.without.is_empty() {
             let numbers: Vec<_> = self.without.iter().map(ToString::to_string).collect();
             flags.push(format!("--without={}", numbers.join(",")));

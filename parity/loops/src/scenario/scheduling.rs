@@ -65,10 +65,8 @@ pub fn generate(builder: &mut Builder) {
         let any = builder.any("Pod");
         let operation = builder.rng.below(20);
 
-        // The stock release preempts pods that already terminate, and v1.35 does not. So only a pod that never preempts meets any.
-        let never_preempts = operation > 6 && priorities.last().is_some_and(|priority| priority % 5 == 0);
-        if !builder.has_ties && !never_preempts {
-            builder.push(Step::Agents);
+        // Without ties, most pods find those before them started, and their victims gone.
+        if !builder.has_ties && builder.rng.percent(70) {
             builder.push(Step::Agents);
         }
 

@@ -5,6 +5,8 @@ use std::fmt;
 use serde_json::Value;
 use xebec_apiserver_core::request::Propagation;
 
+use crate::api::Refusal;
+
 /// Selects one of a scenario's objects.
 #[derive(Clone, Debug)]
 pub enum Target {
@@ -64,6 +66,8 @@ pub enum Step {
         node: String,
         sent: bool,
     },
+    /// From now on, admission refuses the control loops' writes of this object.
+    Refuse(Target, Refusal),
     /// Sets what the metrics APIs show.
     Load(Option<u64>),
     /// The kubelets start and stop pods, and the provisioner creates, expands and deletes volumes.

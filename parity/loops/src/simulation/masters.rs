@@ -14,6 +14,8 @@ use crate::scenario::objects;
 
 /// Long, since an idle simulation spends most of its time on heartbeats.
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(90);
+/// As in [`FLAGS`].
+pub const NODE_GRACE_PERIOD: Duration = Duration::from_secs(120);
 const FLAGS: [&str; 5] = [
     "controllers",
     "--kubeconfig=unused",

@@ -4,11 +4,13 @@ mod determinism;
 mod liveness;
 mod masters;
 mod network;
+mod progress;
 mod rollouts;
 mod safety;
 pub mod seeds;
 
 use std::{
+    collections::BTreeSet,
     hash::{DefaultHasher, Hash, Hasher},
     time::Duration,
 };
@@ -19,7 +21,7 @@ use tokio::time::{self, Instant};
 use xebec_store_rng::SeededRng;
 
 use crate::{
-    api::{Clock, EPOCH},
+    api::{Api, Clock, EPOCH},
     driver::{self, Driver},
     history,
     scenario::{Family, SETUP_STEPS, Scenario, Step},
@@ -52,10 +54,11 @@ async fn settle(driver: &mut Driver, quiet: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Our side of a comparison: the settled state after each step, without faults. `timing` seeds the order of requests.
-pub fn record(scenario: &Scenario, timing: u64) -> Result<Vec<Snapshot>> {
+/// Our side of a comparison: the settled state after each step, without faults, and the names that it has used.
+/// `timing` seeds the order of requests.
+pub fn record(scenario: &Scenario, timing: u64) -> Result<(Vec<Snapshot>, BTreeSet<String>)> {
     determinism::run(timing, Timestamp::now(), async || {
-        let api = driver::start_cluster(Clock::Logical, masters::HEARTBEAT_PERIOD)?;
+        let api = driver::start_cluster(Clock::Logical, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
         let mut driver = Driver::new(&api, 0);
         let network = Network::new(&api, SeededRng::new(timing));
         network.set_faults(Faults::delays(timing));
@@ -71,7 +74,7 @@ pub fn record(scenario: &Scenario, timing: u64) -> Result<Vec<Snapshot>> {
                 }
                 snapshots.push(driver.snapshot());
             }
-            Ok(snapshots)
+            Ok((snapshots, driver.used_names()))
         };
         let result = masters::run(&network, false, steps).await;
 
@@ -85,13 +88,13 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
     determinism::run(scenario.seed, EPOCH, async || {
         let started = Instant::now();
         let mut rng = SeededRng::new(scenario.seed).split();
-        let api = driver::start_cluster(Clock::Wall, masters::HEARTBEAT_PERIOD)?;
+        let api = driver::start_cluster(Clock::Wall, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
         let network = Network::new(&api, rng.split());
         let mut driver = Driver::new(&api, 0);
 
         let converged = async {
             masters::run(&network, rng.one_in(2), under_faults(scenario, &mut driver, &network, &mut rng)).await?;
-            masters::run(&network, false, liveness::new_leader_has_nothing_to_do(&mut driver)).await
+            masters::run(&network, false, under_a_new_leader(scenario, &mut driver, &api)).await
         }
         .await;
 
@@ -125,4 +128,13 @@ async fn under_faults(scenario: &Scenario, driver: &mut Driver, network: &Networ
 
     network.set_faults(Faults::default());
     liveness::converges(driver).await
+}
+
+async fn under_a_new_leader(scenario: &Scenario, driver: &mut Driver, api: &Api) -> Result<()> {
+    liveness::new_leader_has_nothing_to_do(driver).await?;
+    if scenario.obstacles.refusals || scenario.obstacles.backlog {
+        progress::new_tenant_is_served(api).await?;
+        progress::lost_node_loses_its_pods(driver).await?;
+    }
+    Ok(())
 }

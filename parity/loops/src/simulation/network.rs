@@ -13,7 +13,7 @@ use xebec_api::Status;
 use xebec_store_rng::SeededRng;
 
 use crate::api::{
-    Api, Writer,
+    Api,
     http::{self as server, Reply},
     watch::Event,
 };
@@ -131,7 +131,7 @@ impl Connection {
             return Err(Status::service_unavailable("fencing token is stale"));
         }
 
-        let reply = server::handle(&mut Writer { store: &mut self.network.api.lock(), name: &self.name }, &head, &body);
+        let reply = server::handle(&self.network.api, &self.name, &head, &body).await;
         if is_write && self.network.happens(|faults| faults.change_of_leader) {
             self.term.cancel();
         }

@@ -1,0 +1,68 @@
+//! The steps that make admission refuse some of a scenario's objects.
+
+use std::time::Duration;
+
+use xebec_store_rng::SeededRng;
+
+use super::{Family, SETUP_STEPS, Scenario, Step, Target};
+use crate::api::{Refusal, RefusedWrites};
+
+const REFUSED_OBJECTS_MAX: u64 = 3;
+/// A webhook's default timeout.
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
+/// In a comparison, where all scenarios share the stock controllers' workers.
+const SHORT_WEBHOOK_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The kinds that a family's control loops write. Pods stand more than once, since one reconcile writes several.
+fn kinds(family: Family) -> &'static [&'static str] {
+    match family {
+        Family::Deployment => &["Pod", "Pod", "Pod", "ReplicaSet", "Deployment", "PodDisruptionBudget", "Node"],
+        Family::ReplicaSet => &["Pod", "Pod", "Pod", "ReplicaSet", "Node"],
+        Family::StatefulSet => &["Pod", "Pod", "Pod", "PersistentVolumeClaim", "ControllerRevision", "StatefulSet"],
+        Family::DaemonSet => &["Pod", "Pod", "Pod", "ControllerRevision", "DaemonSet", "Node"],
+        Family::Job => &["Pod", "Pod", "Pod", "Pod", "Job"],
+        Family::CronJob => &["Job", "Job", "Pod", "CronJob"],
+        Family::Autoscaler => &["Pod", "HorizontalPodAutoscaler"],
+        Family::Quota => &["Pod", "ResourceQuota"],
+        Family::Volumes => &["PersistentVolume", "PersistentVolumeClaim", "Pod"],
+        Family::Services => &["Endpoints", "EndpointSlice", "Pod"],
+        Family::Garbage => &["ConfigMap", "ServiceAccount", "Pod"],
+        Family::Scheduling => &["Pod"],
+        Family::Devices => &["ResourceClaim", "Pod"],
+    }
+}
+
+/// Which writes of a kind a comparison refuses, if any. A known difference: after each of the others, upstream's controller
+/// skips writes that do not depend on it.
+fn compared_writes(family: Family, kind: &str) -> Option<RefusedWrites> {
+    match (family, kind) {
+        (_, "Deployment" | "CronJob" | "ControllerRevision" | "EndpointSlice") | (Family::Deployment, "ReplicaSet") => {
+            None
+        }
+        (Family::Deployment | Family::DaemonSet | Family::Job | Family::CronJob, "Pod") => Some(RefusedWrites::Updates),
+        _ => Some(RefusedWrites::UpdatesAndDeletions),
+    }
+}
+
+/// Inserts the refusals early, so that most operations meet them. The other steps stay as they are without refusals.
+pub fn insert(scenario: &Scenario, steps: &mut Vec<Step>) {
+    let mut rng = SeededRng::new(!scenario.seed);
+    let timeout = if scenario.has_ties { WEBHOOK_TIMEOUT } else { SHORT_WEBHOOK_TIMEOUT };
+
+    let family = Family::of(scenario.seed);
+    let writes_of = |kind| if scenario.has_ties { Some(RefusedWrites::All) } else { compared_writes(family, kind) };
+    let choices: Vec<_> = kinds(family).iter().filter_map(|kind| Some((*kind, writes_of(kind)?))).collect();
+
+    for _ in 0..rng.within(1, REFUSED_OBJECTS_MAX) {
+        let (kind, writes) = *rng.pick(&choices);
+        let target = Target::Nth(kind, rng.below(60));
+        let refusal = Refusal { webhook_timeout: rng.one_in(4).then_some(timeout), writes };
+        let position = SETUP_STEPS + 1 + rng.below((steps.len() - SETUP_STEPS) / 2);
+        steps.insert(position, Step::Refuse(target, refusal));
+    }
+
+    // A known difference: one refused object ends upstream's deletion of a collection.
+    if !scenario.has_ties {
+        steps.retain(|step| !matches!(step, Step::Delete(target, _) if target.kind() == "Namespace"));
+    }
+}
