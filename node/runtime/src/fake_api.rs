@@ -19,6 +19,8 @@ pub(crate) struct FakeApi {
     /// The URIs of all deletions. They are not applied.
     pub(crate) deletions: Vec<String>,
     pub(crate) forbids_all: bool,
+    /// What `/version` reports, to everybody.
+    pub(crate) git_version: Option<&'static str>,
     pub(crate) watches: Vec<mpsc::UnboundedSender<Result<String, Infallible>>>,
 }
 
@@ -50,6 +52,12 @@ impl FakeApi {
             let (events, stream) = mpsc::unbounded_channel();
             self.watches.push(events);
             return Response::new(Body::from_stream(UnboundedReceiverStream::new(stream)));
+        }
+
+        if let ("/version", Some(version)) = (uri.path(), self.git_version) {
+            let info =
+                k8s_openapi::apimachinery::pkg::version::Info { git_version: version.to_owned(), ..Default::default() };
+            return Response::new(Body::from(json!(info).to_string()));
         }
 
         let path = uri.path().trim_end_matches("/status");

@@ -205,8 +205,8 @@ impl Enforcer {
         policies
     }
 
-    /// Another control plane than Xebec's resolves no policies; pods start without rules there. One that has served
-    /// them before has only lost a permission, and new pods must not run unisolated because of that.
+    /// Another control plane than Xebec's resolves no policies; pods start without rules there. On Xebec's a 403 is a lost
+    /// permission, or an authorization webhook that is down, and new pods must not run unisolated because of that.
     async fn until_served(&self, api: &Api<ConfigMap>, was_served: bool) {
         let mut has_warned = false;
         loop {
@@ -215,7 +215,7 @@ impl Enforcer {
                     self.applied.send_replace(Applied::default());
                     return;
                 }
-                Err(kube::Error::Api(status)) if status.code == 403 && was_served => {
+                Err(kube::Error::Api(status)) if status.code == 403 && (was_served || !is_foreign(api).await) => {
                     if !std::mem::replace(&mut has_warned, true) {
                         tracing::error!(error = %status.message, "failed to list NetworkPolicies; new containers wait");
                     }
@@ -236,6 +236,12 @@ impl Enforcer {
     }
 }
 
+/// Whether the API server says that it is not Xebec's. Everybody may read its version.
+async fn is_foreign(api: &Api<ConfigMap>) -> bool {
+    let version = api.clone().into_client().apiserver_version().await;
+    version.is_ok_and(|version| !version.git_version.ends_with("+xebec"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -247,7 +253,13 @@ mod tests {
         server.lock().forbids_all = true;
         let api = Api::<ConfigMap>::namespaced(client, NAMESPACE);
 
-        for (was_served, starts) in [(false, true), (true, false)] {
+        for (version, was_served, starts) in [
+            (Some("v1.35.0"), false, true),
+            (Some("v1.35.0"), true, false),
+            (Some(xebec_api::version::GIT_VERSION), false, false),
+            (None, false, false),
+        ] {
+            server.lock().git_version = version;
             let enforcer = Enforcer::default();
             assert!(tokio::time::timeout(WAIT_MAX, enforcer.until_served(&api, was_served)).await.is_err());
             assert_eq!(enforcer.covers("uid", &[]).await, starts);
