@@ -1,6 +1,10 @@
 //! `xebec config`.
 
-use std::{net::Ipv4Addr, path::Path, time::Duration};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
@@ -10,18 +14,21 @@ use xebec_installer_core::{
     settings::Settings,
 };
 
-use super::{CheckArgs, Location, output::one_line};
+use super::{CheckArgs, Location, install, output::one_line};
 use crate::{
     files,
     machine::{
         Installation, Machine, SETTINGS_FILE, config_check, config_file::ConfigFile, encryption, keys::Keys,
-        named_files::NamedFiles, program, records::SETTINGS_KEY, shared_config, store_client::StoreClient,
+        named_files::NamedFiles, program, records::SETTINGS_KEY, shared_config, store_client::StoreClient, trial,
     },
     provision::is_installed,
     wait::within,
 };
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Addresses for documentation (RFC 5737, RFC 3849).
+const TRIAL_ADDRESSES: (Ipv4Addr, Ipv6Addr) =
+    (Ipv4Addr::new(192, 0, 2, 1), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
 /// Flags of `xebec config`.
 #[derive(Args)]
@@ -56,12 +63,7 @@ pub(super) async fn run(flags: ConfigFlags, check_args: CheckArgs) -> Result<()>
 /// Returns what was found to hold.
 pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static str> {
     if !is_installed(dir) {
-        let file = ConfigFile::load(dir)?.with_context(|| format!("{} has no config.yaml", dir.display()))?;
-        check_args(&file.config)?;
-        config_check::check_api_address(&file.config)?;
-        let machine = Machine::new(dir, file, Installation::new(String::new(), Ipv4Addr::UNSPECIFIED.into())?);
-        NamedFiles::read(&machine).require_for_master(true)?;
-        return Ok("config.yaml is valid; this machine is in no cluster");
+        return check_before_installation(dir, check_args).await;
     }
 
     let machine = config_check::check_files(dir, check_args)?;
@@ -78,6 +80,34 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     }
     check_shared(&machine).await?;
     Ok("config.yaml is valid, and agrees with the cluster")
+}
+
+async fn check_before_installation(dir: &Path, check_args: CheckArgs) -> Result<&'static str> {
+    let file = ConfigFile::load(dir)?.with_context(|| format!("{} has no config.yaml", dir.display()))?;
+    check_args(&file.config)?;
+    config_check::check_api_address(&file.config)?;
+
+    // The machine has no address yet. The trial master listens on none, but needs one of the Services' family.
+    let is_ipv6 = file.config.cluster.service_cidr.addr().is_ipv6();
+    let address = if is_ipv6 { TRIAL_ADDRESSES.1.into() } else { TRIAL_ADDRESSES.0.into() };
+    let machine = Machine::new(dir, file, Installation::new("trial".to_owned(), address)?);
+    let named = NamedFiles::read(&machine);
+    named.require_for_master(true)?;
+    if named.names_generated_file {
+        return Ok(
+            "config.yaml is valid; it names files that the installation makes, so no file's content was checked",
+        );
+    }
+
+    if machine.config.args.of_master().next().is_some() {
+        let staging = files::Staging::temporary()?;
+        let mut master = Machine { dir: staging.0.clone(), ..machine };
+        master.installation.master = Some(install::first_member(&master)?);
+        master.save_installation()?;
+        Keys::load_or_create(&master)?.write_files(&master)?;
+        trial::check(&master).await?;
+    }
+    Ok("config.yaml is valid; this machine is in no cluster")
 }
 
 /// Fails for a change that the other masters' files lack.

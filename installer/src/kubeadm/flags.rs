@@ -9,12 +9,7 @@ use xebec_installer_core::{
 use super::{named_files, source::Source};
 use crate::{
     commands::CheckArgs,
-    files,
-    machine::{
-        Machine,
-        config::{self, Args},
-        program,
-    },
+    machine::{self, Machine, config::Args},
 };
 
 #[derive(Clone, Copy)]
@@ -61,14 +56,7 @@ pub fn add(source: &Source, flags: &[Flag], machine: &Machine) -> Result<Machine
 /// Fails if the components would not start with the trial master's configuration.
 pub async fn check(trial: &Machine, check_args: CheckArgs) -> Result<()> {
     check_args(&trial.config)?;
-
-    // The API server would create its audit log.
-    let mut file = trial.config_file();
-    for arg in file.config.args.apiserver.iter_mut().filter(|arg| args::split(arg).0 == "audit-log-path") {
-        *arg = format!("audit-log-path={}/audit.log", trial.dir.display());
-    }
-    files::write(&trial.dir.join(config::FILE_NAME), file.to_yaml()?)?;
-    program::run(program::xebec(&["run", "master-check", "--config-dir"]).arg(&trial.dir)).await.map(drop)
+    machine::trial::check(trial).await
 }
 
 /// A flag that the operator's config.yaml has replaces the old one.

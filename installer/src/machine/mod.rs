@@ -18,6 +18,7 @@ pub(crate) mod shared_config;
 pub(crate) mod store_client;
 pub(crate) mod store_dir;
 pub(crate) mod survey;
+pub(crate) mod trial;
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},

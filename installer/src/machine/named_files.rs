@@ -44,6 +44,8 @@ pub struct Found {
     pub files: NamedFiles,
     master_errors: Vec<String>,
     node_errors: Vec<String>,
+    /// Whether it also names a file that the installation makes, such as the CA's certificate.
+    pub names_generated_file: bool,
 }
 
 impl NamedFiles {
@@ -57,22 +59,28 @@ impl NamedFiles {
     pub fn complete(&self, machine: &Machine) -> Found {
         let entries = &machine.config.args;
         let mut files = Self::default();
-        let master_errors = self.collect(machine, entries.of_master(), &mut files);
-        let node_errors = self.collect(machine, entries.node.iter(), &mut files);
-        Found { files, master_errors, node_errors }
+        let (master_errors, names_generated_file) = self.collect(machine, entries.of_master(), &mut files);
+        let (node_errors, _) = self.collect(machine, entries.node.iter(), &mut files);
+        Found { files, master_errors, node_errors, names_generated_file }
     }
 
+    /// Adds the entries' files to `found`. Returns the errors, and whether a generated file was left out.
     fn collect<'a>(
         &self,
         machine: &Machine,
         entries: impl Iterator<Item = &'a String>,
         found: &mut Self,
-    ) -> Vec<String> {
+    ) -> (Vec<String>, bool) {
         let mut pending: Vec<_> = entries.flat_map(|arg| args::files(arg)).collect();
         let mut errors = Vec::new();
+        let mut names_generated_file = false;
 
         while let Some(path) = pending.pop() {
-            if found.0.contains_key(&path) || is_generated(machine, &path) {
+            if is_generated(machine, &path) {
+                names_generated_file = true;
+                continue;
+            }
+            if found.0.contains_key(&path) {
                 continue;
             }
             if found.0.len() + errors.len() >= FILES_MAX {
@@ -90,7 +98,7 @@ impl NamedFiles {
                 Err(error) => errors.push(format!("config.yaml needs {}: {error:#}", path.display())),
             }
         }
-        errors
+        (errors, names_generated_file)
     }
 
     fn content(&self, machine: &Machine, path: &Path) -> Result<Vec<u8>> {
