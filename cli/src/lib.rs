@@ -5,6 +5,7 @@
 
 mod command;
 mod envtest;
+mod error_chain;
 mod flag_reference;
 mod installed;
 mod log;

@@ -39,7 +39,7 @@ pub struct Flags {
     /// Port of the store for its peers
     #[arg(long, default_value_t = 2380)]
     pub store_peer_port: u16,
-    /// Initial members of the store: name=https://address:port,...
+    /// Initial members of the store, comma-separated, each as name=https://address:port
     #[arg(long)]
     pub initial_cluster: String,
     /// `new` to bootstrap a cluster, `existing` to join one
