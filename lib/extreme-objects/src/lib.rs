@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod devices;
 mod edits;
 mod values;
 
@@ -48,6 +49,15 @@ fn admit_all(json: &str) -> Vec<Value> {
 pub fn extreme(object: &Value, seed: u64) -> Value {
     let mut rng = SeededRng::new(seed);
     let mut object = object.clone();
+
+    // The edits below would mostly undo it.
+    if let Some(costly) = devices::costly(&object, &mut SeededRng::new(!seed))
+        && seed.is_multiple_of(2)
+        && let Ok(costly) = admit(&costly, Some(&object))
+    {
+        return costly;
+    }
+
     for focus in EDITS.into_iter().flat_map(|(focus, count)| std::iter::repeat_n(focus, count)) {
         if let Ok(edited) = admit(&edits::edited(&object, focus, &mut rng), Some(&object)) {
             object = edited;
@@ -117,6 +127,16 @@ mod tests {
         assert!(sets.iter().any(|set| set["spec"]["replicas"] == i32::MAX));
         assert!(sets.iter().any(|set| Extent::of(set).census.values > 1000));
         assert!(sets.iter().all(|set| set["spec"]["replicas"].as_i64() >= Some(0)));
+    }
+
+    #[test]
+    fn claims_get_costly_selectors_and_constraints_that_the_api_server_stores() {
+        let claim = with_devices().iter().find(|object| meta::kind(object) == "ResourceClaim").unwrap();
+        let claims: Vec<Value> = (0..200).step_by(2).map(|seed| extreme(claim, seed)).collect();
+
+        for part in ["(?i)", "l.exists(a", ".replace(", "\"r31\""] {
+            assert!(claims.iter().any(|claim| claim.to_string().contains(part)), "no claim has {part}");
+        }
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! The scheduler's device allocator: one pod's ResourceClaim against one node's ResourceSlice.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU32, Ordering},
+};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_scheduler_core::{Decision, Profile, Snapshot};
@@ -11,6 +14,8 @@ pub(super) const KINDS: &[&str] = &["DeviceClass", "ResourceSlice", "ResourceCla
 
 /// The allocator's own limit on one node. The search backtracks, so the objects' size does not bound it.
 const SEARCH_STEPS_MAX: usize = 2_000_000;
+/// The scheduler gives each attempt a deadline. Here it passes after this many looks at the clock, on every machine alike.
+const CLOCK_READS_MAX: u32 = 25;
 /// The API server rejects a larger allocation.
 const DEVICES_PER_CLAIM_MAX: usize = 32;
 
@@ -27,9 +32,13 @@ fn allocate(cluster: &Cluster) -> Option<Vec<String>> {
     let snapshot = cluster.check("device inventory", || snapshot(cluster));
     let pod = cluster.first::<Pod>();
 
-    let node = match cluster
-        .check_with_output("device filter", SEARCH_STEPS_MAX, || Profile::default().schedule(&snapshot, &pod))
-    {
+    // A search that does too much between two looks runs into the fuzzer's time limit for one input.
+    let clock_reads = AtomicU32::new(0);
+    let mut timed = snapshot.clone();
+    timed.devices_mut().end_searches_when(move || clock_reads.fetch_add(1, Ordering::Relaxed) >= CLOCK_READS_MAX);
+
+    let filter = || Profile::default().schedule(&timed, &pod);
+    let node = match cluster.check_with_output("device filter", SEARCH_STEPS_MAX, filter) {
         Decision::Bind { node } => node,
         Decision::Unfit(unfit) => {
             cluster.check("deallocation", || drop((unfit.to_string(), snapshot.claim_to_deallocate(&pod, &unfit))));
