@@ -57,10 +57,13 @@ impl EventType {
 
 /// Records events. Clones share the queue; never blocks.
 #[derive(Clone)]
-pub struct Recorder(Arc<Shared>);
+pub struct Recorder {
+    shared: Arc<Shared>,
+    /// The Events' source.
+    component: Arc<str>,
+}
 
 struct Shared {
-    component: String,
     host: String,
     pending: Mutex<VecDeque<PendingEvent>>,
     wake: Notify,
@@ -69,6 +72,7 @@ struct Shared {
 }
 
 struct PendingEvent {
+    component: Arc<str>,
     regarding: ObjectReference,
     kind: EventType,
     reason: String,
@@ -130,7 +134,6 @@ impl Recorder {
     /// A recorder that writes through `client` as `component` (for example `default-scheduler`) on `host` until `stop`.
     pub fn start(client: Client, component: &str, host: &str, stop: CancellationToken) -> Self {
         let shared = Arc::new(Shared {
-            component: component.to_owned(),
             host: host.to_owned(),
             pending: Mutex::default(),
             wake: Notify::new(),
@@ -138,7 +141,14 @@ impl Recorder {
             stop,
         });
         tokio::spawn(write_all(shared.clone(), client));
-        Self(shared)
+        Self { shared, component: component.into() }
+    }
+
+    /// A recorder with the same queue, whose Events have another source.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_component(&self, component: &str) -> Self {
+        Self { shared: Arc::clone(&self.shared), component: component.into() }
     }
 
     /// Records an event about an object of a static kind.
@@ -156,22 +166,24 @@ impl Recorder {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         }
 
-        let note = PendingEvent { regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() };
+        let component = Arc::clone(&self.component);
+        let note =
+            PendingEvent { component, regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() };
         {
-            let mut pending = self.0.pending.lock();
+            let mut pending = self.shared.pending.lock();
             if pending.len() >= PENDING_EVENTS_MAX {
                 pending.pop_front();
-                self.0.dropped.fetch_add(1, Ordering::Relaxed);
+                self.shared.dropped.fetch_add(1, Ordering::Relaxed);
                 DROPPED.inc(&[("cause", "queue_full")]);
             }
             pending.push_back(note);
         }
-        self.0.wake.notify_one();
+        self.shared.wake.notify_one();
     }
 
     /// How many events were dropped because too many waited.
     pub fn dropped(&self) -> u64 {
-        self.0.dropped.load(Ordering::Relaxed)
+        self.shared.dropped.load(Ordering::Relaxed)
     }
 }
 
@@ -283,10 +295,10 @@ fn build(shared: &Shared, note: &PendingEvent) -> Event {
         first_timestamp: Some(Time(note.at)),
         last_timestamp: Some(Time(note.at)),
         source: Some(EventSource {
-            component: Some(shared.component.clone()),
+            component: Some(note.component.to_string()),
             host: Some(shared.host.clone()).filter(|host| !host.is_empty()),
         }),
-        reporting_component: Some(shared.component.clone()),
+        reporting_component: Some(note.component.to_string()),
         reporting_instance: Some(shared.host.clone()),
         ..Event::default()
     }
@@ -300,6 +312,7 @@ mod tests {
     fn an_event_waits_only_for_those_about_its_own_object() {
         let about = |name: &str| ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
         let event = |name| PendingEvent {
+            component: "test".into(),
             regarding: about(name),
             kind: EventType::Normal,
             reason: String::new(),
@@ -320,6 +333,7 @@ mod tests {
         let mut allowed = |name: &str, kind, after| {
             let regarding = ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
             let event = PendingEvent {
+                component: "test".into(),
                 regarding,
                 kind,
                 reason: String::new(),

@@ -93,7 +93,7 @@ pub(crate) struct Execution {
 
 impl Execution {
     fn fail(&mut self, step: &Step, error: Error) {
-        self.failed.extend(step.object().cloned());
+        self.failed.extend(step.object().filter(|_| !step.removes_finalizer()).cloned());
         self.is_blocked |= step.is_prerequisite || error.is_expected();
 
         match &self.result {
@@ -231,8 +231,11 @@ impl Executor {
             Action::Verify { target, uid } => self.verify(&name, target, &uid).await,
             Action::Create { target, body } => self.create(&name, target, body).await,
             Action::Update { target, subresource, body } => {
-                let answer = self.send(Method::PUT, &target, subresource, &body).await;
-                settle(&name, &target, answer)
+                let settled = settle(&name, &target, self.send(Method::PUT, &target, subresource, &body).await);
+                if let Err(Error::Request { failure: Some(failure), .. }) = &settled {
+                    self.record(write_events::of_rejected_update(&target, &body, &failure.message));
+                }
+                settled
             }
             Action::Patch { target, subresource, body } => {
                 let answer = self.patch(&target, subresource, &body).await;

@@ -183,7 +183,8 @@ impl ControllerManager {
         let mut tasks = JoinSet::new();
         let mut inline = Vec::new();
         for each in &self.loops {
-            let executor = Executor::new(each.name(), client_as, recorder.clone(), self.authority.clone())?;
+            let recorder = recorder.for_component(crate::write_events::source(each.name()));
+            let executor = Executor::new(each.name(), client_as, recorder, self.authority.clone())?;
             let run = Arc::clone(each).lead(executor, self.workers, stop.clone());
             if controllers::IN_ELECTION_TASK.iter().any(|controller| controller.name == each.name()) {
                 inline.push(run);

@@ -1,11 +1,56 @@
-//! The Events that depend on how a write ended, in upstream's words.
+//! The Events' sources, and the Events that depend on how a write ended, in upstream's words.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::Value;
 use xebec_api::meta;
-use xebec_controllers_core::Action;
+use xebec_controllers_core::{Action, Target};
 
 use crate::execute::Error;
+
+/// The source of a controller's Events. Alerts and event routers match on it.
+pub(crate) fn source(controller: &str) -> &str {
+    match controller {
+        "disruption-controller" | "stale-disruption-controller" => "controllermanager",
+        "endpoints-controller" => "endpoint-controller",
+        "endpointslice-controller" => "endpoint-slice-controller",
+        "endpointslice-mirroring-controller" => "endpoint-slice-mirroring-controller",
+        "ephemeral-volume-controller" => "ephemeral_volume",
+        "horizontal-pod-autoscaler-controller" => "horizontal-pod-autoscaler",
+        "job-tracking-controller" => "job-controller",
+        "node-ipam-controller" => "cidrAllocator",
+        "node-lifecycle-controller" => "node-controller",
+        "persistentvolume-attach-detach-controller" => "attachdetach-controller",
+        "persistentvolume-binder-controller" => "persistentvolume-controller",
+        "replicationcontroller-controller" => "replication-controller",
+        "resourceclaim-controller" | "resourceclaim-release-controller" => "resource_claim",
+        "service-lb-controller" | "node-lb-controller" => "service-controller",
+        same => same,
+    }
+}
+
+/// The Event for an update of `object` that was rejected with `error`, where upstream has one.
+pub(crate) fn of_rejected_update(target: &Target, object: &Value, error: &str) -> Option<Action> {
+    let own = ObjectReference {
+        api_version: Some(target.resource.api_version()),
+        kind: Some(target.resource.kind.to_string()),
+        name: Some(target.name.clone()),
+        uid: Some(meta::uid(object).to_owned()),
+        namespace: target.namespace.clone(),
+        ..ObjectReference::default()
+    };
+
+    let name = format!("{}/{}", meta::namespace(object), target.name);
+    let (involved, reason, message) = match &*target.resource.kind {
+        "Endpoints" => (own, "FailedToUpdateEndpoint", format!("Failed to update endpoint {name}: {error}")),
+        "EndpointSlice" => {
+            let owner = reference_to(&meta::controller_of(object)?, object);
+            (owner, "FailedToUpdateEndpointSlices", format!("Error updating Endpoint Slice {name}: {error}"))
+        }
+        "HorizontalPodAutoscaler" => (own, "FailedUpdateStatus", error.to_owned()),
+        _ => return None,
+    };
+    Some(Action::Event { involved: Box::new(involved), warning: true, reason, message })
+}
 
 /// The Event for the controller of an object that was created, or rejected with `error`.
 pub(crate) fn of_creation(kind: &str, object: &Value, error: Option<&str>) -> Option<Action> {
@@ -28,15 +73,18 @@ pub(crate) fn of_creation(kind: &str, object: &Value, error: Option<&str>) -> Op
         (_, _, None) => return None,
     };
 
-    let involved = ObjectReference {
+    Some(Action::Event { involved: Box::new(reference_to(&owner, object)), warning: error.is_some(), reason, message })
+}
+
+fn reference_to(owner: &meta::OwnerReference<'_>, object: &Value) -> ObjectReference {
+    ObjectReference {
         api_version: Some(owner.api_version.to_owned()),
         kind: Some(owner.kind.to_owned()),
         name: Some(owner.name.to_owned()),
         uid: Some(owner.uid.to_owned()),
         namespace: object["metadata"]["namespace"].as_str().map(str::to_owned),
         ..ObjectReference::default()
-    };
-    Some(Action::Event { involved: Box::new(involved), warning: error.is_some(), reason, message })
+    }
 }
 
 /// What becomes of an Event if the deletion before it ended with `error`.

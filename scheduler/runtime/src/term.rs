@@ -285,6 +285,9 @@ impl Attempt {
     async fn evict(&self, preemption: &Preemption) {
         let (term, uid) = (&self.term, self.pod.metadata.uid.as_deref().unwrap_or_default());
         term.metrics.preemption_victims.observe(preemption.victims.len() as f64);
+
+        // A victim whose eviction is refused does not spare the others, as upstream.
+        let mut has_failed = false;
         for victim in preemption.victims.iter().filter(|victim| !victim.terminating) {
             let key = ObjectKey::new(&victim.namespace, &victim.name);
             let object = term.pods.get(&key);
@@ -300,9 +303,13 @@ impl Attempt {
                 Err(error) if failure::is_not_found(&error) => {}
                 Err(error) => {
                     tracing::warn!(victim = %key, %error, "failed to preempt pod");
-                    return term.state.failed(&self.key.to_string(), Retry::Backoff);
+                    has_failed = true;
                 }
             }
+        }
+
+        if has_failed {
+            term.state.failed(&self.key.to_string(), Retry::Backoff);
         }
     }
 }

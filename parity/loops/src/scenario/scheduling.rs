@@ -65,8 +65,10 @@ pub fn generate(builder: &mut Builder) {
         let any = builder.any("Pod");
         let operation = builder.rng.below(20);
 
-        // Without ties, most pods find those before them started, and their victims gone.
-        if !builder.has_ties && builder.rng.percent(70) {
+        // Which of several waiting pods gets a victim's room is a race. So only a pod that never preempts meets a victim.
+        let never_preempts = operation > 6 && priorities.last().is_some_and(|priority| priority % 5 == 0);
+        if !builder.has_ties && !never_preempts {
+            builder.push(Step::Agents);
             builder.push(Step::Agents);
         }
 
