@@ -1,7 +1,7 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
-use super::Throttle;
 use super::reply::Reply;
+use super::{Throttle, Upgrade};
 use crate::authn::ClientCertificate;
 use crate::store_health::StoreHealth;
 use hyper::body::Incoming;
@@ -93,7 +93,7 @@ pub async fn serve<H, F>(
             }
         };
 
-        let slot = connections.admit(address.ip());
+        let slot = Arc::new(connections.admit(address.ip()));
         let acceptor = acceptor.clone();
         let handle = handle.clone();
         let watcher = graceful.watcher();
@@ -115,7 +115,7 @@ async fn connection<H, F>(
     acceptor: tokio_rustls::TlsAcceptor,
     stream: TcpStream,
     address: SocketAddr,
-    slot: &Slot,
+    slot: &Arc<Slot>,
     handle: H,
     watcher: Watcher,
 ) where
@@ -143,7 +143,9 @@ async fn connection<H, F>(
 
     let first_request = CancellationToken::new();
     let has_request = first_request.clone();
-    let service = service_fn(move |request| {
+    let slot = Arc::clone(slot);
+    let service = service_fn(move |mut request| {
+        Upgrade::offer(&mut request, &slot);
         if !has_request.is_cancelled() {
             has_request.cancel();
         }

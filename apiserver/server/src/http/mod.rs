@@ -7,6 +7,7 @@ mod listener;
 mod metrics;
 mod reply;
 mod throttle;
+mod upgrade;
 pub mod websocket;
 
 pub use body::{BodyBudget, Reservation, read_body};
@@ -16,3 +17,4 @@ pub use listener::{Peer, serve};
 pub use metrics::{Metrics, Outcome, RequestLabels};
 pub use reply::{Body, Reply, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply, to_json};
 pub use throttle::Throttle;
+pub use upgrade::Upgrade;

@@ -1,11 +1,11 @@
 //! The server's side of a WebSocket over which only the server sends: watches and logs.
 
-use super::{Reply, empty_body};
+use super::{Reply, Upgrade, empty_body};
 use futures::stream::BoxStream;
 use futures::{SinkExt as _, StreamExt as _};
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, Request, StatusCode};
-use hyper::upgrade::OnUpgrade;
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use std::time::Duration;
 use tokio_tungstenite::WebSocketStream;
@@ -37,7 +37,7 @@ pub fn offered_protocols(headers: &HeaderMap) -> Vec<&str> {
 
 pub struct Handshake {
     accept_key: String,
-    client: OnUpgrade,
+    client: Upgrade,
 }
 
 impl Handshake {
@@ -45,17 +45,13 @@ impl Handshake {
         let invalid = || Status::bad_request("invalid WebSocket handshake");
         Ok(Self {
             accept_key: derive_accept_key(request.headers().get(SEC_WEBSOCKET_KEY).ok_or_else(invalid)?.as_bytes()),
-            client: request.extensions_mut().remove::<OnUpgrade>().ok_or_else(invalid)?,
+            client: Upgrade::take(request.extensions_mut()).ok_or_else(invalid)?,
         })
     }
 
     /// The response that upgrades the connection, after which `messages` are sent.
     pub fn accept(self, protocol: Option<&str>, messages: Messages) -> Result<Reply, Status> {
-        tokio::spawn(async move {
-            if let Err(error) = send(self.client, messages).await {
-                tracing::debug!(%error, "failed to send over a WebSocket");
-            }
-        });
+        self.client.spawn(|client| send(client, messages));
 
         let mut reply = http::Response::builder()
             .status(StatusCode::SWITCHING_PROTOCOLS)
@@ -69,11 +65,11 @@ impl Handshake {
     }
 }
 
-async fn send(client: OnUpgrade, messages: Messages) -> Result<(), BoxError> {
+async fn send(client: TokioIo<Upgraded>, messages: Messages) -> Result<(), BoxError> {
     let limit = Some(MESSAGE_BYTES_MAX);
     let config =
         WebSocketConfig::default().read_buffer_size(MESSAGE_BYTES_MAX).max_message_size(limit).max_frame_size(limit);
-    let mut socket = WebSocketStream::from_raw_socket(TokioIo::new(client.await?), Role::Server, Some(config)).await;
+    let mut socket = WebSocketStream::from_raw_socket(client, Role::Server, Some(config)).await;
 
     let close = Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }));
     let mut messages = messages.chain(futures::stream::iter([Ok(close)]));

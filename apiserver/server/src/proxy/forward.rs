@@ -2,7 +2,7 @@
 
 use super::streams::StreamPermit;
 use crate::egress::{Connection, EgressError};
-use crate::http::{Body, Peer, Reply};
+use crate::http::{Body, Peer, Reply, Upgrade};
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt as _;
@@ -51,7 +51,7 @@ pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply
     let Target { connection, authority, path, headers, permit } = target;
     let (mut head, body) = request.into_parts();
     let upgrade = upgrade_of(&head.headers);
-    let client = head.extensions.remove::<hyper::upgrade::OnUpgrade>();
+    let client = Upgrade::take(&mut head.extensions);
 
     let mut outgoing = Request::new(body);
     *outgoing.method_mut() = head.method;
@@ -92,23 +92,13 @@ pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply
 }
 
 /// Joins the two upgraded connections and tells the client of the switch.
-fn switch(client: hyper::upgrade::OnUpgrade, mut response: Response<Incoming>, permit: Option<StreamPermit>) -> Reply {
+fn switch(client: Upgrade, mut response: Response<Incoming>, permit: Option<StreamPermit>) -> Reply {
     let server = hyper::upgrade::on(&mut response);
     let (head, _) = response.into_parts();
 
-    tokio::spawn(async move {
+    client.spawn(async move |client| {
         let _permit = permit;
-        let (client, server) = match tokio::try_join!(client, server) {
-            Ok(both) => both,
-            Err(error) => {
-                tracing::debug!(%error, "proxy: upgrade");
-                return;
-            }
-        };
-
-        if let Err(error) = xebec_client::internal::relay(TokioIo::new(client), TokioIo::new(server)).await {
-            tracing::debug!(%error, "proxy: tunnel ended");
-        }
+        Ok(xebec_client::internal::relay(client, TokioIo::new(server.await?)).await?)
     });
 
     let mut reply: Response<Body> = Response::new(crate::http::empty_body());
