@@ -53,5 +53,9 @@ pub use xebec_cel as cel;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::conversion::stored_versions::to_storage_version;
+    pub use crate::custom::kind::{decode_applied, serve_stored};
+    pub use crate::custom::pruning::normalize_numbers;
+    pub use crate::patch::apply::as_sent;
     pub use crate::patch::apply::versions::{Version, Versions, across_versions};
+    pub use crate::registry::descriptor::default_status;
 }

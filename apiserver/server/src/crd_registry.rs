@@ -19,6 +19,8 @@ struct ParsedCrd {
     content: u64,
     is_terminating: bool,
     versions: Vec<Arc<ServedResource>>,
+    /// Field managers may have written in these.
+    unserved: Vec<Arc<ServedResource>>,
     stored: Option<Arc<ServedResource>>,
     /// Closes the watches that began under this version of the CRD (apiextensions-apiserver `customresource_handler.go`,
     /// `removeStorage_locked`). A deletion does not: those watches end with their cache, after the objects' last events.
@@ -27,9 +29,9 @@ struct ParsedCrd {
 
 impl ParsedCrd {
     /// Parses a CRD unless it is served as `known` is, and closes the watches that cannot go on.
-    fn read(definition: &Value, revision: i64, known: Option<&Self>) -> Self {
-        let content = content(definition);
-        let is_terminating = meta::deletion_timestamp(definition).is_some();
+    fn read(definition: Value, revision: i64, known: Option<&Self>) -> Self {
+        let content = content(&definition);
+        let is_terminating = meta::deletion_timestamp(&definition).is_some();
         let watches = match known {
             Some(known) if known.content != content => {
                 known.watches.cancel();
@@ -40,17 +42,33 @@ impl ParsedCrd {
             None => CancellationToken::new(),
         };
 
-        let read = Definition::parse(definition);
-        let served = |kind: &Arc<Kind>| Arc::new(ServedResource::defined(kind, watches.clone()));
+        let read = Definition::parse(&definition);
+        let resource = |kind: &Arc<Kind>| Arc::new(ServedResource::defined(kind, watches.clone()));
         Self {
             revision,
             content,
             is_terminating,
-            versions: read.kinds.iter().map(served).collect(),
-            stored: read.stored.as_ref().map(served),
+            versions: read.kinds.iter().map(resource).collect(),
+            unserved: unserved_versions(definition).iter().map(resource).collect(),
+            stored: read.stored.as_ref().map(resource),
             watches,
         }
     }
+}
+
+fn unserved_versions(mut definition: Value) -> Vec<Arc<Kind>> {
+    let Some(versions) = meta::get_mut(&mut definition, &["spec", "versions"]).and_then(Value::as_array_mut) else {
+        return Vec::new();
+    };
+    if versions.iter().all(|version| version["served"] == true) {
+        return Vec::new();
+    }
+
+    // Parsing yields the versions that are marked as served.
+    for version in versions {
+        version["served"] = (version["served"] != true).into();
+    }
+    Definition::parse(&definition).kinds
 }
 
 /// Hashes the fields that affect serving. Most changes of a CRD's status leave the hash as it is.
@@ -83,7 +101,7 @@ impl CrdRegistry {
         for (name, entry) in snapshot {
             let known = match self.definitions.get(name) {
                 Some(known) if known.revision == entry.revision => known.clone(),
-                known => ParsedCrd::read(&entry.value(), entry.revision, known),
+                known => ParsedCrd::read(entry.value(), entry.revision, known),
             };
 
             for served in &known.versions {
@@ -103,6 +121,12 @@ impl CrdRegistry {
     /// The resource of a CRD, in the version in which it is stored.
     pub fn stored(&self, definition: &str) -> Option<&Arc<ServedResource>> {
         self.definitions.get(definition)?.stored.as_ref()
+    }
+
+    /// A version of a CRD, served or not.
+    pub fn version(&self, definition: &str, version: &str) -> Option<&Arc<ServedResource>> {
+        let parsed = self.definitions.get(definition)?;
+        parsed.versions.iter().chain(&parsed.unserved).find(|one| one.api.version == version)
     }
 
     /// Every resource in every version, by CRD.

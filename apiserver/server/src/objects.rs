@@ -38,8 +38,8 @@ pub struct Stored {
     pub revision: i64,
     /// Whether it is stored under an old encryption key, or in another version than the storage version.
     pub is_stale: bool,
-    /// The size of its stored form.
-    pub size_bytes: usize,
+    /// Its value in the store.
+    pub bytes: Bytes,
 }
 
 /// Access to all objects.
@@ -140,18 +140,36 @@ impl Objects {
 
         let needs_migration = converted.is_some()
             || (served.descriptor.custom.is_some() && meta::api_version(&object) != served.storage.api_version());
-        if let Some(webhook) = served.conversion_webhook() {
-            webhook.default_stored(&mut object);
-        }
-
-        let object = served.typed(self.convert(served, object, &served.descriptor.gvk).await?);
+        let object = self.serve(served, object).await?;
         Ok(Stored {
             key,
             object,
             revision: kv.mod_revision,
             is_stale: kv.is_stale || needs_migration,
-            size_bytes: kv.value.len(),
+            bytes: kv.value.clone(),
         })
+    }
+
+    /// What a read gives after `object` is stored as `encoded`. A custom resource takes on the schema of its storage version.
+    pub async fn as_read(&self, served: &ServedResource, object: Value, encoded: &[u8]) -> Result<Value, Status> {
+        if served.descriptor.custom.is_none() || served.descriptor.gvk == served.storage {
+            return Ok(object);
+        }
+
+        let mut stored = codec::decode_any(encoded).map_err(|error| Status::internal_error(&error.to_string()))?;
+        meta::set_str(&mut stored, "resourceVersion", meta::resource_version(&object));
+        self.serve(served, stored).await
+    }
+
+    /// Brings a decoded object from the version that it is stored in to the one served.
+    async fn serve(&self, served: &ServedResource, mut object: Value) -> Result<Value, Status> {
+        let Some(webhook) = served.conversion_webhook() else {
+            let stored_in = served.descriptor.custom.as_ref().map(|_| meta::api_version(&object).to_owned());
+            return Ok(served.read_stored(object, stored_in.as_deref()));
+        };
+
+        webhook.default_stored(&mut object);
+        Ok(served.read_stored(self.convert(served, object, &served.descriptor.gvk).await?, None))
     }
 
     /// The resource of CustomResourceDefinitions.
@@ -320,7 +338,7 @@ impl Objects {
         if cache.wait(1, FILL_WAIT).await {
             let entry = cache.get(&served.local_key(namespace, name));
             if let Some(entry) = entry {
-                return Ok(Some(served.typed(entry.value())));
+                return Ok(Some(served.read(&entry)));
             }
         }
         Ok(self.get(served, namespace, name).await?.map(|stored| stored.object))
@@ -349,7 +367,7 @@ impl Objects {
         let prefix = served.local_prefix(namespace);
         let (snapshot, _) = cache.snapshot();
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
-        Ok(range.map(|(_, entry)| served.typed(entry.value())).collect())
+        Ok(range.map(|(_, entry)| served.read(entry)).collect())
     }
 
     /// All objects of a resource as the store knows them, at one revision.

@@ -186,7 +186,7 @@ impl ServedResource {
         }
 
         entry.form(self.number, |entry| {
-            let mut object = self.typed(entry.value());
+            let mut object = self.read(entry);
             if let Some(map) = object.as_object_mut() {
                 map.remove("apiVersion");
                 map.remove("kind");
@@ -199,6 +199,19 @@ impl ServedResource {
         let served = &self.descriptor.gvk;
         let stored = &self.storage;
         Conversion::of((&served.group, &served.version, &served.kind), (&stored.group, &stored.version))
+    }
+
+    /// A cached object in the version served.
+    pub fn read(&self, entry: &Entry) -> Value {
+        self.read_stored(entry.value(), entry.api_version.as_deref())
+    }
+
+    /// [`Self::typed`] for an object from the store. A custom resource gets the defaults of the version that it is `stored_in`.
+    pub fn read_stored(&self, mut object: Value, stored_in: Option<&str>) -> Value {
+        let Some(kind) = &self.descriptor.custom else { return self.typed(object) };
+        xebec_apiserver_core::internal::serve_stored(kind, &mut object, stored_in);
+        meta::set_gvk(&mut object, &self.descriptor.gvk);
+        object
     }
 
     /// A stored object in the form and with the `apiVersion` and `kind` of the version served.

@@ -5,6 +5,7 @@ mod clients;
 mod definitions;
 mod fairness;
 mod guards;
+mod histories;
 mod limits;
 mod lists;
 mod policies;

@@ -20,7 +20,18 @@ const OBJECT_FIELDS: [(&str, &[&str]); 2] =
 /// Converts the value of v2's field of this name to its annotation's form, or with `to_v2` back.
 pub(super) fn convert(field: &str, value: Value, to_v2: bool) -> Value {
     match (field, value) {
-        ("behavior", value) => recased(value, !to_v2),
+        ("behavior", value) if to_v2 => recased(value, false),
+        ("behavior", value) => {
+            let mut behavior = recased(value, true);
+            for rules in behavior.as_object_mut().into_iter().flat_map(|both| both.values_mut()) {
+                let Value::Object(rules) = rules else { continue };
+                for field in ["StabilizationWindowSeconds", "Tolerance"] {
+                    // Go prints an absent one as null.
+                    rules.entry(field).or_insert(Value::Null);
+                }
+            }
+            behavior
+        }
         ("metrics", Value::Array(metrics)) => metrics.iter().map(|one| metric(one, "target", to_v2)).collect(),
         ("currentMetrics", Value::Array(metrics)) => metrics.iter().map(|one| metric(one, "current", to_v2)).collect(),
         (_, value) => value,
@@ -32,7 +43,7 @@ pub(super) fn text(value: &Value) -> String {
     const ORDER: &str = "type status kind name apiVersion target metricName metricSelector targetAverageUtilization \
         currentAverageUtilization targetValue currentValue targetAverageValue currentAverageValue selector averageValue \
         container lastTransitionTime reason message matchLabels matchExpressions ScaleUp ScaleDown \
-        StabilizationWindowSeconds SelectPolicy Policies Type Value PeriodSeconds";
+        StabilizationWindowSeconds SelectPolicy Policies Type Value PeriodSeconds Tolerance";
 
     match value {
         Value::Object(map) => {

@@ -95,7 +95,7 @@ fn store_autoscaler(object: &mut Value) {
 
     if let Some(percent) = take(object, "/spec", "targetCPUUtilizationPercentage") {
         let target = json!({"type": "Utilization", "averageUtilization": percent});
-        prepend(object, "/spec/metrics", json!({"type": "Resource", "resource": {"name": "cpu", "target": target}}));
+        append(object, "/spec/metrics", json!({"type": "Resource", "resource": {"name": "cpu", "target": target}}));
     }
 
     // The annotation has all current metrics, that of the CPU too.
@@ -105,7 +105,7 @@ fn store_autoscaler(object: &mut Value) {
     {
         let current = json!({"averageUtilization": percent, "averageValue": "0"});
         let metric = json!({"type": "Resource", "resource": {"name": "cpu", "current": current}});
-        prepend(object, "/status/currentMetrics", metric);
+        append(object, "/status/currentMetrics", metric);
     }
 }
 
@@ -188,9 +188,9 @@ fn set(object: &mut Value, path: &str, value: Value) {
     }
 }
 
-fn prepend(object: &mut Value, path: &str, value: Value) {
+fn append(object: &mut Value, path: &str, value: Value) {
     match object.pointer_mut(path).and_then(Value::as_array_mut) {
-        Some(list) => list.insert(0, value),
+        Some(list) => list.push(value),
         None => set(object, path, json!([value])),
     }
 }
@@ -231,6 +231,8 @@ mod tests {
         let mut object = stored.clone();
         Conversion::AutoscalerV1.serve(&mut object);
         assert!(object["spec"].get("metrics").is_none() && object["spec"].get("behavior").is_none(), "{object}");
+        let behavior = xebec_api::meta::annotation(&object, "autoscaling.alpha.kubernetes.io/behavior");
+        assert_eq!(behavior, Some(r#"{"ScaleDown":{"StabilizationWindowSeconds":3,"Tolerance":null}}"#));
         Conversion::AutoscalerV1.store(&mut object);
         assert_eq!(object, stored);
     }
@@ -243,6 +245,10 @@ mod tests {
         Conversion::AutoscalerV1.store(&mut object);
         let pods = json!({"metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "2"}});
         assert_eq!(object["spec"]["metrics"], json!([{"type": "Pods", "pods": pods}]));
+        let mut both = annotated(r#"[{"type":"Pods","pods":{"metricName":"m","targetAverageValue":"2"}}]"#);
+        both["spec"] = json!({"targetCPUUtilizationPercentage": 50});
+        Conversion::AutoscalerV1.store(&mut both);
+        assert_eq!(both["spec"]["metrics"][1]["resource"]["name"], "cpu");
         let mut unreadable = annotated("7");
         Conversion::AutoscalerV1.store(&mut unreadable);
         assert_eq!(unreadable, annotated("7"));

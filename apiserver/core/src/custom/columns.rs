@@ -74,6 +74,7 @@ impl Column {
             ("number", Value::Number(_)) => (*value).clone(),
             ("date", Value::String(text)) => match time::parse_time(text) {
                 Ok(_) => Value::from(since(Some(text), now)),
+                Err(_) if matches!(text.as_str(), "" | "null") => Value::from("<unknown>"),
                 Err(_) => Value::from("<invalid>"),
             },
             _ => Value::Null,
@@ -104,6 +105,8 @@ mod tests {
             let column = Column::parse(&json!({"name": "C", "type": kind, "jsonPath": path}));
             assert_eq!(column.cell(&object, now), expected, "{kind} {path}");
         }
+        let date = Column::parse(&json!({"name": "C", "type": "date", "jsonPath": ".when"}));
+        assert_eq!(date.cell(&json!({"when": ""}), now), "<unknown>");
         assert_eq!(Column::of_version(&json!({}))[0].cell(&object, now), json!("90m"));
     }
 }

@@ -66,12 +66,19 @@ impl Definition {
         let named = |name: &str| versions.iter().position(|version| meta::str_at(version, &["name"]) == name);
         let stored_schema = named(storage_version).and_then(|at| schemas[at].clone());
         let webhook = ConversionWebhook::of_crd(definition, &schemas).map(Arc::new);
+        let group = meta::str_at(definition, &["spec", "group"]);
+        let by_version = versions.iter().zip(&schemas).filter_map(|(version, schema)| {
+            Some((format!("{group}/{}", meta::str_at(version, &["name"])), schema.clone()?))
+        });
+        let by_version = Arc::new(by_version.collect());
 
         let mut read = Self::default();
         for (version, schema) in versions.iter().zip(schemas) {
             let stored_schema = stored_schema.clone();
             let conversion_webhook = webhook.clone();
-            let kind = Arc::new(Kind { schema, stored_schema, conversion_webhook, ..kind(definition, version) });
+            let schemas = Arc::clone(&by_version);
+            let kind =
+                Arc::new(Kind { schema, stored_schema, schemas, conversion_webhook, ..kind(definition, version) });
             if kind.gvk.version == storage_version {
                 read.stored = Some(Arc::clone(&kind));
             }
@@ -113,6 +120,7 @@ fn kind(definition: &Value, version: &Value) -> Kind {
         is_terminating: meta::deletion_timestamp(definition).is_some(),
         schema: None,
         stored_schema: None,
+        schemas: Arc::default(),
         conversion_webhook: None,
         preserves_unknown: meta::bool_at(definition, &["spec", "preserveUnknownFields"]),
     }

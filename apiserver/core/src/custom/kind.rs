@@ -1,5 +1,6 @@
 //! One version of a custom resource: decoding, defaulting and validation of its objects.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -63,6 +64,8 @@ pub struct Kind {
     pub(super) schema: Option<Arc<Schema>>,
     /// The schema of the storage version.
     pub(super) stored_schema: Option<Arc<Schema>>,
+    /// The schemas of all versions, by `apiVersion`.
+    pub(super) schemas: Arc<BTreeMap<String, Arc<Schema>>>,
     /// `spec.preserveUnknownFields`, which CRDs created before v1 may still have.
     pub(super) preserves_unknown: bool,
     pub(super) conversion_webhook: Option<Arc<ConversionWebhook>>,
@@ -84,7 +87,15 @@ impl Kind {
     ///
     /// # Errors
     /// Returns Go's error message if a metadata field has the wrong type.
-    pub fn decode(&self, mut object: Value) -> Result<(Value, Vec<StrictError>), String> {
+    pub fn decode(&self, object: Value) -> Result<(Value, Vec<StrictError>), String> {
+        let (mut object, unknown) = self.decode_with_nulls(object)?;
+        if !self.preserves_unknown {
+            pruning::drop_nulls(&mut object, self.schema.as_deref());
+        }
+        Ok((object, unknown))
+    }
+
+    fn decode_with_nulls(&self, mut object: Value) -> Result<(Value, Vec<StrictError>), String> {
         if !object.is_object() {
             return Err("json: cannot unmarshal into Go value of type map[string]interface {}".into());
         }
@@ -102,7 +113,6 @@ impl Kind {
             prune(&mut object, schema, true, &mut pruned);
             pruned.paths.sort();
             unknown.extend(pruned.paths.into_iter().map(StrictError::UnknownField));
-            pruning::drop_nulls(&mut object, schema);
         }
 
         if let Some(schema) = schema {
@@ -115,6 +125,16 @@ impl Kind {
     pub fn default(&self, object: &mut Value) {
         if let Some(schema) = &self.schema {
             pruning::default(object, schema);
+        }
+    }
+
+    pub(crate) fn default_status(&self, object: &mut Value) {
+        let Some(schema) = self.schema.as_ref().and_then(|schema| schema.properties.get("status")) else { return };
+        if let (None, Some(default)) = (object.get("status"), &schema.default) {
+            object["status"] = default.clone();
+        }
+        if let Some(status) = object.get_mut("status") {
+            pruning::default(status, schema);
         }
     }
 
@@ -192,6 +212,32 @@ impl Kind {
         }
         Some(json!({"spec": {"replicas": replicas(&paths.spec)?}, "status": status}))
     }
+}
+
+/// Decodes the result of a server-side apply. A null that was applied stays, for validation to reject.
+///
+/// # Errors
+/// As [`Kind::decode`].
+pub fn decode_applied(kind: &Kind, object: Value) -> Result<Value, String> {
+    kind.decode_with_nulls(object).map(|(object, _)| object)
+}
+
+/// Prepares a stored object for a reader of `kind`. It gets the defaults of the `apiVersion` that it is `stored_in`, and not
+/// those of the version that is read. `None`: it had them before a webhook converted it.
+pub fn serve_stored(kind: &Kind, object: &mut Value, stored_in: Option<&str>) {
+    if stored_in.is_some_and(|version| version.rsplit('/').next() == Some(&kind.gvk.version)) {
+        return kind.serve(object);
+    }
+    if meta::name(object).is_empty() {
+        return;
+    }
+
+    if let Some(schema) = stored_in.and_then(|version| kind.schemas.get(version)) {
+        kind.fit(object, Some(schema));
+        pruning::default(object, schema);
+    }
+    kind.fit(object, kind.schema.as_deref());
+    pruning::normalize_numbers(object);
 }
 
 /// Whether an error prevents the evaluation of CEL rules, which rely on the schema's types and bounds.

@@ -55,6 +55,10 @@ pub fn settle(definitions: &[Value], now: &str) -> Vec<Value> {
     for index in 0..current.len() {
         let mut settled = current[index].clone();
         settle_one(&mut settled, &current, now);
+        if meta::deletion_timestamp(&settled).is_some() && meta::finalizers(&settled).contains(&super::CLEANUP) {
+            let cause = ("InstanceDeletionInProgress", "CustomResource deletion is in progress");
+            set_condition(&mut settled, "Terminating", true, cause, now);
+        }
         if settled != current[index] {
             current[index] = settled.clone();
             changed.push(settled);

@@ -109,7 +109,7 @@ pub(super) fn drop_nulls(value: &mut Value, schema: Option<&Schema>) {
 }
 
 /// Writes whole numbers without a fraction, as Go does. A Go client cannot decode `80.0` into an integer, and fails its whole list.
-pub(super) fn normalize_numbers(value: &mut Value) {
+pub fn normalize_numbers(value: &mut Value) {
     match value {
         Value::Object(map) => map.values_mut().for_each(normalize_numbers),
         Value::Array(items) => items.iter_mut().for_each(normalize_numbers),

@@ -19,6 +19,10 @@ pub fn namespace(object: &mut Value) {
 /// A Node: allocatable is capacity where nobody reserved anything.
 pub fn node(object: &mut Value) {
     singular_and_plural(child(object, "spec"), ["podCIDR", "podCIDRs"], |cidr| cidr.into(), |cidr| cidr);
+    node_status(object);
+}
+
+pub(crate) fn node_status(object: &mut Value) {
     if let Some(status) = existing(object, "status")
         && let Some(capacity) = status.get("capacity").filter(|c| c.is_object()).cloned()
     {

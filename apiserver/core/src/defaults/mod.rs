@@ -8,11 +8,13 @@ mod policy;
 mod quantities;
 mod workload;
 
+pub(crate) use self::core::node_status;
 pub use self::core::{
     endpoints, event, limit_range, namespace, node, persistent_volume, persistent_volume_claim, secret,
 };
 pub use definition::{custom_resource_definition, custom_resource_definition_update};
 pub use network::{endpoint_slice, ingress_class, network_policy, service};
+pub(crate) use pod::pod_status;
 pub use pod::{pod, pod_spec, pod_template};
 pub use policy::{
     api_service, certificate_signing_request, csi_driver, flow_schema, horizontal_pod_autoscaler,

@@ -34,6 +34,10 @@ pub fn pod(object: &mut Value) {
         }
     }
 
+    pod_status(object);
+}
+
+pub(crate) fn pod_status(object: &mut Value) {
     singular_and_plural(child(object, "status"), ["podIP", "podIPs"], |ip| json!({"ip": ip}), |entry| &entry["ip"]);
 }
 

@@ -13,7 +13,7 @@ use xebec_api::{GroupVersionKind, Status, codec, meta};
 use self::versions::{OtherVersions, Versions};
 use super::fieldset::{FieldSet, Shape, Walk};
 use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
-use super::structured_merge::{key_errors, merge};
+use super::structured_merge::{key_errors, merge, type_errors};
 use crate::context::RequestContext;
 use crate::custom::Schema;
 
@@ -23,6 +23,23 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const KUBECTL: &str = "kubectl";
 /// The owner of all fields of an object that had no managed fields when it was first applied.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+/// Upstream never sets the time of an entry of this subresource (apimachinery `managedfields/scalehandler.go`).
+const SCALE: &str = "scale";
+/// Built-in kinds whose `status` subresource, like a custom resource's, changes no metadata.
+pub(crate) const STATUS_ONLY: [&str; 12] = [
+    "APIService",
+    "CustomResourceDefinition",
+    "DeviceTaintRule",
+    "FlowSchema",
+    "PodCertificateRequest",
+    "PriorityLevelConfiguration",
+    "ResourceClaim",
+    "ServiceCIDR",
+    "StorageVersion",
+    "StorageVersionMigration",
+    "ValidatingAdmissionPolicy",
+    "VolumeAttachment",
+];
 /// Most bytes of all annotations of an object.
 const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 
@@ -44,11 +61,18 @@ pub struct Target<'a> {
     pub(crate) has_status: bool,
     /// Without them, a path means the same field in every version.
     pub(crate) versions: Option<&'a dyn Versions>,
+    /// The whole configuration, if the one that is applied lacks what its subresource cannot change.
+    pub(crate) sent: Option<&'a Value>,
+}
+
+/// A target for the apply of a part of `sent`. The rest is neither stored nor owned, but counts as an attempt at a change.
+pub fn as_sent<'a>(target: Target<'a>, sent: &'a Value) -> Target<'a> {
+    Target { sent: Some(sent), ..target }
 }
 
 impl<'a> From<&'a GroupVersionKind> for Target<'a> {
     fn from(gvk: &'a GroupVersionKind) -> Self {
-        Self { gvk, schema: None, has_status: false, versions: None }
+        Self { gvk, schema: None, has_status: false, versions: None, sent: None }
     }
 }
 
@@ -108,19 +132,25 @@ pub fn track_update<'a>(
 
     // An update never conflicts: it takes the fields that it changes from their owners.
     let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
-    let converted = old.map(|old| OtherVersions::of(target, &entries).changes(&entries, new, old)).unwrap_or_default();
+    let versions = OtherVersions::of(target, &entries);
+    versions.follow_schemas(&mut entries);
+    let converted = old.map(|old| versions.changes(&entries, new, old)).unwrap_or_default();
+    let mut is_tracked = writer.subresource != SCALE;
     for entry in &mut entries {
         let (changed, removed) = converted.get(&entry.api_version).map_or((&changed, &removed), |(a, b)| (a, b));
-        entry.fields.subtract(removed, true);
+        // A Scale whose replicas have no owner is an object without managed fields.
+        is_tracked = is_tracked || !entry.fields.intersection(changed).is_empty();
+        entry.fields.subtract(removed, false);
         entry.fields.subtract(changed, false);
     }
 
-    if !changed.is_empty() {
-        own.fields = changed;
-        if let Some(index) = entries.iter().position(|entry| entry.is_same_manager(&own)) {
-            let changed = std::mem::replace(&mut own.fields, entries.swap_remove(index).fields);
-            own.fields.extend(&changed);
+    if is_tracked && !changed.is_empty() {
+        let previous = entries.iter().position(|entry| entry.is_same_manager(&own)).map(|at| entries.swap_remove(at));
+        if writer.subresource == SCALE {
+            own.keep_time_of(previous.as_ref());
         }
+        own.fields = previous.map(|previous| previous.fields).unwrap_or_default();
+        own.fields.extend(&changed);
         entries.push(own);
     }
 
@@ -132,7 +162,7 @@ pub fn track_update<'a>(
 ///
 /// # Errors
 /// 400 where the configuration carries managed fields, 409 with upstream's text and causes where others own fields that
-/// would change and `force` is off, and upstream's 500 where a list item lacks its key or repeats one.
+/// would change and `force` is off, and upstream's 500 where a list item lacks its key or repeats one, or a value has the wrong type.
 pub fn apply<'a>(
     target: impl Into<Target<'a>>,
     live: Option<&Value>,
@@ -148,12 +178,20 @@ pub fn apply<'a>(
     let target = target.into();
     let walk = target.walk();
     let nothing = json!({});
-    schema_errors(target.gvk, config, &key_errors(config, walk))?;
+    let whole = target.sent.unwrap_or(config);
+    let mut errors = key_errors(whole, walk);
+    if let Some(schema) = target.schema
+        && errors.is_empty()
+    {
+        type_errors(whole, schema, &mut String::new(), &mut errors);
+    }
+    schema_errors(target.gvk, config, &errors)?;
 
-    let mut others = live.map(|live| owners(target, live, ctx)).unwrap_or_default();
+    let mut others = live.map(|live| owners(target, live, writer.subresource, ctx)).unwrap_or_default();
     let mut own = Entry::new(writer, APPLY, target.gvk, ctx);
     own.fields = target.writable(ownable(FieldSet::of_value(config, walk)), writer.subresource);
     let versions = OtherVersions::of(target, &others);
+    versions.follow_schemas(&mut others);
     let previous = others.iter().position(|entry| entry.is_same_manager(&own)).map(|index| others.remove(index));
 
     let base = live.unwrap_or(&nothing);
@@ -178,14 +216,14 @@ pub fn apply<'a>(
 
     for entry in &mut others {
         let (changed, removed) = converted.get(&entry.api_version).map_or((&changed, &removed), |(a, b)| (a, b));
-        entry.fields.subtract(removed, true);
+        entry.fields.subtract(removed, false);
         entry.fields.subtract(changed, false);
     }
-    if changed.is_empty()
-        && removed.is_empty()
-        && let Some(previous) = previous
-    {
-        own.time = previous.time;
+
+    // An entry's time is that of its manager's last change of a value, so one that has only ever agreed has none.
+    let tries_change = |sent: &Value| sent != config && merge(&merged, sent, walk) != merged;
+    if writer.subresource == SCALE || (merged == *base && !target.sent.is_some_and(tries_change)) {
+        own.keep_time_of(previous.as_ref());
     }
     others.push(own);
     managed_fields::write(&mut merged, others);
@@ -216,13 +254,26 @@ pub fn schema_errors(gvk: &GroupVersionKind, config: &Value, errors: &[String]) 
     Err(Status::failure(500, "", message))
 }
 
-fn owners(target: Target<'_>, live: &Value, ctx: &RequestContext) -> Vec<Entry> {
+fn owners(target: Target<'_>, live: &Value, subresource: &str, ctx: &RequestContext) -> Vec<Entry> {
     let entries = managed_fields::read(live);
     if !entries.is_empty() {
         return entries;
     }
-    let mut first = Entry::new(Writer { manager: BEFORE_FIRST_APPLY, subresource: "" }, UPDATE, target.gvk, ctx);
-    first.fields = target.writable(target.changes(live, &target.zero()).0, "");
+
+    // An apply to the status gives an owner only to what it could change.
+    let subresource = if subresource == "status" { subresource } else { "" };
+    let mut first = Entry::new(Writer { manager: BEFORE_FIRST_APPLY, subresource }, UPDATE, target.gvk, ctx);
+    first.fields = target.writable(target.changes(live, &target.zero()).0, subresource);
+    if !subresource.is_empty() {
+        first.fields.remove(&["spec"], true);
+        if target.schema.is_some() || STATUS_ONLY.contains(&target.gvk.kind.as_str()) {
+            first.fields.remove(&["metadata"], true);
+        } else if target.gvk.kind == "Deployment" {
+            first.fields.remove(&["metadata", "labels"], true);
+        } else if target.gvk.kind == "Pod" {
+            first.fields.remove(&["metadata", "ownerReferences"], true);
+        }
+    }
     vec![first]
 }
 
@@ -442,7 +493,7 @@ mod tests {
             "set": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}},
             "list": {"type": "array", "items": {"type": "string"}}}}}}));
         let gvk = GroupVersionKind::new("e.com", "v1", "Widget");
-        let target = Target { gvk: &gvk, schema: Some(&schema), has_status: false, versions: None };
+        let target = Target { gvk: &gvk, schema: Some(&schema), has_status: false, versions: None, sent: None };
         let ctx = test_context(User::default());
         let config = |name: &str| {
             json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "labels": {name: "x"}},

@@ -87,7 +87,7 @@ fn granular(field: &'static Field) -> Option<&'static Type> {
 }
 
 /// The walk below a value of a CRD's schema.
-fn walk_custom<'s>(schema: &'s Schema, value: &Value) -> Walk<'s> {
+pub(super) fn walk_custom<'s>(schema: &'s Schema, value: &Value) -> Walk<'s> {
     match (value, &schema.list_type, &schema.items, &schema.additional) {
         _ if schema.atomic => Walk::Leaf,
         (Value::Object(_), ..) if schema.embedded => Walk::Struct(Shape::Object(schema)),
@@ -229,7 +229,9 @@ impl FieldSet {
         let mut compare = |element: String, new: &[&Value], old: &[&Value], below: Walk<'_>| {
             let node = match (new, old) {
                 ([], _) => {
-                    removed.0.insert(element, Node { member: true, below: Self::default() });
+                    let below =
+                        if let [old] = old { Self::of_changes(old, &Value::Null, below).0 } else { Self::default() };
+                    removed.0.insert(element, Node { member: true, below });
                     return;
                 }
                 ([new], []) => Node { member: true, below: Self::of_changes(new, &Value::Null, below).0 },
@@ -257,7 +259,7 @@ impl FieldSet {
             }
             let gone = old.as_object().into_iter().flatten().filter(|(key, _)| new.get(key).is_none());
             for (key, value) in gone {
-                compare(["f:", key].concat(), &[], &[value], Walk::Leaf);
+                compare(["f:", key].concat(), &[], &[value], walk_key(walk, key, value));
             }
         } else {
             let mut before = grouped(old, walk);
@@ -268,7 +270,7 @@ impl FieldSet {
                 }
             }
             for (element, items) in before {
-                compare(element, &[], &items, Walk::Leaf);
+                compare(element, &[], &items, walk_item(walk));
             }
         }
 
@@ -287,6 +289,23 @@ impl FieldSet {
         }
         if node.is_empty() {
             self.0.remove(&element);
+        }
+    }
+
+    /// Makes the owner of a part of an atomic list or map the owner of the whole (structured-merge-diff
+    /// `typed.ReconcileFieldSetWithSchema`). As there, an object without declared fields is left alone.
+    pub(super) fn collapse_atomic(&mut self, schema: &Schema) {
+        for (element, node) in self.0.iter_mut().filter(|(_, node)| !node.below.is_empty()) {
+            let below = element.strip_prefix("f:").map_or(schema.items.as_deref(), |name| schema.field(name));
+            let Some(below) = below else { continue };
+
+            let is_free = below.properties.is_empty() && !matches!(below.additional, Additional::Schema(_));
+            if (below.atomic && !is_free) || (below.type_name == "array" && below.list_type == custom::ListType::Atomic)
+            {
+                *node = Node { member: true, below: Self::default() };
+            } else {
+                node.below.collapse_atomic(below);
+            }
         }
     }
 

@@ -47,6 +47,10 @@ impl Entry {
             && (self.operation == APPLY || self.api_version == other.api_version)
     }
 
+    pub fn keep_time_of(&mut self, previous: Option<&Self>) {
+        self.time = previous.map(|previous| previous.time.clone()).unwrap_or_default();
+    }
+
     fn into_value(self) -> Value {
         let mut entry = Map::new();
         for (key, text) in [

@@ -133,7 +133,13 @@ fn merge_field(
         return Ok(());
     }
 
+    let is_new = !original.contains_key(key);
     let merged = match value {
+        // A directive for a map that does not exist has no effect, and the items of a new list are not merged with each other.
+        Value::Object(patch) if is_new && patch.contains_key(DIRECTIVE) => return Ok(()),
+        Value::Array(items) if is_new && order.is_none() => {
+            items.iter().filter(|item| item.get(DIRECTIVE).is_none()).map(strip).collect()
+        }
         Value::Object(patch) => {
             let replace = field.is_some_and(|f| f.patch_strategies.contains(&"replace"));
             let before = match original.remove(key) {

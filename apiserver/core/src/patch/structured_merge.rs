@@ -4,7 +4,10 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use super::fieldset::{FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_item, walk_key};
+use super::fieldset::{
+    FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_custom, walk_item, walk_key,
+};
+use crate::custom::Schema;
 
 /// Errors reported for one configuration.
 const KEY_ERRORS_MAX: usize = 100;
@@ -43,6 +46,52 @@ fn check_keys(value: &Value, walk: Walk<'_>, above: &mut Vec<String>, errors: &m
             above.pop();
         }
     }
+}
+
+/// The values of a custom resource's configuration that are not of their schema's type. That includes lists that repeat a key,
+/// also within atomic values, where [`key_errors`] does not look.
+pub(super) fn type_errors(value: &Value, schema: &Schema, path: &mut String, errors: &mut Vec<String>) {
+    let list = walk_custom(schema, value);
+    if matches!(list, Walk::Set | Walk::Keyed(..)) {
+        let mut seen = HashSet::new();
+        let repeated = children(value, list).into_iter().find(|(element, ..)| !seen.insert(element.clone()));
+        errors.extend(repeated.map(|(element, ..)| format!("{path}: duplicate entries for key {}", shown(&element))));
+    }
+
+    let mut descend = |step: &str, child: &Value, schema: &Schema| {
+        let length = path.len();
+        path.push_str(step);
+        if errors.len() < KEY_ERRORS_MAX {
+            type_errors(child, schema, path, errors);
+        }
+        path.truncate(length);
+    };
+
+    let expected = match (schema.type_name.as_str(), value) {
+        (_, Value::Null) | ("", _) => return,
+        ("integer" | "number", Value::Number(_)) | ("string", Value::String(_)) | ("boolean", Value::Bool(_)) => return,
+        ("object", Value::Object(fields)) => {
+            let known = fields.iter().filter_map(|(key, child)| Some((key, child, schema.field(key)?)));
+            return known.for_each(|(key, child, below)| descend(&format!(".{key}"), child, below));
+        }
+        ("array", Value::Array(items)) => {
+            let Some(below) = &schema.items else { return };
+            return items.iter().enumerate().for_each(|(index, item)| descend(&format!("[{index}]"), item, below));
+        }
+        ("integer" | "number", _) => "numeric (int or float)",
+        ("object", _) => "map",
+        ("array", _) => "list",
+        (other, _) => other,
+    };
+
+    let found = match value {
+        Value::String(_) => "string",
+        Value::Bool(_) => "bool",
+        Value::Array(_) => "list",
+        Value::Object(_) => "map",
+        _ => "number",
+    };
+    errors.push(format!("{path}: expected {expected}, got {found}"));
 }
 
 /// The configuration laid over the live value: maps by key, keyed lists by item, everything else replaced.
@@ -102,17 +151,21 @@ fn merge_items(live: &[Value], config: &[Value], walk: Walk<'_>) -> Value {
 /// Removes what the applier stated `previous`ly, unless it is `kept` by a manager. A declared field counts as owned by
 /// whoever owns anything below it, so that a struct goes together with its defaults.
 pub(super) fn prune(value: &mut Value, previous: &FieldSet, kept: &FieldSet, walk: Walk<'_>) {
+    // The object's own metadata has fields without an owner, and never goes as a whole. A template's does.
+    prune_except(value, previous, kept, walk, Some("f:metadata"));
+}
+
+fn prune_except(value: &mut Value, previous: &FieldSet, kept: &FieldSet, walk: Walk<'_>, permanent: Option<&str>) {
     let none = FieldSet::default();
     let stays = |element: &str, child: &mut Value, below: Walk<'_>| {
         let Some((was_member, previous)) = previous.below(element) else { return true };
-        // Metadata has fields without an owner.
-        let implicit = is_declared_field(walk, element) && element != "f:metadata";
+        let implicit = is_declared_field(walk, element) && permanent != Some(element);
         let owner = kept.below(element);
         if (was_member || implicit) && !owner.is_some_and(|(member, _)| member || implicit) {
             return false;
         }
 
-        prune(child, previous, owner.map_or(&none, |(_, kept)| kept), below);
+        prune_except(child, previous, owner.map_or(&none, |(_, kept)| kept), below, None);
         true
     };
 

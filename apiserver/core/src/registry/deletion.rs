@@ -64,7 +64,7 @@ pub fn decide(
 
     let grace = if is_core("Pod") { Some(pod_grace_seconds(object, options)) } else { None };
     if meta::deletion_timestamp(object).is_some() {
-        return Ok(already_deleting(object, marked, options));
+        return Ok(already_deleting(object, marked, options, ctx.now));
     }
 
     let finalizers = !meta::finalizers(&marked).is_empty();
@@ -147,8 +147,8 @@ fn set_deletion(object: &mut Value, at: Timestamp, grace_seconds: i64) {
     metadata.insert("deletionGracePeriodSeconds".into(), grace_seconds.into());
 }
 
-/// A second DELETE may shorten the grace period, never lengthen it.
-fn already_deleting(object: &Value, mut marked: Value, options: &DeleteOptions) -> Deletion {
+/// A second DELETE may shorten the grace period, never lengthen it. Within that period, one that does not changes nothing.
+fn already_deleting(object: &Value, mut marked: Value, options: &DeleteOptions, now: Timestamp) -> Deletion {
     let finalizers_changed = marked != *object;
     let current = meta::deletion_grace_period_seconds(object).unwrap_or(0);
     let wanted = options.grace_period_seconds.map(|s| if s < 0 { 1 } else { s });
@@ -170,11 +170,13 @@ fn already_deleting(object: &Value, mut marked: Value, options: &DeleteOptions) 
         let was =
             meta::deletion_timestamp(object).and_then(|t| time::parse_time(t).ok()).unwrap_or(Timestamp::UNIX_EPOCH);
         let at = was.checked_sub(SignedDuration::from_secs(current - seconds)).unwrap_or(was);
+        // A period that has passed already still gives the kubelet a second.
+        let (at, seconds) = if at < now { (now, seconds.min(1)) } else { (at, seconds) };
         set_deletion(&mut marked, at, seconds);
         return Deletion::MarkAndUpdate(marked);
     }
 
-    if finalizers_changed { Deletion::MarkAndUpdate(marked) } else { Deletion::Pending }
+    Deletion::Pending
 }
 
 /// A Namespace goes when `spec.finalizers` is empty; until then it is Terminating.
@@ -251,6 +253,18 @@ mod tests {
         assert_eq!(meta::deletion_timestamp(&sooner), Some("2026-11-21T02:00:05Z"));
         assert_eq!(run("Pod", &marked, grace(0)), Deletion::DeleteNow);
         assert_eq!(run("Pod", &pod(), grace(0)), Deletion::DeleteNow);
+    }
+
+    #[test]
+    fn a_second_delete_within_the_grace_period_can_only_shorten_it() {
+        let mut pod = pod();
+        set_deletion(&mut pod, test_context(User::default()).now + SignedDuration::from_secs(10), 30);
+        let foreground = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::default() };
+        assert_eq!(run("Pod", &pod, foreground), Deletion::Pending);
+
+        let Deletion::MarkAndUpdate(overdue) = run("Pod", &pod, grace(5)) else { panic!("shortened") };
+        assert_eq!(meta::deletion_timestamp(&overdue), Some("2026-11-21T02:00:00Z"));
+        assert_eq!(meta::deletion_grace_period_seconds(&overdue), Some(1));
     }
 
     #[test]

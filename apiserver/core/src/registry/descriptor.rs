@@ -158,13 +158,16 @@ impl ResourceDescriptor {
         }
 
         self.default(object);
+        self.round_trip(object);
+        Ok(())
+    }
 
-        // The stored version is v2, so the canonical form of v1 is what survives a round trip.
+    /// An autoscaler is stored in v2, so the canonical form of v1 is what survives a round trip.
+    fn round_trip(&self, object: &mut Value) {
         if self.is("autoscaling", "HorizontalPodAutoscaler") && self.gvk.version == "v1" {
             Conversion::AutoscalerV1.store(object);
             Conversion::AutoscalerV1.serve(object);
         }
-        Ok(())
     }
 
     fn built_in_type(&self) -> Option<&'static Type> {
@@ -186,8 +189,15 @@ impl ResourceDescriptor {
     /// A stored object with today's defaults, which the release that stored it may not have had.
     pub fn defaulted(&self, stored: &Value) -> Value {
         let mut object = stored.clone();
-        self.default(&mut object);
+        self.default_stored(&mut object);
         object
+    }
+
+    /// A custom resource was defaulted when it was read, by the version that it is stored in.
+    fn default_stored(&self, object: &mut Value) {
+        if self.custom.is_none() {
+            self.default(object);
+        }
     }
 
     /// Makes a decoded, defaulted and admitted object ready to be stored for the first time (apiserver
@@ -249,7 +259,7 @@ impl ResourceDescriptor {
 
         let stored = old;
         let mut old = without_managed_fields(old);
-        self.default(&mut old);
+        self.default_stored(&mut old);
         let old = &old;
 
         *new = self.confine(subresource, new.take(), old);
@@ -261,7 +271,11 @@ impl ResourceDescriptor {
         }
 
         let mut errors = self.screen(new, Some(old));
-        self.canonicalize(new)?;
+        match subresource {
+            "" => self.canonicalize(new)?,
+            _ if self.custom.is_none() => self.canonicalize(new)?,
+            _ => default_status(self, new),
+        }
 
         // Binding is the scheduler's report of a fact, not a new desired state.
         if subresource != "binding" {
@@ -345,6 +359,21 @@ impl ResourceDescriptor {
         let generation = meta::generation(old).max(self.starts_generation().into()) + i64::from(changed);
         if generation > 0 {
             meta::set_generation(new, generation);
+        }
+    }
+}
+
+/// Fills in the absent fields of an object whose status is written. Pods and Nodes, whose status is written all the
+/// time, and custom resources get only those of the status.
+pub fn default_status(descriptor: &ResourceDescriptor, object: &mut Value) {
+    match &descriptor.custom {
+        Some(kind) if kind.has_status => kind.default_status(object),
+        Some(_) => {}
+        None if descriptor.is("", "Pod") => defaults::pod_status(object),
+        None if descriptor.is("", "Node") => defaults::node_status(object),
+        None => {
+            descriptor.default(object);
+            descriptor.round_trip(object);
         }
     }
 }

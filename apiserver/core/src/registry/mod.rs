@@ -6,7 +6,7 @@
 
 mod api_service;
 pub mod deletion;
-mod descriptor;
+pub(crate) mod descriptor;
 mod patches;
 mod preconditions;
 pub(crate) mod prepare;

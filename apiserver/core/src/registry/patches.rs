@@ -10,7 +10,13 @@ use crate::patch::apply::{Target, versions::Version};
 impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
     fn from(descriptor: &'a ResourceDescriptor) -> Self {
         let schema = descriptor.custom.as_ref().and_then(|kind| kind.schema());
-        Self { gvk: &descriptor.gvk, schema, has_status: descriptor.status == StatusRule::Subresource, versions: None }
+        Self {
+            gvk: &descriptor.gvk,
+            schema,
+            has_status: descriptor.status == StatusRule::Subresource,
+            versions: None,
+            sent: None,
+        }
     }
 }
 

@@ -61,6 +61,9 @@ pub(super) fn status(new: &mut Value, old: &Value) {
     if meta::kind(old) == "Pod" {
         drop_replaced_pod_ips(new, old);
     }
+    if meta::kind(old) == "DaemonSet" {
+        daemon_set_update(new, old);
+    }
     if meta::kind(old) == "ResourceClaim" && new["status"]["allocation"].is_null() {
         drop_deallocated_devices(new, old);
     }

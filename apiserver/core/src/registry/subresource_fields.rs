@@ -5,27 +5,13 @@ use serde_json::{Value, json};
 use xebec_api::meta;
 
 use super::{ResourceDescriptor, StatusRule};
+use crate::patch::apply::STATUS_ONLY;
 use crate::patch::without_managed_fields_reusing;
 
 /// Metadata that every write carries: its preconditions and its field ownership.
 const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
 /// What `pods/resize` changes in a container (KEP-1287).
 const RESIZE_FIELDS: [&str; 2] = ["resources", "resizePolicy"];
-/// Built-in kinds whose `status` subresource, like a custom resource's, changes no metadata.
-const STATUS_ONLY: [&str; 12] = [
-    "APIService",
-    "CustomResourceDefinition",
-    "DeviceTaintRule",
-    "FlowSchema",
-    "PodCertificateRequest",
-    "PriorityLevelConfiguration",
-    "ResourceClaim",
-    "ServiceCIDR",
-    "StorageVersion",
-    "StorageVersionMigration",
-    "ValidatingAdmissionPolicy",
-    "VolumeAttachment",
-];
 const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
 impl ResourceDescriptor {

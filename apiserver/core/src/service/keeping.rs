@@ -39,7 +39,9 @@ fn keep_health_check_port(new: &mut Value, old: &Value) {
 fn keep_node_ports(new: &mut Value, old: &Value) {
     let wants = wants_node_ports(new);
     let given = held_ports(old);
-    let had = wants_node_ports(old);
+    // A load balancer that stops allocating node ports keeps those that it has.
+    let may_have = |service: &Value| matches!(meta::str_at(service, &["spec", "type"]), "NodePort" | "LoadBalancer");
+    let loses_ports = may_have(old) && !may_have(new);
     let used = held_ports(new);
     let before = meta::list_at(old, &["spec", "ports"]).to_vec();
     let Some(ports) = meta::get_mut(new, &["spec", "ports"]).and_then(Value::as_array_mut) else { return };
@@ -48,7 +50,7 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
         let number = meta::i64_at(port, &["nodePort"]).unwrap_or(0);
         if !wants {
             // A node port that was allocated for the old type; one that the client now requests is left to validation.
-            if had && given.contains(&number) {
+            if loses_ports && given.contains(&number) {
                 meta::remove(port, &["nodePort"]);
             }
             continue;
@@ -155,6 +157,17 @@ mod tests {
             ip("ClusterIP", json!([{"port": 80, "protocol": "TCP"}])),
         );
         check(json!({"type": "ExternalName", "clusterIP": "10.96.0.5"}), &old, json!({"type": "ExternalName"}));
+    }
+
+    #[test]
+    fn a_load_balancer_that_stops_allocating_node_ports_keeps_them_until_its_type_changes() {
+        let allocating = json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]});
+        let mut stopped = allocating.clone();
+        stopped["allocateLoadBalancerNodePorts"] = false.into();
+        check(stopped.clone(), &json!({"spec": allocating}), stopped.clone());
+
+        let internal = json!({"type": "ClusterIP", "ports": stopped["ports"]});
+        check(internal, &json!({"spec": stopped}), json!({"type": "ClusterIP", "ports": [{"port": 80}]}));
     }
 
     #[test]

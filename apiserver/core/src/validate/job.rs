@@ -42,6 +42,13 @@ fn job(job: &Cursor<'_>) {
     selector.validate_as("meta.v1.LabelSelector");
     let Ok(parsed) = LabelSelector::from_object(selector.value) else { return };
     selects_template(&spec, &parsed);
+}
+
+/// Checked only at creation: the selector and the labels cannot change.
+fn generated_selector(job: &Cursor<'_>) {
+    let spec = job.at("spec");
+    let Some(selector) = spec.get("selector") else { return };
+    let Ok(parsed) = LabelSelector::from_object(selector.value) else { return };
     if spec.is_true("manualSelector") {
         return;
     }
@@ -72,6 +79,8 @@ fn job(job: &Cursor<'_>) {
 
 /// The pods of an Indexed Job have their index in their hostname.
 fn job_create(job: &Cursor<'_>) {
+    generated_selector(job);
+
     let completions = job.number("spec.completions").filter(|count| *count > 0 && is_indexed(&job.value["spec"]));
     let Some(hostname) = completions.map(|count| format!("{}-{}", meta::name(job.value), count - 1)) else { return };
     if !name_rules::dns_label(&hostname).is_empty() {

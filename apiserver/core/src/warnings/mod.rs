@@ -59,7 +59,9 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
     let changes = |field: &str| old.is_none_or(|old| old[field] != new[field]);
 
     // Most of a Pod cannot change, so repeating its warnings would not help.
-    let is_due = old.is_none() || (meta::kind(new) != "Pod" && (changes("spec") || changes("template")));
+    let is_new_generation = old.is_some_and(|old| meta::generation(old) != meta::generation(new));
+    let is_due =
+        old.is_none() || (meta::kind(new) != "Pod" && (changes("spec") || changes("template") || is_new_generation));
     if is_due && let Some((template, path)) = pod_template(new) {
         annotations::check(template, &Path::new(path), &mut warnings);
         pod::check(template, &Path::new(path), &mut warnings);
@@ -71,6 +73,9 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
     let spec = &new["spec"];
     match meta::kind(new) {
         "StatefulSet" if is_due => stateful_set(new, &mut warnings),
+        "Job" if is_due => indexed_job(spec, "spec", &mut warnings),
+        "CronJob" if is_due => indexed_job(&spec["jobTemplate"]["spec"], "spec.jobTemplate.spec", &mut warnings),
+        "ResourceQuota" if old.is_none() => quota(&spec["hard"], &mut warnings),
         "PersistentVolumeClaim" => {
             fractional_storage(spec, &Path::new("spec"), &mut warnings);
             storage_class_annotation(new, &mut warnings);
@@ -151,6 +156,32 @@ fn hostname(object: &Value, warnings: &mut Warnings) {
              recommended: [{}]",
             problems.join(" ")
         ));
+    }
+}
+
+fn indexed_job(spec: &Value, path: &str, warnings: &mut Warnings) {
+    let exceeds = |field: &str, limit: i64| spec[field].as_i64().is_some_and(|count| count > limit);
+    if spec["completionMode"] == "Indexed" && exceeds("completions", 100_000) && exceeds("parallelism", 10_000) {
+        warnings.at(
+            &Path::new(path),
+            "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
+             Kubernetes might not be able to track completedIndexes when a big number of indexes fail",
+        );
+    }
+}
+
+fn quota(hard: &Value, warnings: &mut Warnings) {
+    let amount = |name: String| Some((hard[&name].as_str()?.parse::<Quantity>().ok()?, name));
+    for resource in ["cpu", "memory", "storage", "ephemeral-storage"] {
+        let short = if matches!(resource, "cpu" | "memory") { amount(resource.to_owned()) } else { None };
+        if let Some((request, request_name)) = amount(format!("requests.{resource}")).or(short)
+            && let Some((limit, limit_name)) = amount(format!("limits.{resource}"))
+            && request > limit
+        {
+            warnings.add(format_args!(
+                "ResourceQuota {request_name} ({request}) should be less than {limit_name} ({limit})"
+            ));
+        }
     }
 }
 
@@ -266,6 +297,16 @@ mod tests {
             ]
         );
         assert_eq!(of_object(&deployment, Some(&deployment)), [""; 0]);
+    }
+
+    #[test]
+    fn a_quota_above_its_limit_and_a_huge_indexed_job_are_warned_of() {
+        let quota = json!({"kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": {"cpu": "4", "limits.cpu": "2"}}});
+        assert_eq!(of_object(&quota, None), ["ResourceQuota cpu (4) should be less than limits.cpu (2)"]);
+
+        let job = json!({"kind": "Job", "metadata": {"name": "j"},
+            "spec": {"completionMode": "Indexed", "completions": 100_001, "parallelism": 10_001}});
+        assert!(of_object(&job, None)[0].starts_with("spec: In Indexed Jobs"));
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl ParsedObjects {
             return object;
         }
 
-        let object = Arc::new(served.typed(entry.value()));
+        let object = Arc::new(served.read(entry));
         if entry.size_bytes() <= OBJECT_BYTES_MAX {
             self.0.insert(address, (Arc::clone(entry), Arc::clone(&object)));
         }

@@ -124,7 +124,7 @@ fn grants_the_same(old: &Entry, new: &Entry) -> bool {
 /// Pods change often, so only what the node authorizer reads of them is decoded.
 fn read(served: &ServedResource, entry: &Entry) -> Value {
     if !served.descriptor.is("", "Pod") {
-        served.typed(entry.value())
+        served.read(entry)
     } else if entry.field(NODE_NAME).is_some() {
         entry.partial_value(|bytes| codec::decode_without(bytes, &POD_FIELDS_UNREAD))
     } else {

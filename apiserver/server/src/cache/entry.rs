@@ -233,7 +233,7 @@ impl Entry {
         };
 
         let entry = Self::of_body(revision, Arc::clone(&self.labels), self.node_name.as_deref(), body);
-        Self { fields: self.fields.clone(), ..entry }
+        Self { fields: self.fields.clone(), api_version: self.api_version.clone(), ..entry }
     }
 }
 

@@ -50,13 +50,15 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
     let options = options(request, payload)?;
     let list = ListOptions::parse(&request.query, false).map_err(options_status)?;
     let listed = collect(request, &list).await?;
+    request.recorder.warn_all(deletion::warning(&request.served.descriptor, &options).map(str::to_owned));
 
     let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
     for entry in &listed.entries {
-        let object = entry.value();
+        let object = request.served.read(entry);
         let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
         match delete_object(&one, meta::name(&object), &options).await {
-            Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(list_body::item(&request.served, object)),
+            // As upstream, the response has the objects as they were listed.
+            Ok(_) => items.push(list_body::item(&request.served, object)),
             // Another client deleted it since the list.
             Err(status) if status.code == 404 => {}
             Err(status) => return Err(status),
@@ -64,7 +66,11 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
     }
 
     let gvk = &request.served.descriptor.gvk;
-    let list = json!({"apiVersion": gvk.api_version(), "kind": request.served.list_kind,
+    let mut list = json!({"apiVersion": gvk.api_version(), "kind": request.served.list_kind,
         "metadata": {"resourceVersion": listed.revision.to_string()}, "items": items});
+    if request.served.descriptor.custom.is_some() {
+        // Upstream's untyped lists always have it.
+        list["metadata"]["continue"] = "".into();
+    }
     respond::value(request, StatusCode::OK, &list)
 }

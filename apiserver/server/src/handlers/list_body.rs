@@ -88,20 +88,19 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
         Transform::None => Form {
             head: json!({"apiVersion": served.descriptor.gvk.api_version(), "kind": served.list_kind, "metadata": metadata}),
             items_key: "items",
-            item: Box::new(move |entry| item(&served, served.typed(entry.value()))),
+            item: Box::new(move |entry| item(&served, served.read(entry))),
         },
         Transform::PartialMetadata { version } => Form {
             head: json!({"apiVersion": format!("meta.k8s.io/{version}"), "kind": "PartialObjectMetadataList", "metadata": metadata}),
             items_key: "items",
-            item: Box::new(move |entry| partial(&served.typed(entry.value()), version)),
+            item: Box::new(move |entry| partial(&served.read(entry), version)),
         },
         Transform::Table { version } => {
             let mut head = tables::table(served.descriptor.printer(), &[], metadata, version, &request.query, true);
             meta::remove(&mut head, &["rows"]);
             let query = request.query.clone();
-            let row = move |entry: &Entry| {
-                tables::row(served.descriptor.printer(), &served.typed(entry.value()), version, &query)
-            };
+            let row =
+                move |entry: &Entry| tables::row(served.descriptor.printer(), &served.read(entry), version, &query);
             Form { head, items_key: "rows", item: Box::new(row) }
         }
     }

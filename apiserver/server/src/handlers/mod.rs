@@ -287,7 +287,7 @@ impl ResourceRequest {
             (name.is_empty() || own == name)
                 && labels.matches(Some(&entry.labels))
                 && match &served {
-                    Some(served) => core_fields::matches(&fields, &served.typed(entry.value())),
+                    Some(served) => core_fields::matches(&fields, &served.read(entry)),
                     None => fields.matches(|field| entry.field(field)),
                 }
         }))
@@ -296,6 +296,7 @@ impl ResourceRequest {
 
 /// Handles a request for a resource.
 pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
+    request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
     check_verb(&request)?;
     projection::check(&request)?;
     if request.info.is_connect() || (request.info.api_group.is_empty() && request.info.subresource == "log") {
@@ -306,7 +307,6 @@ pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>)
     let group = &request.info.api_group;
     let resource = &request.info.resource;
     request.recorder.warn_all(xebec_apiserver_core::warnings::of_resource(group, resource).map(str::to_owned));
-    request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
 
     if request.info.verb == Verb::Watch && crate::http::websocket::is_websocket(&request.headers) {
         crate::watch::upgrade(http_request, Box::pin(read(&request)).await?)

@@ -5,10 +5,11 @@ use super::patch_body::PatchBody;
 use super::update::{of_subresource, track, writer};
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, prefetch, update_object};
+use crate::storage::{ObjectUpdater, check_name, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::codec::{self, Budget, Decoded};
 use xebec_api::{GroupKind, Status, field, meta};
+use xebec_apiserver_core::internal::{as_sent, decode_applied};
 use xebec_apiserver_core::patch::apply::apply;
 use xebec_apiserver_core::patch::{
     PatchError, PatchType, json_patch, merge_patch_owned, strategic_merge_patch_owned, without_managed_fields,
@@ -45,15 +46,24 @@ impl Patch<'_> {
     }
 
     /// The result of a server-side apply, decoded like a body.
-    fn applied(&self, live: Option<&Value>, config: &Value) -> Result<Value, Status> {
+    fn applied(&self, live: Option<&Value>) -> Result<Value, Status> {
         let request = self.request;
         let descriptor = &self.request.served.descriptor;
-        let mut merged =
-            apply(request.ownership_target(), live, config, writer(request), self.options.force, &request.ctx)?;
+        self.body.check_fields()?;
+        // A Node is created with its status.
+        let config = match live {
+            Some(_) => descriptor.confine_configuration(&request.info.subresource, &self.body.value),
+            None => self.body.value.clone(),
+        };
+        let target = as_sent(request.ownership_target(), &self.body.value);
+        let mut merged = apply(target, live, &config, writer(request), self.options.force, &request.ctx)?;
 
         // The managed fields were just written, and need no decoding.
         let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);
-        let mut new = self.decode(merged, |error| Status::bad_request(error))?.value;
+        let mut new = match &descriptor.custom {
+            Some(kind) => decode_applied(kind, merged).map_err(Status::bad_request)?,
+            None => self.decode(merged, |error| Status::bad_request(error))?.value,
+        };
         if let Some(entries) = managed_fields {
             meta::set(&mut new, &["metadata", "managedFields"], entries);
         }
@@ -77,8 +87,7 @@ impl Patch<'_> {
             PatchType::Merge => merge_patch_owned(base(), document),
             PatchType::Strategic => strategic_merge_patch_owned(gvk, base(), document),
             PatchType::Apply => {
-                let stated = descriptor.confine_configuration(&self.request.info.subresource, document);
-                let applied = self.applied(Some(&descriptor.defaulted(stored)), &stated)?;
+                let applied = self.applied(Some(&descriptor.defaulted(stored)))?;
                 return of_subresource(self.request, stored, applied);
             }
         };
@@ -106,6 +115,8 @@ impl Patch<'_> {
         if clears_managed_fields {
             meta::set(&mut new, &["metadata", "managedFields"], Value::Array(Vec::new()));
         }
+
+        check_name(&new, &self.request.info.name)?;
 
         // Only a PUT's UID is a precondition.
         if !["", meta::uid(stored)].contains(&meta::uid(&new)) {
@@ -141,10 +152,7 @@ impl ObjectUpdater for Patch<'_> {
             return Err(Status::conflict(&self.request.served.descriptor.resource, &self.request.info.name, &why));
         }
 
-        let descriptor = &self.request.served.descriptor;
-        let stated = descriptor.confine_configuration("", &self.body.value);
-        let new = self.applied(None, &stated)?;
-        Ok(Some(new))
+        self.applied(None).map(Some)
     }
 }
 

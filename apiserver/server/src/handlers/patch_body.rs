@@ -5,6 +5,7 @@ use super::{ResourceRequest, yaml};
 use serde_json::Value;
 use xebec_api::codec::{Decoded, StrictError};
 use xebec_api::{GroupVersionKind, Status, codec, meta};
+use xebec_apiserver_core::custom::Schema;
 use xebec_apiserver_core::patch::PatchType;
 use xebec_apiserver_core::patch::apply::schema_errors;
 use xebec_apiserver_core::request::{FieldValidation, OptionsError, WriteOptions};
@@ -24,6 +25,8 @@ pub struct PatchBody {
     pub strict: Vec<String>,
     /// Warnings about an applied document.
     pub warnings: Vec<String>,
+    /// The error about an applied document's unknown fields.
+    undeclared: Option<Status>,
 }
 
 impl PatchBody {
@@ -66,7 +69,12 @@ impl PatchBody {
         } else {
             strict.iter().map(ToString::to_string).collect()
         };
-        Ok(Self { kind, value, strict, warnings: Vec::new() })
+        Ok(Self { kind, value, strict, warnings: Vec::new(), undeclared: None })
+    }
+
+    /// Rejects an applied document with unknown fields. It comes after the 404 for a subresource of a missing object.
+    pub fn check_fields(&self) -> Result<(), Status> {
+        self.undeclared.clone().map_or(Ok(()), Err)
     }
 }
 
@@ -90,18 +98,27 @@ fn applied(
         return Err(OptionsError::required("PatchOptions", "fieldManager", why).to_status());
     }
 
-    let (value, duplicates) = payload.yaml("error decoding YAML")?;
+    let (mut value, duplicates) = payload.yaml("error decoding YAML")?;
     payload.audit(&value);
 
     let descriptor = &request.served.descriptor;
+    if descriptor.custom.is_some() {
+        // 2.0 must not conflict with a stored 2.
+        xebec_apiserver_core::internal::normalize_numbers(&mut value);
+    }
     let decoded = if *gvk == descriptor.gvk && descriptor.custom.is_some() {
         descriptor.decode(&value)
     } else {
         payload.decode(|budget| codec::decode_value_within(gvk, &value, budget))?.map_err(|error| error.to_string())
     };
-    let decoded = decoded.map_err(Status::bad_request)?;
+    let mut decoded = decoded.map_err(Status::bad_request)?;
+    if let Some(schema) = descriptor.custom.as_ref().and_then(|kind| kind.schema()) {
+        decoded
+            .strict
+            .retain(|error| !matches!(error, StrictError::UnknownField(path) if is_below_preserving(schema, path)));
+    }
     check_applied(request, gvk, &value)?;
-    check_fields_declared(gvk, &value, &decoded.strict)?;
+    let undeclared = check_fields_declared(gvk, &value, &decoded.strict).err();
 
     let warnings = match (duplicates, options.field_validation) {
         (None, _) | (_, FieldValidation::Ignore) => Vec::new(),
@@ -111,7 +128,25 @@ fn applied(
             return Err(Status::bad_request(message));
         }
     };
-    Ok(PatchBody { kind: PatchType::Apply, value, strict: Vec::new(), warnings })
+    Ok(PatchBody { kind: PatchType::Apply, value, strict: Vec::new(), warnings, undeclared })
+}
+
+/// Whether a field such as `spec.items[0].name` is at any depth below one that preserves unknown fields, or in an object that
+/// declares none. An apply may state it, and it is pruned.
+fn is_below_preserving(root: &Schema, path: &str) -> bool {
+    if path.starts_with("metadata.") {
+        return false;
+    }
+
+    let mut schema = root;
+    for step in path.split(['.', '[']) {
+        let below = if step.ends_with(']') { schema.items.as_deref() } else { schema.field(step) };
+        match below {
+            Some(below) if !schema.preserves_unknown => schema = below,
+            _ => break,
+        }
+    }
+    schema.preserves_unknown || (schema.type_name == "object" && schema.properties.is_empty())
 }
 
 /// An applier owns every field that it states, so an unknown one is rejected whatever `fieldValidation` says.

@@ -24,6 +24,7 @@ pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply,
     let gvk = GroupVersionKind::new("", "v1", "Binding");
     let (mut binding, warnings) = payload.object_of(&gvk, options.field_validation)?;
     request.recorder.warn_all(warnings);
+    request.served.descriptor.check_namespace(&mut binding, &request.info.namespace)?;
     Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut binding).await?;
 
     let name = if request.info.resource == "pods" { request.info.name.as_str() } else { meta::name(&binding) };
@@ -64,6 +65,7 @@ pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply
     let (mut eviction, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
     let mut create = request.write_options("CreateOptions")?;
     create.dry_run |= !meta::list_at(&eviction, &["deleteOptions", "dryRun"]).is_empty();
+    request.served.descriptor.check_namespace(&mut eviction, &request.info.namespace)?;
     Admission::new(request, Operation::Create, Options::Write(&create), None).admit(&mut eviction).await?;
 
     let name = request.info.name.as_str();
@@ -117,7 +119,7 @@ async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result
 /// Marks the pod as a disruption target, then deletes it.
 async fn remove(request: &ResourceRequest, pod: &Value, mut options: DeleteOptions) -> Result<(), Status> {
     let name = meta::name(pod);
-    if !options.dry_run && meta::deletion_timestamp(pod).is_none() {
+    if !options.dry_run {
         let mut pods = request.of_other("", "pods", Verb::Update, name)?;
         pods.info.subresource = "status".into();
         let mut mark = Mark { request, uid: meta::uid(pod), version: options.resource_version.take() };

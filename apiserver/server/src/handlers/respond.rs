@@ -104,7 +104,7 @@ pub fn entry(request: &ResourceRequest, entry: &Entry) -> Result<Reply, Status> 
         }
     }
 
-    object(request, StatusCode::OK, &request.served.typed(entry.value()))
+    object(request, StatusCode::OK, &request.served.read(entry))
 }
 
 /// The encoder of a watch, and its Content-Type.
@@ -119,7 +119,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                 let query = request.query.clone();
                 let first = AtomicBool::new(true);
                 let render = move |entry: &Entry| {
-                    let object = served.typed(entry.value());
+                    let object = served.read(entry);
                     let metadata = json!({"resourceVersion": entry.revision.to_string()});
                     // A bookmark has a row only for its annotation, since a Table's own metadata has none.
                     let is_initial_end =
@@ -146,7 +146,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
             }
             (Transform::PartialMetadata { version }, MediaType::Protobuf) => {
                 let render = move |entry: &Entry| {
-                    let object = partial(&served.typed(entry.value()), version);
+                    let object = partial(&served.read(entry), version);
                     whole(enveloped(&object))
                 };
                 (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
@@ -203,15 +203,15 @@ pub fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
     let gvk = &served.descriptor.gvk;
     if *gvk != served.storage {
         // Shared bytes are of the stored version; others are rare enough to be made again.
-        return codec::encode_envelope(gvk, &served.typed(entry.value())).ok().map(Bytes::from);
+        return codec::encode_envelope(gvk, &served.read(entry)).ok().map(Bytes::from);
     }
-    entry.protobuf(|entry| codec::encode_envelope(gvk, &served.typed(entry.value())).ok().map(Bytes::from))
+    entry.protobuf(|entry| codec::encode_envelope(gvk, &served.read(entry)).ok().map(Bytes::from))
 }
 
 /// An entry as PartialObjectMetadata in JSON.
 pub fn partial_json(served: &ServedResource, entry: &Entry, version: &str) -> String {
     if served.converts() {
-        return partial(&served.typed(entry.value()), version).to_string();
+        return partial(&served.read(entry), version).to_string();
     }
     let metadata = entry.metadata_json();
     format!(r#"{{"apiVersion":"meta.k8s.io/{version}","kind":"PartialObjectMetadata","metadata":{metadata}}}"#)

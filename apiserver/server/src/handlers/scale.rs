@@ -83,6 +83,7 @@ impl Scale<'_> {
             Sent::Patch(patch) => patch,
         };
 
+        patch.check_fields()?;
         let wanted = match patch.kind {
             PatchType::Json => json_patch(current, &patch.value),
             PatchType::Strategic => strategic_merge_patch(&scale_gvk(), current, &patch.value),
@@ -117,14 +118,27 @@ impl ObjectUpdater for Scale<'_> {
 
         let ctx = &self.request.ctx;
         let writer = writer(self.request);
-        let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;
+        let scaled = apply_scale(stored, &wanted, &descriptor.resource, &place);
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
             // The manager that applies a scale owns the workload's replicas (apimachinery `managedfields/scalehandler.go`).
             let stated = scale_statement(&descriptor.gvk, &wanted, &place);
-            return apply(self.request.ownership_target(), Some(stored), &stated, writer, self.options.force, ctx);
+            let applied =
+                apply(self.request.ownership_target(), Some(stored), &stated, writer, self.options.force, ctx)?;
+            // A conflict is reported before an invalid number.
+            return scaled.map(|_| applied);
         }
+        let mut scaled = scaled?;
 
+        // A Scale omits 0 replicas, so scaling to 0 removes the field from its owners, and gives it to no one.
+        let is_zero = |object: &Value| meta::i64_at(object, &place) == Some(0);
+        let is_removal = is_zero(&scaled) && !is_zero(stored);
+        if is_removal {
+            meta::remove(&mut scaled, &place);
+        }
         track_update(self.request.ownership_target(), &mut scaled, Some(stored), writer, ctx);
+        if is_removal {
+            meta::set(&mut scaled, &place, 0.into());
+        }
         Ok(scaled)
     }
 }

@@ -6,8 +6,9 @@ use crate::http::Reply;
 use crate::storage::{ObjectUpdater, WrittenObject, check_name, create_object, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::{Status, meta};
+use xebec_apiserver_core::internal::default_status;
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
-use xebec_apiserver_core::request::WriteOptions;
+use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::subresource;
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
 
@@ -74,15 +75,21 @@ pub fn writer(request: &ResourceRequest) -> Writer<'_> {
 pub fn track(request: &ResourceRequest, new: &mut Value, stored: Option<&Value>) {
     let descriptor = &request.served.descriptor;
     if let Some(warning) = remove_duplicate_owners(new) {
-        request.recorder.warn(warning);
+        // Upstream looks at the result of a patch only after admission, and says so.
+        let when = if request.info.verb == Verb::Patch { " after mutating admission happens" } else { "" };
+        request.recorder.warn(warning.replacen(';', &format!("{when};"), 1));
     }
-    if !request.info.subresource.is_empty() {
+    if is_status(request) {
         return track_update(request.ownership_target(), new, stored, writer(request), &request.ctx);
     }
 
     descriptor.default(new);
     let stored = stored.map(|stored| descriptor.defaulted(stored));
     track_update(request.ownership_target(), new, stored.as_ref(), writer(request), &request.ctx);
+}
+
+fn is_status(request: &ResourceRequest) -> bool {
+    matches!(request.info.subresource.as_str(), "status" | "approval")
 }
 
 struct Replace<'a> {
@@ -117,9 +124,13 @@ impl ObjectUpdater for Replace<'_> {
 }
 
 /// The stored object with what the request's subresource takes over from `sent`.
-pub fn of_subresource(request: &ResourceRequest, stored: &Value, sent: Value) -> Result<Value, Status> {
+pub fn of_subresource(request: &ResourceRequest, stored: &Value, mut sent: Value) -> Result<Value, Status> {
     let descriptor = &request.served.descriptor;
     let name = request.info.subresource.as_str();
+    if is_status(request) {
+        default_status(descriptor, &mut sent);
+    }
+
     let mut new = descriptor.confine(name, sent, stored);
     if descriptor.gvk.kind == "CertificateSigningRequest" && descriptor.custom.is_none() && !name.is_empty() {
         let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };

@@ -34,7 +34,7 @@ pub async fn register_api_services(app: Arc<App>) {
     loop {
         let (snapshot, _, mut api_service_events) = api_services.snapshot_and_cursor();
         let (_, _, mut crd_events) = crds.snapshot_and_cursor();
-        let existing = snapshot.values().map(|entry| served.typed(entry.value())).collect();
+        let existing = snapshot.values().map(|entry| served.read(entry)).collect();
         if let Err(status) = sync(&app, served, existing).await {
             tracing::warn!(code = status.code, error = status.message, "failed to register local APIServices");
             tokio::time::sleep(RETRY_PAUSE).await;

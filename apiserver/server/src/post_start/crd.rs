@@ -87,7 +87,7 @@ impl CrdNames {
 
         for (name, entry) in snapshot {
             if self.0.get(name).is_none_or(|(revision, _)| *revision != entry.revision) {
-                let mut definition = app.objects.definitions().typed(entry.value());
+                let mut definition = app.objects.definitions().read(entry);
                 meta::remove(&mut definition, &["spec", "versions"]);
                 meta::remove(&mut definition, &["metadata", "managedFields"]);
                 self.0.insert(Arc::clone(name), (entry.revision, definition));
@@ -112,7 +112,7 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, names: &CrdNames, revision:
     for settled in changed.into_iter().take(SETTLED_MAX) {
         let name = meta::name(&settled);
         let Some(entry) = snapshot.get(name) else { continue };
-        let old = definitions.typed(entry.value());
+        let old = definitions.read(entry);
         let mut new = old.clone();
         new["status"] = settled["status"].clone();
 

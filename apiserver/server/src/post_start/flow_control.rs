@@ -64,7 +64,7 @@ async fn read(app: &App, resource: &str) -> Result<(Vec<Value>, Cursor), Status>
     let cache = app.objects.cache(served);
     while !cache.wait(1, RETRY_PAUSE).await {}
     let (snapshot, _, cursor) = cache.snapshot_and_cursor();
-    Ok((snapshot.values().map(|entry| served.typed(entry.value())).collect(), cursor))
+    Ok((snapshot.values().map(|entry| served.read(entry)).collect(), cursor))
 }
 
 async fn changed(cursor: &mut Cursor) {

@@ -1,4 +1,7 @@
 //! Allocation of a Service's ClusterIPs and node ports, as part of its write.
+//!
+//! They are chosen before validating admission, which must see them, and claimed after it: the turn at the node ports is not
+//! held while a webhook is called.
 
 use super::node_ports::PortMap;
 use crate::handlers::ResourceRequest;
@@ -28,11 +31,13 @@ struct Taken {
 pub struct Allocations {
     taken: Vec<Taken>,
     released: Vec<String>,
+    /// The node ports that the Service held, if the write changes them and they are not claimed yet.
+    ports_before: Option<Vec<i64>>,
     ports: Option<PortMap>,
 }
 
 impl Allocations {
-    /// Allocates a new Service's ClusterIPs and node ports.
+    /// Chooses a new Service's ClusterIPs and node ports.
     pub async fn for_create(request: &ResourceRequest, new: &mut Value) -> Result<Self, Status> {
         Self::between(request, new, None).await
     }
@@ -42,7 +47,7 @@ impl Allocations {
         is_service(request)
     }
 
-    /// Keeps a Service's ClusterIPs and node ports, allocates new ones and releases those that it no longer needs.
+    /// Keeps a Service's ClusterIPs and node ports, chooses new ones and releases those that it no longer needs.
     pub async fn for_update(request: &ResourceRequest, new: &mut Value, old: &Value) -> Result<Self, Status> {
         if is_service(request) && request.info.subresource.is_empty() {
             keep_allocated(new, old);
@@ -68,11 +73,20 @@ impl Allocations {
                 Some(map)
             }
         };
-        Ok(Self { taken: Vec::new(), released, ports })
+        Ok(Self { released, ports, ..Self::default() })
+    }
+
+    /// Claims the node ports that were chosen for `service`. `false`: another Service has taken one since.
+    pub async fn claim_ports(&mut self, request: &ResourceRequest, service: &Value) -> Result<bool, Status> {
+        let Some(before) = self.ports_before.take() else { return Ok(true) };
+        let map = self.ports.insert(PortMap::read(&request.app).await?);
+        // The Service names all its ports by now, so none is drawn.
+        Ok(map.claimed.allocate(&mut service.clone(), &before, 0).is_ok())
     }
 
     /// Adds the allocations to the Service's transaction. The Service's own compare must come first.
     pub fn join(&self, txn: &mut Txn) -> Result<(), Status> {
+        assert!(self.ports_before.is_none(), "node ports are claimed before the commit");
         for taken in &self.taken {
             txn.checks.push(Compare::Unchanged { key: taken.key.clone(), mod_revision: 0 });
             txn.puts.push((taken.key.clone(), taken.value.clone()));
@@ -133,7 +147,7 @@ impl Allocations {
             let mut map = PortMap::read(&request.app).await?;
             let entropy = request.ctx.entropy ^ rand::random::<u64>();
             map.claimed.allocate(new, &ports, entropy).map_err(|refusal| port_refused(request, new, &refusal))?;
-            allocations.ports = Some(map);
+            allocations.ports_before = Some(ports);
         }
         Ok(allocations)
     }

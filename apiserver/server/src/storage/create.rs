@@ -46,7 +46,6 @@ pub async fn create_object(
             defaults::share_job_labels(&mut new, &object);
         }
         request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
-        admission.validate(&new).await?;
         let name = meta::name(&new).to_owned();
         if let Some(object) = insert(request, &admission, new, options, crd_exists.as_ref()).await? {
             return Ok(Written { object, created: true });
@@ -58,7 +57,7 @@ pub async fn create_object(
     Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
 }
 
-/// Commits an admitted object with its allocations and quota charges; `None` if its name is taken.
+/// Runs validating admission, and commits the object with its allocations and quota charges; `None` if its name is taken.
 async fn insert(
     request: &ResourceRequest,
     admission: &Admission<'_>,
@@ -72,15 +71,29 @@ async fn insert(
     let name = &meta::name(&new).to_owned();
     let unallocated = Allocations::apply_to(request).then(|| new.clone());
 
-    for _ in 0..COMMIT_ATTEMPTS_MAX {
+    for attempt in 0..COMMIT_ATTEMPTS_MAX {
+        let mut allocations = Allocations::for_create(request, &mut new).await?;
+        // A Service has other addresses and ports in each attempt.
+        if attempt == 0 || unallocated.is_some() {
+            admission.validate(&new).await?;
+        }
+
         let charges = Charges::of(request, &admission.attributes(name), &new).await?;
-        let allocations = Allocations::for_create(request, &mut new).await?;
         if options.dry_run {
+            if served.descriptor.custom.is_some() {
+                let encoded = objects.encode(served, &new).await?;
+                new = objects.as_read(served, new, &encoded).await?;
+            }
             return Ok(objects.get(served, namespace, name).await?.is_none().then_some(WrittenObject::Decoded(new)));
         }
+        if !allocations.claim_ports(request, &new).await? {
+            new = unallocated.clone().unwrap_or(new);
+            continue;
+        }
+
         let key = objects.key(served, namespace, name);
         let encoded = objects.encode(served, &new).await?;
-        let object = WrittenObject::new(served, new, &encoded);
+        let object = WrittenObject::new(served, objects.as_read(served, new, &encoded).await?, &encoded);
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
             puts: vec![(key, encoded)],

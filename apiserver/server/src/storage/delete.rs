@@ -1,5 +1,6 @@
 //! Delete and deletecollection.
 
+use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
 use crate::admission::{Admission, announce_change};
 use crate::handlers::ResourceRequest;
@@ -65,8 +66,9 @@ async fn try_delete(
             allocations.join(&mut txn)?;
             (stored.object, true)
         }
-        Deletion::MarkAndUpdate(marked) => {
-            txn.puts.push((stored.key.clone(), request.app.objects.encode(&request.served, &marked).await?));
+        Deletion::MarkAndUpdate(mut marked) => {
+            txn.puts
+                .push((stored.key.clone(), encode_keeping(request, &stored, &mut marked, &["spec", "status"]).await?));
             (marked, false)
         }
     };

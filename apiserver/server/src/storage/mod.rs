@@ -1,5 +1,6 @@
 //! The write pipeline, the same for every kind: admission, validation, and one compare-and-set transaction.
 
+mod autoscaler;
 pub mod commit;
 mod create;
 mod delete;

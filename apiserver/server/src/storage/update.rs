@@ -1,5 +1,6 @@
 //! Update: compute the new object from the stored one, admit and validate it, commit by compare-and-set.
 
+use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
 use super::partial::{self, Undecoded};
 use super::quota::Charges;
@@ -150,28 +151,45 @@ async fn attempt(
     let old_scale = scale_of(request, old);
     let admission =
         Admission::new(request, Operation::Update, Options::Write(options), old_scale.as_ref().or(Some(old)));
-    admit(request, &admission, &mut new, old).await?;
+    prepare(request, &admission, &mut new, old).await?;
 
     let removes = deletion::completes_deletion(descriptor, &new);
+    let mut allocations = match Allocations::for_update(request, &mut new, old).await {
+        // A full range must not keep a Service from going away.
+        Err(_) if removes => Allocations::default(),
+        chosen => chosen?,
+    };
+    admission.validate(scale_of(request, &new).as_ref().unwrap_or(&new)).await?;
+
     let attributes = admission.attributes(meta::name(old));
     let charges = if removes { Charges::default() } else { Charges::of(request, &attributes, &new).await? };
-    let allocations = if removes {
-        Allocations::of_deleted(request, old).await?
-    } else {
-        Allocations::for_update(request, &mut new, old).await?
-    };
+    if removes {
+        allocations = Allocations::of_deleted(request, old).await?;
+    } else if !allocations.claim_ports(request, &new).await? {
+        return Ok(Attempt::Conflict);
+    }
 
     meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(meta::resource_version(old)));
     let objects = &request.app.objects;
     let served = &request.served;
-    let mut encoded = objects.encode(served, &new).await?;
+    let kept = if request.info.subresource.is_empty() { "status" } else { "spec" };
+    let mut encoded = encode_keeping(request, &stored, &mut new, &[kept]).await?;
 
-    // Two forms of the same object (an empty field there or absent) are one and the same at rest.
     // Key rotation and storage migration rely on an update without changes rewriting a stale object.
-    let may_be_equal = served.converts() || stored.size_bytes.abs_diff(encoded.len()) <= ADDED_BYTES_MAX;
-    let is_unchanged = !stored.is_stale
-        && (ResourceDescriptor::is_unchanged(&new, old)
-            || (may_be_equal && is_same_at_rest(&encoded, &objects.encode(served, old).await?, partial.as_ref())));
+    let is_unchanged = if stored.is_stale {
+        false
+    } else if descriptor.custom.is_some() {
+        // What a changed schema defaults or prunes on each read is stored by the next update.
+        is_near_in_size(&stored, &encoded) && codec::decode_any(&encoded).ok() == codec::decode_any(&stored.bytes).ok()
+    } else {
+        // Two forms of the same object (an empty field there or absent) are one and the same at rest.
+        ResourceDescriptor::is_unchanged(&new, old)
+            || ((served.converts() || is_near_in_size(&stored, &encoded))
+                && is_same_at_rest(&encoded, &objects.encode(served, old).await?, partial.as_ref()))
+    };
+    if !removes {
+        new = objects.as_read(served, new, &encoded).await?;
+    }
     if is_unchanged || options.dry_run {
         return Ok(Attempt::NotStored(WrittenObject::Decoded(new)));
     }
@@ -202,10 +220,13 @@ async fn attempt(
 
     let name = meta::name(old).to_owned();
     let new = WrittenObject::new(served, new, &encoded);
+    let revision_before = stored.revision;
     // Freed while it is still in the CPU's cache.
     drop(stored);
 
     match commit(&request.app, txn, request.fence.as_ref()).await? {
+        // As upstream, the update that ends a deletion makes no new version of the object.
+        Commit::Done(_) if removes => Ok(Attempt::Committed(new.committed_at(revision_before)?)),
         Commit::Done(revision) => Ok(Attempt::Committed(new.committed_at(revision)?)),
         Commit::Refused(index) => {
             allocations.refused(request, &name, index)?;
@@ -214,12 +235,16 @@ async fn attempt(
     }
 }
 
+fn is_near_in_size(stored: &Stored, encoded: &[u8]) -> bool {
+    stored.bytes.len().abs_diff(encoded.len()) <= ADDED_BYTES_MAX
+}
+
 fn is_same_at_rest(new: &[u8], old: &[u8], partial: Option<&Partial<'_>>) -> bool {
     new == old || (partial.is_some() && partial::is_same_where_decoded(new, old))
 }
 
-/// Defaults, mutating admission, the strategy's preparation and validation, validating admission.
-async fn admit(
+/// Defaults, mutating admission, and the strategy's preparation and validation.
+async fn prepare(
     request: &ResourceRequest,
     admission: &Admission<'_>,
     new: &mut Value,
@@ -245,11 +270,10 @@ async fn admit(
         stamp_volume_phase(new, old, &request.ctx);
     }
     descriptor.before_update(new, old, name)?;
-    if name.is_empty() {
+    if matches!(name, "" | "scale") {
         request.recorder.warn_all((descriptor.strategy.warnings)(new, Some(old)));
     }
-
-    admission.validate(scale_of(request, new).as_ref().unwrap_or(new)).await
+    Ok(())
 }
 
 /// The Scale that admission sees in place of the object, for a request to `scale`.

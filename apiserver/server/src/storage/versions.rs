@@ -49,7 +49,7 @@ impl ResourceRequest {
             };
 
             let converted = self.app.objects.convert(&wanted, object.clone(), &wanted.descriptor.gvk).await?;
-            self.conversions.0.lock().answered.push((object, wanted.typed(converted)));
+            self.conversions.0.lock().answered.push((object, converted));
         }
 
         let why =
@@ -64,7 +64,7 @@ impl ResourceRequest {
         let objects = &self.app.objects;
 
         let found = match self.served.descriptor.custom {
-            Some(_) => objects.crd_registry().find(group, version, plural).cloned(),
+            Some(_) => objects.crd_registry().version(&format!("{plural}.{group}"), version).cloned(),
             None => objects.registry.find(group, version, plural).cloned(),
         };
         found.filter(|found| found.storage_path == self.served.storage_path)
@@ -73,10 +73,6 @@ impl ResourceRequest {
 
 impl Versions for ResourceRequest {
     fn descriptor(&self, api_version: &str) -> Option<Box<dyn Version>> {
-        let has_same_paths = self.served.descriptor.custom.is_some() && self.served.conversion_webhook().is_none();
-        if has_same_paths {
-            return None;
-        }
         Some(Box::new(self.in_version(api_version)?.descriptor.clone()))
     }
 
@@ -84,8 +80,13 @@ impl Versions for ResourceRequest {
         let (Some(from), Some(to)) = (self.in_version(meta::api_version(object)), self.in_version(api_version)) else {
             return object.clone();
         };
-        if to.conversion_webhook().is_none() {
+        if to.descriptor.custom.is_none() {
             return to.typed(from.in_storage_version(object.clone()));
+        }
+        if to.conversion_webhook().is_none() {
+            let mut same = object.clone();
+            same["apiVersion"] = api_version.into();
+            return same;
         }
 
         let mut state = self.conversions.0.lock();

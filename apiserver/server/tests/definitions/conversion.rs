@@ -2,6 +2,7 @@
 
 use super::{DEFINITIONS, apply, definition, establish};
 use crate::guards::admin;
+use crate::histories::apply_as;
 use crate::webhooks::webhook;
 use crate::world::{Api, Mock, Received, World, eventually, json_response};
 use bytes::Bytes;
@@ -80,6 +81,33 @@ async fn stored(world: &World, name: &str) -> Value {
 
 fn specs(list: &Value) -> Vec<String> {
     list["items"].as_array().expect("a list").iter().map(|item| item["spec"].to_string()).collect()
+}
+
+#[tokio::test]
+async fn a_manager_keeps_its_fields_in_a_version_that_is_no_longer_served() {
+    let world = World::new();
+    let (api, _mock) = set_up(&world).await;
+    apply_as(&api, "new", &format!("{V2}/a"), &v2("a", "first")).await;
+
+    let mut versions = versions("v1");
+    versions[1]["served"] = false.into();
+    api.merge(&format!("{DEFINITIONS}/widgets.example.com"), &json!({"spec": {"versions": versions}})).await;
+    eventually("v2 is not served", async || api.get(V2).await.0 == StatusCode::NOT_FOUND).await;
+
+    assert_eq!(apply_as(&api, "old", &format!("{V1}/a"), &v1("a", "second:80")).await.0, StatusCode::CONFLICT);
+}
+
+#[tokio::test]
+async fn the_object_of_a_deleted_event_is_converted() {
+    let world = World::new();
+    let (api, _mock) = set_up(&world).await;
+    api.create(V1, &v1("a", "first:80")).await;
+    let mut watch = api.lines(Method::GET, &format!("{V2}?watch=true")).await;
+    let added = watch.next().await.expect("an event");
+
+    api.delete(&format!("{V1}/a")).await;
+    let deleted = watch.next().await.expect("an event");
+    assert_eq!((&deleted["type"], &deleted["object"]["spec"]), (&json!("DELETED"), &added["object"]["spec"]));
 }
 
 #[tokio::test]

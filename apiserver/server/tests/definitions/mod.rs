@@ -2,6 +2,7 @@
 
 mod changes;
 mod conversion;
+mod evolution;
 mod schemas;
 mod serving;
 

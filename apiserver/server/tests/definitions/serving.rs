@@ -191,7 +191,7 @@ async fn versions_without_conversion_differ_in_their_schemas_alone() {
     let newer = WIDGETS.replace("v1", "v2");
     let (_, read) = api.get(&format!("{newer}/a")).await;
     assert_eq!(read["apiVersion"], "example.com/v2");
-    assert_eq!(read["spec"], json!({"size": 1, "color": "red"}), "defaults apply to what is read");
+    assert_eq!(read["spec"], json!({"size": 1}), "only the stored version's defaults apply to what is read");
     let (code, refusal) = api.post(&newer, &widget("b", &json!({}))).await;
     assert_eq!((code, &refusal["reason"]), (StatusCode::BAD_REQUEST, &json!("BadRequest")), "{refusal}");
 

@@ -129,6 +129,42 @@ async fn every_operation_is_admitted_and_a_subresource_as_its_own_kind() {
 }
 
 #[tokio::test]
+async fn a_validating_webhook_sees_the_addresses_and_ports_that_a_service_gets() {
+    let (_world, api, mock) = setup().await;
+    configure(&api, "validating", &[webhook("all", &mock, "/allow", &["services"])]).await;
+    let seen = || mock.take().pop().expect("a review").body["request"]["object"]["spec"].take();
+    let service =
+        json!({"metadata": {"name": "s"}, "spec": {"type": "NodePort", "ports": [{"name": "a", "port": 80}]}});
+
+    for query in ["?dryRun=All", ""] {
+        let created = api.create(&format!("{HERE}/services{query}"), &service).await;
+        assert!(created["spec"]["clusterIP"].is_string() && created["spec"]["ports"][0]["nodePort"].is_number());
+        assert_eq!(seen(), created["spec"]);
+    }
+
+    let ports = json!({"spec": {"ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]}});
+    let (_, updated) = api.merge(&format!("{HERE}/services/s"), &ports).await;
+    assert_eq!(seen(), updated["spec"]);
+}
+
+#[tokio::test]
+async fn a_binding_and_an_eviction_are_admitted_with_their_namespace() {
+    let (_world, api, mock) = setup().await;
+    api.create(&format!("{HERE}/pods"), &pod("p", "")).await;
+    configure(&api, "validating", &[webhook("all", &mock, "/allow", &["pods/binding", "pods/eviction"])]).await;
+
+    for (subresource, mut body) in [("binding", json!({"target": {"name": "n1"}})), ("eviction", json!({}))] {
+        let path = format!("{HERE}/pods/p/{subresource}");
+        body["metadata"] = json!({"name": "p", "namespace": "other"});
+        assert_eq!(api.post(&path, &body).await.0, StatusCode::BAD_REQUEST);
+
+        body["metadata"] = json!({"name": "p"});
+        api.create(&path, &body).await;
+        assert_eq!(mock.take()[0].body["request"]["object"]["metadata"]["namespace"], "default");
+    }
+}
+
+#[tokio::test]
 async fn a_webhook_for_another_version_gets_the_object_converted() {
     let (_world, api, mock) = setup().await;
     let mut hook = webhook("events", &mock, "/note", &["events"]);

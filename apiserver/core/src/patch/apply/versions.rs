@@ -19,7 +19,7 @@ pub trait Version {
 
 /// The other versions of the resource that is written.
 pub trait Versions {
-    /// `None` if the version is not served, or has the same fields as the written one.
+    /// `None` if the resource has no such version.
     fn descriptor(&self, api_version: &str) -> Option<Box<dyn Version>>;
 
     /// An object, in the version that it names, converted to `api_version`.
@@ -34,7 +34,7 @@ pub fn across_versions<'a>(descriptor: &'a dyn Version, versions: &'a dyn Versio
 /// What a write changes, and what it removes.
 pub(super) type Changes = (FieldSet, FieldSet);
 
-/// The versions of an object's managers in which fields have other paths than in the written one.
+/// The versions of an object's managers other than the written one.
 pub(super) struct OtherVersions<'a> {
     target: Target<'a>,
     descriptors: BTreeMap<String, Box<dyn Version>>,
@@ -47,6 +47,21 @@ impl<'a> OtherVersions<'a> {
             entries.iter().map(|entry| &entry.api_version).filter(|name| **name != written).collect();
         let descriptors = names.into_iter().filter_map(|name| Some((name.clone(), target.versions?.descriptor(name)?)));
         Self { target, descriptors: descriptors.collect() }
+    }
+
+    /// Adapts the entries to their versions' schemas, in which a list or a map may have become atomic since they were written.
+    pub fn follow_schemas(&self, entries: &mut [Entry]) {
+        if self.target.schema.is_none() {
+            return;
+        }
+        for entry in entries {
+            let target = self.target(&entry.api_version);
+            if let Some(schema) = target.schema
+                && target.gvk.api_version() == entry.api_version
+            {
+                entry.fields.collapse_atomic(schema);
+            }
+        }
     }
 
     /// The changes in each of these versions that one of `entries` is in.

@@ -77,7 +77,7 @@ async fn select(
     }
 
     objects.convert_entries(served, &mut selected).await?;
-    Ok(selected.into_iter().map(|entry| served.typed(entry.value())).collect())
+    Ok(selected.into_iter().map(|entry| served.read(&entry)).collect())
 }
 
 /// Rejects a policy or binding that refers to params which its author may not read: a message expression could
