@@ -33,7 +33,7 @@ enum Benchmark {
     Apiserver(compare::Flags),
     /// Three masters with many hollow nodes and pods
     Scale(scale::Flags),
-    /// The same writes to kube-apiserver and to Xebec, with their responses compared
+    /// The same requests to kube-apiserver and to Xebec, with their responses compared
     Parity(parity::Flags),
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::{
     build::{self, Need, Profile},
-    conformance::programs,
+    conformance::stock,
 };
 
 /// Relative to the checkout.
@@ -18,11 +18,19 @@ const OWN_MANIFESTS: [&str; 4] = [
     "xtask/clients/go/dra-driver/workload.yaml",
 ];
 
+const SEQUENCES_DEFAULT: u64 = 40;
+
 #[derive(Args)]
 pub struct Flags {
-    /// YAML or JSON files, or directories of them [default: the project's own]
+    /// Send single writes of the objects in these YAML or JSON files or directories, and no sequences unless asked [default: the project's own]
     #[arg(long, value_name = "PATH", num_args = 1..)]
     manifests: Vec<PathBuf>,
+    /// Run this many sequences, and no single writes unless --manifests is given [default: 40]
+    #[arg(long, value_name = "N")]
+    sequences: Option<u64>,
+    /// Seed of the first sequence. Alone, it replays that sequence and prints each step [default: 1]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
     /// Print every difference, not only those that fail the run
     #[arg(long)]
     verbose: bool,
@@ -31,7 +39,10 @@ pub struct Flags {
 pub fn compare(flags: &Flags) -> Result<()> {
     build::install_missing(Need::Build)?;
     let mut manifests = flags.manifests.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?;
-    if manifests.is_empty() {
+    let is_selective = !manifests.is_empty() || flags.sequences.is_some() || flags.seed.is_some();
+    let sequences =
+        flags.sequences.unwrap_or(if is_selective { flags.seed.is_some().into() } else { SEQUENCES_DEFAULT });
+    if !is_selective {
         manifests.extend(OWN_MANIFESTS.map(|path| build::root().join(path)));
     }
 
@@ -40,7 +51,13 @@ pub fn compare(flags: &Flags) -> Result<()> {
 
     let mut command = Command::new(build::target_dir().join("debug/xebec-apiserver-bench"));
     command.arg("--xebec").arg(xebec).arg("parity").arg("--etcd").arg(build::etcd()?.join("etcd"));
-    command.arg("--kubernetes").arg(programs::kubernetes_server()?).arg("--manifests").args(manifests);
+    command.arg("--kubernetes").arg(stock::programs()?);
+    command.arg(format!("--sequences={sequences}")).arg(format!("--seed={}", flags.seed.unwrap_or(1)));
+    // Saves kube-apiserver CPU time, for some memory.
+    command.env("GOGC", "400");
+    for path in manifests {
+        command.arg("--manifests").arg(path);
+    }
     ensure!(command.args(flags.verbose.then_some("--verbose")).status()?.success(), "the comparison failed");
     Ok(())
 }

@@ -85,6 +85,16 @@ pub struct Side<'a> {
 
 impl<'a> Side<'a> {
     pub async fn start(programs: Programs<'a>, dir: &Path, credentials: &Credentials) -> Result<Self> {
+        Self::start_with(programs, dir, credentials, &[]).await
+    }
+
+    /// Starts a side whose API server has more `flags`.
+    pub async fn start_with(
+        programs: Programs<'a>,
+        dir: &Path,
+        credentials: &Credentials,
+        flags: &[&str],
+    ) -> Result<Self> {
         let ports = xebec_machine::free_ports(3);
         let kubeconfig =
             credentials.kubeconfig(&format!("https://127.0.0.1:{}", ports[0]), "admin", "system:masters")?;
@@ -111,7 +121,7 @@ impl<'a> Side<'a> {
         )?;
 
         let mut apiserver = programs.apiserver(credentials, ports[0], &client);
-        side.start_process("apiserver", &mut apiserver)?;
+        side.start_process("apiserver", apiserver.args(flags))?;
 
         side.prepare().await?;
         Ok(side)

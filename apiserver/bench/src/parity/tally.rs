@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use super::response::{Aspect, Response};
 
-/// Differences in a verdict or an object that do not fail a run.
+/// Differences that do not fail a run.
 const EXPLAINED: &str = include_str!("explained.txt");
 
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl Tally {
         *self.differences.entry(aspect).or_default() += 1;
 
         let line = format!("{aspect:?}: {case}: {sides}");
-        let fails = aspect <= Aspect::Object && !is_explained(&line);
+        let fails = aspect.is_grave() && !is_explained(&line);
         self.unexplained += usize::from(fails);
         if fails || self.is_verbose {
             println!("{line}");
@@ -45,12 +45,12 @@ impl Tally {
             println!("{count:>6} differ: {aspect:?}");
         }
 
-        ensure!(self.unexplained == 0, "{} verdicts or objects differ without an explanation", self.unexplained);
+        ensure!(self.unexplained == 0, "{} cases differ without an explanation", self.unexplained);
         Ok(())
     }
 }
 
-fn is_explained(line: &str) -> bool {
+pub fn is_explained(line: &str) -> bool {
     let mut entries = EXPLAINED.lines().filter(|entry| !entry.is_empty() && !entry.starts_with('#'));
     entries.any(|entry| entry.split(" ... ").all(|part| line.contains(part)))
 }
