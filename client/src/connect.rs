@@ -31,6 +31,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The [ping timeout](Connection::with_ping_timeout) of the scheduler and the controllers. Their server is most often the one of
 /// their own master, and a lost connection can cost them a list of all pods.
 pub const CONTROL_LOOP_PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// A command's time to connect, for the TLS handshake, and for a ping. It is Go's default for a handshake.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default timeout for a response's headers: more than the API server's own 60 s for a request. A dead server is found by pings.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(65);
 /// Idle connections kept for reuse, per server.
@@ -141,6 +143,14 @@ impl Connection {
         // A request must have time left for the next server.
         let dial = self.dial.with_handshake_timeout(ping_timeout.min(self.head_timeout / 2));
         Self { dial, ping_timeout, ..self.clone() }.separate()
+    }
+
+    /// For a command that ends at its first failed request. Its timeouts cannot grow with later attempts, so they start long.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_command(&self) -> Self {
+        let dial = self.dial.with_connect_timeout(COMMAND_TIMEOUT);
+        Self { dial, ping_timeout: COMMAND_TIMEOUT, ..self.clone() }.separate()
     }
 
     /// Limits each fenced client that is made from this connection. Caches and elections use others.

@@ -94,6 +94,11 @@ impl Dial {
         Self { tls: Arc::new(tls), ..self.clone() }
     }
 
+    /// A dialer for the same servers that waits as long for a connection as for a handshake.
+    pub(crate) fn with_connect_timeout(&self, timeout: Duration) -> Self {
+        Self { connect_timeout: Arc::new(AdaptiveTimeout::new(timeout)), ..self.with_handshake_timeout(timeout) }
+    }
+
     /// A dialer for the same servers that waits longer for a handshake.
     pub(crate) fn with_handshake_timeout(&self, timeout: Duration) -> Self {
         Self { handshake_timeout: Arc::new(AdaptiveTimeout::new(timeout.max(HANDSHAKE_TIMEOUT))), ..self.clone() }

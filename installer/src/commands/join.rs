@@ -87,7 +87,7 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
         component: "join".into(),
         ..Default::default()
     };
-    let client = Connection::open(options).await?.client()?;
+    let client = Connection::open(options).await?.for_command().client()?;
     preflight::check_clock(preflight::server_time(&client).await?, Timestamp::now())?;
 
     let target = Target { token, endpoint, master, ca_pem };

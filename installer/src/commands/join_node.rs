@@ -126,7 +126,9 @@ pub(super) async fn own_node(machine: &Machine, servers: Vec<String>) -> Result<
         component: "join".into(),
         ..Default::default()
     };
-    Ok(Api::<Node>::all(Connection::open(options).await?.client()?).get_opt(&machine.installation.name).await?)
+    Ok(Api::<Node>::all(Connection::open(options).await?.for_command().client()?)
+        .get_opt(&machine.installation.name)
+        .await?)
 }
 
 async fn credentials(machine: &Machine, server: &Endpoint) -> Credentials {

@@ -161,7 +161,7 @@ impl Token {
 async fn client_of(kubeconfig: &Path) -> Result<Client> {
     let options =
         ConnectOptions { kubeconfig: Some(kubeconfig.to_owned()), component: "token".into(), ..Default::default() };
-    Ok(Connection::open(options).await?.client()?)
+    Ok(Connection::open(options).await?.for_command().client()?)
 }
 
 fn expiry(ttl_hours: u32) -> Result<Timestamp> {
