@@ -1,0 +1,25 @@
+name: Set up
+description: Installs Rust and Go, and restores the RocksDB that `cargo xtask` compiled in an earlier run.
+
+runs:
+  using: composite
+  steps:
+    - name: Install Rust
+      shell: bash
+      run: |
+        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
+        rustup default 1.95.0
+        echo "XEBEC_CACHE=$RUNNER_TEMP/xebec-cache" >>"$GITHUB_ENV"
+        # A fresh clone gains nothing from incremental compilation, and it costs gigabytes.
+        echo "CARGO_INCREMENTAL=0" >>"$GITHUB_ENV"
+    - uses: actions/setup-go@v6
+      with:
+        # The module that needs the newest Go.
+        go-version-file: xtask/robustness/go.mod
+        cache: false
+    - uses: actions/cache@v5
+      with:
+        path: ${{ runner.temp }}/xebec-cache
+        # By job, since jobs build RocksDB with different profiles.
+        key: ${{ github.job }}-${{ hashFiles('Cargo.lock', 'xtask/src/rocksdb.rs') }}
+        restore-keys: ${{ github.job }}-
