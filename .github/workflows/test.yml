@@ -21,7 +21,6 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/fetch-test-data
       - run: .github/as-root cargo xtask test
         env:
           XEBEC_NO_SKIP: "1"
