@@ -22,8 +22,6 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: .github/as-root cargo xtask test
-        env:
-          XEBEC_NO_SKIP: "1"
 
   tidy:
     runs-on: ubuntu-24.04

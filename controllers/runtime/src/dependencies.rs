@@ -3,7 +3,7 @@
 //! Admission policies and webhooks refuse single objects, often for ever. Such a write must hold up only what depends on it:
 //!
 //! - An Event depends on the write before it, which it reports.
-//! - A write depends on the earlier writes of the same object, except on the removal of a finalizer.
+//! - A write depends on the earlier writes of the same object.
 //! - Everything depends on an earlier *prerequisite*, such as the Job status that records a pod before its finalizer goes. Every
 //!   write is one, unless [`Independent::of`] names it for its controller.
 //!
@@ -111,12 +111,6 @@ impl Step {
     /// The existing object that it writes.
     pub(crate) fn object(&self) -> Option<&Target> {
         written(&self.action).filter(|(verb, _)| *verb != Verb::Create).map(|(_, target)| target)
-    }
-
-    /// Whether it patches the finalizers, and no owner.
-    pub(crate) fn removes_finalizer(&self) -> bool {
-        let Action::Patch { body, .. } = &self.action else { return false };
-        body["metadata"].get("finalizers").is_some() && matches!(written(&self.action), Some((Verb::Change, _)))
     }
 
     fn can_run_beside(&self, next: &Self) -> bool {

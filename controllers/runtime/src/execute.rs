@@ -93,7 +93,7 @@ pub(crate) struct Execution {
 
 impl Execution {
     fn fail(&mut self, step: &Step, error: Error) {
-        self.failed.extend(step.object().filter(|_| !step.removes_finalizer()).cloned());
+        self.failed.extend(step.object().cloned());
         self.is_blocked |= step.is_prerequisite || error.is_expected();
 
         match &self.result {

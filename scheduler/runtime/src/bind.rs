@@ -34,6 +34,19 @@ pub(crate) enum BindError {
     Deleted,
 }
 
+impl BindError {
+    /// Whether a retry is likely to meet it again, as after a denial by admission. A conflict or an overload passes.
+    pub(crate) fn is_lasting(&self) -> bool {
+        match self {
+            Self::Binding(error) | Self::Claim(error) => {
+                matches!(xebec_client::failure::status(error), Some((400 | 403 | 422 | 500, _)))
+            }
+            Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(_) => true,
+            Self::Deleted => false,
+        }
+    }
+}
+
 /// Binds a pod to a node through `pods/binding`, on condition that it is still the same pod.
 pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &Pod, node: &str) -> Result<(), kube::Error> {
     let binding = json!({

@@ -221,6 +221,14 @@ impl Attempt {
             Err(error) => {
                 let gone = matches!(&error, BindError::Binding(error) if failure::is_not_found(error));
                 self.finish("error");
+
+                // Before the retry, whose binding it must not overwrite.
+                if error.is_lasting()
+                    && let Err(error) =
+                        bind::report(&term.client, pod, "SchedulerError", &error.to_string(), None).await
+                {
+                    tracing::warn!(%error, "failed to update the PodScheduled condition");
+                }
                 term.state.forget(key, pod, !gone);
                 if !gone {
                     tracing::warn!(node, %error, "failed to bind pod");

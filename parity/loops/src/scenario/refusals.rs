@@ -39,7 +39,9 @@ fn compared_writes(family: Family, kind: &str) -> Option<RefusedWrites> {
         (_, "Deployment" | "CronJob" | "ControllerRevision" | "EndpointSlice") | (Family::Deployment, "ReplicaSet") => {
             None
         }
-        (Family::Deployment | Family::DaemonSet | Family::Job | Family::CronJob, "Pod") => Some(RefusedWrites::Updates),
+        (Family::Deployment | Family::StatefulSet | Family::DaemonSet | Family::Job | Family::CronJob, "Pod") => {
+            Some(RefusedWrites::Updates)
+        }
         // Upstream does not retry the deletion, and a retry would see an edited schedule early.
         (Family::CronJob, "Job") => Some(RefusedWrites::Updates),
         _ => Some(RefusedWrites::UpdatesAndDeletions),

@@ -86,11 +86,18 @@ pub fn reconcile(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
     }
     actions.extend(counts.to_untrack.iter().filter_map(|pod| untrack(pod)));
 
-    if end.is_some() {
-        actions.extend(active.iter().flat_map(|pod| delete(job, pod)));
-    } else if !meta::is_deleting(job) {
-        actions.extend(counts.run(observed, &active, backoff));
-    }
+    let pod_actions: Vec<Action> = if end.is_some() {
+        active.iter().flat_map(|pod| delete(job, pod)).collect()
+    } else if meta::is_deleting(job) {
+        Vec::new()
+    } else {
+        counts.run(observed, &active, backoff).into_iter().collect()
+    };
+
+    // Pods are started and stopped last, since that may fail; but first if counting was rejected, which they do not depend on.
+    let is_counting_rejected = observed.failure.as_ref().is_some_and(|failure| failure.reason == "FailedUpdate");
+    let position = if is_counting_rejected { 0 } else { actions.len() };
+    actions.splice(position..position, pod_actions);
     actions
 }
 
@@ -264,6 +271,20 @@ mod tests {
         let status = job.status.unwrap();
         assert_eq!((status.completed_indexes.as_deref(), status.failed_indexes.as_deref()), (Some("1"), Some("0")));
         assert_eq!((status.succeeded, status.failed), (Some(1), Some(2)));
+    }
+
+    #[test]
+    fn pods_start_before_a_status_that_was_rejected() {
+        let spec = json!({ "parallelism": 1, "selector": { "matchLabels": { "job": "j" } }, "template": {} });
+        let job = crate::testing::parse(json!({ "metadata": { "name": "j" }, "spec": spec }));
+        let mut observed = Observed { job, pods: Vec::new(), failure: None, now: Timestamp::UNIX_EPOCH };
+        let creates_first = |observed: &Observed| {
+            matches!(reconcile(observed, &mut Backoff::default()).first(), Some(Action::Create { .. }))
+        };
+        assert!(!creates_first(&observed));
+
+        observed.failure = Some(Failure { reason: "FailedUpdate", message: String::new() });
+        assert!(creates_first(&observed));
     }
 
     #[test]
