@@ -5,12 +5,14 @@ pub(crate) mod versions;
 
 pub(crate) use configuration::merge_configuration;
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use xebec_api::schema::built_in_schema;
 use xebec_api::status::Cause;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
 
-use self::versions::{OtherVersions, Versions};
+use self::versions::{Changes, OtherVersions, Versions};
 use super::fieldset::{FieldSet, Shape, Walk};
 use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
 use super::structured_merge::{key_errors, merge, type_errors};
@@ -98,6 +100,19 @@ impl<'a> Target<'a> {
         fields
     }
 
+    /// Drops the changes in other versions that will not be stored. An annotation of an autoscaler in v1 is spec or status in v2.
+    fn confine(self, converted: &mut BTreeMap<String, Changes>, subresource: &str) {
+        let ignored = match subresource {
+            "" if self.has_status => "status",
+            "status" => "spec",
+            _ => return,
+        };
+        for (changed, removed) in converted.values_mut() {
+            changed.remove(&[ignored], true);
+            removed.remove(&[ignored], true);
+        }
+    }
+
     /// What changes between two objects, and what is removed, without the fields that have no owner.
     fn changes(self, new: &Value, old: &Value) -> (FieldSet, FieldSet) {
         let (changed, removed) = FieldSet::of_changes(new, old, self.walk());
@@ -134,7 +149,8 @@ pub fn track_update<'a>(
     let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
     let versions = OtherVersions::of(target, &entries);
     versions.follow_schemas(&mut entries);
-    let converted = old.map(|old| versions.changes(&entries, new, old)).unwrap_or_default();
+    let mut converted = old.map(|old| versions.changes(&entries, new, old)).unwrap_or_default();
+    target.confine(&mut converted, writer.subresource);
     let mut is_tracked = writer.subresource != SCALE;
     for entry in &mut entries {
         let (changed, removed) = converted.get(&entry.api_version).map_or((&changed, &removed), |(a, b)| (a, b));
@@ -202,7 +218,8 @@ pub fn apply<'a>(
     }
 
     let (changed, removed) = target.changes(&merged, base);
-    let converted = versions.changes(&others, &merged, base);
+    let mut converted = versions.changes(&others, &merged, base);
+    target.confine(&mut converted, writer.subresource);
     if !force {
         let contested = changed.difference(&client_side_applied(target, base, writer));
         let contested_for =

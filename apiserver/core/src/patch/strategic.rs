@@ -136,7 +136,11 @@ fn merge_field(
     let is_new = !original.contains_key(key);
     let merged = match value {
         // A directive for a map that does not exist has no effect, and the items of a new list are not merged with each other.
-        Value::Object(patch) if is_new && patch.contains_key(DIRECTIVE) => return Ok(()),
+        Value::Object(patch)
+            if is_new && patch.get(DIRECTIVE).is_some_and(|kind| kind == "replace" || kind == "delete") =>
+        {
+            return Ok(());
+        }
         Value::Array(items) if is_new && order.is_none() => {
             items.iter().filter(|item| item.get(DIRECTIVE).is_none()).map(strip).collect()
         }
@@ -186,6 +190,12 @@ fn merge_list(
     if key.is_some() && patch.iter().any(|item| item[DIRECTIVE] == "replace") {
         // As it is, also with a merge key twice: a dual-stack kubelet sends its addresses so.
         return Ok(changes.into_iter().map(strip).collect());
+    }
+
+    if !has_maps {
+        // A list of scalars is merged as a set.
+        let mut seen = HashSet::new();
+        original.retain(|item| seen.insert(item.clone()));
     }
 
     let before = positions(&original, key);
@@ -355,6 +365,15 @@ mod tests {
         assert_eq!(
             strategic_merge_patch(&gvk, &object, &patch),
             Ok(json!({"spec": {"strategy": {"type": "Recreate"}}}))
+        );
+    }
+
+    #[test]
+    fn merging_scalars_drops_the_repeated_ones() {
+        let finalizers = |list: Value| json!({"metadata": {"finalizers": list}});
+        assert_eq!(
+            pod(finalizers(json!(["b", "b", "a"])), finalizers(json!(["a"]))),
+            Ok(finalizers(json!(["b", "a"])))
         );
     }
 

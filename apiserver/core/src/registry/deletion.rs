@@ -92,6 +92,7 @@ fn default_propagation(descriptor: &ResourceDescriptor, object: &Value) -> Optio
 pub fn returned(descriptor: &ResourceDescriptor, mut object: Value, ctx: &RequestContext) -> Option<Value> {
     match (descriptor.gvk.group.as_str(), descriptor.gvk.kind.as_str()) {
         ("", "Pod") if meta::deletion_timestamp(&object).is_none() => mark(&mut object, ctx.now, 0),
+        ("", "Pod") if meta::deletion_grace_period_seconds(&object) != Some(0) => set_deletion(&mut object, ctx.now, 0),
         ("", "Pod" | "Service" | "ServiceAccount" | "PersistentVolume" | "PersistentVolumeClaim") => {}
         ("", "PodTemplate" | "ResourceQuota" | "Namespace") => {}
         (_, "CSIStorageCapacity") => return None,
@@ -261,6 +262,11 @@ mod tests {
         set_deletion(&mut pod, test_context(User::default()).now + SignedDuration::from_secs(10), 30);
         let foreground = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::default() };
         assert_eq!(run("Pod", &pod, foreground), Deletion::Pending);
+
+        let pods =
+            ResourceDescriptor::new(GroupVersionKind::new("", "v1", "Pod"), "pods", true, StatusRule::Subresource);
+        let gone = returned(&pods, pod.clone(), &test_context(User::default())).expect("a pod is returned");
+        assert_eq!(meta::deletion_grace_period_seconds(&gone), Some(0));
 
         let Deletion::MarkAndUpdate(overdue) = run("Pod", &pod, grace(5)) else { panic!("shortened") };
         assert_eq!(meta::deletion_timestamp(&overdue), Some("2026-11-21T02:00:00Z"));

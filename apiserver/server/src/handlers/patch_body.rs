@@ -26,7 +26,7 @@ pub struct PatchBody {
     /// Warnings about an applied document.
     pub warnings: Vec<String>,
     /// The error about an applied document's unknown fields.
-    undeclared: Option<Status>,
+    undeclared: Option<Box<Status>>,
 }
 
 impl PatchBody {
@@ -74,7 +74,7 @@ impl PatchBody {
 
     /// Rejects an applied document with unknown fields. It comes after the 404 for a subresource of a missing object.
     pub fn check_fields(&self) -> Result<(), Status> {
-        self.undeclared.clone().map_or(Ok(()), Err)
+        self.undeclared.as_deref().cloned().map_or(Ok(()), Err)
     }
 }
 
@@ -118,7 +118,7 @@ fn applied(
             .retain(|error| !matches!(error, StrictError::UnknownField(path) if is_below_preserving(schema, path)));
     }
     check_applied(request, gvk, &value)?;
-    let undeclared = check_fields_declared(gvk, &value, &decoded.strict).err();
+    let undeclared = check_fields_declared(gvk, &value, &decoded.strict).err().map(Box::new);
 
     let warnings = match (duplicates, options.field_validation) {
         (None, _) | (_, FieldValidation::Ignore) => Vec::new(),

@@ -192,7 +192,9 @@ async fn a_write_to_an_autoscaler_in_v1_changes_only_its_own_half() {
         "autoscaling.alpha.kubernetes.io/behavior": null}}}),
     )
     .await;
-    assert_eq!(api.get(&path("v2")).await.1["spec"], before["spec"]);
+    let (_, after) = api.get(&path("v2")).await;
+    assert_eq!((&after["spec"], entry(&after, "owner")), (&before["spec"], entry(&before, "owner")));
+
     assert_eq!(api.merge(&path("v1"), &without_annotations).await.0, StatusCode::OK);
     assert_eq!(api.get(&path("v2")).await.1["status"], before["status"]);
 }
