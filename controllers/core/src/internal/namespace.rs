@@ -336,10 +336,11 @@ mod tests {
 
     #[test]
     fn the_status_says_whether_deleting_the_content_failed() {
-        let seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
+        let mut seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
         let failure = Failure { reason: "FailedDelete", message: "denied".into() };
-        for (failure, expected) in [(None, "False"), (Some(&failure), "True")] {
-            let conditions = status(&seen, failure).conditions.unwrap();
+        for (failure, expected) in [(None, "False"), (Some(failure), "True")] {
+            seen.failure = failure;
+            let conditions = status(&seen, deletion_failure(&seen)).conditions.unwrap();
             let condition = conditions.iter().find(|condition| condition.type_ == "NamespaceDeletionContentFailure");
             assert_eq!(condition.unwrap().status, expected);
         }
