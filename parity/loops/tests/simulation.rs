@@ -78,5 +78,5 @@ fn each_injected_bug_is_detected() {
 fn a_reconcile_that_ends_at_its_first_failed_action_is_detected() {
     let flags = ["--seed=0", "--seeds=200", "--refusals", "--families=job", "--failpoint=failed-action-ends-reconcile"];
     let (passed, output) = simulate(&flags);
-    assert!(!passed && output.contains("it is not counted"), "{output}");
+    assert!(!passed && output.contains("its deletion is stuck at [\"batch.kubernetes.io/job-tracking"), "{output}");
 }

@@ -68,7 +68,10 @@ fn revision(operation: &Operation) -> Option<u64> {
 
 /// Whether `later` may have taken effect after `earlier`, by revisions if both are known, by time if not.
 fn may_follow(later: &Operation, earlier: &Operation) -> bool {
+    // The update that removes the last finalizer deletes the object, and responds with its last version.
+    let may_keep_version = matches!(later.action, Action::LetGo { .. });
     match (revision(later), revision(earlier)) {
+        (Some(later), Some(earlier)) if may_keep_version => later >= earlier,
         (Some(later), Some(earlier)) => later > earlier,
         _ => later.effective_until() >= earlier.invoked,
     }

@@ -51,6 +51,13 @@ fn acknowledged_objects_survive() {
 }
 
 #[test]
+fn the_removal_of_the_last_finalizer_may_respond_with_the_last_version() {
+    let let_go = |revision| at(4, Action::LetGo { object: OBJECT.into() }, Some(revision));
+    assert!(found(vec![create(0, 5), update(2, 7), let_go(7)], &[("store", &[])]).is_empty());
+    assert_eq!(found(vec![create(0, 5), update(2, 7), let_go(6)], &[("store", &[])]), ["object-lost"]);
+}
+
+#[test]
 fn the_deleted_stay_deleted() {
     assert!(found(vec![create(0, 5), remove(2)], &[("store", &[])]).is_empty());
     assert_eq!(found(vec![create(0, 5), remove(2)], &[("store", &[5])]), ["object-resurrected"]);
