@@ -1,4 +1,4 @@
-//! Refused objects and a backlog hold up nobody else: two probes with a bound, once a scenario has converged.
+//! Refused objects and a backlog block no other tenant: two probes with a bound, once a scenario has converged.
 
 use std::time::Duration;
 
