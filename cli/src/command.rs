@@ -117,7 +117,7 @@ pub fn main() {
     };
 
     if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
-        eprintln!("xebec: {}", crate::error_chain::describe(&error));
+        eprintln!("xebec: {}", xebec_client::internal::with_causes(error.as_ref()));
         if error.chain().any(xebec_store::is_stuck) {
             eprintln!("xebec: failed to re-execute: {}", xebec_store::reexec());
         }

@@ -5,7 +5,6 @@
 
 mod command;
 mod envtest;
-mod error_chain;
 mod flag_reference;
 mod installed;
 mod log;

@@ -3,6 +3,7 @@
 
 use futures::{AsyncBufReadExt, FutureExt as _, StreamExt};
 use http::{Method, Request};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::future::Future;
 use std::time::Duration;
@@ -55,7 +56,7 @@ pub(crate) enum CampaignEnd {
     #[error("the API server does not support fenced leader election")]
     Unsupported,
     /// The request failed.
-    #[error("leader election request failed: {0}")]
+    #[error("leader election request failed: {}", crate::error_text::server_message(.0))]
     Request(#[source] kube::Error),
     /// The stream broke.
     #[error("leader election stream failed: {0}")]
@@ -269,12 +270,8 @@ async fn next_line((lines, heard): &mut Lines) -> Result<Line, CampaignEnd> {
 
 /// Percent-encodes everything but unreserved characters (RFC 3986, 2.3).
 fn encode(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        })
-        .collect()
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod connection_shares;
 pub mod delegation;
 mod dial;
 pub mod dual_stack;
+mod error_text;
 pub mod events;
 pub mod failure;
 pub mod fence;
@@ -31,7 +32,6 @@ pub mod queue;
 mod rate_limit;
 mod reflect;
 mod relay;
-mod server_message;
 mod service_account;
 mod shared_caches;
 mod single_flight;
@@ -54,6 +54,6 @@ pub use shared_caches::SharedCaches;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::error_text::{server_message, with_causes};
     pub use crate::relay::{LINGER_MAX, relay};
-    pub use crate::server_message::server_message;
 }

@@ -15,14 +15,14 @@ pub fn decode<T: DeserializeOwned>(mut document: Value, kind: &str, api_versions
     let found_kind = take("kind").unwrap_or_default();
     let found_version = take("apiVersion").unwrap_or_default();
     if found_kind != kind {
-        return Err(format!("kind is {found_kind:?}, expected {kind:?}"));
+        return Err(format!("kind: found {found_kind:?}, expected {kind:?}"));
     }
     if !api_versions.contains(&found_version.as_str()) {
-        return Err(format!("apiVersion is {found_version:?}, expected one of {api_versions:?}"));
+        return Err(format!("apiVersion: found {found_version:?}, expected one of {api_versions:?}"));
     }
 
     drop_nulls(&mut document);
-    serde_json::from_value(document).map_err(|error| without_values(&error.to_string()))
+    xebec_yaml::internal::decode(&document, "").map_err(|error| error.to_string())
 }
 
 /// Go treats `field:` without a value as absent. The YAML reader bounds the depth.
@@ -40,14 +40,6 @@ fn drop_nulls(value: &mut Value) {
             }
         }
         _ => {}
-    }
-}
-
-/// Cuts the value out of serde's `invalid type: string "...", expected ...`.
-fn without_values(message: &str) -> String {
-    match (message.split_once("string \""), message.rsplit_once("\", expected")) {
-        (Some((before, _)), Some((_, after))) => format!("{before}string, expected{after}"),
-        _ => message.to_owned(),
     }
 }
 
@@ -86,8 +78,8 @@ mod tests {
     #[test]
     fn errors_name_fields_but_no_values() {
         assert!(example(json!({"keys": null})).unwrap().keys.is_empty());
-        assert_eq!(example(json!({"key": 1})).unwrap_err(), "unknown field `key`, expected `keys`");
-        assert_eq!(example(json!({"keys": "c2VjcmV0"})).unwrap_err(), "invalid type: string, expected a sequence");
+        assert_eq!(example(json!({"key": 1})).unwrap_err(), "key: unknown field `key`, expected `keys`");
+        assert_eq!(example(json!({"keys": "c2VjcmV0"})).unwrap_err(), "keys: expected a list");
         assert!(decode::<Example>(json!({"kind": "Other"}), "Example", &["v1"]).unwrap_err().contains("Other"));
     }
 }

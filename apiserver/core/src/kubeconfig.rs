@@ -106,7 +106,7 @@ fn parse_with_schemes(mut document: Value, schemes: &[&str]) -> Result<(Cluster,
     let file: File = config_file::decode(document, "Config", &["v1"])?;
 
     let context = file.contexts.into_iter().find(|context| context.name == file.current_context);
-    let context = context.ok_or_else(|| format!("current-context {:?} is not defined", file.current_context))?.context;
+    let context = context.ok_or_else(|| format!("current-context: {:?} is not defined", file.current_context))?.context;
 
     let cluster = file.clusters.into_iter().find(|cluster| cluster.name == context.cluster);
     let cluster = cluster.ok_or_else(|| format!("cluster {:?} is not defined", context.cluster))?.cluster;

@@ -4,6 +4,7 @@ use crate::Error;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use xebec_yaml::internal::Configuration;
 
 /// Interval at which a reloadable file is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,9 +22,11 @@ impl ConfigFile {
         Ok(Self { path: path.to_owned(), content })
     }
 
-    /// Passes the document to `parse`; errors get the file's name.
+    /// Passes the document to `parse`; errors get the file's name, and the line of the key that they begin with.
     pub fn parse<T>(&self, parse: impl FnOnce(Value) -> Result<T, String>) -> Result<T, Error> {
-        document(&self.content).and_then(parse).map_err(|reason| file_error(&self.path, reason))
+        let parsed = Configuration::parse(&self.content)
+            .and_then(|file| parse(file.value.clone()).map_err(|reason| file.locate(&reason)));
+        parsed.map_err(|reason| file_error(&self.path, reason))
     }
 
     /// Calls `apply` with each new document, for ever. If it fails, the previous configuration stays in effect, and the
@@ -43,10 +46,16 @@ impl ConfigFile {
                     previous = Some(content);
                     Ok(())
                 }
-                Ok(content) => async { apply(document(&content)?).await }.await.map(|()| {
-                    tracing::info!(file = %self.path.display(), "configuration reloaded");
-                    self.content = content;
-                }),
+                Ok(content) => {
+                    let applied = async {
+                        let file = Configuration::parse(&content)?;
+                        apply(file.value.clone()).await.map_err(|reason| file.locate(&reason))
+                    };
+                    applied.await.map(|()| {
+                        tracing::info!(file = %self.path.display(), "configuration reloaded");
+                        self.content = content;
+                    })
+                }
                 Err(error) => Err(error.to_string()),
             };
 
@@ -62,17 +71,4 @@ impl ConfigFile {
 /// The error of a file that a flag names.
 pub fn file_error(path: &Path, reason: String) -> Error {
     Error::File { path: path.to_owned(), reason }
-}
-
-/// The parser's own messages may quote a value, such as a key: only the position is passed on.
-fn document(content: &[u8]) -> Result<Value, String> {
-    let document = xebec_yaml::read(content).map_err(|error| match error {
-        xebec_yaml::Error::Invalid { line, .. } => format!("invalid YAML at line {line}"),
-        other => other.to_string(),
-    })?;
-
-    match document.duplicate_keys.first().and_then(|duplicate| duplicate.split(':').next()) {
-        Some(line) => Err(format!("duplicate key at {line}")),
-        None => Ok(document.value),
-    }
 }

@@ -147,12 +147,7 @@ fn audit_id(request: &Request<Incoming>) -> String {
 
 /// The path with its percent escapes resolved.
 fn decoded(path: &str) -> String {
-    if !path.contains('%') {
-        return path.to_owned();
-    }
-    // The query parser does the decoding, so what is special only in a query is escaped first.
-    let escaped_plus = path.replace('+', "%2B").replace('&', "%26");
-    Query::parse(&format!("p={escaped_plus}")).get("p").unwrap_or(path).to_owned()
+    percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     let Err(error) = run_components(&flags, stop).await else { return Ok(()) };
 
     let name = flags.child.name();
-    eprintln!("xebec: {name} failed: {}", crate::error_chain::describe(&error));
+    eprintln!("xebec: {name} failed: {}", xebec_client::internal::with_causes(error.as_ref()));
     process::exit(if failed_while_running(&error) { 1 } else { CANNOT_START })
 }
 

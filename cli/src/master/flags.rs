@@ -8,7 +8,6 @@ use std::{
 
 use clap::Args;
 use ipnet::IpNet;
-use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
 use xebec_client::dual_stack;
 
@@ -92,6 +91,6 @@ impl Flags {
     }
 }
 
-fn duration(text: &str) -> anyhow::Result<Duration> {
-    Ok(text.parse::<SignedDuration>()?.try_into()?)
+fn duration(text: &str) -> Result<Duration, String> {
+    text.parse().map(|xebec_node::GoDuration(duration)| duration)
 }

@@ -37,13 +37,13 @@ pub(crate) struct PendingWrite {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// A conflict with another writer.
-    #[error("{action}: {source}")]
+    #[error("{action}: {}", xebec_client::internal::server_message(.source))]
     Outdated { action: String, source: Box<kube::Error> },
     /// The cached owner is stale.
     #[error("owner {0} is deleted or being deleted")]
     OwnerGone(Box<Target>),
     /// The API server rejected or could not be reached.
-    #[error("{action}: {source}")]
+    #[error("{action}: {}", xebec_client::internal::server_message(.source))]
     Request { action: String, failure: Option<Box<Failure>>, source: Box<kube::Error> },
     /// The CA failed to sign.
     #[error("{action}: {source}")]

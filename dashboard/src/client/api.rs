@@ -15,8 +15,6 @@ use tokio_util::{
 };
 use xebec_client::{ConnectError, ConnectOptions, Connection};
 
-use crate::model::text::with_causes;
-
 pub const JSON: &str = "application/json";
 /// Above the 30 s that an admission webhook may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(35);
@@ -146,7 +144,7 @@ impl Api {
         let request = Request::get(path).body(Vec::new()).map_err(|error| ApiError::bad_request(error.to_string()))?;
         self.upgrades.connect(request).await.map_err(|error| match error {
             kube::Error::Api(status) => ApiError::rejected(status.code, status.message),
-            other => ApiError::Unreachable(with_causes(&other)),
+            other => ApiError::Unreachable(xebec_client::internal::with_causes(&other)),
         })
     }
 

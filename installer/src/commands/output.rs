@@ -59,12 +59,5 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
 
 /// An error and its causes on one line, without what they repeat of each other.
 pub fn one_line(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain() {
-        let cause = cause.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-        if !text.contains(&cause) {
-            text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
-        }
-    }
-    text
+    xebec_client::internal::with_causes(error.as_ref()).split_whitespace().collect::<Vec<_>>().join(" ")
 }

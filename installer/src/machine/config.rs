@@ -315,16 +315,14 @@ fn lowercase<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error
 
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
     let text = String::deserialize(from)?;
-    if text == "0" {
-        return Ok(SignedDuration::ZERO);
-    }
     parse_duration(&text)
         .map_err(|_| de::Error::custom(format!("backup.interval {text:?} is not a duration such as 30m, 6h or 1d")))
 }
 
-/// Reads a duration in which a day has 24 hours.
+/// Reads a duration in Go's syntax, or one with days of 24 hours.
 pub(crate) fn parse_duration(text: &str) -> Result<SignedDuration, jiff::Error> {
-    text.parse().or_else(|_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours()))
+    let with_days = |_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours());
+    xebec_duration::parse_nanos(text).map(SignedDuration::from_nanos).or_else(|_| text.parse().or_else(with_days))
 }
 
 /// Whether this is a lowercase RFC 1123 subdomain, as a Node's name must be.

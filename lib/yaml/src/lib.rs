@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod builder;
+mod configuration;
 mod encoding;
 mod files;
 mod indentation;
@@ -19,6 +20,7 @@ use serde_json::Value;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::configuration::{Configuration, FieldError, decode};
     pub use crate::files::{documents, is_blank, text};
 }
 

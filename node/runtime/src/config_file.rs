@@ -88,11 +88,7 @@ fn fixed() -> Value {
 
 /// `flags` with the settings of the file, where the command line has none.
 pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
-    let document = xebec_yaml::read(file).map_err(|error| error.to_string())?;
-    if let Some(duplicate) = document.duplicate_keys.first() {
-        return Err(duplicate.clone());
-    }
-
+    let document = xebec_yaml::internal::Configuration::parse(file)?;
     let fixed = fixed();
     let mut errors = Vec::new();
     let Some(config) = document.value.as_object().filter(|config| config.contains_key("kind")) else {
@@ -115,6 +111,7 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
         }
     }
 
+    let errors: Vec<_> = errors.iter().map(|error| document.locate(error)).collect();
     if errors.is_empty() { Ok(flags) } else { Err(errors.join("; ")) }
 }
 

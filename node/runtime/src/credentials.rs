@@ -3,7 +3,6 @@
 use std::{
     collections::HashMap,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use serde::Deserialize;
@@ -11,6 +10,7 @@ use serde_json::json;
 use tokio::{process::Command, sync::Mutex, time::Instant};
 use xebec_node_core::credentials::{self, Credential, Keyring};
 
+use crate::flags::GoDuration;
 use crate::process;
 
 const API_VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
@@ -67,12 +67,6 @@ struct Response {
     auth: Option<Keyring>,
 }
 
-/// Parses a duration such as `90s` or `1h30m`.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let parsed = if text == "0" { "0s" } else { text }.parse::<jiff::SignedDuration>().ok();
-    parsed.and_then(|parsed| parsed.try_into().ok()).ok_or_else(|| format!("{text:?} is not a duration such as 1m30s"))
-}
-
 impl NodeCredentials {
     /// Credentials from a Docker `config.json`, which is read at each pull and need not exist.
     pub fn from_file(docker_config: PathBuf) -> Self {
@@ -94,7 +88,7 @@ impl NodeCredentials {
         }
 
         for Provider { name, api_version, default_cache_duration, .. } in &config.providers {
-            parse_duration(default_cache_duration)?;
+            default_cache_duration.parse::<GoDuration>()?;
             if api_version != API_VERSION {
                 return Err(format!("provider {name:?}: apiVersion must be {API_VERSION}"));
             }
@@ -150,7 +144,8 @@ impl Provider {
             .map_err(|_| "the output is not a CredentialProviderResponse")?;
 
         let (_, key) = keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or("invalid cacheKeyType")?;
-        let lifetime = parse_duration(response.cache_duration.as_ref().unwrap_or(&self.default_cache_duration))?;
+        let lifetime =
+            response.cache_duration.as_ref().unwrap_or(&self.default_cache_duration).parse::<GoDuration>()?.0;
         let keyring = response.auth.unwrap_or_default();
         let expiry = Instant::now().checked_add(lifetime).ok_or("cacheDuration is too long")?;
         cache.insert((*key).to_owned(), (keyring.clone(), expiry));

@@ -48,11 +48,8 @@ pub fn run(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> BoxFu
 }
 
 fn read_config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send + Sync>> {
-    let document = xebec_yaml::read(&std::fs::read(path)?)?;
-    if let Some(duplicate) = document.duplicate_keys.first() {
-        return Err(duplicate.as_str().into());
-    }
-    Ok(Config::from_value(&document.value)?)
+    let file = xebec_yaml::internal::Configuration::parse(&std::fs::read(path)?)?;
+    Ok(Config::from_value(&file.value).map_err(|error| file.locate(&error.to_string()))?)
 }
 
 /// Reads the configuration as a start does.

@@ -1,6 +1,7 @@
 //! The request headers that tell an aggregated server who the client is (client-go `transport.SetAuthProxyHeaders`).
 
 use crate::User;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Names and values of the headers for `user`.
 ///
@@ -24,11 +25,8 @@ pub fn identity_headers(user: &User) -> Result<Vec<(String, &str)>, String> {
 }
 
 fn escape(key: &str) -> String {
-    let one = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    key.bytes().map(one).collect()
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(key, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ impl Policy {
     pub fn parse(document: Value) -> Result<Self, String> {
         let policy: Self = config_file::decode(document, "Policy", &["audit.k8s.io/v1"])?;
         if policy.rules.is_empty() {
-            return Err("at least one rule is required".into());
+            return Err("rules: at least one rule is required".into());
         }
         for (index, rule) in policy.rules.iter().enumerate() {
             rule.validate().map_err(|reason| format!("rules[{index}]: {reason}"))?;

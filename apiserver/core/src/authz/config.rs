@@ -125,21 +125,18 @@ struct MatchCondition {
 pub fn parse_config(document: Value) -> Result<Vec<AuthorizerConfig>, String> {
     let file: File = config_file::decode(document, "AuthorizationConfiguration", &API_VERSIONS)?;
     if file.authorizers.is_empty() {
-        return Err("at least one authorizer is required".into());
+        return Err("authorizers: at least one is required".into());
     }
 
     for (index, entry) in file.authorizers.iter().enumerate() {
         let repeats =
             |other: &Entry| other.name == entry.name || (other.r#type == entry.r#type && other.webhook.is_none());
         if entry.name.is_empty() || file.authorizers[..index].iter().any(repeats) {
-            return Err(format!(
-                "authorizer {:?}: names must be unique, and only the type Webhook may repeat",
-                entry.name
-            ));
+            return Err(format!("authorizers[{index}]: names must be unique, and only the type Webhook may repeat"));
         }
     }
 
-    let compile = |Entry { r#type, name, webhook }| {
+    let compile = |(index, Entry { r#type, name, webhook })| {
         let authorizer = match (r#type.as_str(), webhook) {
             ("Webhook", Some(webhook)) => WebhookEntry::compile(webhook, &name).map(AuthorizerConfig::Webhook),
             ("Webhook", None) | (_, Some(_)) => Err("the field webhook goes with the type Webhook".into()),
@@ -149,9 +146,9 @@ pub fn parse_config(document: Value) -> Result<Vec<AuthorizerConfig>, String> {
             ("AlwaysAllow", None) => Err("AlwaysAllow is not supported: authorization cannot be turned off".into()),
             (other, None) => Err(format!("{other} is not supported; use Node, RBAC, Webhook or AlwaysDeny")),
         };
-        authorizer.map_err(|reason| format!("authorizer {name:?}: {reason}"))
+        authorizer.map_err(|reason| format!("authorizers[{index}]: {reason}"))
     };
-    file.authorizers.into_iter().map(compile).collect()
+    file.authorizers.into_iter().enumerate().map(compile).collect()
 }
 
 impl WebhookEntry {

@@ -1,63 +1,64 @@
 //! `--admission-control-config-file`: upstream's `AdmissionConfiguration`.
 
+use crate::Error;
+use crate::config_file::ConfigFile;
+use serde::Deserialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use xebec_api::meta;
 use xebec_apiserver_core::admission::PodSecurity;
+use xebec_apiserver_core::config_file::decode;
 
-/// Why an AdmissionConfiguration cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    #[error("failed to read {}: {reason}", path.display())]
-    Read { path: PathBuf, reason: String },
-    #[error("expected an AdmissionConfiguration of apiserver.config.k8s.io/v1")]
-    WrongKind,
-    #[error("unknown field {0:?}")]
-    UnknownField(String),
-    #[error("plugins: expected a list with one entry, for PodSecurity; no other plugin can be configured")]
-    UnsupportedPlugins,
-    #[error("PodSecurity: {0}")]
-    PodSecurity(String),
+const API_VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    plugins: Vec<Plugin>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Plugin {
+    name: String,
+    path: Option<PathBuf>,
+    configuration: Option<Value>,
+}
+
+/// Where PodSecurity's configuration is.
+enum Source {
+    Inline(PodSecurity),
+    File(PathBuf),
 }
 
 /// Reads the configuration of PodSecurity, the one plugin that has any here. An entry for another is an error, not
 /// ignored.
-pub fn read_pod_security(path: &Path) -> Result<PodSecurity, ConfigError> {
-    let file = read_yaml(path)?;
-    let version = meta::api_version(&file);
-    if meta::kind(&file) != "AdmissionConfiguration"
-        || !matches!(version, "apiserver.config.k8s.io/v1" | "apiserver.k8s.io/v1alpha1")
-    {
-        return Err(ConfigError::WrongKind);
+pub fn read_pod_security(path: &Path) -> Result<PodSecurity, Error> {
+    match ConfigFile::read(path)?.parse(source)? {
+        Source::Inline(plugin) => Ok(plugin),
+        Source::File(relative) => ConfigFile::read(&path.with_file_name("").join(relative))?
+            .parse(|document| PodSecurity::from_configuration(&document)),
     }
-    known_fields(&file, &["apiVersion", "kind", "plugins"])?;
-
-    let plugin = match meta::list_at(&file, &["plugins"]) {
-        [] if !file["plugins"].is_object() => return Ok(PodSecurity::default()),
-        [plugin] if plugin["name"] == "PodSecurity" => plugin,
-        _ => return Err(ConfigError::UnsupportedPlugins),
-    };
-    known_fields(plugin, &["name", "path", "configuration"])?;
-
-    let configuration = match (meta::get(plugin, &["configuration"]), plugin["path"].as_str()) {
-        (Some(inline), _) => inline.clone(),
-        (None, Some(relative)) => read_yaml(&path.with_file_name("").join(relative))?,
-        (None, None) => return Ok(PodSecurity::default()),
-    };
-    PodSecurity::from_configuration(&configuration).map_err(ConfigError::PodSecurity)
 }
 
-fn read_yaml(path: &Path) -> Result<Value, ConfigError> {
-    let failed = |error: &dyn std::fmt::Display| ConfigError::Read { path: path.to_owned(), reason: error.to_string() };
-    let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
-    xebec_yaml::read(&bytes).map(|document| document.value).map_err(|error| failed(&error))
-}
+fn source(document: Value) -> Result<Source, String> {
+    let mut file: File = decode(document, "AdmissionConfiguration", &API_VERSIONS)?;
+    let is_unsupported = |(index, plugin): (usize, &Plugin)| index > 0 || plugin.name != "PodSecurity";
+    if let Some(index) = file.plugins.iter().enumerate().position(is_unsupported) {
+        return Err(format!(
+            "plugins[{index}]: expected one entry, for PodSecurity; no other plugin can be configured"
+        ));
+    }
 
-fn known_fields(value: &Value, known: &[&str]) -> Result<(), ConfigError> {
-    let unknown = value.as_object().into_iter().flat_map(|map| map.keys()).find(|key| !known.contains(&key.as_str()));
-    match unknown {
-        Some(key) => Err(ConfigError::UnknownField(key.clone())),
-        None => Ok(()),
+    match file.plugins.pop() {
+        Some(Plugin { configuration: Some(inline), .. }) => {
+            PodSecurity::from_configuration(&inline).map(Source::Inline).map_err(|reason| {
+                let begins_with_key = reason.split_once(": ").is_some_and(|(start, _)| !start.contains(' '));
+                format!("plugins[0].configuration{}{reason}", if begins_with_key { "." } else { ": " })
+            })
+        }
+        Some(Plugin { path: Some(path), .. }) => Ok(Source::File(path)),
+        _ => Ok(Source::Inline(PodSecurity::default())),
     }
 }
 
@@ -78,7 +79,9 @@ mod tests {
             read_pod_security(&main).map(|plugin| format!("{plugin:?}")).map_err(|error| error.to_string())
         };
         assert!(read("PodSecurity", "{enforce: baseline}").unwrap().contains("Baseline"));
-        assert!(read("PodSecurity", "{enforce: basline}").unwrap_err().contains("defaults.enforce: must be one of"));
+        assert!(
+            read("PodSecurity", "{enforce: basline}").unwrap_err().contains("line 3: defaults.enforce: must be one of")
+        );
         assert!(read("PodSecurity", "{enfroce: baseline}").unwrap_err().contains("unknown field"));
         assert!(read("EventRateLimit", "{}").unwrap_err().contains("no other plugin"));
     }

@@ -256,8 +256,7 @@ fn intersection(one: &[String], other: &[String]) -> Vec<String> {
 
 /// The keys of extra user attributes are percent-encoded in header names.
 fn unescape_extra_key(key: &str) -> String {
-    let query = format!("k={}", key.replace('+', "%2B").replace('&', "%26"));
-    xebec_apiserver_core::request::Query::parse(&query).get("k").unwrap_or(key).to_owned()
+    percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned()
 }
 
 fn with_authenticated_group(mut user: User) -> User {

@@ -9,6 +9,7 @@ use crate::proxy::{Target, forward, forward_log, rewrite_links, stream_path};
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
 use hyper::body::Incoming;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options, connect_options};
@@ -150,14 +151,9 @@ fn backend_path(request: &ResourceRequest, query: &str) -> String {
 }
 
 fn escape(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b':' | b'@' => {
-                char::from(byte).to_string()
-            }
-            _ => format!("%{byte:02X}"),
-        })
-        .collect()
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':').remove(b'@');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The kubelet's path and query for a pod's logs, exec, attach and port forwarding.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::request::Query;
@@ -75,15 +76,8 @@ fn container<'a>(pod: &'a Value, query: &'a Query) -> Result<&'a str, Status> {
 }
 
 fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use k8s_openapi::{
     api::core::v1::{Container, HTTPGetAction},
     apimachinery::pkg::util::intstr::IntOrString,
 };
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -130,10 +131,8 @@ fn is_not_tls(error: &BoxError) -> bool {
 
 /// A path and query with the bytes escaped that a URL cannot have.
 fn escaped(path: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"<>\\^`".contains(&byte);
-    path.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    const INVALID: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`');
+    utf8_percent_encode(path, INVALID).to_string()
 }
 
 #[derive(Clone, Debug)]

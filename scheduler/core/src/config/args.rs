@@ -96,12 +96,13 @@ pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str
         let mut args = config.args.clone();
         args.retain(|key, _| key != "apiVersion" && key != "kind");
         let args = Value::Object(args);
+        let at = &format!("{field}.args");
 
         match config.name.as_str() {
-            RESOURCES_FIT => resources_fit(decode(&args, field)?, profile, field)?,
-            TOPOLOGY_SPREAD => spread(decode(&args, field)?, profile, field)?,
+            RESOURCES_FIT => resources_fit(decode(&args, at)?, profile, field)?,
+            TOPOLOGY_SPREAD => spread(decode(&args, at)?, profile, field)?,
             POD_AFFINITY => {
-                let weight = decode::<PodAffinityArgs>(&args, field)?.hard_pod_affinity_weight.unwrap_or(1);
+                let weight = decode::<PodAffinityArgs>(&args, at)?.hard_pod_affinity_weight.unwrap_or(1);
                 require(weight <= 100, field, "hardPodAffinityWeight must be between 0 and 100")?;
                 profile.hard_affinity_weight = weight.into();
             }

@@ -45,7 +45,10 @@ fn invalid(field: &str, problem: impl ToString) -> ConfigError {
 }
 
 fn decode<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T, ConfigError> {
-    T::deserialize(value).map_err(|error| invalid(field, format!("invalid or unsupported: {error}")))
+    xebec_yaml::internal::decode(value, field).map_err(|error| {
+        let field = if error.path.is_empty() { KIND } else { &error.path };
+        invalid(field, format!("invalid or unsupported: {}", error.problem))
+    })
 }
 
 /// Removes the keys without a value, as are left when their entries are commented out. Go reads them as unset.
@@ -161,7 +164,7 @@ impl Config {
         drop_nulls(&mut value);
         drop_fixed_fields(&mut value)?;
 
-        let mut file: File = decode(&value, KIND)?;
+        let mut file: File = decode(&value, "")?;
         require(file.api_version == API_VERSION, "apiVersion", &format!("must be {API_VERSION}"))?;
         require(file.kind == KIND, "kind", &format!("must be {KIND}"))?;
         require(file.extenders.is_empty(), "extenders", "scheduler extenders are not supported")?;

@@ -65,7 +65,8 @@ impl PodSecurity {
     /// # Errors
     /// Names the field that is unknown or invalid.
     pub fn from_configuration(configuration: &Value) -> Result<Self, String> {
-        let configuration = Configuration::deserialize(configuration).map_err(|error| error.to_string())?;
+        let configuration: Configuration =
+            xebec_yaml::internal::decode(configuration, "").map_err(|error| error.to_string())?;
         let version = configuration.api_version.strip_prefix("pod-security.admission.config.k8s.io/");
         if configuration.kind != "PodSecurityConfiguration" || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
             return Err("expected a PodSecurityConfiguration of pod-security.admission.config.k8s.io/v1".into());
