@@ -64,9 +64,10 @@ impl Column {
     pub fn cell(&self, object: &Value, now: Timestamp) -> Value {
         let found = self.path.as_ref().map(|path| path.find(object)).unwrap_or_default();
         // Like upstream, show the first match.
-        let Some(value) = found.first().filter(|value| !value.is_null()) else { return Value::Null };
+        let Some(value) = found.first() else { return Value::Null };
         match (self.kind.as_str(), *value) {
             ("string", Value::String(_)) | ("boolean", Value::Bool(_)) => (*value).clone(),
+            ("string", Value::Null) => Value::from("<no value>"),
             ("string", other) => Value::from(other.to_string()),
             ("integer", Value::Number(number)) => {
                 number.as_i64().or(number.as_f64().map(|n| n as i64)).map_or(Value::Null, Value::from)
@@ -89,7 +90,7 @@ mod tests {
     #[test]
     fn cells_have_the_type_of_their_column() {
         let object = json!({"metadata": {"creationTimestamp": "2026-11-21T01:00:00Z"},
-            "spec": {"n": 3, "text": "t", "list": [1, 2], "on": true, "when": "never"}});
+            "spec": {"n": 3, "text": "t", "list": [1, 2], "on": true, "when": "never", "none": null}});
         let now: Timestamp = "2026-11-21T02:30:00Z".parse().expect("a time");
         for (kind, path, expected) in [
             ("string", ".spec.text", json!("t")),
@@ -100,6 +101,7 @@ mod tests {
             ("boolean", ".spec.on", json!(true)),
             ("date", ".metadata.creationTimestamp", json!("90m")),
             ("date", ".spec.when", json!("<invalid>")),
+            ("string", ".spec.none", json!("<no value>")),
             ("string", ".spec.absent", Value::Null),
         ] {
             let column = Column::parse(&json!({"name": "C", "type": kind, "jsonPath": path}));

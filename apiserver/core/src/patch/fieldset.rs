@@ -182,6 +182,11 @@ pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String,
     }
 }
 
+/// Whether a value is null, or a map or list without entries. Two such values are merged and compared as a whole.
+pub(super) fn is_blank(value: &Value) -> bool {
+    value.is_null() || value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty)
+}
+
 /// The items of a list by path element. A stored list may have several with one key.
 fn grouped<'v>(list: &'v Value, walk: Walk<'_>) -> BTreeMap<String, Vec<&'v Value>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -192,7 +197,7 @@ fn grouped<'v>(list: &'v Value, walk: Walk<'_>) -> BTreeMap<String, Vec<&'v Valu
 }
 
 /// Whether a path element names a field that the schema declares, rather than an item or a key of a free map.
-pub(super) fn is_declared_field(walk: Walk<'_>, element: &str) -> bool {
+fn is_declared_field(walk: Walk<'_>, element: &str) -> bool {
     let (Walk::Struct(shape), Some(name)) = (walk, element.strip_prefix("f:")) else { return false };
     match shape {
         Shape::Typed(schema) => schema.is_some(),
@@ -218,31 +223,62 @@ impl FieldSet {
         Self(nodes.filter(|(_, node)| !node.is_empty()).collect())
     }
 
+    /// The paths of this set that `value` has. A declared field counts as a member if anything below it does, so that a struct
+    /// goes together with its defaults (structured-merge-diff `EnsureNamedFieldsAreMembers`).
+    pub(super) fn with_declared_fields(&self, value: &Value, walk: Walk<'_>) -> Self {
+        let nodes = children(value, walk).into_iter().filter_map(|(element, child, below)| {
+            let node = self.0.get(&element)?;
+            let member = node.member || is_declared_field(walk, &element);
+            Some((element, Node { member, below: node.below.with_declared_fields(child, below) }))
+        });
+        Self(nodes.filter(|(_, node)| !node.is_empty()).collect())
+    }
+
     /// What a write has added or changed, and what it has removed (structured-merge-diff `typed.Compare`).
     pub(super) fn of_changes(new: &Value, old: &Value, walk: Walk<'_>) -> (Self, Self) {
-        if !(new.is_object() || new.is_array() || old.is_object() || old.is_array()) {
+        if matches!(walk, Walk::Leaf) || !(new.is_object() || new.is_array() || old.is_object() || old.is_array()) {
             return Default::default();
         }
 
         let mut changed = Self::default();
         let mut removed = Self::default();
-        let mut compare = |element: String, new: &[&Value], old: &[&Value], below: Walk<'_>| {
+        let mut compare = |element: String, new: &[&Value], old: &[&Value]| {
+            // Without a schema, a value's own type decides.
+            let below =
+                |value: &Value| element.strip_prefix("f:").map_or(walk_item(walk), |key| walk_key(walk, key, value));
+            let paths_in = |value: &Value| Self::of_changes(value, &Value::Null, below(value)).0;
             let node = match (new, old) {
                 ([], _) => {
-                    let below =
-                        if let [old] = old { Self::of_changes(old, &Value::Null, below).0 } else { Self::default() };
+                    let below = if let [old] = old { paths_in(old) } else { Self::default() };
                     removed.0.insert(element, Node { member: true, below });
                     return;
                 }
-                ([new], []) => Node { member: true, below: Self::of_changes(new, &Value::Null, below).0 },
-                ([new], [old]) if !matches!(below, Walk::Leaf) => {
-                    let (inner, gone) = Self::of_changes(new, old, below);
+                ([new], []) => Node { member: true, below: paths_in(new) },
+                ([new], [old]) if new.is_object() != old.is_object() && !new.is_null() && !old.is_null() => {
+                    let gone = paths_in(old);
+                    if !gone.is_empty() {
+                        removed.0.insert(element.clone(), Node { member: false, below: gone });
+                    }
+                    Node { member: true, below: paths_in(new) }
+                }
+                ([new], [old]) if is_blank(new) && is_blank(old) => Node { member: true, below: Self::default() },
+                // Beside a map or list with entries, a null stands for an empty one.
+                ([new], [old]) if !matches!(below(if new.is_null() { old } else { new }), Walk::Leaf) => {
+                    let (inner, gone) = Self::of_changes(new, old, below(if new.is_null() { old } else { new }));
                     if !gone.is_empty() {
                         removed.0.insert(element.clone(), Node { member: false, below: gone });
                     }
                     Node { member: false, below: inner }
                 }
-                // A leaf, or items with the same key, which are owned as one.
+                // Items with the same key are owned as one, and without their fields.
+                ([new], [_, _, ..]) => {
+                    removed.0.insert(element.clone(), Node { member: true, below: Self::default() });
+                    Node { member: true, below: paths_in(new) }
+                }
+                ([_, _, ..], [old]) => {
+                    removed.0.insert(element.clone(), Node { member: true, below: paths_in(old) });
+                    Node { member: true, below: Self::default() }
+                }
                 _ => Node { member: true, below: Self::default() },
             };
             if !node.is_empty() {
@@ -254,23 +290,23 @@ impl FieldSet {
             for (key, value) in new.as_object().into_iter().flatten() {
                 let before = old.get(key);
                 if before != Some(value) {
-                    compare(["f:", key].concat(), &[value], before.as_slice(), walk_key(walk, key, value));
+                    compare(["f:", key].concat(), &[value], before.as_slice());
                 }
             }
             let gone = old.as_object().into_iter().flatten().filter(|(key, _)| new.get(key).is_none());
             for (key, value) in gone {
-                compare(["f:", key].concat(), &[], &[value], walk_key(walk, key, value));
+                compare(["f:", key].concat(), &[], &[value]);
             }
         } else {
             let mut before = grouped(old, walk);
             for (element, items) in grouped(new, walk) {
                 let old_items = before.remove(&element).unwrap_or_default();
                 if items != old_items {
-                    compare(element, &items, &old_items, walk_item(walk));
+                    compare(element, &items, &old_items);
                 }
             }
             for (element, items) in before {
-                compare(element, &[], &items, walk_item(walk));
+                compare(element, &[], &items);
             }
         }
 

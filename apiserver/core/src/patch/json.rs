@@ -117,7 +117,7 @@ pub fn merge_patch_owned(mut object: Value, patch: &Value) -> Result<Value, Patc
 fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
-        return;
+        return drop_null_fields(target);
     };
 
     if !target.is_object() {
@@ -130,6 +130,18 @@ fn merge(target: &mut Value, patch: &Value) {
         } else {
             merge(map.entry(key.as_str()).or_insert(Value::Null), value);
         }
+    }
+}
+
+/// Unlike the RFC, upstream also reads a null field in a list's item as an absent one.
+fn drop_null_fields(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(drop_null_fields);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_null_fields),
+        _ => {}
     }
 }
 
@@ -151,6 +163,12 @@ mod tests {
             assert_eq!(merge_patch(&object, &patch), Ok(expected));
         }
         assert!(merge_patch(&json!({}), &json!([])).is_err());
+    }
+
+    #[test]
+    fn a_merge_patch_stores_no_null_field_in_a_list() {
+        let patched = merge_patch(&json!({}), &json!({"a": [{"b": null, "c": 1}, null]}));
+        assert_eq!(patched, Ok(json!({"a": [{"c": 1}, null]})));
     }
 
     #[test]

@@ -2,10 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::fieldset::{
-    FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_custom, walk_item, walk_key,
+    FieldSet, Keys, Shape, Walk, children, is_blank, item_element, shown, walk_custom, walk_item, walk_key,
 };
 use crate::custom::Schema;
 
@@ -110,8 +110,10 @@ pub(super) fn merge(live: &Value, config: &Value, walk: Walk<'_>) -> Value {
             Value::Object(merged)
         }
         (Walk::Set | Walk::Keyed(..), Value::Array(live), Value::Array(config)) => merge_items(live, config, walk),
-        // Null states no item of a map or list; `prune` removes those that the applier owned.
-        (Walk::Struct(_) | Walk::FreeMap(_) | Walk::Set | Walk::Keyed(..), _, Value::Null) => live.clone(),
+        // Null states no item of a map or list; pruning removes those that the applier owned.
+        (Walk::Struct(_) | Walk::FreeMap(_) | Walk::Set | Walk::Keyed(..), _, Value::Null) if !is_blank(live) => {
+            live.clone()
+        }
         _ => config.clone(),
     }
 }
@@ -148,35 +150,56 @@ fn merge_items(live: &[Value], config: &[Value], walk: Walk<'_>) -> Value {
     Value::Array(merged)
 }
 
-/// Removes what the applier stated `previous`ly, unless it is `kept` by a manager. A declared field counts as owned by
-/// whoever owns anything below it, so that a struct goes together with its defaults.
-pub(super) fn prune(value: &mut Value, previous: &FieldSet, kept: &FieldSet, walk: Walk<'_>) {
-    // The object's own metadata has fields without an owner, and never goes as a whole. A template's does.
-    prune_except(value, previous, kept, walk, Some("f:metadata"));
+/// The value without these paths (structured-merge-diff `RemoveItems`). A map or list that loses its last entry becomes null.
+pub(super) fn without(value: &Value, paths: &FieldSet, walk: Walk<'_>) -> Value {
+    let remaining = children(value, walk).into_iter().filter_map(|(element, child, below)| {
+        let child = match paths.below(&element) {
+            None => child.clone(),
+            Some((true, _)) => return None,
+            Some((false, paths)) => without(child, paths, below),
+        };
+        Some((element, child))
+    });
+
+    let remaining: Vec<_> = remaining.collect();
+    match value {
+        _ if remaining.is_empty() => Value::Null,
+        Value::Array(_) => remaining.into_iter().map(|(_, item)| item).collect(),
+        _ => remaining.into_iter().map(|(element, field)| (element["f:".len()..].to_owned(), field)).collect(),
+    }
 }
 
-fn prune_except(value: &mut Value, previous: &FieldSet, kept: &FieldSet, walk: Walk<'_>, permanent: Option<&str>) {
-    let none = FieldSet::default();
-    let stays = |element: &str, child: &mut Value, below: Walk<'_>| {
-        let Some((was_member, previous)) = previous.below(element) else { return true };
-        let implicit = is_declared_field(walk, element) && permanent != Some(element);
-        let owner = kept.below(element);
-        if (was_member || implicit) && !owner.is_some_and(|(member, _)| member || implicit) {
-            return false;
+/// Leaves a map or list of a custom resource empty where [`without`] has made it a null that validation would reject.
+pub(super) fn replace_forbidden_nulls(pruned: &mut Value, whole: &Value, walk: Walk<'_>) {
+    match (pruned, walk) {
+        (Value::Object(fields), Walk::Struct(_) | Walk::FreeMap(_)) => {
+            for (key, field) in fields {
+                let before = &whole[key];
+                if !field.is_null() {
+                    replace_forbidden_nulls(field, before, walk_key(walk, key, before));
+                } else if forbids_null(walk, key) && !before.is_null() {
+                    *field = if before.is_array() { json!([]) } else { json!({}) };
+                }
+            }
         }
-
-        prune_except(child, previous, owner.map_or(&none, |(_, kept)| kept), below, None);
-        true
-    };
-
-    match (value, walk) {
-        (Value::Object(map), Walk::Struct(_) | Walk::FreeMap(_)) => map.retain(|key, child| {
-            let below = walk_key(walk, key, child);
-            stays(&["f:", key].concat(), child, below)
-        }),
-        (Value::Array(items), Walk::Set | Walk::Keyed(..)) => {
-            items.retain_mut(|item| stays(&item_element(walk, item), item, walk_item(walk)));
+        (Value::Array(items), Walk::Keyed(..)) => {
+            let before: HashMap<_, _> = children(whole, walk).into_iter().map(|(key, item, _)| (key, item)).collect();
+            for item in items {
+                if let Some(before) = before.get(&item_element(walk, item)) {
+                    replace_forbidden_nulls(item, before, walk_item(walk));
+                }
+            }
         }
         _ => {}
     }
+}
+
+/// Whether a CRD's schema neither allows null under this key, nor replaces it by a default.
+fn forbids_null(walk: Walk<'_>, key: &str) -> bool {
+    let schema = match walk {
+        Walk::Struct(Shape::Custom(schema) | Shape::Object(schema)) => schema.field(key),
+        Walk::FreeMap(Shape::Custom(schema)) => Some(schema),
+        _ => None,
+    };
+    schema.is_some_and(|schema| !schema.nullable && schema.default.is_none())
 }

@@ -15,8 +15,8 @@ use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions,
 pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = options(request, payload)?;
     let descriptor = &request.served.descriptor;
-    let deleted = delete_object(request, &request.info.name, &options).await?;
     request.recorder.warn_all(deletion::warning(descriptor, &options).map(str::to_owned));
+    let deleted = delete_object(request, &request.info.name, &options).await?;
 
     match deleted {
         Deleted::Marked(object) => respond::object(request, StatusCode::OK, &object),

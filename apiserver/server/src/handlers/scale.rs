@@ -56,11 +56,15 @@ pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Repl
 }
 
 fn reply(request: &ResourceRequest, object: &Value) -> Result<Reply, Status> {
-    let mut scale = scale_of(request, object)?;
+    respond::object(request, StatusCode::OK, &as_served(scale_of(request, object)?))
+}
+
+/// A Scale omits 0 replicas.
+fn as_served(mut scale: Value) -> Value {
     if scale["spec"]["replicas"] == 0 {
         meta::remove(&mut scale, &["spec", "replicas"]);
     }
-    respond::object(request, StatusCode::OK, &scale)
+    scale
 }
 
 enum Sent {
@@ -105,7 +109,7 @@ impl ObjectUpdater for Scale<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         let descriptor = &self.request.served.descriptor;
         let current = scale_to_update(descriptor, stored, REPLICAS_UNSET).ok_or_else(Status::path_not_found)?;
-        let (wanted, warnings) = self.wanted(&current)?;
+        let (wanted, warnings) = self.wanted(&as_served(current))?;
         self.request.recorder.warn_all(warnings);
 
         let place = descriptor.replicas_path();

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use xebec_api::{codec, meta};
 
 use super::Target;
-use crate::patch::fieldset::FieldSet;
-use crate::patch::managed_fields::Entry;
-use crate::patch::structured_merge::prune;
+use crate::patch::fieldset::{FieldSet, Walk};
+use crate::patch::managed_fields::{Entry, ownable};
+use crate::patch::structured_merge::{replace_forbidden_nulls, without};
 
 /// One version of a resource.
 pub trait Version {
@@ -72,32 +73,34 @@ impl<'a> OtherVersions<'a> {
     }
 
     /// Removes what an applier stated `previous`ly, unless one of `owners` has it.
+    ///
+    /// Everything that it stated goes first. Then each version's owners get their fields back. Last, whatever is missing but was
+    /// not the applier's comes back too, such as the defaults in a struct that stays.
     pub fn prune(&self, merged: &mut Value, previous: &Entry, owners: &[&Entry]) {
-        let mut kept = FieldSet::default();
+        let version_of = |entry: &Entry| self.target(&entry.api_version).gvk.api_version();
+        let last = version_of(previous);
+        let mut owned: BTreeMap<String, FieldSet> = BTreeMap::new();
         for entry in owners {
-            kept.extend(&entry.fields);
-        }
-        if self.descriptors.is_empty() {
-            return prune(merged, &previous.fields, &kept, self.target.walk());
+            owned.entry(version_of(entry)).or_default().extend(&entry.fields);
         }
 
-        let mut pruned = self.convert(merged, &previous.api_version);
-        prune(&mut pruned, &previous.fields, &kept, self.target(&previous.api_version).walk());
+        let walk = self.target(&last).walk();
+        let whole = self.convert(merged, &last);
+        let stated = ownable(previous.fields.with_declared_fields(&whole, walk));
+        let mut pruned = without(&whole, &stated, walk);
 
-        // That may have removed what others own under another name. In each version, start again from the whole object.
-        let names: BTreeSet<_> = owners.iter().map(|entry| &entry.api_version).collect();
-        for name in names.into_iter().filter(|name| **name != previous.api_version) {
-            let walk = self.target(name).walk();
-            let mut kept = FieldSet::of_value(&self.convert(&pruned, name), walk);
-            for entry in owners.iter().filter(|entry| entry.api_version == *name) {
-                kept.extend(&entry.fields);
-            }
-
-            pruned = self.convert(merged, name);
-            let removed = FieldSet::of_value(&pruned, walk).difference(&kept);
-            prune(&mut pruned, &removed, &kept, walk);
+        let mut converted = whole.clone();
+        for (version, owned) in owned.remove_entry(&last).into_iter().chain(owned) {
+            let walk = self.target(&version).walk();
+            converted = self.convert(&converted, &version);
+            let missing = missing(&converted, &self.convert(&pruned, &version), walk);
+            pruned = without(&converted, &missing.difference(&owned.with_declared_fields(&converted, walk)), walk);
         }
-        *merged = self.convert(&pruned, &self.target.gvk.api_version());
+
+        let dropped = missing(&whole, &self.convert(&pruned, &last), walk).intersection(&stated);
+        let mut result = without(&whole, &dropped, walk);
+        replace_forbidden_nulls(&mut result, &whole, walk);
+        *merged = self.convert(&result, &self.target.gvk.api_version());
     }
 
     fn target(&self, api_version: &str) -> Target<'_> {
@@ -106,10 +109,49 @@ impl<'a> OtherVersions<'a> {
 
     /// Any version but these stands for the written one.
     fn convert(&self, object: &Value, api_version: &str) -> Value {
-        let wanted = self.target(api_version).gvk.api_version();
-        match self.target.versions {
-            Some(versions) if xebec_api::meta::api_version(object) != wanted => versions.convert(object, &wanted),
-            _ => object.clone(),
+        let gvk = self.target(api_version).gvk;
+        let wanted = gvk.api_version();
+        let Some(versions) = self.target.versions.filter(|_| meta::api_version(object) != wanted) else {
+            return object.clone();
+        };
+
+        let mut converted = versions.convert(object, &wanted);
+        if self.target.schema.is_none() {
+            // Upstream converts Go structs, which have their required fields also when those are zero.
+            return codec::decode_value(gvk, &converted).map_or(converted, |decoded| decoded.value);
         }
+
+        // The conversion itself restores the metadata that a webhook may not change.
+        let metadata = converted["metadata"].take();
+        restore_nulls(&mut converted, object);
+        converted["metadata"] = metadata;
+        converted
+    }
+}
+
+/// The paths that `whole` has and `part` lacks. Those that never have an owner do not count.
+fn missing(whole: &Value, part: &Value, walk: Walk<'_>) -> FieldSet {
+    let paths = |object| FieldSet::of_value(object, walk).with_declared_fields(object, walk);
+    ownable(paths(whole).difference(&paths(part)))
+}
+
+/// A conversion drops the nulls that a schema forbids, but for ownership a null is a value. The objects' depth bounds the recursion.
+fn restore_nulls(converted: &mut Value, original: &Value) {
+    match (converted, original) {
+        (Value::Object(converted), Value::Object(original)) => {
+            for (key, value) in original {
+                match converted.get_mut(key) {
+                    Some(field) => restore_nulls(field, value),
+                    None if value.is_null() => drop(converted.insert(key.clone(), Value::Null)),
+                    None => {}
+                }
+            }
+        }
+        (Value::Array(converted), Value::Array(original)) => {
+            for (item, value) in converted.iter_mut().zip(original) {
+                restore_nulls(item, value);
+            }
+        }
+        _ => {}
     }
 }
