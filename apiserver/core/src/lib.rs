@@ -58,4 +58,5 @@ pub mod internal {
     pub use crate::patch::apply::as_sent;
     pub use crate::patch::apply::versions::{Version, Versions, across_versions};
     pub use crate::registry::descriptor::default_status;
+    pub use crate::registry::hooks::{Hooks, Termination, hooks};
 }

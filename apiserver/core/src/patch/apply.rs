@@ -18,6 +18,7 @@ use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
 use super::structured_merge::{key_errors, merge, type_errors};
 use crate::context::RequestContext;
 use crate::custom::Schema;
+use crate::registry::hooks::{self, Hooks};
 
 /// Where client-side apply keeps the configuration that it applied last.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -27,21 +28,6 @@ const KUBECTL: &str = "kubectl";
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// Upstream never sets the time of an entry of this subresource (apimachinery `managedfields/scalehandler.go`).
 const SCALE: &str = "scale";
-/// Built-in kinds whose `status` subresource, like a custom resource's, changes no metadata.
-pub(crate) const STATUS_ONLY: [&str; 12] = [
-    "APIService",
-    "CustomResourceDefinition",
-    "DeviceTaintRule",
-    "FlowSchema",
-    "PodCertificateRequest",
-    "PriorityLevelConfiguration",
-    "ResourceClaim",
-    "ServiceCIDR",
-    "StorageVersion",
-    "StorageVersionMigration",
-    "ValidatingAdmissionPolicy",
-    "VolumeAttachment",
-];
 /// Most bytes of all annotations of an object.
 const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 
@@ -84,6 +70,10 @@ impl<'a> Target<'a> {
         Walk::Struct(self.schema.map_or_else(typed, Shape::Object))
     }
 
+    fn hooks(self) -> &'static Hooks {
+        if self.schema.is_some() { &hooks::CUSTOM } else { hooks::of_built_in(self.gvk) }
+    }
+
     /// The object that a create is compared with: Go's zero value of the kind.
     fn zero(self) -> Value {
         codec::decode_value(self.gvk, &json!({})).map_or_else(|_| json!({}), |decoded| decoded.value)
@@ -94,7 +84,7 @@ impl<'a> Target<'a> {
         if self.has_status && subresource.is_empty() {
             fields.remove(&["status"], true);
         }
-        if (self.gvk.group.as_str(), self.gvk.kind.as_str()) == ("certificates.k8s.io", "CertificateSigningRequest") {
+        if self.hooks().has_unowned_spec {
             fields.remove(&["spec"], true);
         }
         fields
@@ -283,12 +273,8 @@ fn owners(target: Target<'_>, live: &Value, subresource: &str, ctx: &RequestCont
     first.fields = target.writable(target.changes(live, &target.zero()).0, subresource);
     if !subresource.is_empty() {
         first.fields.remove(&["spec"], true);
-        if target.schema.is_some() || STATUS_ONLY.contains(&target.gvk.kind.as_str()) {
-            first.fields.remove(&["metadata"], true);
-        } else if target.gvk.kind == "Deployment" {
-            first.fields.remove(&["metadata", "labels"], true);
-        } else if target.gvk.kind == "Pod" {
-            first.fields.remove(&["metadata", "ownerReferences"], true);
+        if let Some(path) = target.hooks().unowned_by_status {
+            first.fields.remove(&[&["metadata"], path].concat(), true);
         }
     }
     vec![first]
@@ -398,6 +384,39 @@ mod tests {
         let again =
             apply(&service, Some(&merged), &ports(json!([{"port": 80}])), writer, false, &ctx).expect("applied");
         assert_eq!(again, merged);
+    }
+
+    #[test]
+    fn an_optional_struct_goes_with_its_last_field() {
+        let with_context = |context: Value| {
+            let mut config = deployment(1, "x");
+            config["spec"]["template"]["spec"]["containers"][0]["securityContext"] = context;
+            config
+        };
+        let live = run(None, &with_context(json!({"runAsUser": 1})), "one", false).expect("created");
+
+        let emptied = run(Some(&live), &with_context(json!({})), "one", false).expect("applied");
+
+        assert_eq!(emptied["spec"]["template"]["spec"]["containers"][0]["securityContext"], Value::Null);
+    }
+
+    #[test]
+    fn an_update_that_repeats_a_key_takes_the_whole_item() {
+        let live = run(None, &deployment(1, "x"), "one", false).expect("created");
+        let mut new = live.clone();
+        new["spec"]["template"]["spec"]["containers"] = json!([{"name": "c", "image": "x"}, {"name": "c"}]);
+
+        track_update(
+            &gvk(),
+            &mut new,
+            Some(&live),
+            Writer { manager: "two", subresource: "" },
+            &test_context(User::default()),
+        );
+
+        let spec_of = |index: usize| &new["metadata"]["managedFields"][index]["fieldsV1"]["f:spec"];
+        assert_eq!(*spec_of(0), json!({"f:replicas": {}}));
+        assert_eq!(spec_of(1)["f:template"]["f:spec"]["f:containers"], json!({"k:{\"name\":\"c\"}": {}}));
     }
 
     #[test]

@@ -7,12 +7,12 @@ use xebec_api::typed::enums::PodPhase;
 use xebec_api::{Status, meta, time};
 
 use super::descriptor::ResourceDescriptor;
+use super::hooks::{Termination, hooks};
 use super::preconditions::check_delete_preconditions;
 use crate::context::RequestContext;
 use crate::custom;
 pub use crate::metadata::{FOREGROUND, ORPHAN};
 use crate::request::{DeleteOptions, Propagation};
-use crate::validate::SYSTEM_PRIORITIES;
 
 /// What a Pod without a value of its own gets, in seconds.
 const POD_GRACE_SECONDS: i64 = 30;
@@ -40,29 +40,26 @@ pub fn decide(
 ) -> Result<Deletion, Status> {
     check_delete_preconditions(descriptor, object, options)?;
 
-    let is_core = |kind: &str| descriptor.gvk.group.is_empty() && descriptor.gvk.kind == kind;
-    if descriptor.is("scheduling.k8s.io", "PriorityClass")
-        && SYSTEM_PRIORITIES.iter().any(|(name, _)| *name == meta::name(object))
-    {
-        let why = "this is a system priority class and cannot be deleted";
+    let hooks = hooks(descriptor);
+    if let Some(why) = (hooks.forbids_deletion)(object) {
         return Err(Status::forbidden(&descriptor.resource, meta::name(object), why));
     }
 
     let mut marked = object.clone();
-    if descriptor.is("apiextensions.k8s.io", "CustomResourceDefinition") && meta::deletion_timestamp(object).is_none() {
+    if hooks.termination == Termination::Definition && meta::deletion_timestamp(object).is_none() {
         return Ok(Deletion::MarkAndUpdate(definition(marked, ctx)));
     }
 
-    // The garbage collector ignores Events, so it would never remove its finalizer from one.
-    if !is_core("Event") && !descriptor.is("events.k8s.io", "Event") {
-        change_finalizers(&mut marked, options.propagation.or_else(|| default_propagation(descriptor, object)));
+    if hooks.is_collected {
+        let has_policy = meta::finalizers(object).iter().any(|finalizer| matches!(*finalizer, ORPHAN | FOREGROUND));
+        change_finalizers(&mut marked, options.propagation.or(hooks.default_propagation.filter(|_| !has_policy)));
     }
 
-    if is_core("Namespace") {
+    if hooks.termination == Termination::Namespace {
         return Ok(namespace(object, marked, ctx));
     }
 
-    let grace = if is_core("Pod") { Some(pod_grace_seconds(object, options)) } else { None };
+    let grace = (hooks.termination == Termination::Graceful).then(|| pod_grace_seconds(object, options));
     if meta::deletion_timestamp(object).is_some() {
         return Ok(already_deleting(object, marked, options, ctx.now));
     }
@@ -76,38 +73,23 @@ pub fn decide(
     Ok(Deletion::MarkAndUpdate(marked))
 }
 
-/// What becomes of dependents where neither the client nor a finalizer says it: Jobs and ReplicationControllers leave
-/// them behind, as they did before there was a garbage collector (`DefaultGarbageCollectionPolicy` of their strategies).
-fn default_propagation(descriptor: &ResourceDescriptor, object: &Value) -> Option<Propagation> {
-    let orphans = matches!(
-        (descriptor.gvk.group.as_str(), descriptor.gvk.version.as_str(), descriptor.gvk.kind.as_str()),
-        ("batch", "v1", "Job") | ("", "v1", "ReplicationController")
-    );
-    let told = meta::finalizers(object).iter().any(|finalizer| matches!(*finalizer, ORPHAN | FOREGROUND));
-    (orphans && !told).then_some(Propagation::Orphan)
-}
-
 /// The response to a DELETE that removed `object`: the object for the kinds that return it (upstream's
 /// `ReturnDeletedObject`), `None` where a Status is sent.
 pub fn returned(descriptor: &ResourceDescriptor, mut object: Value, ctx: &RequestContext) -> Option<Value> {
-    match (descriptor.gvk.group.as_str(), descriptor.gvk.kind.as_str()) {
-        ("", "Pod") if meta::deletion_timestamp(&object).is_none() => mark(&mut object, ctx.now, 0),
-        ("", "Pod") if meta::deletion_grace_period_seconds(&object) != Some(0) => set_deletion(&mut object, ctx.now, 0),
-        ("", "Pod" | "Service" | "ServiceAccount" | "PersistentVolume" | "PersistentVolumeClaim") => {}
-        ("", "PodTemplate" | "ResourceQuota" | "Namespace") => {}
-        (_, "CSIStorageCapacity") => return None,
-        ("storage.k8s.io" | "resource.k8s.io", _) => {}
-        _ => return None,
+    let hooks = hooks(descriptor);
+    if hooks.termination == Termination::Graceful {
+        if meta::deletion_timestamp(&object).is_none() {
+            mark(&mut object, ctx.now, 0);
+        } else if meta::deletion_grace_period_seconds(&object) != Some(0) {
+            set_deletion(&mut object, ctx.now, 0);
+        }
     }
-    Some(object)
+    hooks.returns_deleted.then_some(object)
 }
 
 /// The warning for a client that deletes a Job without saying what becomes of its pods.
 pub fn warning(descriptor: &ResourceDescriptor, options: &DeleteOptions) -> Option<&'static str> {
-    (descriptor.is("batch", "Job") && options.propagation.is_none()).then_some(
-        "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or \
-         set propagationPolicy=Orphan to suppress this warning",
-    )
+    hooks(descriptor).propagation_warning.filter(|_| options.propagation.is_none())
 }
 
 /// Whether an update has removed the last thing that kept a dying object: then it is deleted instead of stored.
@@ -115,7 +97,7 @@ pub fn completes_deletion(descriptor: &ResourceDescriptor, updated: &Value) -> b
     if meta::deletion_timestamp(updated).is_none() || !meta::finalizers(updated).is_empty() {
         return false;
     }
-    if descriptor.gvk.group.is_empty() && descriptor.gvk.kind == "Namespace" {
+    if hooks(descriptor).termination == Termination::Namespace {
         return meta::list_at(updated, &["spec", "finalizers"]).is_empty();
     }
     meta::deletion_grace_period_seconds(updated).unwrap_or(0) == 0

@@ -7,11 +7,10 @@ use xebec_api::codec::{self, Decoded};
 use xebec_api::schema::{Type, built_in_schema};
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta};
 
-use super::prepare;
-use super::strategies::{counted_metadata, qualifies_finalizers, strategy_of};
+use super::hooks::hooks;
+use super::strategies::strategy_of;
 use super::strategy::{GenerationRule, StatusRule, Strategy};
 use crate::context::RequestContext;
-use crate::conversion::Conversion;
 use crate::metadata::{validate_finalizers, validate_metadata, validate_metadata_update};
 use crate::patch::{keep_times_if_unchanged, without_managed_fields};
 use crate::table::Printer;
@@ -109,7 +108,7 @@ impl ResourceDescriptor {
 
     fn validate_metadata(&self, object: &Value, name_rule: fn(&str) -> Vec<String>) -> Vec<field::Error> {
         let mut errors = validate_metadata(object, self.namespaced, name_rule);
-        if self.custom.is_none() && qualifies_finalizers(&self.gvk) {
+        if hooks(self).qualifies_finalizers {
             errors.extend(validate_finalizers(object));
         }
         errors
@@ -132,8 +131,8 @@ impl ResourceDescriptor {
             _ => [(self.strategy.validate)(new), validate::operation(subresource, new, old)].concat(),
         };
         let errors = validate::ratchet(errors_of(new), || errors_of(old));
-        // However many errors a stored object has, its finalizers stay removable.
 
+        // However many errors a stored object has, its finalizers stay removable.
         let keeps_content = || {
             new["metadata"]["generateName"] == old["metadata"]["generateName"]
                 && content(new, StatusRule::Plain) == content(old, StatusRule::Plain)
@@ -158,16 +157,8 @@ impl ResourceDescriptor {
         }
 
         self.default(object);
-        self.round_trip(object);
+        (hooks(self).round_trip)(object);
         Ok(())
-    }
-
-    /// An autoscaler is stored in v2, so the canonical form of v1 is what survives a round trip.
-    fn round_trip(&self, object: &mut Value) {
-        if self.is("autoscaling", "HorizontalPodAutoscaler") && self.gvk.version == "v1" {
-            Conversion::AutoscalerV1.store(object);
-            Conversion::AutoscalerV1.serve(object);
-        }
     }
 
     fn built_in_type(&self) -> Option<&'static Type> {
@@ -223,12 +214,11 @@ impl ResourceDescriptor {
             metadata.remove(field);
         }
 
-        // A node registers with its capacity and conditions.
-        if self.status == StatusRule::Subresource && !self.is("", "Node") {
+        if self.status == StatusRule::Subresource && !hooks(self).is_created_with_status {
             meta::remove(object, &["status"]);
         }
-        if self.starts_generation() {
-            meta::set_generation(object, 1);
+        if self.strategy.generation != GenerationRule::None && hooks(self).first_generation > 0 {
+            meta::set_generation(object, hooks(self).first_generation);
         }
 
         self.default(object);
@@ -266,7 +256,7 @@ impl ResourceDescriptor {
         keep_system_metadata(new, old);
         match subresource {
             "" => (self.strategy.prepare_update)(new, old),
-            "status" if self.custom.is_none() => prepare::status(new, old),
+            "status" => (hooks(self).prepare_status)(new, old),
             _ => {}
         }
 
@@ -300,8 +290,7 @@ impl ResourceDescriptor {
         if errors.is_empty() {
             return Ok(());
         }
-        // Both groups of Events are one resource, which is the core group's.
-        let group = if self.is("events.k8s.io", "Event") { "" } else { &self.gvk.group };
+        let group = hooks(self).error_group.unwrap_or(&self.gvk.group);
         let kind = GroupKind::new(group, &*self.gvk.kind);
         Err(Status::invalid(&kind, meta::name(object), errors))
     }
@@ -341,13 +330,8 @@ impl ResourceDescriptor {
         meta::set_name(object, &name);
     }
 
-    /// Whether a new object has generation 1. A CSIDriver counts only its changes.
-    fn starts_generation(&self) -> bool {
-        self.strategy.generation != GenerationRule::None && !self.is("storage.k8s.io", "CSIDriver")
-    }
-
     fn count_generation(&self, new: &mut Value, old: &Value, subresource: &str) {
-        let counted = if subresource.is_empty() { counted_metadata(&self.gvk) } else { None };
+        let counted = hooks(self).counted_metadata.filter(|_| subresource.is_empty());
         let changed = match self.strategy.generation {
             GenerationRule::None => return,
             _ if counted.is_some_and(|field| counted_entries(new, field) != counted_entries(old, field)) => true,
@@ -356,7 +340,7 @@ impl ResourceDescriptor {
         };
 
         // An object that was stored without a generation counts from where a new one starts.
-        let generation = meta::generation(old).max(self.starts_generation().into()) + i64::from(changed);
+        let generation = meta::generation(old).max(hooks(self).first_generation) + i64::from(changed);
         if generation > 0 {
             meta::set_generation(new, generation);
         }
@@ -366,14 +350,13 @@ impl ResourceDescriptor {
 /// Fills in the absent fields of an object whose status is written. Pods and Nodes, whose status is written all the
 /// time, and custom resources get only those of the status.
 pub fn default_status(descriptor: &ResourceDescriptor, object: &mut Value) {
-    match &descriptor.custom {
-        Some(kind) if kind.has_status => kind.default_status(object),
-        Some(_) => {}
-        None if descriptor.is("", "Pod") => defaults::pod_status(object),
-        None if descriptor.is("", "Node") => defaults::node_status(object),
-        None => {
+    match (&descriptor.custom, hooks(descriptor).default_status) {
+        (Some(kind), _) if kind.has_status => kind.default_status(object),
+        (Some(_), _) => {}
+        (None, Some(default_status)) => default_status(object),
+        (None, None) => {
             descriptor.default(object);
-            descriptor.round_trip(object);
+            (hooks(descriptor).round_trip)(object);
         }
     }
 }

@@ -7,6 +7,7 @@
 mod api_service;
 pub mod deletion;
 pub(crate) mod descriptor;
+pub(crate) mod hooks;
 mod patches;
 mod preconditions;
 pub(crate) mod prepare;

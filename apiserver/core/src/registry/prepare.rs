@@ -52,25 +52,21 @@ fn merge_label_keys(pod: &mut Value) {
     }
 }
 
-/// What a write of the status may leave out and keeps all the same.
-pub(super) fn status(new: &mut Value, old: &Value) {
+/// A write of a pod's status may leave out its QoS class, and keeps it all the same.
+pub(super) fn pod_status(new: &mut Value, old: &Value) {
     let class = meta::str_at(old, &["status", "qosClass"]);
-    if meta::kind(old) == "Pod" && !class.is_empty() && meta::str_at(new, &["status", "qosClass"]).is_empty() {
+    if !class.is_empty() && meta::str_at(new, &["status", "qosClass"]).is_empty() {
         meta::set(new, &["status", "qosClass"], class.into());
     }
-    if meta::kind(old) == "Pod" {
-        drop_replaced_pod_ips(new, old);
-    }
-    if meta::kind(old) == "DaemonSet" {
-        daemon_set_update(new, old);
-    }
-    if meta::kind(old) == "ResourceClaim" && new["status"]["allocation"].is_null() {
-        drop_deallocated_devices(new, old);
-    }
+    drop_replaced_pod_ips(new, old);
 }
 
 /// A client that deallocates a claim need not know that drivers report on its devices.
-fn drop_deallocated_devices(new: &mut Value, old: &Value) {
+pub(super) fn resource_claim_status(new: &mut Value, old: &Value) {
+    if !new["status"]["allocation"].is_null() {
+        return;
+    }
+
     let allocated = meta::list_at(old, &["status", "allocation", "devices", "results"]);
     let Some(devices) = meta::get_mut(new, &["status", "devices"]).and_then(Value::as_array_mut) else { return };
 

@@ -1,6 +1,6 @@
 //! Which kind has which defaults and preparations. Validation is found by the kind's type in `validate`.
 
-use xebec_api::{GroupVersionKind, name_rules};
+use xebec_api::name_rules;
 
 use super::prepare;
 use super::strategy::{GenerationRule, Strategy};
@@ -23,24 +23,6 @@ pub fn strategy_of(group: &str, kind: &str) -> &'static Strategy {
         "apps" | "batch" | "autoscaling" => workload_strategy(kind),
         "networking.k8s.io" | "storage.k8s.io" | "resource.k8s.io" => infrastructure_strategy(kind),
         _ => other_strategy(group, kind),
-    }
-}
-
-/// Whether a built-in kind rejects finalizers without a domain. The others are validated like custom resources.
-pub(super) fn qualifies_finalizers(gvk: &GroupVersionKind) -> bool {
-    match gvk.group.trim_end_matches(".k8s.io") {
-        "admissionregistration" | "apiextensions" | "apiregistration" | "coordination" | "node" | "policy" => false,
-        group => (group, gvk.kind.as_str()) != ("", "Event"),
-    }
-}
-
-/// The field of `metadata` whose change also makes a new generation: a Deployment's annotations are copied to its
-/// ReplicaSets, and an EndpointSlice's labels say whose it is.
-pub(super) fn counted_metadata(gvk: &GroupVersionKind) -> Option<&'static str> {
-    match (gvk.group.as_str(), gvk.kind.as_str()) {
-        ("apps", "Deployment") => Some("annotations"),
-        ("discovery.k8s.io", "EndpointSlice") => Some("labels"),
-        _ => None,
     }
 }
 

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use xebec_api::meta;
 
+use super::hooks::hooks;
 use super::{ResourceDescriptor, StatusRule};
-use crate::patch::apply::STATUS_ONLY;
 use crate::patch::without_managed_fields_reusing;
 
 /// Metadata that every write carries: its preconditions and its field ownership.
@@ -71,11 +71,9 @@ impl ResourceDescriptor {
 
     fn writable_paths(&self, subresource: &str) -> Vec<Vec<&str>> {
         match subresource {
-            "status" if self.custom.is_some() || STATUS_ONLY.contains(&self.gvk.kind.as_str()) => vec![vec!["status"]],
             "status" | "approval" => {
-                let labels = (!self.is("apps", "Deployment")).then_some("labels");
-                let metadata = ["annotations", "finalizers"].into_iter().chain(labels);
-                metadata.map(|field| vec!["metadata", field]).chain([vec!["status"]]).collect()
+                let metadata = hooks(self).status_metadata.iter().map(|field| vec!["metadata", *field]);
+                metadata.chain([vec!["status"]]).collect()
             }
             "scale" => vec![self.replicas_path()],
             "finalize" => vec![vec!["spec", "finalizers"]],
@@ -136,6 +134,22 @@ mod tests {
             leaf => found.extend((leaf == wanted).then(|| path[1..].to_owned())),
         }
     }
+
+    /// The served kinds whose status changes no metadata.
+    const STATUS_ONLY: [&str; 12] = [
+        "APIService",
+        "CustomResourceDefinition",
+        "DeviceTaintRule",
+        "FlowSchema",
+        "PodCertificateRequest",
+        "PriorityLevelConfiguration",
+        "ResourceClaim",
+        "ServiceCIDR",
+        "StorageVersion",
+        "StorageVersionMigration",
+        "ValidatingAdmissionPolicy",
+        "VolumeAttachment",
+    ];
 
     #[test]
     fn every_subresource_of_every_kind_changes_only_its_own_fields() {

@@ -6,10 +6,9 @@ use crate::http::Reply;
 use crate::storage::{ObjectUpdater, WrittenObject, check_name, create_object, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::default_status;
+use xebec_apiserver_core::internal::{default_status, hooks};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
 use xebec_apiserver_core::request::{Verb, WriteOptions};
-use xebec_apiserver_core::subresource;
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
 
 /// POST of an object.
@@ -25,8 +24,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
 
     let has_labels = meta::labels(&object).is_some_and(|labels| !labels.is_empty());
     track(request, &mut object, None);
-    // A Job's default labels include those that are generated later, so they are defaulted again on the way to the store.
-    if !has_labels && request.served.descriptor.is("batch", "Job") {
+    // Default labels may include those that are generated later, so they are defaulted again on the way to the store.
+    if !has_labels && hooks(&request.served.descriptor).default_labels.is_some() {
         meta::remove(&mut object, &["metadata", "labels"]);
     }
 
@@ -73,17 +72,25 @@ pub fn writer(request: &ResourceRequest) -> Writer<'_> {
 
 /// Records the ownership of what a POST, PUT or PATCH changes. The writer also owns the defaults that it causes.
 pub fn track(request: &ResourceRequest, new: &mut Value, stored: Option<&Value>) {
-    let descriptor = &request.served.descriptor;
-    if let Some(warning) = remove_duplicate_owners(new) {
-        // Upstream looks at the result of a patch only after admission, and says so.
-        let when = if request.info.verb == Verb::Patch { " after mutating admission happens" } else { "" };
-        request.recorder.warn(warning.replacen(';', &format!("{when};"), 1));
+    // Upstream looks for duplicates in the result of a patch only after admission, and says so. So a patch owns the one that stays.
+    if request.info.verb == Verb::Patch {
+        track_changes(request, new, stored);
+        let warning = remove_duplicate_owners(new);
+        request.recorder.warn_all(warning.map(|text| text.replacen(';', " after mutating admission happens;", 1)));
+    } else {
+        request.recorder.warn_all(remove_duplicate_owners(new));
+        track_changes(request, new, stored);
     }
+}
+
+fn track_changes(request: &ResourceRequest, new: &mut Value, stored: Option<&Value>) {
+    let descriptor = &request.served.descriptor;
     if is_status(request) {
         return track_update(request.ownership_target(), new, stored, writer(request), &request.ctx);
     }
 
     descriptor.default(new);
+    (hooks(descriptor).round_trip)(new);
     let stored = stored.map(|stored| descriptor.defaulted(stored));
     track_update(request.ownership_target(), new, stored.as_ref(), writer(request), &request.ctx);
 }
@@ -132,9 +139,8 @@ pub fn of_subresource(request: &ResourceRequest, stored: &Value, mut sent: Value
     }
 
     let mut new = descriptor.confine(name, sent, stored);
-    if descriptor.gvk.kind == "CertificateSigningRequest" && descriptor.custom.is_none() && !name.is_empty() {
-        let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };
-        new["status"] = status_of(stored, &new, &request.ctx)?["status"].take();
+    if is_status(request) {
+        (hooks(descriptor).merge_status)(name, &mut new, stored, &request.ctx)?;
     }
     Ok(new)
 }

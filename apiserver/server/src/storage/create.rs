@@ -10,7 +10,7 @@ use crate::store::{Compare, Txn};
 use serde_json::{Map, Value};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::defaults;
+use xebec_apiserver_core::internal::hooks;
 use xebec_apiserver_core::request::WriteOptions;
 
 /// Attempts at a generated name.
@@ -29,7 +29,7 @@ pub async fn create_object(
     let crd_exists = crd_exists(request, meta::name(&object))?;
     descriptor.check_namespace(&mut object, namespace)?;
 
-    let shares_labels = descriptor.is("batch", "Job") && meta::labels(&object).is_none_or(Map::is_empty);
+    let default_labels = hooks(descriptor).default_labels.filter(|_| meta::labels(&object).is_none_or(Map::is_empty));
     descriptor.default(&mut object);
     request.check_limits(&object, None)?;
 
@@ -40,10 +40,10 @@ pub async fn create_object(
 
     let generates_name = meta::name(&object).is_empty();
     for attempt in 0..NAME_ATTEMPTS_MAX {
-        let mut new = if generates_name || shares_labels { object.clone() } else { object.take() };
+        let mut new = if generates_name || default_labels.is_some() { object.clone() } else { object.take() };
         descriptor.before_create(&mut new, namespace, &request.ctx, attempt)?;
-        if shares_labels {
-            defaults::share_job_labels(&mut new, &object);
+        if let Some(default_labels) = default_labels {
+            default_labels(&mut new, &object);
         }
         request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
         let name = meta::name(&new).to_owned();

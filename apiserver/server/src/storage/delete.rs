@@ -1,5 +1,6 @@
 //! Delete and deletecollection.
 
+use super::attempt::is_unchanged;
 use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
 use crate::admission::{Admission, announce_change};
@@ -43,13 +44,26 @@ pub async fn delete_object(request: &ResourceRequest, name: &str, options: &Dele
     Err(Status::modified(&descriptor.resource, name))
 }
 
+/// Whether a custom resource is stored in another form than its CRD now gives it. Any write stores the new one.
+async fn is_outdated(request: &ResourceRequest, stored: &Stored) -> Result<bool, Status> {
+    if request.served.descriptor.custom.is_none() {
+        return Ok(false);
+    }
+    let encoded = request.app.objects.encode(&request.served, &stored.object).await?;
+    Ok(!is_unchanged(request, stored, &stored.object, &encoded, false).await?)
+}
+
 /// One attempt; `None` after a conflict.
 async fn try_delete(
     request: &ResourceRequest,
     stored: Stored,
     options: &DeleteOptions,
 ) -> Result<Option<Deleted>, Status> {
-    let decision = deletion::decide(&request.served.descriptor, &stored.object, options, &request.ctx)?;
+    let mut decision = deletion::decide(&request.served.descriptor, &stored.object, options, &request.ctx)?;
+    if decision == Deletion::Pending && is_outdated(request, &stored).await? {
+        decision = Deletion::MarkAndUpdate(stored.object.clone());
+    }
+
     let check = Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision };
     let mut txn = Txn { checks: vec![check], ..Txn::default() };
 
@@ -67,8 +81,9 @@ async fn try_delete(
             (stored.object, true)
         }
         Deletion::MarkAndUpdate(mut marked) => {
-            txn.puts
-                .push((stored.key.clone(), encode_keeping(request, &stored, &mut marked, &["spec", "status"]).await?));
+            let encoded = encode_keeping(request, &stored, &mut marked, &["spec", "status"]).await?;
+            let marked = request.app.objects.as_read(&request.served, marked, &encoded).await?;
+            txn.puts.push((stored.key.clone(), encoded));
             (marked, false)
         }
     };

@@ -1,5 +1,6 @@
 //! The write pipeline, the same for every kind: admission, validation, and one compare-and-set transaction.
 
+mod attempt;
 mod autoscaler;
 pub mod commit;
 mod create;
@@ -11,10 +12,11 @@ mod update;
 mod versions;
 mod written;
 
+pub use attempt::scale_to_update;
 pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
 pub use own_writes::OwnWrites;
-pub use update::{ObjectUpdater, scale_to_update, update_object};
+pub use update::{ObjectUpdater, update_object};
 pub use versions::Conversions;
 pub use written::{Written, WrittenObject};
 

@@ -5,6 +5,7 @@ use crate::handlers::ResourceRequest;
 use bytes::Bytes;
 use std::sync::LazyLock;
 use xebec_api::codec::{self, FieldMask};
+use xebec_apiserver_core::internal::hooks;
 
 /// What these updates cannot change, and what neither their validation nor a built-in admission plugin reads.
 static UNREAD: LazyLock<FieldMask> = LazyLock::new(|| {
@@ -32,7 +33,7 @@ const OWNED_METADATA: [&str; 5] = ["labels", "annotations", "finalizers", "owner
 pub(super) fn applies_to(request: &ResourceRequest) -> bool {
     let is_report = match request.info.subresource.as_str() {
         "status" | "binding" => true,
-        _ => request.served.descriptor.is("coordination.k8s.io", "Lease"),
+        _ => hooks(&request.served.descriptor).is_heartbeat,
     };
     is_report && request.served.is_served_as_stored()
 }

@@ -1,0 +1,215 @@
+//! Where a kind departs from the generic life of an object, beyond its [`Strategy`](super::Strategy).
+//!
+//! The write pipeline names no kind: it asks this table.
+
+use serde_json::Value;
+use xebec_api::{GroupVersionKind, Status, meta};
+
+use super::{ResourceDescriptor, prepare};
+use crate::context::RequestContext;
+use crate::conversion::Conversion;
+use crate::request::Propagation;
+use crate::validate::SYSTEM_PRIORITIES;
+use crate::{defaults, subresource};
+
+/// Arguments: the subresource, the new object, the stored one.
+type MergeStatus = fn(&str, &mut Value, &Value, &RequestContext) -> Result<(), Status>;
+
+/// A kind's departures. Functions of two objects get the new one, then the stored one.
+pub struct Hooks {
+    /// Whether a new object keeps the status that it is sent with, although that has a subresource.
+    pub is_created_with_status: bool,
+    /// Sets the labels of a new object that was sent without any. It gets the prepared object, then the admitted one.
+    pub default_labels: Option<fn(&mut Value, &Value)>,
+    /// The generation of a new object, if its kind counts them.
+    pub first_generation: i64,
+    /// The field of `metadata` whose change also makes a new generation.
+    pub counted_metadata: Option<&'static str>,
+    /// Whether a finalizer must have a domain.
+    pub qualifies_finalizers: bool,
+    /// The group that a validation error names, if not the kind's own.
+    pub error_group: Option<&'static str>,
+    /// Gives an object the form that it has after being stored in another version.
+    pub round_trip: fn(&mut Value),
+    /// Whether its objects are updated all the time, in a small part.
+    pub is_heartbeat: bool,
+    /// Whether its `spec` has no field managers, because the server sets it.
+    pub has_unowned_spec: bool,
+
+    /// The fields of `metadata` that a write to the status may change.
+    pub status_metadata: &'static [&'static str],
+    /// The metadata that the first apply to an untracked object's status leaves without an owner; `[]` is all of it.
+    pub unowned_by_status: Option<&'static [&'static str]>,
+    /// Defaults only the status, where defaulting the whole object would cost too much.
+    pub default_status: Option<fn(&mut Value)>,
+    /// Reduces a status to what its subresource may change, before ownership is recorded.
+    pub merge_status: MergeStatus,
+    /// Adds times to a status, after mutating admission.
+    pub stamp_status: fn(&mut Value, &Value, &RequestContext),
+    /// Restores what a write to the status may not touch.
+    pub prepare_status: fn(&mut Value, &Value),
+
+    /// What a deletion waits for.
+    pub termination: Termination,
+    /// Why an object may not be deleted.
+    pub forbids_deletion: fn(&Value) -> Option<&'static str>,
+    /// Whether the garbage collector watches the kind. Otherwise it would never remove its finalizers.
+    pub is_collected: bool,
+    /// What becomes of dependents where neither the client nor a finalizer says it.
+    pub default_propagation: Option<Propagation>,
+    /// The warning for a deletion that does not say it.
+    pub propagation_warning: Option<&'static str>,
+    /// Whether the response to a deletion is the object, and not a Status (upstream's `ReturnDeletedObject`).
+    pub returns_deleted: bool,
+}
+
+/// What a deletion waits for, besides `metadata.finalizers`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Termination {
+    /// Nothing.
+    Immediate,
+    /// A grace period.
+    Graceful,
+    /// `spec.finalizers`.
+    Namespace,
+    /// The deletion of its custom resources.
+    Definition,
+}
+
+const D: Hooks = Hooks {
+    is_created_with_status: false,
+    default_labels: None,
+    first_generation: 1,
+    counted_metadata: None,
+    qualifies_finalizers: true,
+    error_group: None,
+    round_trip: |_| {},
+    is_heartbeat: false,
+    has_unowned_spec: false,
+    status_metadata: &["annotations", "finalizers", "labels"],
+    unowned_by_status: None,
+    default_status: None,
+    merge_status: |_, _, _, _| Ok(()),
+    stamp_status: |_, _, _| {},
+    prepare_status: |_, _| {},
+    termination: Termination::Immediate,
+    forbids_deletion: |_| None,
+    is_collected: true,
+    default_propagation: None,
+    propagation_warning: None,
+    returns_deleted: false,
+};
+const RETURNED: Hooks = Hooks { returns_deleted: true, ..D };
+/// A write to the status changes no metadata.
+const STATUS_ONLY: Hooks = Hooks { status_metadata: &[], unowned_by_status: Some(&[]), ..D };
+/// Also for the built-in kinds whose metadata upstream treats like a custom resource's.
+pub(crate) const CUSTOM: Hooks = Hooks { qualifies_finalizers: false, ..STATUS_ONLY };
+
+/// The hooks of a resource.
+pub fn hooks(descriptor: &ResourceDescriptor) -> &'static Hooks {
+    if descriptor.custom.is_some() { &CUSTOM } else { of_built_in(&descriptor.gvk) }
+}
+
+pub(crate) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
+    match gvk.group.as_str() {
+        "" => of_core(&gvk.kind),
+        "apps" | "batch" | "autoscaling" => of_workload(&gvk.kind, &gvk.version),
+        group => of_other(group.trim_end_matches(".k8s.io"), &gvk.kind),
+    }
+}
+
+fn of_core(kind: &str) -> &'static Hooks {
+    match kind {
+        "Pod" => &Hooks {
+            unowned_by_status: Some(&["ownerReferences"]),
+            default_status: Some(defaults::pod_status),
+            prepare_status: prepare::pod_status,
+            termination: Termination::Graceful,
+            ..RETURNED
+        },
+        // A node registers with its capacity and conditions.
+        "Node" => &Hooks { is_created_with_status: true, default_status: Some(defaults::node_status), ..D },
+        "Namespace" => &Hooks { termination: Termination::Namespace, ..RETURNED },
+        "PersistentVolume" => &Hooks { stamp_status: prepare::volume_status, ..RETURNED },
+        "Service" | "ServiceAccount" | "PersistentVolumeClaim" | "PodTemplate" | "ResourceQuota" => &RETURNED,
+        // As a Job, it leaves its pods behind, as it did before there was a garbage collector.
+        "ReplicationController" => &Hooks { default_propagation: Some(Propagation::Orphan), ..D },
+        "Event" => &Hooks { qualifies_finalizers: false, is_collected: false, ..D },
+        _ => &D,
+    }
+}
+
+fn of_workload(kind: &str, version: &str) -> &'static Hooks {
+    match (kind, version) {
+        // Its annotations are copied to its ReplicaSets.
+        ("Deployment", _) => &Hooks {
+            counted_metadata: Some("annotations"),
+            status_metadata: &["annotations", "finalizers"],
+            unowned_by_status: Some(&["labels"]),
+            ..D
+        },
+        ("DaemonSet", _) => &Hooks { prepare_status: prepare::daemon_set_update, ..D },
+        ("Job", _) => &Hooks {
+            default_labels: Some(defaults::share_job_labels),
+            default_propagation: Some(Propagation::Orphan),
+            propagation_warning: Some(
+                "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
+                 or set propagationPolicy=Orphan to suppress this warning",
+            ),
+            ..D
+        },
+        ("HorizontalPodAutoscaler", "v1") => &Hooks { round_trip: autoscaler_round_trip, ..D },
+        _ => &D,
+    }
+}
+
+fn of_other(group: &str, kind: &str) -> &'static Hooks {
+    match (group, kind) {
+        ("apiextensions", _) => &Hooks { termination: Termination::Definition, ..CUSTOM },
+        ("apiregistration", _) | ("admissionregistration", "ValidatingAdmissionPolicy") => &CUSTOM,
+        ("coordination", "Lease") => &Hooks { is_heartbeat: true, qualifies_finalizers: false, ..D },
+        ("admissionregistration" | "coordination" | "node" | "policy", _) => {
+            &Hooks { qualifies_finalizers: false, ..D }
+        }
+
+        ("certificates", "CertificateSigningRequest") => {
+            &Hooks { has_unowned_spec: true, merge_status: csr_status, ..D }
+        }
+        // Its labels say whose it is.
+        ("discovery", "EndpointSlice") => &Hooks { counted_metadata: Some("labels"), ..D },
+        // Both groups of Events are one resource, which is the core group's.
+        ("events", "Event") => &Hooks { error_group: Some(""), is_collected: false, ..D },
+        ("scheduling", "PriorityClass") => &Hooks { forbids_deletion: system_priority, ..D },
+
+        ("resource", "ResourceClaim") => {
+            &Hooks { prepare_status: prepare::resource_claim_status, returns_deleted: true, ..STATUS_ONLY }
+        }
+        ("resource", "DeviceTaintRule") | ("storage", "VolumeAttachment") => {
+            &Hooks { returns_deleted: true, ..STATUS_ONLY }
+        }
+        ("storage", "CSIDriver") => &Hooks { first_generation: 0, ..RETURNED },
+        ("storage", "CSIStorageCapacity") => &D,
+        ("storage" | "resource", _) => &RETURNED,
+
+        (_, "FlowSchema" | "PriorityLevelConfiguration" | "PodCertificateRequest" | "ServiceCIDR")
+        | (_, "StorageVersion" | "StorageVersionMigration") => &STATUS_ONLY,
+        _ => &D,
+    }
+}
+
+/// An autoscaler is stored in v2.
+fn autoscaler_round_trip(object: &mut Value) {
+    Conversion::AutoscalerV1.store(object);
+    Conversion::AutoscalerV1.serve(object);
+}
+
+fn csr_status(name: &str, new: &mut Value, stored: &Value, ctx: &RequestContext) -> Result<(), Status> {
+    let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };
+    new["status"] = status_of(stored, new, ctx)?["status"].take();
+    Ok(())
+}
+
+fn system_priority(class: &Value) -> Option<&'static str> {
+    let is_system = SYSTEM_PRIORITIES.iter().any(|(name, _)| *name == meta::name(class));
+    is_system.then_some("this is a system priority class and cannot be deleted")
+}
