@@ -230,7 +230,19 @@ impl SchedulingQueue {
 
     /// Keeps a pod that was just added from being tried before a first pause is over.
     pub fn back_off(&mut self, key: &str, now: Duration) {
-        self.wait(key, Waiting::Backoff(now + self.backoff_min), now + self.backoff_min);
+        self.back_off_after(key, 1, now);
+    }
+
+    /// As [`Self::back_off`], with the pause that follows so many failures in a row.
+    #[doc(hidden)]
+    pub fn back_off_after(&mut self, key: &str, failures: u32, now: Duration) {
+        let until = now + self.pause_after(failures);
+        self.wait(key, Waiting::Backoff(until), until);
+    }
+
+    fn pause_after(&self, failures: u32) -> Duration {
+        let doublings = failures.saturating_sub(1).min(10);
+        (self.backoff_min * (1 << doublings)).min(self.backoff_max)
     }
 
     /// How many pods wait.
@@ -254,8 +266,7 @@ impl SchedulingQueue {
 
     fn retry(&mut self, key: &str, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };
-        let doublings = entry.attempts.saturating_sub(1).min(10);
-        let until = entry.tried + (self.backoff_min * (1 << doublings)).min(self.backoff_max);
+        let until = entry.tried + self.pause_after(entry.attempts);
         if until <= now {
             self.activate(key);
         } else {

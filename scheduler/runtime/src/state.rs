@@ -95,6 +95,8 @@ struct Inner {
     queue: SchedulingQueue,
     /// Pods (by uid) placed in the snapshot whose binding the watch has not shown yet, with their keys.
     assumed: HashMap<String, ObjectKey>,
+    /// How often in a row the binding of each pending pod (by uid) has failed.
+    failed_bindings: HashMap<String, u32>,
     /// Pending pods that may fit because another pod arrives (affinity, spreading).
     awaiting_pods: HashSet<String>,
     /// Our pods that have scheduling gates.
@@ -129,6 +131,7 @@ impl State {
             snapshot: Snapshot::new(),
             queue: SchedulingQueue::new(),
             assumed: HashMap::new(),
+            failed_bindings: HashMap::new(),
             awaiting_pods: HashSet::new(),
             gated: HashSet::new(),
         };
@@ -283,6 +286,7 @@ impl State {
                 let counted_on = inner.snapshot.node_of_pod(&uid);
 
                 inner.assumed.remove(&uid);
+                inner.failed_bindings.remove(&uid);
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
 
@@ -412,13 +416,20 @@ impl State {
         if inner.assumed.remove(&uid).is_none() {
             return;
         }
+
+        // A binding may be refused for ever, so each failure must not wake every waiting pod.
+        let counted_on = inner.snapshot.node_of_pod(&uid);
         inner.snapshot.remove_pod(&uid);
+        inner.freed(pod, counted_on.as_deref(), now);
+
         if present {
             let name = key.to_string();
+            let failures = inner.failed_bindings.entry(uid).or_default();
+            *failures = failures.saturating_add(1);
+            let failures = *failures;
             inner.enqueue(&name, pod);
-            inner.queue.back_off(&name, now);
+            inner.queue.back_off_after(&name, failures, now);
         }
-        inner.queue.changed(now);
         drop(inner);
         self.wake.notify_one();
     }
@@ -487,6 +498,7 @@ impl Inner {
     fn gone(&mut self, pod: &Pod, key: &str, now: Duration) {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         self.assumed.remove(&uid);
+        self.failed_bindings.remove(&uid);
         self.queue.remove(key);
         self.awaiting_pods.remove(key);
 
@@ -531,4 +543,48 @@ fn may_fit_more(old: &Node, new: &Node) -> bool {
     old.metadata.labels != new.metadata.labels
         || allocatable(old) != allocatable(new)
         || placement(old) != placement(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+    use xebec_scheduler_core::Profile;
+
+    use super::*;
+
+    const NAME: &str = "default-scheduler";
+
+    fn add_pod(state: &State, name: &str, cpu: &str) -> (ObjectKey, Arc<Pod>) {
+        let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu}}});
+        let pod =
+            json!({"metadata": {"namespace": "n", "name": name, "uid": name}, "spec": {"containers": [container]}});
+        let pod: Arc<Pod> = Arc::new(from_value(pod).unwrap());
+
+        let key = ObjectKey::new("n", name);
+        state.pod_changed(&Change { key: key.clone(), old: None, new: Some(pod.clone()) });
+        (key, pod)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_binding_backs_off_and_wakes_no_pod_that_cannot_fit() {
+        let state = State::new(vec![NAME.to_owned()], (Duration::from_secs(1), Duration::from_secs(10)));
+        let node = json!({"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
+        let node = Arc::new(from_value(node).unwrap());
+        state.node_changed(&Change { key: ObjectKey::new("", "a"), old: None, new: Some(node) });
+
+        let (_, large) = add_pod(&state, "large", "100");
+        assert_eq!(state.next().unwrap().0, "n/large");
+        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), &large).map(Box::new)));
+
+        let (key, refused) = add_pod(&state, "refused", "1");
+        for seconds in [1, 2, 4, 8, 10] {
+            assert_eq!(state.next().unwrap().0, "n/refused");
+            state.assume(&key, &refused, "a").unwrap();
+            state.forget(&key, &refused, true);
+
+            let pause = Duration::from_secs(seconds);
+            assert_eq!(state.next().err(), Some(Some(pause)));
+            tokio::time::advance(pause).await;
+        }
+    }
 }
