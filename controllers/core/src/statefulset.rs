@@ -422,8 +422,8 @@ impl Plan<'_> {
             }
         }
 
-        let complete = self.rolls()
-            && self.current != self.update
+        // Also with `OnDelete`, once the user has replaced every pod.
+        let complete = self.current != self.update
             && updated == status.replicas
             && ready == status.replicas
             && status.replicas == self.replicas;

@@ -70,7 +70,7 @@ fn failure(observed: &Observed, metric: &MetricSpec, why: &str) -> String {
         )
     } else if let Some(source) = &metric.object {
         let object = &source.described_object;
-        format!("unable to get metric {}: {} on {namespace} {}/{why}", source.metric.name, object.kind, object.name)
+        format!("unable to get metric {} on {} {namespace}/{}: {why}", source.metric.name, object.kind, object.name)
     } else {
         format!("unable to get metric {}: {why}", metric.pods.as_ref().map_or("", |source| &source.metric.name))
     }

@@ -292,7 +292,7 @@ fn an_adapters_failure_names_the_metric_and_the_api() {
         ("external", false, "external metric n/m/nil: no metrics returned from external metrics API"),
         ("pods", true, "metric m: unable to fetch metrics from custom metrics API: down"),
         ("pods", false, "metric m: no metrics returned from custom metrics API"),
-        ("object", true, "metric m: Service on n s/unable to fetch metrics from custom metrics API: down"),
+        ("object", true, "metric m on Service n/s: unable to fetch metrics from custom metrics API: down"),
     ] {
         let fields = json!({"metric": {"name": "m"}, "describedObject": {"kind": "Service", "name": "s"}});
         let metric = serde_json::from_value(json!({source: fields})).unwrap();
