@@ -42,7 +42,12 @@ impl Selection {
         let is_wanted = |seed: &u64| self.families.is_empty() || self.families.contains(&Family::of(*seed));
         let seeds = firsts.into_iter().flat_map(|first| (u64::from(first)..).filter(is_wanted).take(count as usize));
         Ok(seeds
-            .map(|seed| Scenario { seed, without: self.without.clone(), has_ties, obstacles: self.obstacles })
+            .map(|seed| Scenario {
+                seed,
+                without: self.without.clone(),
+                has_ties,
+                obstacles: self.obstacles.of_seed(seed),
+            })
             .collect())
     }
 }

@@ -51,6 +51,12 @@ fn a_rollout_keeps_its_surge_after_a_response_was_lost() {
 }
 
 #[test]
+fn a_daemon_set_leaves_unselected_nodes_at_once_also_after_a_webhook_timeout() {
+    let (passed, output) = simulate(&["--seed=930127", "--refusals"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in ["--seed=2", "--seed=12"] {
         let first = simulate(&[seed]);

@@ -20,6 +20,8 @@ use crate::{
 
 /// Makes a later kube-apiserver behave as the release that Xebec follows.
 const EMULATION: &str = "--emulated-version=1.35";
+/// Emulation leaves this admission plugin of a later release on.
+const LATER_PLUGINS: &str = "--disable-admission-plugins=PodResizeValidator";
 
 #[derive(Args)]
 pub struct Flags {
@@ -47,7 +49,7 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     let seeds = flags.seed..flags.seed.checked_add(flags.sequences).context("--seed is too large")?;
     let credentials = Credentials::create(dir)?;
     let programs = Programs::Stock { etcd: &flags.etcd, kubernetes: &flags.kubernetes };
-    let stock = Side::start_with(programs, dir, &credentials, &[EMULATION]).await?;
+    let stock = Side::start_with(programs, dir, &credentials, &[EMULATION, LATER_PLUGINS]).await?;
     let ours = Side::start(Programs::Xebec(xebec), dir, &credentials).await?;
     let version = stock.api(0).get("/version").await?;
     println!("stock: kube-apiserver {} {EMULATION}", meta::str_at(&version, &["gitVersion"]));

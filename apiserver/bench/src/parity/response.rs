@@ -110,8 +110,12 @@ impl Response {
 
         let aspect = match (stock.is_success(), self.is_success()) {
             (true, true) if stock.code == self.code => {
-                let of_objects = first_difference(&stock.body, &self.body, "");
-                return of_objects.map(|text| (Aspect::Object, text)).or_else(of_warnings);
+                if self.body == stock.body {
+                    return of_warnings();
+                }
+                let of_objects =
+                    self.lacks_write_of_times(stock).or_else(|| first_difference(&stock.body, &self.body, ""));
+                return of_objects.map(|text| (Aspect::Object, text));
             }
             (true, _) | (_, true) => Aspect::Verdict,
             _ if self.code.is_server_error() && !stock.code.is_server_error() => Aspect::Verdict,
@@ -124,6 +128,21 @@ impl Response {
 
         let show = |response: &Self| format!("{} {:.900}", response.code, meta::str_at(&response.body, &["message"]));
         Some((aspect, format!("stock {}; xebec {}", show(stock), show(self))))
+    }
+
+    /// The difference in resourceVersions, if nothing else differs but the times in `managedFields`.
+    fn lacks_write_of_times(&self, stock: &Self) -> Option<String> {
+        let [(theirs, stock_version), (ours, version)] = [stock, self].map(|response| {
+            let mut object = response.body.clone();
+            let entries = meta::get_mut(&mut object, &["metadata", "managedFields"]).and_then(Value::as_array_mut);
+            for entry in entries.into_iter().flatten() {
+                meta::remove(entry, &["time"]);
+            }
+            let version = meta::remove(&mut object, &["metadata", "resourceVersion"]);
+            (object, version)
+        });
+        (theirs == ours && stock_version != version)
+            .then(|| sides("/metadata/resourceVersion", stock_version.as_ref(), version.as_ref()))
     }
 
     /// Each cause's field with its `reason` or `message`; without causes, that of the Status.

@@ -26,6 +26,9 @@ pub enum RefusedWrites {
     UpdatesAndDeletions,
     /// Nor its deletion.
     Updates,
+    Deletions,
+    /// A pod's binding to a node.
+    Binding,
 }
 
 impl Refusal {
@@ -34,9 +37,13 @@ impl Refusal {
         let owners = |object| meta::list_at(object, &["metadata", "ownerReferences"]);
         match (old, new) {
             _ if self.writes == RefusedWrites::All => true,
+            (Some(old), Some(new)) if self.writes == RefusedWrites::Binding => {
+                old["spec"]["nodeName"] != new["spec"]["nodeName"]
+            }
+            _ if self.writes == RefusedWrites::Binding => false,
             (None, _) => false,
-            (Some(old), Some(new)) => owners(old) == owners(new),
-            (Some(_), None) => self.writes == RefusedWrites::UpdatesAndDeletions,
+            (Some(old), Some(new)) => self.writes != RefusedWrites::Deletions && owners(old) == owners(new),
+            (Some(_), None) => self.writes != RefusedWrites::Updates,
         }
     }
 

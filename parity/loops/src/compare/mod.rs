@@ -43,7 +43,7 @@ pub struct Flags {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
     attempts: u64,
     /// Number of scenarios that run at once
-    #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u16).range(1..))]
     at_once: u16,
     /// Print a difference without shrinking its scenario
     #[arg(long)]

@@ -26,6 +26,11 @@ pub fn create(api: &Api) -> Result<()> {
     Ok(())
 }
 
+/// Whether a request's path is in the backlog's namespace.
+pub fn is_addressed(path: &str) -> bool {
+    path.split_once("/namespaces/").is_some_and(|(_, rest)| rest.split('/').next() == Some(NAMESPACE))
+}
+
 /// A cluster autoscaler sees only the pods that are marked as unschedulable.
 pub fn check_that_all_were_tried(api: &Api) -> Result<()> {
     for pod in api.lock().list(kind("Pod"), NAMESPACE) {

@@ -16,7 +16,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::{patch::PatchType, request::DeleteOptions};
+use xebec_apiserver_core::{
+    patch::PatchType,
+    request::{DeleteOptions, Propagation},
+};
 
 use crate::{
     api::{Api, Clock, Refusals, Store, Write, Writer, kind},
@@ -59,6 +62,22 @@ impl Objects {
 
     pub fn controlled_by(&self, kind: &str, owner: &Value) -> impl Iterator<Item = &Arc<Value>> {
         self.of(kind).filter(|object| meta::controller_of(object).is_some_and(|found| found.uid == meta::uid(owner)))
+    }
+
+    /// Whether a direct or indirect dependent is being deleted.
+    fn has_deleting_descendant(&self, object: &Value) -> bool {
+        let mut descendants = BTreeSet::new();
+        let mut owners = vec![meta::uid(object)];
+        while let Some(owner) = owners.pop() {
+            let is_dependent = |object: &&Arc<Value>| {
+                meta::list_at(object, &["metadata", "ownerReferences"])
+                    .iter()
+                    .any(|reference| reference["uid"] == owner)
+            };
+            let dependents = self.all().filter(is_dependent).map(|dependent| meta::uid(dependent));
+            owners.extend(dependents.filter(|uid| descendants.insert(*uid)));
+        }
+        self.all().any(|object| descendants.contains(meta::uid(object)) && is_deleting(object))
     }
 }
 
@@ -204,6 +223,12 @@ impl Driver {
             Step::Delete(target, propagation) => {
                 let options = DeleteOptions { propagation: Some(*propagation), ..DeleteOptions::default() };
                 writer.delete(&self.find(target)?, &options)?
+            }
+            Step::FirstForegroundDelete(target) => {
+                if self.objects.has_deleting_descendant(&*self.find(target)?) {
+                    return Err(Status::path_not_found());
+                }
+                return self.write(writer, &Step::Delete(target.clone(), Propagation::Foreground));
             }
             Step::ForceDelete(target) => writer.delete(&self.find(target)?, &without_grace())?,
             Step::Evict(target) => writer.evict(&self.find(target)?)?,

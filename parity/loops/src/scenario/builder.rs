@@ -63,8 +63,12 @@ impl Builder {
         self.patch(target, json!({"spec": {field: value}}));
     }
 
+    pub fn propagation(&mut self) -> Propagation {
+        *self.rng.pick(&[Propagation::Background, Propagation::Foreground, Propagation::Orphan])
+    }
+
     pub fn delete(&mut self, target: &Target) {
-        let propagation = *self.rng.pick(&[Propagation::Background, Propagation::Foreground, Propagation::Orphan]);
+        let propagation = self.propagation();
         self.push(Step::Delete(target.clone(), propagation));
     }
 

@@ -131,10 +131,10 @@ pub fn generate(builder: &mut Builder) {
     let mut priorities: Vec<u64> = (1..=PRIORITY_MAX).collect();
     builder.rng.shuffle(&mut priorities);
 
-    // Known differences: upstream reserves a shared claim for a finished pod again and again, and does not replace a generated
-    // claim that was deleted.
+    // Known differences: for a finished pod, upstream reserves a shared claim and creates a generated one again. It may not
+    // replace a generated claim that was deleted.
     let shares = builder.rng.percent(60);
-    let pods_finish = builder.has_ties || !shares;
+    let pods_finish = builder.has_ties;
     builder.operations(|builder| match builder.rng.below(20) {
         0..=3 => builder.delete_any("Pod"),
         4 | 5 if pods_finish => builder.pod_event(PodEvent::Exits(0)),

@@ -1,6 +1,7 @@
 //! Graphs of owners across kinds, deleted in each propagation mode.
 
 use serde_json::json;
+use xebec_apiserver_core::request::Propagation;
 
 use super::{Builder, Step, Target, objects::object};
 
@@ -30,6 +31,15 @@ fn create(builder: &mut Builder, number: usize) {
     add_owner(builder, number);
 }
 
+fn delete(builder: &mut Builder, number: usize) {
+    let step = match builder.propagation() {
+        // A known difference: upstream takes a waiting descendant for a cycle, and lets the owner go before its dependents.
+        Propagation::Foreground if !builder.has_ties => Step::FirstForegroundDelete(target(number)),
+        propagation => Step::Delete(target(number), propagation),
+    };
+    builder.push(step);
+}
+
 pub fn generate(builder: &mut Builder) {
     for number in 0..OBJECTS {
         create(builder, number);
@@ -40,7 +50,7 @@ pub fn generate(builder: &mut Builder) {
         match builder.rng.below(14) {
             0..=2 => create(builder, number),
             3..=5 => add_owner(builder, number),
-            6..=9 => builder.delete(&target(number)),
+            6..=9 => delete(builder, number),
             10 => builder.patch(&target(number), json!({"metadata": {"finalizers": ["example.com/hold"]}})),
             11 => {
                 let absent = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "object0", "uid": builder.scoped("absent")});

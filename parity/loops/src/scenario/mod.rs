@@ -68,9 +68,16 @@ pub struct Obstacles {
     /// Let a policy or a silent webhook refuse all writes of one to three objects in each scenario
     #[arg(long)]
     pub refusals: bool,
-    /// Give another tenant 300 pods that fit on no node
+    /// Give another tenant 300 pods that fit on no node, in every fourth seed
     #[arg(long)]
     pub backlog: bool,
+}
+
+impl Obstacles {
+    /// Those of one seed. A backlog makes a run ten times as long, and its wake-ups can hide a missing one.
+    pub fn of_seed(self, seed: u64) -> Self {
+        Self { backlog: self.backlog && seed.is_multiple_of(4), ..self }
+    }
 }
 
 /// A seed's scenario, perhaps shrunk.

@@ -42,8 +42,14 @@ fn compared_writes(family: Family, kind: &str) -> Option<RefusedWrites> {
         (Family::Deployment | Family::StatefulSet | Family::DaemonSet | Family::Job | Family::CronJob, "Pod") => {
             Some(RefusedWrites::Updates)
         }
+        // A claim that cannot go away prevents its pod's creation.
+        (Family::StatefulSet, "PersistentVolumeClaim") => None,
         // Upstream does not retry the deletion, and a retry would see an edited schedule early.
         (Family::CronJob, "Job") => Some(RefusedWrites::Updates),
+        // Upstream adds and removes the reservations of a pod that it cannot bind without end, so its state is never final.
+        (Family::Devices, "Pod") => Some(RefusedWrites::Deletions),
+        // Upstream retries a refused preemption without a pause, while pods of a lower priority take the preemptor's room.
+        (Family::Scheduling, _) => Some(RefusedWrites::Binding),
         _ => Some(RefusedWrites::UpdatesAndDeletions),
     }
 }
@@ -65,8 +71,27 @@ pub fn insert(scenario: &Scenario, steps: &mut Vec<Step>) {
         steps.insert(position, Step::Refuse(target, refusal));
     }
 
-    // A known difference: one refused object ends upstream's deletion of a collection.
     if !scenario.has_ties {
-        steps.retain(|step| !matches!(step, Step::Delete(target, _) if target.kind() == "Namespace"));
+        let has_work_queue = steps.iter().any(creates_work_queue);
+        steps.retain(|step| is_comparable(step) && !(has_work_queue && suspends(step)));
+    }
+}
+
+/// A known difference: upstream does not complete a suspended work queue while one of its pods is refused.
+fn creates_work_queue(step: &Step) -> bool {
+    matches!(step, Step::Create(object) if object["kind"] == "Job" && object["spec"]["completions"].is_null())
+}
+
+fn suspends(step: &Step) -> bool {
+    matches!(step, Step::Patch(_, _, patch) if patch["spec"]["suspend"] == true)
+}
+
+/// Known differences: one refused object ends upstream's deletion of a collection, and upstream adds and removes the reservation
+/// of a pod's first claim for as long as its second is refused.
+fn is_comparable(step: &Step) -> bool {
+    match step {
+        Step::Delete(target, _) => target.kind() != "Namespace",
+        Step::Create(object) => object["spec"]["resourceClaims"].get(1).is_none(),
+        _ => true,
     }
 }

@@ -19,7 +19,7 @@ fn class(builder: &Builder, number: u64) -> String {
 fn volume(builder: &mut Builder, number: u64) -> Value {
     let node = builder.node_name();
     let claim = json!({"namespace": builder.namespace, "name": format!("claim{}", number % CLAIMS)});
-    let mut spec = json!({
+    let spec = json!({
         "storageClassName": class(builder, number % CLAIMS),
         "capacity": {"storage": format!("{}Gi", number + 2)},
         "accessModes": builder.one_of(json!([["ReadWriteOnce"], ["ReadWriteOnce"], ["ReadWriteOnce", "ReadWriteMany"]])),
@@ -28,17 +28,24 @@ fn volume(builder: &mut Builder, number: u64) -> Value {
         "claimRef": builder.one_of(json!([null, null, null, null, claim])),
     });
 
-    // Otherwise the scheduler may wait ten minutes for a binding, which pass only on the simulated clock.
-    if !builder.has_ties && !spec["claimRef"].is_null() {
-        spec["accessModes"] = json!(["ReadWriteOnce", "ReadWriteMany"]);
-    }
-
     let labels = json!({"tier": builder.rng.pick(&["fast", "slow"])});
     object(
         "PersistentVolume",
         &builder.scoped(&format!("volume{number}")),
         json!({"metadata": {"labels": labels}, "spec": spec}),
     )
+}
+
+/// Gives all access modes to the volumes of each class that has a reserved one.
+///
+/// Without a claim's mode, the scheduler may wait ten minutes for a binding, which pass only on the simulated clock. And a known
+/// difference: upstream prefers any volume with fewer modes to the one that is reserved for the claim.
+fn widen_reserved_classes(volumes: &mut [Value]) {
+    let class = |volume: &Value| volume["spec"]["storageClassName"].clone();
+    let reserved: Vec<_> = volumes.iter().filter(|volume| !volume["spec"]["claimRef"].is_null()).map(class).collect();
+    for volume in volumes.iter_mut().filter(|volume| reserved.contains(&class(volume))) {
+        volume["spec"]["accessModes"] = json!(["ReadWriteOnce", "ReadWriteMany"]);
+    }
 }
 
 fn claim(builder: &mut Builder, number: u64) -> Value {
@@ -62,7 +69,10 @@ fn pod(builder: &mut Builder, number: u64) -> Value {
 
 pub fn generate(builder: &mut Builder) {
     builder.create(objects::storage_class(&builder.scoped("scratch"), PROVISIONER, "Immediate"));
-    let volumes: Vec<_> = (0..2 * CLAIMS).map(|number| volume(builder, number)).collect();
+    let mut volumes: Vec<_> = (0..2 * CLAIMS).map(|number| volume(builder, number)).collect();
+    if !builder.has_ties {
+        widen_reserved_classes(&mut volumes);
+    }
     for number in 0..CLAIMS {
         let provisioner = *builder.rng.pick(&[PROVISIONER, "kubernetes.io/no-provisioner"]);
         let mode = *builder.rng.pick(&["Immediate", "WaitForFirstConsumer"]);

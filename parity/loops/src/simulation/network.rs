@@ -17,11 +17,14 @@ use crate::api::{
     http::{self as server, Reply},
     watch::Event,
 };
+use crate::driver::backlog;
 
 /// The longest delay of a watch event.
 pub const LAG_MAX: Duration = Duration::from_secs(4);
 /// The longest delay of a request, and of its response.
 pub const LATENCY_MAX: Duration = Duration::from_millis(200);
+/// Longer than the controllers take for one step, also with slow messages.
+const SLOW_SCHEDULER_DELAY: Duration = Duration::from_millis(1500);
 
 /// How often each fault happens, in percent of the events or requests.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,17 +35,21 @@ pub struct Faults {
     slow_message: u64,
     lost_message: u64,
     change_of_leader: u64,
+    /// Not a share: whether every write of the scheduler is late.
+    has_slow_scheduler: bool,
 }
 
 impl Faults {
     /// In turn: no delays, slow messages and events, and also events that lag for longer than the scheduler's back-off.
+    /// In every other timing the controllers outrun the scheduler, as the stock ones do beside a backlog.
     pub fn delays(timing: u64) -> Self {
         let slow = Self { slow_message: 30, slow_event: 30, ..Self::default() };
-        match timing % 3 {
+        let delays = match timing % 3 {
             0 => Self::default(),
             1 => slow,
             _ => Self { lagging_event: 30, ..slow },
-        }
+        };
+        Self { has_slow_scheduler: !timing.is_multiple_of(2), ..delays }
     }
 
     /// Each fault is absent from some runs, since one can hide what another shows.
@@ -54,6 +61,7 @@ impl Faults {
             slow_message: *rng.pick(&[0, 5, 20]),
             lost_message: *rng.pick(&[0, 2, 6]),
             change_of_leader: *rng.pick(&[0, 1, 3]),
+            has_slow_scheduler: false,
         }
     }
 }
@@ -126,13 +134,18 @@ impl Connection {
         let body = body.collect().await.map_err(|error| Status::bad_request(error.to_string()))?.to_bytes();
         let is_write = head.method != Method::GET;
 
+        if is_write && self.name == "scheduler" && self.network.faults.lock().has_slow_scheduler {
+            time::sleep(SLOW_SCHEDULER_DELAY).await;
+        }
         self.travel().await?;
         if is_write && self.term.is_cancelled() {
             return Err(Status::service_unavailable("fencing token is stale"));
         }
 
         let reply = server::handle(&self.network.api, &self.name, &head, &body).await;
-        if is_write && self.network.happens(|faults| faults.change_of_leader) {
+        // Each leader reports on the whole backlog, so with those writes no term would outlast its first milliseconds.
+        let may_end_term = is_write && !backlog::is_addressed(head.uri.path());
+        if may_end_term && self.network.happens(|faults| faults.change_of_leader) {
             self.term.cancel();
         }
 

@@ -113,9 +113,11 @@ impl Rollouts {
             && self.reported_at.get(meta::uid(pod)).is_some_and(|at| write.at - *at > STALE_MAX);
         let has_another =
             objects.controlled_by("Pod", set).any(|other| other["spec"]["nodeName"] == node && !is_deleting(other));
-        // A deleted or tainted node may get no replacement.
+        // A deleted, tainted or unselected node may get no replacement.
+        let mut selector = set["spec"]["template"]["spec"]["nodeSelector"].as_object().into_iter().flatten();
         let takes_pods = objects.get("Node", node).is_some_and(|node| {
             meta::list_at(node, &["spec", "taints"]).iter().all(|taint| taint["effect"] != "NoSchedule")
+                && selector.all(|(label, value)| node["metadata"]["labels"][label] == *value)
         });
         if !was_available || has_another || !takes_pods {
             return Ok(());

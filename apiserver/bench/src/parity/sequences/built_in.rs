@@ -15,7 +15,7 @@ const OPERATIONS: usize = 20;
 pub fn draw(script: &mut Script, kinds: &[Value]) {
     let kind = script.rng.pick(kinds);
     let entries = std::iter::once(kind).chain(meta::list_at(kind, &["otherVersions"]));
-    let versions: Vec<Resource> = entries
+    let mut versions: Vec<Resource> = entries
         .map(|entry| Resource {
             api_version: meta::api_version(entry).to_owned(),
             kind: meta::kind(kind).to_owned(),
@@ -26,6 +26,13 @@ pub fn draw(script: &mut Script, kinds: &[Value]) {
             templates: entry.clone(),
         })
         .collect();
+
+    // Upstream keeps an autoscaler's metrics that an applier gives up if any manager uses the other version. So a sequence has
+    // either one version, or no applies to the object itself.
+    if versions.len() > 1 && script.rng.one_in(2) {
+        versions = vec![script.rng.pick(&versions).clone()];
+    }
+    script.applies_to_objects = versions.len() == 1;
 
     let watched = script.rng.pick(&versions);
     script.steps.push(Step::Watch(script.collection(watched)));

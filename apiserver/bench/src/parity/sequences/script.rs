@@ -45,6 +45,8 @@ pub struct Script {
     /// The sequence's namespace, and the start of its objects' names.
     pub id: String,
     pub steps: Vec<Step>,
+    /// If not, only subresources get a server-side apply.
+    pub applies_to_objects: bool,
     variant: usize,
     metadata: Value,
 }
@@ -54,7 +56,7 @@ impl Script {
     pub fn new(seed: u64, metadata: Value) -> Self {
         let mut rng = SeededRng::new(seed);
         let variant = rng.below(60);
-        Self { seed, rng, id: format!("s{seed}"), steps: Vec::new(), variant, metadata }
+        Self { seed, rng, id: format!("s{seed}"), steps: Vec::new(), applies_to_objects: true, variant, metadata }
     }
 
     pub fn send(&mut self, request: Request) {
@@ -83,7 +85,7 @@ impl Script {
     pub fn create(&mut self, resource: &Resource, name: &str) {
         let mut object = self.object(resource, name, Extent::Whole);
         let manager = self.rng.pick(&MANAGERS);
-        let request = if self.rng.one_in(2) {
+        let request = if self.rng.one_in(2) || !self.applies_to_objects {
             if resource.is_custom() {
                 // Upstream rejects replicas that are written so.
                 let spec = object.get_mut("spec").and_then(Value::as_object_mut).into_iter().flatten();
@@ -210,7 +212,9 @@ impl Script {
 
         // Upstream takes what such a write drops from its owners, so it must not replace the list of containers.
         let only_merges = path.ends_with("/resize") || path.ends_with("/ephemeralcontainers");
+        let may_apply = self.applies_to_objects || path.ends_with("/status");
         let step = match self.rng.below(100) {
+            0..40 if !may_apply => patch(MERGE, body(self, Extent::Whole)),
             40.. if only_merges => patch(STRATEGIC, body(self, Extent::Whole)),
             0..40 => {
                 let extent = if only_merges || self.rng.one_in(2) { Extent::Whole } else { Extent::Part };
@@ -237,6 +241,10 @@ impl Script {
             }
             78..88 => update(Edit::Merge(body(self, Extent::PartWithNulls))),
             88..91 => update(Edit::Merge(json!({}))),
+            // Upstream takes whatever the body lacks from the managers of other versions, although it keeps those fields.
+            91..96 if resource.has_other_versions && path.ends_with("/status") => {
+                update(Edit::Merge(body(self, Extent::Whole)))
+            }
             91..96 => update(Edit::Replace(body(self, Extent::Whole))),
             96..98 => {
                 let mut unconditional = body(self, Extent::Part);
@@ -327,8 +335,9 @@ impl Script {
             "dryRun": {"$usually": [null, ["All"]]},
         });
         let mut options = self.draw(&options, Extent::Whole);
-        if resource.kind == "Namespace" {
-            // Upstream would shuffle its finalizers.
+        // Upstream would shuffle a namespace's finalizers. To a dry run that removes the last one, it responds with an empty object.
+        let may_empty = options["dryRun"].is_array() && options["propagationPolicy"] == "Background";
+        if resource.kind == "Namespace" || may_empty {
             meta::remove(&mut options, &["propagationPolicy"]);
         }
         let is_of_collection = resource.is_namespaced && self.rng.one_in(6);
