@@ -98,20 +98,25 @@ fn interpolate(points: &[(i64, i64)], x: i64) -> i64 {
     }
 }
 
-/// The closer the fractions of CPU and memory in use, the better. With two fractions the standard deviation is half
-/// their distance (upstream `balancedResourceScorer`, which takes real requests here).
+/// How much closer the pod brings the node's fractions of CPU and memory in use: from 50 to 100, and 75 for no change. With two
+/// fractions the standard deviation is half their distance (upstream `balancedResourceScorer`, which takes real requests here).
 fn balanced(pod: &PodInfo, node: &NodeInfo) -> i64 {
     // A pod without requests changes no balance, so all such pods would prefer the same node.
     if pod.requests.milli_cpu == 0 && pod.requests.memory == 0 {
         return 0;
     }
-    if node.allocatable.milli_cpu <= 0 || node.allocatable.memory <= 0 {
-        return MAX;
-    }
 
-    let cpu = fraction(node.used.milli_cpu.saturating_add(pod.requests.milli_cpu), node.allocatable.milli_cpu);
-    let memory = fraction(node.used.memory.saturating_add(pod.requests.memory), node.allocatable.memory);
-    score_of(1.0 - (cpu - memory).abs() / 2.0)
+    let balance_with = |milli_cpu: i64, memory: i64| {
+        if node.allocatable.milli_cpu <= 0 || node.allocatable.memory <= 0 {
+            return MAX;
+        }
+        let cpu = fraction(node.used.milli_cpu.saturating_add(milli_cpu), node.allocatable.milli_cpu);
+        let memory = fraction(node.used.memory.saturating_add(memory), node.allocatable.memory);
+        score_of(1.0 - (cpu - memory).abs() / 2.0)
+    };
+
+    let improvement = balance_with(pod.requests.milli_cpu, pod.requests.memory) - balance_with(0, 0);
+    MAX / 2 + (MAX / 2 + improvement) / 2
 }
 
 /// From 0 to 1. In floating point where upstream is, because one point of rounding decides between similar nodes.

@@ -16,7 +16,7 @@ fn resources_score_to_the_point_as_upstream() {
         (RESOURCES_FIT, Strategy::LeastAllocated, pod_level, 50),
         (RESOURCES_FIT, falling(), cpu("100m"), 96),
         (RESOURCES_FIT, falling(), cpu("2"), 96),
-        (BALANCED_ALLOCATION, Strategy::LeastAllocated, cpu("100m"), 97),
+        (BALANCED_ALLOCATION, Strategy::LeastAllocated, cpu("100m"), 73),
         (BALANCED_ALLOCATION, Strategy::LeastAllocated, json!({}), 0),
     ] {
         let snapshot = three();
