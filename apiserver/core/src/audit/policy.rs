@@ -219,7 +219,7 @@ mod tests {
     fn invalid_policies_are_rejected() {
         for (rules, expected) in [
             (json!([]), "at least one rule"),
-            (json!([{"level": "All"}]), "unknown variant `All`"),
+            (json!([{"level": "All"}]), "unsupported value `All`"),
             (json!([{"level": "None", "resource": []}]), "unknown field `resource`"),
             (json!([{"level": "None", "nonResourceURLs": ["/a*b"]}]), "only at the end"),
             (json!([{"level": "None", "nonResourceURLs": ["/a"], "namespaces": ["a"]}]), "combined"),

@@ -256,7 +256,7 @@ mod tests {
             (json!([{"type": "RBAC", "name": "a"}, {"type": "RBAC", "name": "b"}]), "may repeat"),
             (webhook(json!({"timeout": "31s"})), "at most 30s"),
             (webhook(json!({"retries": 1})), "unknown field `retries`"),
-            (webhook(json!({"connectionInfo": {"type": "InClusterConfig"}})), "unknown variant"),
+            (webhook(json!({"connectionInfo": {"type": "InClusterConfig"}})), "unsupported value"),
             (webhook(json!({"matchConditions": [{"expression": "request.name == ''"}]})), "compilation failed"),
         ] {
             let error = parse(authorizers).unwrap_err();

@@ -1,12 +1,16 @@
 //! A one-member store in this process, for the unit and integration tests.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::thread::JoinHandle;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+const REMOVAL_ATTEMPTS_MAX: usize = 50;
 
 /// A running member with an empty data directory, behind a relay that can be paused. It stops when it is dropped.
 pub struct TestStore {
@@ -46,7 +50,7 @@ impl TestStore {
                 tokio::spawn(relay(listener, member, is_paused, stopped.clone()));
                 xebec_store::run(flags, stopped).await.expect("the store runs");
             });
-            drop(directory);
+            remove(&directory.keep());
         });
         Self { url: format!("http://127.0.0.1:{port}"), paused, stop, thread: Some(thread) }
     }
@@ -67,6 +71,16 @@ impl TestStore {
 impl Drop for TestStore {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+/// RocksDB may still write a file while it closes, which fails a removal. Each directory holds the store's disk reserve.
+fn remove(directory: &Path) {
+    for _ in 0..REMOVAL_ATTEMPTS_MAX {
+        if std::fs::remove_dir_all(directory).is_ok() {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 

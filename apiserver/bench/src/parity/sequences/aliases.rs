@@ -37,6 +37,12 @@ impl Aliases {
             meta::remove(value, &["metadata", "resourceVersion"]);
             mask_ages(value);
         }
+        // In a custom resource, upstream stores the null that an apply leaves of these until the next write.
+        for field in ["annotations", "finalizers", "labels", "ownerReferences"] {
+            if value["metadata"].get(field).is_some_and(Value::is_null) {
+                meta::remove(value, &["metadata", field]);
+            }
+        }
         // Upstream hides it in some responses only.
         if value.get("type").is_some_and(|kind| kind == "ExternalName") {
             meta::remove(value, &["internalTrafficPolicy"]);
