@@ -1,5 +1,9 @@
 //! Signs the kubeconfig in `kube-public/cluster-info` with every bootstrap token, so that `kubeadm join` can verify the
 //! cluster's CA (upstream `pkg/controller/bootstrap`).
+//!
+//! Each reconcile computes all `jws-kubeconfig-*` entries again, so the signature of a deleted or expired token goes
+//! without any record of earlier ones. Expiry causes no watch event, so the key is requeued for each token's
+//! expiration. A signature must stay identical byte for byte to kubeadm's, which compares the texts.
 
 use std::sync::Arc;
 

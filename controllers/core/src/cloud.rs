@@ -1,4 +1,11 @@
 //! The cloud's loops: nodes that a provider knows, and Services that a provider gives an address to.
+//!
+//! A node with the `uninitialized` taint first gets its addresses, then its provider ID while the taint is removed, so
+//! that no pod is scheduled to a node without them. A node that the provider does not know keeps the taint.
+//!
+//! All Services are reconciled together, since they share one pool. Their statuses are the only record of the
+//! allocation, so a new leader needs no other state. A Service keeps its address until its type changes, and one with a
+//! `loadBalancerClass` is left to another controller.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 

@@ -1,4 +1,7 @@
-//! ClusterRoles made of others.
+//! ClusterRole aggregation: a role with an `aggregationRule` gets the rules of the roles that its selectors match.
+//!
+//! The rules are replaced, not merged, so that a permission goes when its source does. For the same reason a role never
+//! selects itself. The order is fixed (selector, then role name), so that the cache's order causes no write.
 
 use std::sync::Arc;
 

@@ -1,5 +1,14 @@
 //! PodDisruptionBudgets: how many pods may go now (upstream `pkg/controller/disruption`). Evictions spend what the status
 //! allows; see the API server's eviction subresource.
+//!
+//! A reconcile computes the expected and the desired number of pods, drops expired entries of `status.disruptedPods`,
+//! counts the healthy pods, and writes the status if it changed.
+//!
+//! - The status is written at the cached resourceVersion, so that it cannot undo a concurrent eviction's decrement.
+//! - A pod in `disruptedPods` is not healthy: its deletion may not have reached the cache yet.
+//! - If the expected number is unknown or zero, no disruption is allowed.
+//! - Entries and stale `DisruptionTarget` conditions expire by the time at which this process first saw them, because
+//!   their own timestamps are from an API server's clock.
 
 use std::{collections::BTreeMap, sync::Arc};
 

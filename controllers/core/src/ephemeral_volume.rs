@@ -1,5 +1,9 @@
 //! Volumes of a pod's own (`ephemeral`): each gets a claim that lives as long as the pod (upstream
 //! `pkg/controller/volume/ephemeral`).
+//!
+//! The only step is to create each missing PersistentVolumeClaim, named `POD-VOLUME`, with the pod as its controller.
+//! Deletion is left to the garbage collector. An existing claim of that name is never changed, since it may belong to
+//! another owner. A pod that is being deleted or has terminated gets no claim, since it will mount none.
 
 use std::collections::BTreeSet;
 

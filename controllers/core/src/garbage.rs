@@ -2,6 +2,16 @@
 //!
 //! The graph holds the metadata of every object that can be listed. It only finds candidates: before a deletion, owners that it
 //! lacks are read from the API server.
+//!
+//! An object is in one of these states, checked in this order:
+//!
+//! 1. Deleted with the `orphan` finalizer: its dependents lose their reference to it, then the finalizer is removed.
+//! 2. Deleted in the foreground: the finalizer is removed once no dependent blocks it. In a cycle of such objects it
+//!    clears `blockOwnerDeletion` on its own references, since all would wait for ever.
+//! 3. Not deleted, with owners that are absent or wait for their dependents: it is deleted, or only loses those
+//!    references if another owner remains.
+//!
+//! Every write carries the UID and the resourceVersion, so that a concurrent adoption makes it fail.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,4 +1,11 @@
 //! Invalidates and then deletes auto-generated ServiceAccount token Secrets that are no longer used (KEP-2799).
+//!
+//! A token that was unused for the clean-up period gets the `legacy-token-invalid-since` label. If it is still unused a
+//! further period later, it is deleted. The labels hold dates, so a Secret is checked once a day.
+//!
+//! - The API server must have tracked use for a whole period: before that, a missing last-used label proves nothing.
+//! - Secrets that a pod refers to, and those that their ServiceAccount does not list (created by users), are kept.
+//! - Both writes carry the resourceVersion, so that they fail if a use was recorded meanwhile.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,14 @@
 //! The provisioner of node-local volumes (ADR 0055). It only writes objects: the node makes a volume's directory when a pod
 //! first mounts it, and deletes it when its Node has the order.
+//!
+//! `install` creates the StorageClass and then the CSIDriver, which marks the installation as done, so that a deleted
+//! class is not created again. `provision` creates a claim's PersistentVolume on the node that the scheduler selected.
+//! `reclaim` deletes a released volume, annotates its Node with the order, and only then removes the finalizer.
+//!
+//! - A volume is named after its claim's UID, so that a retry cannot create a second one.
+//! - The StorageClass must name this provisioner too, since a claim's author can write the claim's annotation.
+//! - Data is deleted only for a `Released` volume with the policy `Delete`. The volume's deletion carries the
+//!   resourceVersion, since an administrator may just have changed the policy.
 
 use std::sync::Arc;
 

@@ -1,4 +1,11 @@
 //! Resolves a NetworkPolicy's peers to addresses, for the nodes to enforce (ADR 0053).
+//!
+//! A reconcile resolves the rules, drops those beyond the size limits, writes the result to a ConfigMap named after the
+//! policy's UID, and then deletes the ConfigMaps of earlier or deleted policies of that name. The deletions come last,
+//! so that nodes get a replacement before they lose the old policy.
+//!
+//! A policy that is too large is still written, with fewer rules and a warning Event: allowing less is safe, while a
+//! missing policy would allow everything.
 
 mod resolver;
 

@@ -2,6 +2,14 @@
 //!
 //! The status lists the addresses with the ports that were granted, and the service proxy serves only those. So an edit of the
 //! spec takes no port by itself, and a Service keeps its ports against any other.
+//!
+//! All Services are reconciled together, since they share the nodes' ports. Granted ports are collected first. Then
+//! each Service, those with addresses before the others and the oldest first, claims all of its ports or none. It is
+//! `Assigned`, or has no address because of `PortReserved`, `PortInUse` or `NoNode`.
+//!
+//! - Reserved ports are never granted, since a Service's rule takes precedence over the host's own sockets.
+//! - The condition's message records the addresses written here. Any others are another controller's, and stay.
+//! - If no node is ready, all count as ready: the masters are more likely cut off than all nodes down.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,7 @@
 //! The annotation that tells a kubelet how long it may cache Secrets and ConfigMaps (upstream `pkg/controller/ttl`).
+//!
+//! The TTL grows with the number of nodes. The size ranges overlap, and a node keeps any value that is valid for the
+//! present size, so that a cluster near a boundary does not rewrite every Node each time one joins or leaves.
 
 use std::ops::RangeInclusive;
 

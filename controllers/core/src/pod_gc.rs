@@ -1,4 +1,12 @@
 //! Garbage collection of pods that no kubelet will finish.
+//!
+//! `reconcile` deletes a pod, without a grace period, if its node does not exist, or if it is terminating and either
+//! has no node or one that is not ready and tainted `out-of-service`. `reconcile_terminated` deletes terminated pods
+//! beyond a threshold, evicted ones first, then the oldest.
+//!
+//! - The pod is set to `Failed` before it is deleted, because a Job may wait for that before it replaces the pod.
+//! - The caller may report a node as absent only after `MISSING_NODE_GRACE` and a live read, so that a kubelet that
+//!   registers again keeps its pods.
 
 use std::{sync::Arc, time::Duration};
 

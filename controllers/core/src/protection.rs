@@ -1,5 +1,12 @@
 //! Finalizers that keep claims, volumes and VolumeAttributesClasses while they are in use (upstream
 //! `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}`).
+//!
+//! A live object gets the finalizer, and a deleted one loses it once it is unused. A claim is in use while a scheduled
+//! pod mounts it, a volume while it is `Bound`, and a class while a claim or a volume names it.
+//!
+//! - A pod with a deletion grace period of zero does not hold its own ephemeral claim: in a foreground deletion each
+//!   would wait for the other.
+//! - The finalizers are replaced as a whole list, so the patch carries the resourceVersion.
 
 use std::sync::Arc;
 

@@ -1,4 +1,14 @@
-//! ReplicaSets and ReplicationControllers.
+//! ReplicaSets and ReplicationControllers: keeps the number of active pods at `replicas`.
+//!
+//! A reconcile adopts and releases pods, writes the status, creates or deletes pods, and requeues for the time at which
+//! the next pod becomes available (`minReadySeconds`), which causes no watch event.
+//!
+//! - The status is written before the pods, so that it stays current while creations fail.
+//! - Terminating and terminated pods do not count, so they are replaced at once.
+//! - One reconcile creates or deletes at most `BURST_PODS_MAX` pods, since `replicas` may be any number.
+//! - `ReplicaFailure` is removed when the count is right, or by a write that follows the pods' and so needs them to
+//!   succeed.
+//! - An empty selector does nothing, since it would adopt every orphan in the namespace.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,10 @@
 //! Creates a pod's ResourceClaims from their templates (upstream `pkg/controller/resourceclaim`).
+//!
+//! For each entry with a template, one reconcile creates the claim, and a later one that sees it records its name in
+//! `status.resourceClaimStatuses`. The claims are deleted once the pod is done, and a terminating pod gets no new ones.
+//!
+//! A claim's name is generated, so it is found by its owner and its `pod-claim-name` annotation, not by the pod's
+//! status. A restart between the two writes therefore creates no second claim.
 
 pub mod reservations;
 

@@ -1,4 +1,8 @@
 //! What every namespace is given: the `default` ServiceAccount and the cluster's root certificate.
+//!
+//! The ServiceAccount is created if it is missing, and never changed. The ConfigMap `kube-root-ca.crt` is also restored
+//! when its data differs, since pods verify the API server with it. Without a configured root certificate that
+//! ConfigMap is left alone. A terminating namespace gets nothing, since its content is being deleted.
 
 use std::sync::Arc;
 

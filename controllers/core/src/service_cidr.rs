@@ -1,6 +1,10 @@
 //! Keeps a deleted ServiceCIDR while Services have ClusterIPs that no other covers (upstream `pkg/controller/servicecidrs`).
 //!
 //! The API server sets the `Ready` condition of a new ServiceCIDR, because it knows which ranges it allocates from.
+//!
+//! A live ServiceCIDR gets the finalizer. A deleted one is `Ready=False` with the reason `Terminating` while such
+//! addresses exist; other deleted ServiceCIDRs do not count as covering them. The finalizer is removed no earlier than
+//! `DELETION_GRACE_SECONDS` after the deletion, so that all API servers have stopped allocating from the range.
 
 use std::{net::IpAddr, sync::Arc};
 

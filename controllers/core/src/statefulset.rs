@@ -1,4 +1,16 @@
-//! StatefulSets: pods with names that stay, made and replaced in order.
+//! StatefulSets: pods with stable names and claims, created, deleted and replaced in the order of their ordinals.
+//!
+//! A reconcile adopts and releases pods and ControllerRevisions, writes the status, and then works through these steps.
+//! With `OrderedReady` it stops at the first pod that it must wait for; with `Parallel`, when the batch is full.
+//!
+//! 1. Lowest ordinal first: create missing pods, each after its claims, and delete terminated ones.
+//! 2. Highest ordinal first: delete the pods outside the range of ordinals.
+//! 3. Once all pods exist and nothing else is to do: delete pods of an old revision, from the highest ordinal down to
+//!    the partition, within `maxUnavailable`. Step 1 creates their replacements.
+//!
+//! Step 1 never deletes a pod for being unready, even one of an old revision: it may be the last member of a quorum.
+//! With `whenScaled: Delete`, a surplus pod becomes the owner of its claims only after step 1, so that an eviction
+//! while scale-down is blocked does not delete its data.
 
 mod retention;
 #[cfg(test)]

@@ -1,4 +1,10 @@
-//! Secrets that carry tokens: bootstrap tokens that expire, and ServiceAccount tokens of the old kind.
+//! Token Secrets: expiry of bootstrap tokens, and the content of legacy ServiceAccount token Secrets.
+//!
+//! A bootstrap token in `kube-system` is deleted at its `expiration`; an invalid time counts as past, as upstream.
+//!
+//! A ServiceAccount's Secret gets `namespace` and `token` if they are missing, and the current `ca.crt`. An existing
+//! token is never replaced, since clients hold it. The Secret is deleted if its ServiceAccount is gone or has another
+//! UID, so that a new ServiceAccount of the same name does not inherit it.
 
 use std::sync::Arc;
 

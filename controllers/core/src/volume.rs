@@ -3,6 +3,14 @@
 //!
 //! The volume's side is written first, at the version that was seen: two claims never get the same volume. Everything after
 //! that only completes what the volume says.
+//!
+//! A binding writes the volume's `claimRef`, the volume's phase, the claim's `volumeName` and the claim's status, in
+//! this order. A `Pending` claim that no volume fits is handed to its provisioner. A `Bound` claim becomes `Lost` if
+//! its volume is gone or names another claim. A volume is `Available` until its `claimRef` has a UID, then `Bound`, and
+//! `Released` once that claim is gone, or `Failed` if its reclaim policy cannot be carried out.
+//!
+//! - A `Bound` volume that lost its `claimRef` is hidden from other claims, since it still holds its claim's data.
+//! - With `WaitForFirstConsumer` no volume is chosen here: only the scheduler knows which ones fit the pod's node.
 
 use std::{collections::HashSet, sync::Arc};
 

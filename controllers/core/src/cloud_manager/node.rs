@@ -1,4 +1,16 @@
 //! A Node as its cloud instance describes it: initialization, addresses, shutdown and deletion.
+//!
+//! One reconcile takes the first case that applies:
+//!
+//! 1. No instance: the Node is deleted, but only if it is not ready and has a provider ID. A ready node contradicts the
+//!    cloud, and one without an ID may only be misnamed; both get a warning Event.
+//! 2. A running instance has other addresses: only they are written, so that the `uninitialized` taint stays until the
+//!    node has addresses.
+//! 3. Otherwise one patch sets the provider ID and labels and removes that taint. The `shutdown` taint is present while
+//!    the instance is stopped and the node is not ready.
+//!
+//! The taints are replaced as a whole list, so that patch carries the resourceVersion. Instances are polled, ready
+//! nodes less often, because all of an account's clients share the cloud's rate limit.
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 

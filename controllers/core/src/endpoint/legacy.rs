@@ -1,3 +1,11 @@
+//! The Endpoints controller: one Endpoints object for each Service that selects pods, with the Service's name.
+//!
+//! A reconcile selects the pods, groups their addresses by ports into ready and not ready, repacks the subsets, and
+//! creates or updates the object. Only the Service's first IP family is listed.
+//!
+//! - Beyond `ADDRESSES_MAX` the list is truncated and annotated. Ready pods sort first, so that they are kept.
+//! - Subsets are compared in repacked form: upstream orders them differently, and order alone must not cause a write.
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::{

@@ -1,5 +1,13 @@
 //! EndpointSlices of Services without a selector, whose Endpoints people or programs write themselves (upstream
 //! `pkg/controller/endpointslicemirroring`): proxies and DNS read slices only.
+//!
+//! A reconcile repacks the subsets, splits them by IP family and size, assigns each part to an existing slice where it
+//! can, writes the slices that differ, and deletes the rest last, so that readers do not lose endpoints in between. All
+//! slices are deleted if the Service or the Endpoints are missing, the Service has a selector, or the Endpoints are
+//! labelled `skip-mirror` or are a leader election lock.
+//!
+//! - Writes are built lazily and in bounded batches, since every slice copies the labels, annotations and ports.
+//! - Endpoints that are being deleted get no new slice, which would block a foreground deletion again.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 

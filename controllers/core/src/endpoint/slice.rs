@@ -1,3 +1,13 @@
+//! The EndpointSlice controller: the slices of a Service that selects pods.
+//!
+//! A reconcile groups the wanted endpoints by IP family and ports, fits each group into its existing slices, and then
+//! writes in this order: new slices, changed slices, deletions. No reader then sees fewer endpoints than there are.
+//!
+//! - An endpoint stays in its slice and new ones fill free places, so that a change rewrites few slices.
+//! - A family without endpoints keeps one empty slice, so that readers can tell "none" from "not written yet".
+//! - Slices of an earlier Service of the same name are not reused: the garbage collector is about to delete them.
+//! - A Service that is being deleted gets no new slice, which would block a foreground deletion again.
+
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use k8s_openapi::{

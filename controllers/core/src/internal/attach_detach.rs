@@ -1,5 +1,14 @@
 //! VolumeAttachments for the CSI volumes of a node's pods (upstream `pkg/controller/volume/attachdetach`). The drivers'
 //! attachers do the work.
+//!
+//! The key is a node. An attachment is created when a pod there needs the volume, listed in `status.volumesAttached`
+//! once the attacher reports it attached, and deleted when no pod needs it.
+//!
+//! - The Node's status is written before any deletion, so that the kubelet does not mount a volume being detached.
+//! - A volume in `status.volumesInUse` may still be mounted. It stays attached to a ready node, and for
+//!   `UNMOUNT_WAIT_MAX` to one that is not ready or deleted. The `out-of-service` taint ends the wait.
+//! - A volume without a `*Many` access mode is not attached while it has an attachment to another node.
+//! - Attachments have no owner, so only those whose name has this controller's form are deleted.
 
 use std::{sync::Arc, time::Duration};
 

@@ -2,6 +2,14 @@
 //!
 //! What was started is read off the Jobs: each has a name and an annotation of the time that it is for. A Job's creation and
 //! the time in the status therefore need not be one write, and a new leader goes on where the last one stopped.
+//!
+//! A reconcile records finished Jobs in the status, deletes Jobs beyond the history limits, starts the Job that is due,
+//! writes the status, and requeues for the next scheduled time.
+//!
+//! - A finished Job is recorded before it is deleted, or its result would be lost.
+//! - A status write or a deletion that was rejected goes last in the retry, so that it does not stop the schedule.
+//! - Only the latest missed time gets a Job, subject to `startingDeadlineSeconds` and `concurrencyPolicy`.
+//! - A Job's name holds its scheduled minute, so that a retry cannot start a second Job for the same time.
 
 use std::{sync::Arc, time::Duration};
 

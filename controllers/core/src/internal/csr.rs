@@ -1,4 +1,15 @@
-//! CertificateSigningRequests: which are approved, which are signed, which are cleared away.
+//! CertificateSigningRequests: approval, signing and cleanup.
+//!
+//! A request is pending, then approved or denied; an approved one is then issued or failed. A reconcile makes one
+//! transition. An issued, denied or failed request is deleted an hour after its decision; any other after a day of
+//! waiting.
+//!
+//! - Only requests for kubelet certificates are approved automatically. A client certificate needs a
+//!   SubjectAccessReview. A serving certificate must be requested by the node itself, for addresses that it reports and
+//!   that `serving` permits.
+//! - Nothing is denied here: a request that does not qualify stays pending, so that an administrator can approve it.
+//! - Signing validates the request again, since any approver may have approved it.
+//! - Requests for other signers are not signed, but are cleaned up like all others.
 
 mod serving;
 mod validation;

@@ -1,4 +1,13 @@
-//! DaemonSets: one pod on every node that takes it.
+//! DaemonSets: one pod on every node that the template selects and whose taints it tolerates.
+//!
+//! A reconcile adopts and releases pods and ControllerRevisions, records the template's revision, writes the status,
+//! and then deletes and creates pods. The rolling update proceeds only in a reconcile in which placement creates and
+//! deletes nothing.
+//!
+//! - An untolerated `NoSchedule` taint prevents a new pod, but does not remove a running one; `NoExecute` does.
+//! - Pods are pinned by node affinity and bound by the scheduler, so an unbound pod already counts for its node.
+//! - Without `maxSurge`, a terminating pod is not replaced until it has stopped: both would use the same host ports.
+//! - Failed pods are deleted with a backoff for each node, because a kubelet may evict every replacement.
 
 mod backoff;
 mod rolling;

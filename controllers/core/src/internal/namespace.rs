@@ -1,4 +1,14 @@
-//! The end of a namespace: its contents first, then its finalizer.
+//! Namespace deletion: removes a terminating namespace's content, then the `kubernetes` finalizer.
+//!
+//! Each reconcile writes the conditions if they changed, and takes the first step that is not complete:
+//!
+//! 1. Delete the pods. They go first, so that what guards them, such as a NetworkPolicy, outlives them.
+//! 2. Delete the objects of all other resources.
+//! 3. Remove the finalizer, but only if live reads found nothing and no group or resource failed to list. Objects that
+//!    were missed would outlive their namespace.
+//!
+//! Not every resource is watched, so a namespace with content is requeued after `RECHECK`. The one exception to the
+//! order is `release_job_pods`: Jobs are deleted early if only their finalizers keep the last pods.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

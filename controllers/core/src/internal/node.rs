@@ -1,4 +1,14 @@
 //! Node lifecycle: the conditions and taints of nodes without heartbeats, and taint-based eviction of their pods.
+//!
+//! A node is ready, not ready (it says so), or unreachable (no heartbeat within the grace period). `reconcile` sets an
+//! unreachable node's conditions to `Unknown`, updates the taints, and marks that node's pods as not ready. `evict`
+//! handles one pod: it waits out the toleration, sets `DisruptionTarget`, and then deletes the pod.
+//!
+//! - Heartbeats and taints are timed by when this process saw them, because hosts' clocks need not agree.
+//! - `NoSchedule` taints follow the conditions at once. `NoExecute` taints are added only when `zones` permits, because
+//!   many nodes that fail together more likely mean a network fault.
+//! - A running eviction timer is kept, so that a node that alternates between the two taints does not restart it.
+//! - Taints and pod conditions are replaced as whole lists, so those patches carry the resourceVersion.
 
 mod zones;
 

@@ -1,4 +1,11 @@
-//! A range of pod addresses for every node.
+//! Node IPAM: allocates `spec.podCIDRs` to every node without one, oldest node first.
+//!
+//! All nodes are reconciled together, and their specs are the only record of the allocation, so that a new leader needs
+//! no other state. A node gets a range of every configured IP family or none, in one patch.
+//!
+//! - A range never overlaps another node's, or the Service range.
+//! - Ranges of deleted nodes are allocated last, because routes to them and pods in them may remain.
+//! - An oversized range does not count as taken, so that a node that set its own cannot exhaust the cluster's.
 
 use std::sync::Arc;
 

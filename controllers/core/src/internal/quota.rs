@@ -2,6 +2,9 @@
 //!
 //! The sum must not miss a concurrent charge. A write charges the quota in its own transaction, so the quota is read first, then
 //! the objects, and the sum is stored only if the quota is unchanged.
+//!
+//! A resource that could not be listed keeps its stored usage, since zero would admit writes beyond the limit. The key
+//! is requeued for it, and for the time at which a pod stops counting, which causes no watch event.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,15 @@
 //! HorizontalPodAutoscalers: replica counts from resource usage (upstream `pkg/controller/podautoscaler`).
 //!
 //! What pods use comes from the kubelets. Metrics of other kinds come from an adapter.
+//!
+//! Usage cannot be watched, so a reconcile runs every `PERIOD`. It reads the target's scale, moves a replica count
+//! outside the bounds to the nearest bound, or else takes the highest recommendation of all metrics and limits it by
+//! `behavior`. Then it writes the scale, and the status last.
+//!
+//! - A target with zero replicas is not scaled unless `minReplicas` is zero: that is how users pause autoscaling.
+//! - An unavailable metric prevents scaling down but not up, since it might have asked for more replicas.
+//! - Autoscalers that share pods do not scale by metrics, since they would undo each other's work.
+//! - The caller must pass the returned `ScaleHistory` to the next reconcile: the limits of `behavior` depend on it.
 
 mod adapter;
 mod behavior;

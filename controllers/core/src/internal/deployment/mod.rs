@@ -2,6 +2,16 @@
 //!
 //! Mirrors upstream's `pkg/controller/deployment`: one reconciliation makes at most one step, computes the status from
 //! the ReplicaSets' own status, and the next event of a ReplicaSet makes the next step.
+//!
+//! After adopting and releasing ReplicaSets, a reconcile takes the first case that applies:
+//!
+//! 1. Being deleted: only the status is updated.
+//! 2. Paused, or `replicas` changed: the ReplicaSets are scaled in proportion, and the rollout does not advance.
+//! 3. `Recreate`: the old ReplicaSets are scaled to zero, and the new one grows only after their pods have terminated.
+//! 4. `RollingUpdate`: the new ReplicaSet grows, or else the old ones shrink.
+//!
+//! Old ReplicaSets are pruned only when the rollout is complete or paused. If the new ReplicaSet's name belongs to a
+//! foreign one, the only write is a higher `collisionCount`, since the creation could never succeed.
 
 mod proportion;
 mod revision;

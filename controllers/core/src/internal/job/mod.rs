@@ -2,6 +2,16 @@
 //!
 //! Ends are counted exactly once although a pod and the Job are two objects (KEP-2307): a pod carries a finalizer, its UID
 //! goes into `status.uncountedTerminatedPods`, the finalizer comes off, and only then the counter moves.
+//!
+//! A reconcile of an unfinished Job adopts and releases pods, and stops there if it did. Otherwise it counts finished
+//! pods, decides whether the Job ends, writes the status, removes finalizers, and then creates or deletes pods. A
+//! finished Job only has its pods' finalizers removed, and is deleted after `ttlSecondsAfterFinished`.
+//!
+//! - The status is written before a finalizer is removed, or the pod could vanish uncounted.
+//! - An adoption adds the finalizer in the same patch, for the same reason.
+//! - Pods are created and deleted last, since that may fail; but first after a rejected update, which must not stall
+//!   them.
+//! - A Job whose `managedBy` names another controller gets only the TTL.
 
 mod backoff;
 mod counts;
