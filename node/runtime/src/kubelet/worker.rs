@@ -1,4 +1,16 @@
-//! A pod's worker: observe, plan, report, act, wait; until the pod is finished.
+//! The pod worker: one task for each pod, which syncs it until it is deleted.
+//!
+//! A step observes the pod and the container runtime, plans, publishes the status, and acts. The worker then steps
+//! again, or waits for an update, a wake-up or a timer, at most `RESYNC_PERIOD`. A pod is admitted once, runs,
+//! terminates, and is finished: its devices, claims, volumes and cgroup are released. Only a deleted pod's worker
+//! exits.
+//!
+//! - Every step plans from a fresh observation, so an error or a panic needs no recovery but a retry with backoff.
+//! - The admission turn is given up only after the decision, so that a failure or a panic does not admit the pod.
+//! - No status is published between the stop and the start of a replaced container, or the pod would appear unready.
+//! - Volumes are synced while any container runs, also during termination, so that its tokens stay valid.
+//! - A finished pod keeps its containers and logs until it is deleted or evicted.
+//! - The worker deletes the API object last, so that a graceful deletion completes only when the resources are free.
 
 use std::{io, sync::Arc, time::Duration};
 
