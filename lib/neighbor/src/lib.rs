@@ -1,4 +1,12 @@
 //! ARP and Neighbor Discovery packets, with which masters hold the virtual IP and nodes the addresses of load balancers.
+//!
+//! There are three messages: a probe asks who has an address without claiming it, a reply tells one host, and an
+//! announcement tells all. The crate does no I/O and keeps no state.
+//!
+//! - ARP packets are whole Ethernet frames. NDP packets are bare ICMPv6 messages, whose checksum the kernel fills in.
+//! - A gratuitous ARP request (sender equals target) claims the address, and so is parsed as an announcement.
+//! - Advertisements set the Override flag, so that neighbors replace the MAC of the address's last holder.
+//! - Any host on the link can send a packet, so the parsers check the length before they index.
 
 #![forbid(unsafe_code)]
 

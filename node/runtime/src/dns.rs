@@ -1,4 +1,11 @@
 //! Cluster DNS, answered by every node itself on the DNS service's address, which a dummy interface holds.
+//!
+//! The server assigns the address, binds TCP and UDP, waits up to `SYNC_WAIT_MAX` for the caches of Services and
+//! EndpointSlices, and then serves. Each change in those caches rebuilds the records of one Service. `serve` has the
+//! sockets, `message` decides on each query, and `forward` asks the upstream servers.
+//!
+//! - The first queries wait in the socket during that time, because resolvers give up at once on SERVFAIL.
+//! - After it, cluster names get SERVFAIL until the caches are synced: clients would believe an NXDOMAIN.
 
 mod cache;
 pub(crate) mod failover;

@@ -1,4 +1,11 @@
 //! A D-Bus client of systemd-logind (`man org.freedesktop.login1`).
+//!
+//! It has the three calls of a graceful node shutdown: read `InhibitDelayMaxUSec`, take a delay inhibitor lock, and
+//! subscribe to `PrepareForShutdown`. The shutdown continues when the lock's descriptor is closed, or at that limit.
+//!
+//! - The descriptor must stay close-on-exec, or a child process would keep the lock.
+//! - Properties are not cached, because logind does not signal the changes that a reload makes.
+//! - Every call has a deadline, so that an unresponsive bus cannot block the caller.
 
 use std::{io, time::Duration};
 

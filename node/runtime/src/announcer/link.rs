@@ -1,4 +1,12 @@
 //! The raw sockets of ARP and NDP. No interface gets the address: its packets only have to arrive, for the proxy to translate.
+//!
+//! `listen` opens a family's socket with its first address, and joins an IPv6 address's solicited-node multicast group,
+//! to which requests for it are sent. `receive` returns the next request or announcement, and `send` replies to one
+//! host or announces to all.
+//!
+//! - NDP is sent with hop limit 255, since hosts discard any other.
+//! - A solicitation from the unspecified address has no sender to reply to, so the advertisement goes to all nodes.
+//! - The receive loop yields to the runtime, so that a flood of other packets cannot delay announcements.
 
 use std::{
     io,

@@ -1,4 +1,11 @@
-//! Questions outside the cluster are passed on as they are.
+//! Forwarding of DNS queries for names outside the cluster, unchanged but for their ID.
+//!
+//! A query is served from the cache, or else sent to the servers of the longest matching stub domain or to the default
+//! ones: one at a time, healthy ones first, over the client's own transport. The first response counts, whatever its
+//! code.
+//!
+//! - Against spoofing, each query gets a random ID and a new socket, and a response must match its ID and question.
+//! - A failed server is checked with a copy of a query in the background, so that no client waits for it.
 
 use hickory_proto::{op::Message, rr::Name};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,13 @@
 //! Parsing of DNS queries, and encoding of responses.
+//!
+//! The checks run in this order: malformed (FORMERR), EDNS version (BADVERS), opcode (NOTIMP), exactly one question
+//! (FORMERR), class (REFUSED), a name outside the cluster (forwarded), caches not synced (SERVFAIL). Forwarding comes
+//! before the last, so that external names resolve without the API server.
+//!
+//! - A packet with the QR bit gets no response, even a malformed one, since that could start a loop.
+//! - The question's spelling is echoed, because some clients compare its case.
+//! - Addresses are shuffled, because clients take the first. CNAMEs stay in front of them.
+//! - A negative response carries the SOA, which gives the TTL of negative caching (RFC 2308).
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};

@@ -1,4 +1,12 @@
-//! The sockets.
+//! The DNS server's UDP and TCP loops.
+//!
+//! Over UDP, cluster names are answered in the receive loop, and each query that needs an upstream server gets a task,
+//! so that a slow upstream does not delay cluster names. A TCP connection serves one length-prefixed query at a time,
+//! and is closed after `IDLE_MAX` without a complete one.
+//!
+//! - Forwarded queries and connections each hold a socket, so both are limited, and accounted by client address.
+//! - A truncated response keeps the records that fit, because musl before 1.2.4 never retries over TCP.
+//! - Neither a socket error nor a panic over one query ends a loop: all of the node's pods depend on it.
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use parking_lot::RwLock;

@@ -1,5 +1,12 @@
 //! The client's side of SPDY/3.1 towards the container runtime's streaming server, as far as `remotecommand` needs it:
 //! a few streams opened at the start, data both ways, and the half-close of stdin that WebSockets of containerd 1.6 lack.
+//!
+//! `open` sends a SYN_STREAM with a `streamtype` header for each channel, and does not wait for the replies. The
+//! session ends when all output streams are closed or reset, at GOAWAY, or when the runtime closes the connection,
+//! which it does after the process's last output and so is no error.
+//!
+//! - Each direction has its own framer: header compression has state for each, and neither may wait for the other.
+//! - The client's stream IDs are odd. Only pings with even IDs are the server's, and are echoed.
 
 use std::{collections::HashMap, io};
 

@@ -1,4 +1,13 @@
 //! WebSockets of kubectl that the runtime does not speak: `v5.channel.k8s.io` (KEP-4006) and SPDY in a tunnel.
+//!
+//! `translate` relays v5 to the runtime's SPDY streams. A message's first byte is its channel (0 stdin, 1 stdout, 2
+//! stderr, 3 error, 4 resize); the bytes 255, 0 close stdin. `tunnel` copies binary messages without parsing them. Both
+//! relay until one side ends. If that is the runtime, they send Close and wait for the client's.
+//!
+//! - The close code must be 1000: kubectl treats any other as an error.
+//! - The wait is needed because a ping to a closed socket causes a TCP reset, which discards the client's unread
+//!   output.
+//! - A failed write to the runtime does not end the session: the last output may still be in flight.
 
 use std::{io, sync::Arc};
 
