@@ -1,5 +1,15 @@
 //! Leadership: work that runs on one master at a time, is cancelled at once when leadership is lost, and whose writes
 //! are fenced (the contract is in docs/internals/leader-election.md).
+//!
+//! A campaign is one streaming request. The server sends lines of JSON: `campaigning`, `leading` with the fencing
+//! token, `alive` as a heartbeat, and `lost`. The work starts at `leading`. At `lost`, the end of the stream or
+//! `SILENCE_MAX` without a line, the fence is invalidated, the work is cancelled, and a new campaign begins.
+//!
+//! - The fence is invalidated before the cancellation, so that work that is slow to stop cannot write. At a shutdown it
+//!   stays valid until the work has ended, since this process still leads.
+//! - Lines read after a long pause of this process do not count as heartbeats: they may have been buffered.
+//! - The fallback to a Lease is only for a server that lacks the endpoint. After any other rejection it would elect a
+//!   second, unfenced leader.
 
 use futures::{AsyncBufReadExt, FutureExt as _, StreamExt};
 use http::{Method, Request};

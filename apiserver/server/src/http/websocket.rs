@@ -1,4 +1,12 @@
 //! The server's side of a WebSocket over which only the server sends: watches and logs.
+//!
+//! After the 101 response, a task sends the messages and then Close with code 1000. It ends early if the client
+//! disconnects or the source fails.
+//!
+//! - The socket is still read, so that pings are answered and a disconnect is noticed on an idle stream.
+//! - Messages from the client are limited in size and every write has a timeout, so that a client holds little memory,
+//!   and not for ever.
+//! - The subprotocol that carries a bearer token is never offered for selection, so that the response cannot echo it.
 
 use super::{Reply, Upgrade, empty_body};
 use futures::stream::BoxStream;

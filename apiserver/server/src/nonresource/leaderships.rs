@@ -1,4 +1,10 @@
 //! `POST /xebec.io/v1/leaderships/{name}`: an election as a stream of lines.
+//!
+//! The handler validates the name and `identity`, authorizes the request as an update of the Lease of that name in
+//! `kube-system`, starts the campaign, and streams each of its states as one line of JSON.
+//!
+//! - The response is the candidacy: the campaign notices that the client is gone when the body is dropped.
+//! - The queue of lines is bounded, since a client that far behind counts its leadership as lost anyway.
 
 use crate::app::App;
 use crate::http::{Reply, bytes_reply, stream_body};
