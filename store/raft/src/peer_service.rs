@@ -1,4 +1,14 @@
-//! The server side of the peer protocol.
+//! The server side of the peer protocol: the gRPC services on a member's peer port.
+//!
+//! `Raft` carries replication, heartbeats, votes, snapshots and the multiplexed requests of `peer_rpc`. `Leader`
+//! carries leader transfers and membership changes. Both check the caller's headers first; the bootstrap service is
+//! mounted without that check.
+//!
+//! - FAILED_PRECONDITION means "no effect, retry elsewhere". It must never be returned for a proposal that was queued
+//!   or a membership change that may have been applied, or the retry would apply it twice.
+//! - While the log's queue is full, the replication stream is not read, so that Raft keeps responding to heartbeats.
+//! - A multiplexed request's failure is sent as a message, since an error status would fail all requests on the stream.
+//! - Leadership is confirmed before leases are renewed, so that a deposed leader cannot promise a TTL.
 
 use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 

@@ -2,6 +2,13 @@
 //!
 //! A separate RPC for each would cost more than most responses: headers in both directions, an HTTP/2 stream and a task
 //! at each end. The difference for callers is that all requests on a stream fail together.
+//!
+//! There is one stream for each peer and request type, so that a slow response does not delay other types. A stream is
+//! opened by its first request, and replaced by the first one after it closed. Responses may come in any order, and are
+//! matched by number.
+//!
+//! A stream that fails after it was opened reports UNAVAILABLE, never the peer's own code: some of its requests may
+//! have been processed, so callers must not take the failure for a rejection.
 
 use std::{
     collections::HashMap,
