@@ -66,12 +66,12 @@ pub fn reconcile_node(node: &Node, provider: &dyn Provider) -> Vec<Action> {
     }
     let Some(instance) = provider.instance(node) else { return Vec::new() };
 
-    let mut actions = Vec::new();
     let have = node.status.as_ref().and_then(|status| status.addresses.clone()).unwrap_or_default();
     let missing: Vec<_> = instance.addresses.into_iter().filter(|a| !have.contains(a)).collect();
     if !missing.is_empty() {
         let all: Vec<_> = have.into_iter().chain(missing).collect();
-        actions.push(Action::patch_status(node, json!({ "addresses": all })));
+        // The change brings the node here again.
+        return vec![Action::patch_status(node, json!({ "addresses": all }))];
     }
 
     let kept: Vec<_> = taints.iter().filter(|taint| taint.key != UNINITIALIZED).collect();
@@ -79,8 +79,11 @@ pub fn reconcile_node(node: &Node, provider: &dyn Provider) -> Vec<Action> {
     if node.spec.as_ref().is_none_or(|spec| spec.provider_id.is_none()) {
         spec["providerID"] = json!(instance.provider_id);
     }
-    actions.push(Action::patch(node, json!({ "spec": spec })));
-    actions
+    // The list of taints is replaced whole, so the version must be the one that was read.
+    vec![Action::patch(
+        node,
+        json!({ "metadata": { "resourceVersion": node.metadata.resource_version }, "spec": spec }),
+    )]
 }
 
 /// Gives every Service of type LoadBalancer an address of the pool, and takes it back when the type changes.
@@ -153,7 +156,16 @@ mod tests {
         };
         let waiting = node(json!([{ "key": UNINITIALIZED, "effect": "NoSchedule" }]));
         let printed: Vec<_> = reconcile_node(&waiting, &Bare::default()).iter().map(ToString::to_string).collect();
-        assert_eq!(printed, ["patch nodes n1 status", "patch nodes n1"]);
+        assert_eq!(printed, ["patch nodes n1 status"]);
+
+        let mut addressed = waiting.clone();
+        addressed.metadata.resource_version = Some("7".into());
+        addressed.status.get_or_insert_default().addresses =
+            Bare::default().instance(&waiting).map(|one| one.addresses);
+        let actions = reconcile_node(&addressed, &Bare::default());
+        let [Action::Patch { subresource: None, body, .. }] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!((&body["spec"]["taints"], &body["metadata"]["resourceVersion"]), (&json!([]), &json!("7")));
+
         assert!(reconcile_node(&node(json!([])), &Bare::default()).is_empty());
     }
 

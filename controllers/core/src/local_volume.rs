@@ -47,7 +47,7 @@ pub fn install(has_driver: bool, classes: &[Arc<StorageClass>]) -> Vec<Action> {
         return Vec::new();
     }
 
-    let is_default = !classes.iter().any(|class| meta::annotation(&**class, IS_DEFAULT) == Some("true"));
+    let is_default = !classes.iter().any(|class| crate::volume::is_default_class(class));
     let class = json!({
         "metadata": {"name": CLASS, "annotations": {IS_DEFAULT: is_default.to_string()}},
         "provisioner": LOCAL_DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",

@@ -6,12 +6,13 @@
 //! - A write depends on the earlier writes of the same object.
 //! - Everything depends on an earlier *prerequisite*, such as the Job status that records a pod before its finalizer goes. Every
 //!   write is one, unless [`Independent::of`] names it for its controller.
+//! - After a failed creation, the others of that resource wait for the retry, which starts with another one.
 //!
 //! A conflict ends the reconcile whichever write meets it, since the decision rested on a stale cache.
 
 use std::{collections::HashSet, mem::discriminant};
 
-use xebec_controllers_core::{Action, Target};
+use xebec_controllers_core::{Action, Resource, Target};
 use xebec_failpoints::control_loops::Bug;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,9 +46,19 @@ impl Independent {
             "replicaset-controller" => &[(ChangeStatus, "replicasets"), (ChangeOwners, "pods")],
             "replicationcontroller-controller" => &[(ChangeStatus, "replicationcontrollers"), (ChangeOwners, "pods")],
             // Pods need their revision to exist, whatever its number and its owner.
-            "daemonset-controller" | "statefulset-controller" => &[
+            "daemonset-controller" => &[
                 (ChangeStatus, "daemonsets"),
+                (Change, "pods"),
+                (ChangeOwners, "pods"),
+                (Delete, "pods"),
+                (Change, "controllerrevisions"),
+                (ChangeOwners, "controllerrevisions"),
+                (Delete, "controllerrevisions"),
+            ],
+            // The same. A parallel set creates its next member's claims after a pod, and they do not depend on it.
+            "statefulset-controller" => &[
                 (ChangeStatus, "statefulsets"),
+                (Create, "pods"),
                 (Change, "pods"),
                 (ChangeOwners, "pods"),
                 (Delete, "pods"),
@@ -111,6 +122,11 @@ impl Step {
     /// The existing object that it writes.
     pub(crate) fn object(&self) -> Option<&Target> {
         written(&self.action).filter(|(verb, _)| *verb != Verb::Create).map(|(_, target)| target)
+    }
+
+    /// The resource of the object that it creates.
+    pub(crate) fn creates(&self) -> Option<&Resource> {
+        written(&self.action).filter(|(verb, _)| *verb == Verb::Create).map(|(_, target)| &target.resource)
     }
 
     fn can_run_beside(&self, next: &Self) -> bool {

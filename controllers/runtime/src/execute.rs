@@ -87,13 +87,20 @@ pub(crate) struct Execution {
     pub(crate) result: Result<(), Error>,
     /// The objects whose write has failed.
     failed: HashSet<Target>,
+    /// The resources of which a creation has failed.
+    failed_creations: HashSet<Resource>,
     /// Whether the remaining actions depend on one that has failed.
     is_blocked: bool,
 }
 
 impl Execution {
+    fn may_run(&self, step: &Step) -> bool {
+        !self.is_blocked && step.creates().is_none_or(|resource| !self.failed_creations.contains(resource))
+    }
+
     fn fail(&mut self, step: &Step, error: Error) {
         self.failed.extend(step.object().cloned());
+        self.failed_creations.extend(step.creates().cloned());
         self.is_blocked |= step.is_prerequisite || error.is_expected();
 
         match &self.result {
@@ -142,6 +149,7 @@ impl Executor {
             wake: wakes.min(),
             result: Ok(()),
             failed: HashSet::new(),
+            failed_creations: HashSet::new(),
             is_blocked: false,
         };
 
@@ -167,7 +175,7 @@ impl Executor {
         let mut size = if starts_slowly { 1 } else { usize::MAX };
         let mut rest = stage.into_iter().peekable();
 
-        while rest.peek().is_some() && !done.is_blocked {
+        while rest.peek().is_some_and(|step| done.may_run(step)) {
             let batch: Vec<Step> = rest.by_ref().take(size).collect();
             let run = |step: Step| async move {
                 let result = self.one(step.action.clone()).await;

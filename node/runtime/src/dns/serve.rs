@@ -194,7 +194,8 @@ async fn serve_connection(mut stream: TcpStream, responder: &Responder) -> std::
         let Some(answer) = answer else { return Ok(()) };
 
         let length = u16::try_from(answer.len()).map_err(|_| std::io::ErrorKind::InvalidData)?;
-        stream.write_all(&[&length.to_be_bytes()[..], &answer].concat()).await?;
+        let framed = [&length.to_be_bytes()[..], &answer].concat();
+        tokio::time::timeout(IDLE_MAX, stream.write_all(&framed)).await??;
     }
 }
 
