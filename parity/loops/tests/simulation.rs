@@ -25,10 +25,10 @@ fn refused_objects_and_a_backlog_hold_up_nobody_else() {
 }
 
 /// In turn: a terminating namespace's condition under a new leader, its other pods, a StatefulSet whose revision cannot be
-/// renumbered, and the other dependents of an owner that orphans them.
+/// renumbered, the other dependents of an owner that orphans them, and a parallel StatefulSet's later members with their claims.
 #[test]
 fn writes_go_on_past_a_refused_one() {
-    let (passed, output) = simulate(&["--seed=19,66,41,79", "--refusals"]);
+    let (passed, output) = simulate(&["--seed=19,66,41,79,950874", "--refusals"]);
     assert!(passed, "{output}");
 }
 
@@ -53,6 +53,12 @@ fn a_rollout_keeps_its_surge_after_a_response_was_lost() {
 #[test]
 fn a_daemon_set_leaves_unselected_nodes_at_once_also_after_a_webhook_timeout() {
     let (passed, output) = simulate(&["--seed=930127", "--refusals"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
+fn preemptors_whose_victim_is_refused_do_not_displace_each_other_for_ever() {
+    let (passed, output) = simulate(&["--seed=951442", "--refusals"]);
     assert!(passed, "{output}");
 }
 

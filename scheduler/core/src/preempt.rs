@@ -77,10 +77,13 @@ impl Profile {
             }
         };
 
-        let evicts = preemption.victims.iter().any(|victim| !victim.terminating);
+        // Pods that were nominated after this one have left room for it. Its eviction may be refused for ever, and each retry
+        // would displace them again.
+        let is_repeated = nominated.as_ref() == Some(&preemption.node);
+        let displaces = !is_repeated && preemption.victims.iter().any(|victim| !victim.terminating);
         PostFilter {
             nominated: Some(preemption.node.clone()),
-            displaced: if evicts { snapshot.nominees_behind(&pod, &preemption.node) } else { Vec::new() },
+            displaced: if displaces { snapshot.nominees_behind(&pod, &preemption.node) } else { Vec::new() },
             preemption: Some(preemption),
             message: unfit.to_string(),
             awaits_pods: false,

@@ -234,7 +234,8 @@ impl Driver {
             Step::Evict(target) => writer.evict(&self.find(target)?)?,
             Step::Own { dependent, owner, blocks, skips_waiting_owner } => {
                 let owner = self.find(owner)?;
-                if *skips_waiting_owner && meta::finalizers(&owner).contains(&"foregroundDeletion") {
+                let waits = ["foregroundDeletion", "orphan"].iter().any(|name| meta::finalizers(&owner).contains(name));
+                if *skips_waiting_owner && waits {
                     return Err(Status::path_not_found());
                 }
 

@@ -58,7 +58,7 @@ pub enum Step {
         dependent: Target,
         owner: Target,
         blocks: bool,
-        /// Whether an owner that is being deleted in the foreground counts as absent.
+        /// Whether an owner whose deletion waits for the garbage collector counts as absent.
         skips_waiting_owner: bool,
     },
     /// An event of the nth pod that is on a node and has not ended.
