@@ -26,7 +26,7 @@ const EFFECTS: [&str; 16] = [
 ];
 
 /// Pure crates that depend on no other of ours, and that every crate may use.
-const BASIC_LIBRARIES: [&str; 2] = ["xebec-duration", "xebec-neighbor"];
+const BASIC_LIBRARIES: [&str; 3] = ["xebec-duration", "xebec-neighbor", "xebec-yaml"];
 
 fn is_pure(package: &str) -> bool {
     package.ends_with("-core") || ["xebec-api", "xebec-cel"].contains(&package) || BASIC_LIBRARIES.contains(&package)

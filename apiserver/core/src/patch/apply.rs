@@ -18,7 +18,6 @@ use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
 use super::structured_merge::{key_errors, merge, type_errors};
 use crate::context::RequestContext;
 use crate::custom::Schema;
-use crate::registry::hooks::{self, Hooks};
 
 /// Where client-side apply keeps the configuration that it applied last.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -51,6 +50,15 @@ pub struct Target<'a> {
     pub(crate) versions: Option<&'a dyn Versions>,
     /// The whole configuration, if the one that is applied lacks what its subresource cannot change.
     pub(crate) sent: Option<&'a Value>,
+    pub(crate) unowned: Unowned,
+}
+
+/// The fields of a kind that get no owner, although they are written.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Unowned {
+    pub spec: bool,
+    /// The path below `metadata` that the first apply to an untracked object's status leaves out.
+    pub by_status: Option<&'static [&'static str]>,
 }
 
 /// A target for the apply of a part of `sent`. The rest is neither stored nor owned, but counts as an attempt at a change.
@@ -58,20 +66,10 @@ pub fn as_sent<'a>(target: Target<'a>, sent: &'a Value) -> Target<'a> {
     Target { sent: Some(sent), ..target }
 }
 
-impl<'a> From<&'a GroupVersionKind> for Target<'a> {
-    fn from(gvk: &'a GroupVersionKind) -> Self {
-        Self { gvk, schema: None, has_status: false, versions: None, sent: None }
-    }
-}
-
 impl<'a> Target<'a> {
     fn walk(self) -> Walk<'a> {
         let typed = || Shape::Typed(built_in_schema().kind_id(self.gvk).map(|id| built_in_schema().get(id)));
         Walk::Struct(self.schema.map_or_else(typed, Shape::Object))
-    }
-
-    fn hooks(self) -> &'static Hooks {
-        if self.schema.is_some() { &hooks::CUSTOM } else { hooks::of_built_in(self.gvk) }
     }
 
     /// The object that a create is compared with: Go's zero value of the kind.
@@ -84,7 +82,7 @@ impl<'a> Target<'a> {
         if self.has_status && subresource.is_empty() {
             fields.remove(&["status"], true);
         }
-        if self.hooks().has_unowned_spec {
+        if self.unowned.spec {
             fields.remove(&["spec"], true);
         }
         fields
@@ -273,7 +271,7 @@ fn owners(target: Target<'_>, live: &Value, subresource: &str, ctx: &RequestCont
     first.fields = target.writable(target.changes(live, &target.zero()).0, subresource);
     if !subresource.is_empty() {
         first.fields.remove(&["spec"], true);
-        if let Some(path) = target.hooks().unowned_by_status {
+        if let Some(path) = target.unowned.by_status {
             first.fields.remove(&[&["metadata"], path].concat(), true);
         }
     }
@@ -529,7 +527,14 @@ mod tests {
             "set": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}},
             "list": {"type": "array", "items": {"type": "string"}}}}}}));
         let gvk = GroupVersionKind::new("e.com", "v1", "Widget");
-        let target = Target { gvk: &gvk, schema: Some(&schema), has_status: false, versions: None, sent: None };
+        let target = Target {
+            gvk: &gvk,
+            schema: Some(&schema),
+            has_status: false,
+            versions: None,
+            sent: None,
+            unowned: Unowned::default(),
+        };
         let ctx = test_context(User::default());
         let config = |name: &str| {
             json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "labels": {name: "x"}},

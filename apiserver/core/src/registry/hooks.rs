@@ -103,14 +103,14 @@ const RETURNED: Hooks = Hooks { returns_deleted: true, ..D };
 /// A write to the status changes no metadata.
 const STATUS_ONLY: Hooks = Hooks { status_metadata: &[], unowned_by_status: Some(&[]), ..D };
 /// Also for the built-in kinds whose metadata upstream treats like a custom resource's.
-pub(crate) const CUSTOM: Hooks = Hooks { qualifies_finalizers: false, ..STATUS_ONLY };
+const CUSTOM: Hooks = Hooks { qualifies_finalizers: false, ..STATUS_ONLY };
 
 /// The hooks of a resource.
 pub fn hooks(descriptor: &ResourceDescriptor) -> &'static Hooks {
     if descriptor.custom.is_some() { &CUSTOM } else { of_built_in(&descriptor.gvk) }
 }
 
-pub(crate) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
+pub(super) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
     match gvk.group.as_str() {
         "" => of_core(&gvk.kind),
         "apps" | "batch" | "autoscaling" => of_workload(&gvk.kind, &gvk.version),

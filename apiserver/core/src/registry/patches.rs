@@ -3,9 +3,10 @@
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, codec};
 
+use super::hooks::{Hooks, hooks, of_built_in};
 use super::{ResourceDescriptor, StatusRule};
 use crate::admission::policy::Patch;
-use crate::patch::apply::{Target, versions::Version};
+use crate::patch::apply::{Target, Unowned, versions::Version};
 
 impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
     fn from(descriptor: &'a ResourceDescriptor) -> Self {
@@ -16,8 +17,19 @@ impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
             has_status: descriptor.status == StatusRule::Subresource,
             versions: None,
             sent: None,
+            unowned: unowned(hooks(descriptor)),
         }
     }
+}
+
+impl<'a> From<&'a GroupVersionKind> for Target<'a> {
+    fn from(gvk: &'a GroupVersionKind) -> Self {
+        Self { gvk, schema: None, has_status: false, versions: None, sent: None, unowned: unowned(of_built_in(gvk)) }
+    }
+}
+
+fn unowned(hooks: &Hooks) -> Unowned {
+    Unowned { spec: hooks.has_unowned_spec, by_status: hooks.unowned_by_status }
 }
 
 impl Version for ResourceDescriptor {
