@@ -27,9 +27,9 @@ fn the_components_read_their_files_before_init() -> Result<()> {
     let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Loud}]}";
     let encryption = "{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resorces: []}";
     for (component, flag, content, mistake) in [
-        ("apiserver", "audit-policy-file", policy, "Loud"),
-        ("apiserver", "encryption-provider-config", encryption, "resorces"),
-        ("scheduler", "config", &scheduler("profils"), "profils"),
+        ("apiserver", "audit-policy-file", policy, "line 1: rules[0].level: unsupported value `Loud`"),
+        ("apiserver", "encryption-provider-config", encryption, "line 1: resorces: unknown field"),
+        ("scheduler", "config", &scheduler("profils"), "line 1: profils: invalid or unsupported"),
     ] {
         let (passed, printed) = check(component, flag, content)?;
         ensure!(!passed && printed.matches(mistake).count() == 1, "{flag}: {printed}");
