@@ -1,12 +1,14 @@
-//! Released items that have a successor in [`Profile`].
+//! Released items that have a successor.
 
 #![allow(deprecated, reason = "wrappers call each other")]
+
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::decide::summary;
 use crate::preempt::{NO_VICTIMS, NOT_HELPFUL};
-use crate::{Decision, PodInfo, Preemption, Profile, Reason, Snapshot, Unfit};
+use crate::{Decision, PodInfo, Preemption, Profile, Reason, SchedulingQueue, Snapshot, Unfit};
 
 /// [`Profile::schedule`] with the default profile.
 #[deprecated(note = "use `Profile::schedule`")]
@@ -18,6 +20,14 @@ pub fn schedule(snapshot: &Snapshot, pod: &Pod) -> Decision {
 #[deprecated(note = "use `Profile::post_filter`")]
 pub fn preempt(snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
     Profile::default().preempt(snapshot, pod, unfit)
+}
+
+impl SchedulingQueue {
+    /// Keeps a pod that was just added from being tried before a first pause is over.
+    #[deprecated(note = "its pause never grows; use `SchedulingQueue::failed` for a pod that is still queued")]
+    pub fn back_off(&mut self, key: &str, now: Duration) {
+        self.back_off_after(key, 1, now);
+    }
 }
 
 impl Profile {

@@ -228,12 +228,7 @@ impl SchedulingQueue {
         self.wait(key, Waiting::Change(now + UNSCHEDULABLE_MAX), now + UNSCHEDULABLE_MAX);
     }
 
-    /// Keeps a pod that was just added from being tried before a first pause is over.
-    pub fn back_off(&mut self, key: &str, now: Duration) {
-        self.back_off_after(key, 1, now);
-    }
-
-    /// As [`Self::back_off`], with the pause that follows so many failures in a row.
+    /// Keeps a pod that was just added from being tried before the pause is over that follows so many failures in a row.
     #[doc(hidden)]
     pub fn back_off_after(&mut self, key: &str, failures: u32, now: Duration) {
         let until = now + self.pause_after(failures);
