@@ -5,12 +5,13 @@ use std::{env, fs, io, path::Path};
 use kube::config::{Kubeconfig, KubeconfigError};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
+use xebec_yaml::internal::Configuration;
 
 /// Reads a kubeconfig file, or merges a list of them in the form of `KUBECONFIG`: as with kubectl, the first value wins and
 /// missing files are skipped.
 ///
 /// # Errors
-/// No file exists, or one is invalid. The error names the line, and quotes nothing of the file, which holds credentials.
+/// No file exists, or one is invalid. The error names the line and the key, and quotes nothing of the file, which holds credentials.
 pub fn read_kubeconfig(paths: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let files: Vec<_> = env::split_paths(paths).filter(|path| path.exists()).collect();
     if paths.exists() || files.is_empty() {
@@ -29,27 +30,43 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let mut config = parsed.map_err(|error| {
         let KubeconfigError::Parse(cause) = &error else { return error };
         let line = cause.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
-        invalid(format!("invalid YAML or field{line}"))
+        invalid(first_mistake(&bytes).unwrap_or_else(|| format!("invalid YAML or field{line}")))
     })?;
 
     resolve_paths(&mut config, path.parent().unwrap_or(path));
     Ok(as_kubectl_reads_it(config))
 }
 
+/// What is wrong in the first document, by line and key. The library's own message may quote a credential.
+fn first_mistake(content: &[u8]) -> Option<String> {
+    let mut file = match Configuration::parse(content) {
+        Ok(file) => file,
+        Err(mistake) => return Some(mistake),
+    };
+    complete_contexts(&mut file.value);
+    let mistake = xebec_yaml::internal::decode::<Kubeconfig>(&file.value, "").err()?;
+    Some(file.locate(&mistake.to_string()))
+}
+
 /// kubectl minds a context without a cluster only if it is used, and `kubectl config set-context` writes such.
 fn with_incomplete_contexts(text: &str) -> Option<Kubeconfig> {
     let mut config = xebec_yaml::read(text.as_bytes()).ok()?.value;
-    for named in config.get_mut("contexts")?.as_array_mut()? {
-        if let Some(Value::Object(context)) = named.get_mut("context") {
-            context.retain(|_, value| !value.is_null());
-            context.entry("cluster").or_insert_with(|| "".into());
-        }
-    }
+    config.get("contexts")?.as_array()?;
+    complete_contexts(&mut config);
 
     // A second document would be lost.
     let documents = xebec_yaml::internal::documents(text);
     let count = documents.iter().filter(|(_, document)| !xebec_yaml::internal::is_blank(document)).count();
     (count == 1).then(|| serde_json::from_value(config).ok())?
+}
+
+fn complete_contexts(config: &mut Value) {
+    for named in config.get_mut("contexts").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(Value::Object(context)) = named.get_mut("context") {
+            context.retain(|_, value| !value.is_null());
+            context.entry("cluster").or_insert_with(|| "".into());
+        }
+    }
 }
 
 /// Files are relative to the kubeconfig that names them. So is a plugin's command, unless it is a bare name for `PATH`.
@@ -99,11 +116,14 @@ mod tests {
     #[test]
     fn an_error_names_the_line_and_quotes_no_credential() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for text in ["users:\n- name: a\n  user:\n    token: s3cr3t\n\tas: b\n", "users:\n- name: a\n  user: s3cr3t\n"]
-        {
+        for (text, expected) in [
+            ("users:\n- name: a\n  user:\n    token: s3cr3t\n\tas: b\n", "invalid YAML at line"),
+            ("users:\n- name: a\n  user: s3cr3t\n", "line 3: users[0].user: expected a map"),
+            ("users:\n- name: a\n  user:\n    token: [s3cr3t]\n", "line 4: users[0].user.token: expected a string"),
+        ] {
             fs::write(&file, text).unwrap();
             let error = format!("{:?}", read_kubeconfig(file.path()).unwrap_err());
-            assert!(error.contains("at line") && !error.contains("s3cr3t"), "{error}");
+            assert!(error.contains(expected) && !error.contains("s3cr3t"), "{error}");
         }
     }
 

@@ -21,26 +21,8 @@ pub fn decode<T: DeserializeOwned>(mut document: Value, kind: &str, api_versions
         return Err(format!("apiVersion: found {found_version:?}, expected one of {api_versions:?}"));
     }
 
-    drop_nulls(&mut document);
+    xebec_yaml::internal::drop_null_fields(&mut document);
     xebec_yaml::internal::decode(&document, "").map_err(|error| error.to_string())
-}
-
-/// Go treats `field:` without a value as absent. The YAML reader bounds the depth.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            for field in fields.values_mut() {
-                drop_nulls(field);
-            }
-        }
-        Value::Array(items) => {
-            for item in items {
-                drop_nulls(item);
-            }
-        }
-        _ => {}
-    }
 }
 
 /// Parses a duration in Go's notation, such as `90s` or `2m30s`.

@@ -24,8 +24,24 @@ impl ConfigFile {
 
     /// Passes the document to `parse`; errors get the file's name, and the line of the key that they begin with.
     pub fn parse<T>(&self, parse: impl FnOnce(Value) -> Result<T, String>) -> Result<T, Error> {
-        let parsed = Configuration::parse(&self.content)
-            .and_then(|file| parse(file.value.clone()).map_err(|reason| file.locate(&reason)));
+        self.decode(Configuration::parse(&self.content), parse)
+    }
+
+    /// As [`Self::parse`], but a repeated key is only a warning, and its last value counts.
+    pub fn parse_with_repeated_keys<T>(&self, parse: impl FnOnce(Value) -> Result<T, String>) -> Result<T, Error> {
+        let file = Configuration::parse_with_repeated_keys(&self.content);
+        for key in file.iter().flat_map(|file| &file.repeated_keys) {
+            tracing::warn!(file = %self.path.display(), key, "a key is repeated; its last value counts");
+        }
+        self.decode(file, parse)
+    }
+
+    fn decode<T>(
+        &self,
+        file: Result<Configuration, String>,
+        parse: impl FnOnce(Value) -> Result<T, String>,
+    ) -> Result<T, Error> {
+        let parsed = file.and_then(|file| parse(file.value.clone()).map_err(|reason| file.locate(&reason)));
         parsed.map_err(|reason| file_error(&self.path, reason))
     }
 

@@ -14,6 +14,8 @@ pub struct Configuration {
     text: String,
     /// The first document, which is all that upstream's programs read.
     pub value: Value,
+    /// A message for each key that the file repeats. The last value counts.
+    pub repeated_keys: Vec<String>,
 }
 
 /// A map or list whose end has not come yet.
@@ -31,6 +33,15 @@ impl Configuration {
     /// # Errors
     /// It is not valid YAML, or repeats a key.
     pub fn parse(content: &[u8]) -> Result<Self, String> {
+        let file = Self::parse_with_repeated_keys(content)?;
+        file.repeated_keys.first().cloned().map_or(Ok(file), Err)
+    }
+
+    /// Parses the content of a file in which upstream's program allows a key to be repeated.
+    ///
+    /// # Errors
+    /// It is not valid YAML.
+    pub fn parse_with_repeated_keys(content: &[u8]) -> Result<Self, String> {
         // The parser's own messages may quote a value.
         let describe = |error| match error {
             Error::Invalid { line, .. } => format!("invalid YAML at line {line}"),
@@ -39,10 +50,7 @@ impl Configuration {
         let text = files::text(content).map_err(describe)?.into_owned();
         let document = crate::read(text.as_bytes()).map_err(describe)?;
 
-        match document.duplicate_keys.into_iter().next() {
-            Some(duplicate) => Err(duplicate),
-            None => Ok(Self { text, value: document.value }),
-        }
+        Ok(Self { text, value: document.value, repeated_keys: document.duplicate_keys })
     }
 
     /// Puts a line before a message that begins with a path: that of the key, or of its nearest parent if it is absent.
@@ -117,6 +125,18 @@ pub fn decode<T: DeserializeOwned>(value: &Value, path: &str) -> Result<T, Field
         };
         FieldError { path, problem: in_our_words(&error.inner().to_string()) }
     })
+}
+
+/// Removes the fields that are null, at any depth: Go reads them as absent. The readers of YAML and JSON bound the depth.
+pub fn drop_null_fields(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(drop_null_fields);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_null_fields),
+        _ => {}
+    }
 }
 
 /// serde quotes the value that it has found, and names Rust's types.

@@ -20,7 +20,7 @@ use serde_json::Value;
 
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::configuration::{Configuration, FieldError, decode};
+    pub use crate::configuration::{Configuration, FieldError, decode, drop_null_fields};
     pub use crate::files::{documents, is_blank, text};
 }
 

@@ -117,7 +117,8 @@ pub fn merge_patch_owned(mut object: Value, patch: &Value) -> Result<Value, Patc
 fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
-        return drop_null_fields(target);
+        // Unlike the RFC, upstream also reads a null field in a list's item as an absent one.
+        return xebec_yaml::internal::drop_null_fields(target);
     };
 
     if !target.is_object() {
@@ -130,18 +131,6 @@ fn merge(target: &mut Value, patch: &Value) {
         } else {
             merge(map.entry(key.as_str()).or_insert(Value::Null), value);
         }
-    }
-}
-
-/// Unlike the RFC, upstream also reads a null field in a list's item as an absent one.
-fn drop_null_fields(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(drop_null_fields);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_null_fields),
-        _ => {}
     }
 }
 

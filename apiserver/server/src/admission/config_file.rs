@@ -34,10 +34,10 @@ enum Source {
 /// Reads the configuration of PodSecurity, the one plugin that has any here. An entry for another is an error, not
 /// ignored.
 pub fn read_pod_security(path: &Path) -> Result<PodSecurity, Error> {
-    match ConfigFile::read(path)?.parse(source)? {
+    match ConfigFile::read(path)?.parse_with_repeated_keys(source)? {
         Source::Inline(plugin) => Ok(plugin),
         Source::File(relative) => ConfigFile::read(&path.with_file_name("").join(relative))?
-            .parse(|document| PodSecurity::from_configuration(&document)),
+            .parse_with_repeated_keys(|document| PodSecurity::from_configuration(&document)),
     }
 }
 
@@ -79,6 +79,7 @@ mod tests {
             read_pod_security(&main).map(|plugin| format!("{plugin:?}")).map_err(|error| error.to_string())
         };
         assert!(read("PodSecurity", "{enforce: baseline}").unwrap().contains("Baseline"));
+        assert!(read("PodSecurity", "{enforce: basline, enforce: baseline}").unwrap().contains("Baseline"));
         assert!(
             read("PodSecurity", "{enforce: basline}").unwrap_err().contains("line 3: defaults.enforce: must be one of")
         );

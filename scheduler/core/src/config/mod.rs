@@ -51,18 +51,6 @@ fn decode<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T, ConfigEr
     })
 }
 
-/// Removes the keys without a value, as are left when their entries are commented out. Go reads them as unset.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(map) => {
-            map.retain(|_, value| !value.is_null());
-            map.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
-    }
-}
-
 fn drop_fixed_fields(file: &mut Value) -> Result<(), ConfigError> {
     for (pointer, default) in FIXED_FIELDS {
         let (section, key) = pointer.rsplit_once('/').expect("a pointer begins with a slash");
@@ -161,7 +149,7 @@ impl Config {
     /// Returns an error that names the first field that is invalid, unknown or not supported.
     pub fn from_value(value: &Value) -> Result<Self, ConfigError> {
         let mut value = value.clone();
-        drop_nulls(&mut value);
+        xebec_yaml::internal::drop_null_fields(&mut value);
         drop_fixed_fields(&mut value)?;
 
         let mut file: File = decode(&value, "")?;

@@ -1,8 +1,10 @@
 //! `--config-file`: etcd's YAML, turned into the flags it stands for (etcd `server/embed/config.go`, `ConfigFromFile`).
 
-use std::{fs, path::Path};
+use std::{error::Error as _, fs, path::Path};
 
+use clap::error::{ContextKind, ErrorKind};
 use serde_json::Value;
+use xebec_yaml::internal::Configuration;
 
 use super::{CLIENT_URL_DEFAULT, Flags, etcd_compat::current_name};
 
@@ -20,7 +22,7 @@ const RENAMED: [(&str, &str, &str); 4] = [
 /// Reads flags from a configuration file. As in etcd, other flags and the environment are then ignored.
 ///
 /// # Errors
-/// A message with the file name, if it is unreadable or has unknown keys.
+/// A message with the file name, the line and the key, if it is unreadable or has unknown keys.
 pub(crate) fn read(path: &Path) -> Result<Flags, String> {
     let failed = |reason: String| format!("--config-file {}: {reason}", path.display());
     let bytes = fs::read(path).map_err(|error| failed(error.to_string()))?;
@@ -29,27 +31,65 @@ pub(crate) fn read(path: &Path) -> Result<Flags, String> {
 
 /// Parses flags from a configuration file's text.
 pub(crate) fn parse(text: impl AsRef<[u8]>) -> Result<Flags, String> {
-    let values = xebec_yaml::read(text.as_ref()).map_err(|error| error.to_string())?.value;
-    let mut arguments = vec!["store".to_owned()];
-    for (key, value) in entries(&values)? {
-        match SECTIONS.iter().find(|(section, _)| section == key) {
-            Some((section, prefix)) => {
-                for (name, value) in entries(value)? {
-                    let renamed = RENAMED.iter().find(|row| (row.0, row.1) == (*section, name.as_str()));
-                    let flag = renamed.map_or_else(|| format!("{prefix}{name}"), |row| row.2.to_owned());
-                    arguments.extend(argument(&flag, value)?);
-                }
-            }
-            None => arguments.extend(argument(key, value)?),
-        }
-    }
-    let mut flags = from_words(arguments)?;
+    let file = Configuration::parse_with_repeated_keys(text.as_ref())?;
+    let settings = settings(&file.value).map_err(|mistake| file.locate(&mistake))?;
+
+    let arguments = settings.iter().map(|setting| setting.argument.as_str());
+    let mut flags = Flags::read(arguments, []).map_err(|error| {
+        settings.iter().find_map(Setting::mistake).map_or_else(|| error.to_string(), |mistake| file.locate(&mistake))
+    })?;
+
     // etcd removes this default only for the command line and the environment (`server/etcdmain/config.go`,
     // `configFromCmdLine`).
     if flags.advertise_client_urls.is_empty() {
         flags.advertise_client_urls.push(CLIENT_URL_DEFAULT.to_owned());
     }
     Ok(flags)
+}
+
+/// A key of the file, and the argument that it stands for.
+struct Setting {
+    path: String,
+    argument: String,
+}
+
+impl Setting {
+    /// What is wrong with this setting alone, in the file's terms.
+    fn mistake(&self) -> Option<String> {
+        let error = Flags::read([self.argument.as_str()], []).err()?;
+        let problem = match (error.kind(), error.source()) {
+            (ErrorKind::UnknownArgument, _) => "unknown key".to_owned(),
+            (ErrorKind::ValueValidation, Some(cause)) => format!("invalid value: {cause}"),
+            (ErrorKind::ValueValidation | ErrorKind::InvalidValue, _) => match error.get(ContextKind::ValidValue) {
+                Some(valid) => format!("expected one of {valid}"),
+                None => "invalid value".to_owned(),
+            },
+            _ => return None,
+        };
+        Some(format!("{}: {problem}", self.path))
+    }
+}
+
+fn settings(file: &Value) -> Result<Vec<Setting>, String> {
+    let mut settings = Vec::new();
+    let mut add = |path: String, flag: &str, value: &Value| -> Result<(), String> {
+        let argument = argument(flag, value).map_err(|problem| format!("{path}: {problem}"))?;
+        settings.extend(argument.map(|argument| Setting { path, argument }));
+        Ok(())
+    };
+
+    for (key, value) in entries(file)? {
+        let Some((section, prefix)) = SECTIONS.iter().find(|(section, _)| section == key) else {
+            add(key.clone(), key, value)?;
+            continue;
+        };
+        for (name, value) in entries(value).map_err(|problem| format!("{key}: {problem}"))? {
+            let renamed = RENAMED.iter().find(|row| (row.0, row.1) == (*section, name.as_str()));
+            let flag = renamed.map_or_else(|| format!("{prefix}{name}"), |row| row.2.to_owned());
+            add(format!("{key}.{name}"), &flag, value)?;
+        }
+    }
+    Ok(settings)
 }
 
 /// Parses a command line that starts with the program name, ignoring the environment.
@@ -76,9 +116,9 @@ fn argument(flag: &str, value: &Value) -> Result<Option<String>, String> {
         Value::Number(number) => number.to_string(),
         Value::Array(items) => {
             let items: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            items.ok_or_else(|| format!("{flag}: expected a list of strings"))?.join(",")
+            items.ok_or("expected a list of strings")?.join(",")
         }
-        Value::Object(_) => return Err(format!("{flag}: unexpected mapping")),
+        Value::Object(_) => return Err("unexpected mapping".to_owned()),
     };
     Ok(Some(format!("--{flag}={text}")))
 }
@@ -178,10 +218,11 @@ peer-transport-security:
     #[test]
     fn unknown_keys_and_contradictions_are_rejected() {
         for (text, reason) in [
-            ("nmae: x", "--nmae"),
-            ("peer-transport-security: {x: 1}", "--peer-x"),
+            ("name: a\nnmae: x", "line 2: nmae: unknown key"),
+            ("peer-transport-security: {x: 1}", "line 1: peer-transport-security.x: unknown key"),
             ("- a", "not a mapping"),
-            ("election-timeout: abc", "abc"),
+            ("\nelection-timeout: abc", "line 2: election-timeout: invalid value"),
+            ("name: {a: b}", "line 1: name: unexpected mapping"),
         ] {
             let error = parse(text).map(drop).unwrap_err();
             assert!(error.contains(reason), "{error}");
