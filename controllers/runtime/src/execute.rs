@@ -210,19 +210,20 @@ impl Executor {
         Some(written(target, &object, false))
     }
 
-    /// A failed deletion is reported as such. The Events of another failed write would not be true.
     fn record_events(&self, step: &Step, error: Option<&Error>) {
-        if error.is_none() || matches!(step.action, Action::Delete { .. }) {
-            for event in &step.events {
-                self.record(write_events::after_deletion(event.clone(), error));
-            }
+        for event in step.events.iter().cloned() {
+            self.record(match error {
+                None => Some(event),
+                Some(error) => write_events::after_failure(event, &step.action, error),
+            });
         }
     }
 
     fn record(&self, event: Option<Action>) {
         if let Some(Action::Event { involved, warning, reason, message }) = event {
             let kind = if warning { EventType::Warning } else { EventType::Normal };
-            self.recorder.event_on(*involved, kind, reason, message);
+            let other = write_events::source_of_reason(reason).map(|source| self.recorder.for_component(source));
+            other.as_ref().unwrap_or(&self.recorder).event_on(*involved, kind, reason, message);
         }
     }
 

@@ -87,20 +87,34 @@ fn reference_to(owner: &meta::OwnerReference<'_>, object: &Value) -> ObjectRefer
     }
 }
 
-/// What becomes of an Event if the deletion before it ended with `error`.
-pub(crate) fn after_deletion(event: Action, error: Option<&Error>) -> Option<Action> {
-    match (event, error) {
-        (Action::Event { involved, reason: "SuccessfulDelete", .. }, Some(error)) => {
-            let Error::Request { failure: Some(failure), .. } = error else { return None };
-            let message = format!("Error deleting: {}", failure.message);
+/// The source of an Event that upstream reports from a controller which is part of another one here.
+pub(crate) fn source_of_reason(reason: &str) -> Option<&'static str> {
+    (reason == "ExternalExpanding").then_some("volume_expand")
+}
+
+/// What becomes of the Event after a `write` that ended with `error`. Most would not be true.
+pub(crate) fn after_failure(event: Action, write: &Action, error: &Error) -> Option<Action> {
+    let rejection = match error {
+        Error::Request { failure: Some(failure), .. } => Some(&failure.message),
+        _ => None,
+    };
+
+    match event {
+        Action::Event { involved, reason: "SuccessfulDelete", .. } => {
+            let message = format!("Error deleting: {}", rejection?);
             Some(Action::Event { involved, warning: true, reason: "FailedDelete", message })
         }
-        (event, _) => Some(event),
+        Action::Event { involved, reason: "SuccessfulUpdate", message, .. } => {
+            let message = format!("{} failed error: {}", message.trim_end_matches(" successful"), rejection?);
+            Some(Action::Event { involved, warning: true, reason: "FailedUpdate", message })
+        }
+        event => matches!(write, Action::Delete { .. }).then_some(event),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
     use xebec_controllers_core::Failure;
 
@@ -121,17 +135,20 @@ mod tests {
     }
 
     #[test]
-    fn a_rejected_deletion_is_not_reported_as_a_success() {
-        let event = Action::Event {
-            involved: Box::default(),
-            warning: false,
-            reason: "SuccessfulDelete",
-            message: String::new(),
-        };
+    fn a_rejected_write_is_not_reported_as_a_success() {
         let failure = Some(Box::new(Failure { reason: "FailedDelete", message: "no".to_owned() }));
         let error = Error::Request { action: String::new(), failure, source: Box::new(kube::Error::TlsRequired) };
+        let (delete, patch) = (Action::delete(&Pod::default()), Action::patch(&Pod::default(), json!({})));
 
-        assert_eq!(after_deletion(event.clone(), None), Some(event.clone()));
-        assert_eq!(after_deletion(event, Some(&error)).unwrap().to_string(), "event FailedDelete: Error deleting: no");
+        for (write, reason, expected) in [
+            (&delete, "SuccessfulDelete", Some("event FailedDelete: Error deleting: no")),
+            (&delete, "Killing", Some("event Killing: Update successful")),
+            (&patch, "SuccessfulUpdate", Some("event FailedUpdate: Update failed error: no")),
+            (&patch, "ScalingReplicaSet", None),
+        ] {
+            let message = "Update successful".to_owned();
+            let event = Action::Event { involved: Box::default(), warning: false, reason, message };
+            assert_eq!(after_failure(event, write, &error).map(|event| event.to_string()).as_deref(), expected);
+        }
     }
 }

@@ -14,7 +14,7 @@ pub const RESYNCED_KINDS: [&str; 6] =
     ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
 
 /// Parts of the names that only one side uses.
-const KNOWN_NAMES: [&str; 2] = ["WaitForPodScheduled", "MissSchedule"];
+const KNOWN_NAMES: [&str; 3] = ["WaitForPodScheduled", "MissSchedule", "NotDeleted"];
 
 pub fn is_known_name(name: &str) -> bool {
     KNOWN_NAMES.iter().any(|known| name.contains(known))

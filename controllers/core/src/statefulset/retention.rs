@@ -14,7 +14,14 @@ impl Plan<'_> {
     /// Gives a pod's claims the owner that they are to go with.
     pub(super) fn retention(&self, ordinal: i64, pod: &Pod) -> Vec<Action> {
         let owner = self.claims_owner(ordinal, pod);
-        self.claims_of(meta::name(pod)).into_iter().filter_map(|claim| self.hand(claim, pod, owner.as_ref())).collect()
+        let claims = self.claims_of(meta::name(pod)).into_iter();
+        let mut actions: Vec<_> = claims.filter_map(|claim| self.hand(claim, pod, owner.as_ref())).collect();
+
+        // Upstream reports the change as one of the pod, unless the pod is about to be deleted.
+        if !actions.is_empty() && !self.is_surplus(ordinal) {
+            actions.push(self.success("SuccessfulUpdate", "Update", pod));
+        }
+        actions
     }
 
     /// Whether this ordinal's claims are to be deleted with its pod.

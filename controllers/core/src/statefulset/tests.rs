@@ -52,6 +52,16 @@ fn a_claim_goes_to_its_pod_only_when_scaling_down_proceeds() {
 }
 
 #[test]
+fn a_new_owner_of_a_claim_is_reported_as_an_update_of_its_pod() {
+    let mut set = with_claims(2, "OrderedReady");
+    set["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] = json!("Delete");
+
+    let actions = printed(&step(set, &["s-0", "s-1"].map(described_pod), json!({})));
+    let patch = actions.iter().position(|action| action.starts_with("patch persistentvolumeclaims")).unwrap();
+    assert_eq!(actions[patch + 1], "event SuccessfulUpdate: Update Pod s-1 in StatefulSet s successful");
+}
+
+#[test]
 fn only_a_rejected_pod_waits_for_its_replacement() {
     for (pod, deletions) in [("s-0 Failed", 1), ("s-0 Succeeded", 1), ("s-0 rejected", 0)] {
         assert_eq!(deleted(&step(set(json!({})), &[described_pod(pod)], json!({}))).len(), deletions, "{pod}");
