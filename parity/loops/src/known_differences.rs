@@ -14,7 +14,7 @@ pub const RESYNCED_KINDS: [&str; 6] =
     ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
 
 /// Parts of the names that only one side uses.
-const KNOWN_NAMES: [&str; 3] = ["WaitForPodScheduled", "MissSchedule", "NotDeleted"];
+const KNOWN_NAMES: [&str; 4] = ["WaitForPodScheduled", "MissSchedule", "NotDeleted", "FailedUpdate of a StatefulSet"];
 
 pub fn is_known_name(name: &str) -> bool {
     KNOWN_NAMES.iter().any(|known| name.contains(known))
@@ -23,6 +23,23 @@ pub fn is_known_name(name: &str) -> bool {
 pub fn remove(objects: &Objects, object: &mut Value) {
     if meta::kind(object) == "Pod" {
         meta::remove(object, &["status", "conditions", "PodScheduled", "message"]);
+    }
+
+    // Pods are deleted side by side, and the message names whichever was refused first.
+    let failure = ["status", "conditions", "ReplicaFailure", "message"];
+    if meta::str_at(object, &failure).starts_with("unable to delete pods: ") {
+        meta::set(object, &failure, "unable to delete pods".into());
+    }
+
+    // On a tainted node, any change of the Node makes our taint manager mark a pod again that was evicted meanwhile.
+    let node = objects.get("Node", meta::str_at(object, &["spec", "nodeName"]));
+    let is_tainted =
+        |node: &Value| meta::list_at(node, &["spec", "taints"]).iter().any(|one| one["effect"] == "NoExecute");
+    let reason = ["status", "conditions", "DisruptionTarget", "reason"];
+    if meta::str_at(object, &reason) == "EvictionByEvictionAPI" && node.is_some_and(|node| is_tainted(node)) {
+        meta::set(object, &reason, "DeletionByTaintManager".into());
+        let message = "Taint manager: deleting due to NoExecute taint";
+        meta::set(object, &["status", "conditions", "DisruptionTarget", "message"], message.into());
     }
 
     // These follow from the revisions that `is_left_out`.

@@ -17,8 +17,8 @@ impl Plan<'_> {
         let claims = self.claims_of(meta::name(pod)).into_iter();
         let mut actions: Vec<_> = claims.filter_map(|claim| self.hand(claim, pod, owner.as_ref())).collect();
 
-        // Upstream reports the change as one of the pod, unless the pod is about to be deleted.
-        if !actions.is_empty() && !self.is_surplus(ordinal) {
+        // Upstream reports the change as one of the pod, unless the pod is new or about to be deleted.
+        if !actions.is_empty() && self.is_healthy(pod) && !self.is_surplus(ordinal) {
             actions.push(self.success("SuccessfulUpdate", "Update", pod));
         }
         actions

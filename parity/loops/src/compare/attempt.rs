@@ -109,6 +109,8 @@ fn patience(driver: &Driver, step: &Step) -> Duration {
         // Pods of a deleted node are collected after up to a minute, and a namespace waits 5 s after each event.
         _ if lacks_a_node => 85,
         _ if namespace.is_some_and(|namespace| crate::driver::is_deleting(namespace)) => 25,
+        // Only the failures of a lost node's pods have real times, from which a Job's back-off counts.
+        Step::Heartbeats { sent: false, .. } if driver.objects.of("Job").next().is_some() => 170,
         Step::Heartbeats { sent: false, .. } => 30,
         _ => 10,
     })

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use xebec_apiserver_core::request::Propagation;
 use xebec_store_rng::SeededRng;
 
 use super::{Family, SETUP_STEPS, Scenario, Step, Target};
@@ -74,6 +75,20 @@ pub fn insert(scenario: &Scenario, steps: &mut Vec<Step>) {
     if !scenario.has_ties {
         let has_work_queue = steps.iter().any(creates_work_queue);
         steps.retain(|step| is_comparable(step) && !(has_work_queue && suspends(step)));
+
+        // A known difference: upstream takes a second foreground deletion below a refused dependent for a cycle.
+        let mut foreground_deletions = 0;
+        steps.retain(|step| {
+            let is_foreground = matches!(step, Step::FirstForegroundDelete(_));
+            foreground_deletions += usize::from(is_foreground);
+            !is_foreground || foreground_deletions == 1
+        });
+
+        // Known differences: for a claim that stays terminating, upstream binds a volume, or tries its pod once more.
+        let is_claim = |target: &Target| matches!(target.kind(), "PersistentVolumeClaim" | "ResourceClaim");
+        if steps.iter().any(|step| matches!(step, Step::Refuse(target, _) if is_claim(target))) {
+            steps.retain(|step| !matches!(step, Step::Delete(target, _) if is_claim(target)));
+        }
     }
 }
 
@@ -86,10 +101,11 @@ fn suspends(step: &Step) -> bool {
     matches!(step, Step::Patch(_, _, patch) if patch["spec"]["suspend"] == true)
 }
 
-/// Known differences: one refused object ends upstream's deletion of a collection, and upstream adds and removes the reservation
-/// of a pod's first claim for as long as its second is refused.
+/// Known differences: one refused object ends upstream's deletion of a collection; a refused pod that is deleted with its Job counts
+/// as failed; and upstream adds and removes the reservation of a pod's first claim for as long as its second is refused.
 fn is_comparable(step: &Step) -> bool {
     match step {
+        Step::Delete(target, Propagation::Foreground) if matches!(target.kind(), "Job" | "CronJob") => false,
         Step::Delete(target, _) => target.kind() != "Namespace",
         Step::Create(object) => object["spec"]["resourceClaims"].get(1).is_none(),
         _ => true,
