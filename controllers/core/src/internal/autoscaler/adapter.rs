@@ -136,13 +136,18 @@ fn of_total(observed: &Observed, target: &MetricTarget, total: f64, current: i32
         return Ok((replicas(ratio, total / average), json!({ "averageValue": printed(each) })));
     }
 
-    if observed.pods.is_empty() {
+    if current != 0 && observed.pods.is_empty() {
         return Err(
             "unable to calculate ready pods: no pods returned by selector while calculating replica count".into()
         );
     }
     let ratio =
         total / target.value.as_ref().and_then(|value| ratio::milli(&value.0)).ok_or("the target has no value")?;
+    // From zero there are no pods to multiply by, and no tolerance applies.
+    if current == 0 {
+        return Ok((ratio.ceil() as i32, json!({ "value": printed(total) })));
+    }
+
     let ready =
         observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Running) && pods::is_ready(pod)).count();
     Ok((replicas(ratio, ratio * ready as f64), json!({ "value": printed(total) })))

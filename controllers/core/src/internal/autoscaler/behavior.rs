@@ -30,6 +30,8 @@ pub struct ScaleHistory {
     /// The replicas before the last change, until the target has been read again.
     changed_from: Option<i32>,
     pub(super) selector: Option<LabelSelector>,
+    /// Whether the autoscaler has scaled its target to zero. The status write that says so may have failed.
+    pub(super) is_scaled_to_zero: bool,
 }
 
 impl ScaleHistory {

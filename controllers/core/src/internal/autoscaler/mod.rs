@@ -6,7 +6,9 @@
 //! outside the bounds to the nearest bound, or else takes the highest recommendation of all metrics and limits it by
 //! `behavior`. Then it writes the scale, and the status last.
 //!
-//! - A target with zero replicas is not scaled unless `minReplicas` is zero: that is how users pause autoscaling.
+//! - A target with zero replicas is scaled only if this autoscaler took it there, as the condition `ScaledToZero` records
+//!   (KEP-2021): scaling to zero by hand is how users pause autoscaling. Unlike upstream, an autoscaler whose `minReplicas`
+//!   has never been zero does not get that condition.
 //! - An unavailable metric prevents scaling down but not up, since it might have asked for more replicas.
 //! - Autoscalers that share pods do not scale by metrics, since they would undo each other's work.
 //! - The caller must pass the returned `ScaleHistory` to the next reconcile: the limits of `behavior` depend on it.
@@ -43,6 +45,8 @@ pub use ratio::Usage;
 
 /// Time between two looks (upstream's `--horizontal-pod-autoscaler-sync-period`): what pods use cannot be watched.
 const PERIOD: Duration = Duration::from_secs(15);
+/// The type of the condition that tells a target which the autoscaler scaled to zero from one that a user did.
+const SCALED_TO_ZERO: &str = "ScaledToZero";
 
 /// A workload's `scale` subresource.
 #[derive(Clone, Debug)]
@@ -125,8 +129,16 @@ impl Plan<'_> {
         let current = number(&scale.body, "/spec/replicas");
         self.status.current_replicas = (current != 0).then_some(current);
         self.status.current_metrics = None;
-        // Upstream does not report it, and a stored one would become stale.
-        self.status.observed_generation = None;
+        // Autoscalers have a generation from Kubernetes 1.37.
+        self.status.observed_generation = self.observed.autoscaler.metadata.generation.filter(|number| *number > 0);
+
+        // The condition is corrected after a lost status write, and after a user has scaled the target up.
+        let reported_zero = self.reported_zero();
+        let is_reported = reported_zero == Some(true);
+        self.past.is_scaled_to_zero = current == 0 && (is_reported || self.past.is_scaled_to_zero);
+        if self.past.is_scaled_to_zero != is_reported {
+            self.report_zero();
+        }
 
         let has_failed = self.past.drop_failed_change(current);
         let Some((desired, reason)) = self.decide(scale, current) else { return };
@@ -154,12 +166,32 @@ impl Plan<'_> {
         self.set(HpaConditionType::AbleToScale, true, "SucceededRescale", &message);
         self.status.desired_replicas = desired;
         self.status.last_scale_time = Some(meta::wire_time(self.observed.now));
+
+        self.past.is_scaled_to_zero = desired == 0;
+        if self.spec.min_replicas == Some(0) || reported_zero.is_some() {
+            self.report_zero();
+        }
+    }
+
+    /// Whether the condition `ScaledToZero` holds; `None` if the status has none.
+    fn reported_zero(&self) -> Option<bool> {
+        let found = self.status.conditions.iter().flatten().find(|condition| condition.type_ == SCALED_TO_ZERO);
+        found.map(|condition| ConditionStatus::True.is(&condition.status))
+    }
+
+    fn report_zero(&mut self) {
+        if self.past.is_scaled_to_zero {
+            self.set_named(SCALED_TO_ZERO, true, "ScaledToZero", "the HPA controller scaled the workload to zero");
+        } else {
+            let message = "the HPA controller did not scale the workload to zero";
+            self.set_named(SCALED_TO_ZERO, false, "NotScaledToZero", message);
+        }
     }
 
     /// The desired replica count and the reason for it; `None` if it cannot be computed.
     fn decide(&mut self, scale: &Scale, current: i32) -> Option<(i32, String)> {
         let least = self.spec.min_replicas.unwrap_or(1);
-        if current == 0 && least != 0 {
+        if current == 0 && !self.past.is_scaled_to_zero {
             let why = "scaling is disabled since the replica count of the target is zero";
             self.set(HpaConditionType::ScalingActive, false, "ScalingDisabled", why);
             return Some((0, String::new()));
@@ -284,15 +316,19 @@ impl Plan<'_> {
         self.actions.push(Action::warning(&*self.observed.autoscaler, reason, message));
     }
 
-    /// Sets a condition in place. Its time changes only if its value differs from the stored one.
     fn set(&mut self, kind: HpaConditionType, holds: bool, reason: &str, message: &str) {
+        self.set_named(kind.as_str(), holds, reason, message);
+    }
+
+    /// Sets a condition in place. Its time changes only if its value differs from the stored one.
+    fn set_named(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
         let value = ConditionStatus::from(holds).as_str();
         let stored = self.observed.autoscaler.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let since = stored
-            .filter(|condition| kind.is(&condition.type_) && condition.status == value)
+            .filter(|condition| condition.type_ == kind && condition.status == value)
             .find_map(|condition| condition.last_transition_time.clone());
         let next = HorizontalPodAutoscalerCondition {
-            type_: kind.to_string(),
+            type_: kind.to_owned(),
             status: value.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
@@ -300,7 +336,7 @@ impl Plan<'_> {
         };
 
         let conditions = self.status.conditions.get_or_insert_default();
-        match conditions.iter_mut().find(|condition| kind.is(&condition.type_)) {
+        match conditions.iter_mut().find(|condition| condition.type_ == kind) {
             Some(condition) => *condition = next,
             None => conditions.push(next),
         }

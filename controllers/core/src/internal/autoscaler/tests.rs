@@ -302,3 +302,56 @@ fn an_adapters_failure_names_the_metric_and_the_api() {
         assert_eq!(error.0, format!("unable to get {expected}"));
     }
 }
+
+/// An autoscaler that wants one pod for each ten items of a queue, and has written `status`.
+fn queue_worker(least: i32, replicas: usize, items: &str, status: &Value) -> Observed {
+    let external = json!({"metric": {"name": "queue"}, "target": {"type": "Value", "value": "10"}});
+    let spec = json!({"minReplicas": least, "metrics": [{"type": "External", "external": external}]});
+    let mut observed = observed(spec, &vec![None; replicas]);
+    observed.scale.as_mut().unwrap().body["status"] = json!({"selector": "app=web"});
+    observed.metrics = [(0, Ok(json!({"items": [{"value": items}]})))].into();
+    Arc::make_mut(&mut observed.autoscaler).status = serde_json::from_value(status.clone()).unwrap();
+    observed
+}
+
+#[test]
+fn a_target_is_scaled_to_zero_and_back() {
+    let (replicas, at_zero) = outcome(&queue_worker(0, 1, "0", &Value::Null));
+    assert_eq!((replicas, reason(&at_zero, "ScaledToZero")), (Some(0), "ScaledToZero"));
+    assert_eq!(scaled_to(&queue_worker(0, 0, "0", &at_zero)), None);
+
+    let (replicas, status) = outcome(&queue_worker(0, 0, "25", &at_zero));
+    assert_eq!((replicas, reason(&status, "ScaledToZero")), (Some(3), "NotScaledToZero"));
+
+    let (replicas, status) = outcome(&queue_worker(2, 0, "0", &at_zero));
+    assert_eq!((replicas, reason(&status, "ScaledToZero")), (Some(2), "NotScaledToZero"));
+}
+
+#[test]
+fn a_target_that_a_user_scaled_to_zero_stays_there() {
+    let (replicas, status) = outcome(&queue_worker(0, 0, "25", &Value::Null));
+    assert_eq!((replicas, reason(&status, "ScalingActive")), (None, "ScalingDisabled"));
+
+    // Also one that the user first scaled up from the autoscaler's zero.
+    let at_zero = outcome(&queue_worker(0, 1, "0", &Value::Null)).1;
+    let raised = outcome(&queue_worker(0, 1, "10", &at_zero)).1;
+    assert_eq!(scaled_to(&queue_worker(0, 0, "25", &raised)), None);
+}
+
+#[test]
+fn a_lost_status_write_does_not_leave_the_target_at_zero() {
+    let past = reconcile(&queue_worker(0, 1, "0", &Value::Null)).1;
+    let status = outcome(&Observed { past, ..queue_worker(0, 0, "0", &Value::Null) }).1;
+    assert_eq!(reason(&status, "ScaledToZero"), "ScaledToZero");
+}
+
+#[test]
+fn an_autoscaler_of_1_35_gets_neither_the_condition_nor_an_observed_generation() {
+    let mut observed = queue_worker(1, 1, "20", &Value::Null);
+    assert_eq!(outcome(&observed).1["observedGeneration"], 1);
+
+    Arc::make_mut(&mut observed.autoscaler).metadata.generation = None;
+    let (replicas, status) = outcome(&observed);
+    assert_eq!((replicas, reason(&status, "ScaledToZero")), (Some(2), ""));
+    assert!(status["observedGeneration"].is_null());
+}
