@@ -13,6 +13,7 @@ pub mod codec;
 pub mod cron;
 mod deprecated;
 pub mod feature_gates;
+mod features;
 pub mod field;
 mod gvk;
 mod int_or_string;
@@ -22,6 +23,7 @@ pub mod name_rules;
 pub mod pod_resources;
 pub mod quantity;
 pub mod quota;
+mod release;
 pub mod resource;
 pub mod schema;
 pub mod selector;
@@ -36,3 +38,12 @@ pub use gvk::{GroupKind, GroupResource, GroupVersion, GroupVersionKind, GroupVer
 pub use int_or_string::IntOrString;
 pub use quantity::Quantity;
 pub use status::Status;
+
+/// For Xebec's own crates. These change without notice.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::features::{Feature, Features, GateSettings};
+    pub use crate::release::{NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
+    pub use crate::resource::releases::{Lifecycle, all_resources, group_versions_of, resources_of};
+    pub use crate::schema::releases::field_since;
+}

@@ -1,4 +1,4 @@
-//! The Kubernetes release that Xebec follows, and the data that describes it. No other source file names the release.
+//! The oldest Kubernetes release that Xebec serves, which the exported types follow, and the data that describes all releases.
 
 macro_rules! minor {
     () => {
@@ -8,7 +8,7 @@ macro_rules! minor {
 
 macro_rules! data {
     ($extension:literal) => {
-        include_str!(concat!("../schema/v1_", minor!(), $extension))
+        include_str!(concat!("../schema/kubernetes", $extension))
     };
 }
 

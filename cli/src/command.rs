@@ -37,6 +37,9 @@ enum Command {
     Envtest {
         /// The directory; it is created if it is missing
         dir: PathBuf,
+        /// Kubernetes version that the API server serves, from 1.35 to 1.37
+        #[arg(long, value_name = "VERSION")]
+        emulated_version: Option<xebec_api::internal::Release>,
     },
     /// Print the script with which a shell completes commands and flags
     Completion {
@@ -137,7 +140,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Token(command) => runtime()?.block_on(command.run()),
         // Blocks, and keeps the default signal handling.
         Command::Cluster(command) => command.run(),
-        Command::Envtest { dir } => envtest::run(&dir),
+        Command::Envtest { dir, emulated_version } => envtest::run(&dir, emulated_version),
         Command::Completion { shell } => package::print_completion(Arguments::command(), shell),
         Command::FlagReference => flag_reference::print(&Arguments::command()),
         Command::PackageFiles { prefix } => package::write_files(Arguments::command(), &prefix),

@@ -3,18 +3,20 @@
 use std::{env, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
+use xebec_api::internal::Release;
 use xebec_machine::{files::write_atomically, shell};
 
 const HEADER: &str = "#!/bin/sh\n# Written by `xebec envtest`.\n";
 
-pub(crate) fn run(dir: &Path) -> Result<()> {
-    write_assets(dir, &env::current_exe().context("failed to find this program")?)?;
+pub(crate) fn run(dir: &Path, version: Option<Release>) -> Result<()> {
+    write_assets(dir, &env::current_exe().context("failed to find this program")?, version)?;
     println!("{}", dir.canonicalize()?.display());
     Ok(())
 }
 
-fn write_assets(dir: &Path, xebec: &Path) -> Result<()> {
-    let mut scripts = vec![("etcd", script(xebec, "store")), ("kube-apiserver", script(xebec, "apiserver"))];
+fn write_assets(dir: &Path, xebec: &Path, version: Option<Release>) -> Result<()> {
+    let apiserver = version.map_or("apiserver".to_owned(), |version| format!("apiserver --emulated-version={version}"));
+    let mut scripts = vec![("etcd", script(xebec, "store")), ("kube-apiserver", script(xebec, &apiserver))];
     for (name, _) in &scripts {
         let path = dir.join(name);
         let is_foreign = fs::read(&path).is_ok_and(|content| !content.starts_with(HEADER.as_bytes()));
@@ -49,11 +51,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let etcd = dir.path().join("etcd");
         for program in ["/old", "/bin/echo"] {
-            write_assets(dir.path(), Path::new(program)).unwrap();
+            write_assets(dir.path(), Path::new(program), Some(Release::NEWEST)).unwrap();
         }
         assert_eq!(shell::run("sh", &[&etcd.to_string_lossy(), "--name=a  b"]).unwrap().trim(), "store --name=a  b");
+        let apiserver = shell::run("sh", &[&dir.path().join("kube-apiserver").to_string_lossy()]).unwrap();
+        assert_eq!(apiserver.trim(), "apiserver --emulated-version=1.37");
 
         fs::write(&etcd, "the real one").unwrap();
-        assert!(write_assets(dir.path(), Path::new("/bin/echo")).is_err());
+        assert!(write_assets(dir.path(), Path::new("/bin/echo"), None).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! The flags that several Kubernetes components have in common.
 
 use clap::Args;
-use xebec_api::feature_gates;
+use xebec_apiserver::internal::VersionFlags;
 use xebec_store::LogLevel;
 
 use crate::master::overrides::Overrides;
@@ -11,24 +11,28 @@ const DEBUG_VERBOSITY: u32 = 4;
 
 /// A component's own flags, and those of all.
 #[derive(Args, Debug)]
-pub(crate) struct Component<F: Args> {
+pub(crate) struct Component<F: Args, V: Args = VersionFlags> {
     #[command(flatten)]
     pub(crate) own: F,
     /// Log verbosity: 4 and above add debug lines. XEBEC_LOG takes precedence
     #[arg(short, long, value_name = "LEVEL", default_value_t = 0)]
     v: u32,
-    /// Kubernetes feature gates, as Name=true,Other=false. Each is accepted only with the value that describes Xebec
-    #[arg(long, value_name = "NAME=BOOL", value_parser = feature_gates::check_flag)]
-    feature_gates: Vec<()>,
+    /// Only checked: what a version or a gate changes, the API server admits or refuses.
+    #[command(flatten)]
+    _version: V,
 }
 
-pub(crate) type Apiserver = Component<xebec_apiserver::internal::Flags>;
+/// The API server has the version's flags among its own.
+#[derive(Args, Debug)]
+pub(crate) struct NoFlags {}
+
+pub(crate) type Apiserver = Component<xebec_apiserver::internal::Flags, NoFlags>;
 pub(crate) type Scheduler = Component<xebec_scheduler::internal::Flags>;
 pub(crate) type Controllers = Component<xebec_controllers::internal::Flags>;
 pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags>;
 pub(crate) type Node = Component<xebec_node::internal::Flags>;
 
-impl<F: Args> Component<F> {
+impl<F: Args, V: Args> Component<F, V> {
     pub(crate) fn log_level(&self) -> LogLevel {
         if self.v >= DEBUG_VERBOSITY { LogLevel::Debug } else { LogLevel::Info }
     }

@@ -1,8 +1,8 @@
-// Command generate writes api/schema/v1_35.schema: what the Kubernetes API types are, as data.
+// Command generate adds a Kubernetes release to api/schema/kubernetes.schema: what the API types are, as data.
 //
-// It is run by hand when the Kubernetes version changes, not by the build:
+// It is run by hand (docs/next-kubernetes-release.md), not by the build, after go.mod has moved to the release:
 //
-//	cd api/schema/generate && go run . > ../v1_35.schema
+//	cd api/schema/generate && go run . ../kubernetes.schema
 //
 // Names, numbers and Go shapes of fields come by reflection from the public modules named in go.mod; list types, merge
 // keys, defaults, enumerations and optionality from struct tags and the +markers in those modules' sources. Nothing but
@@ -19,14 +19,15 @@
 // A shape is [*][[]|{}]<element>: pointer, list or map (string keys) of an element, which is a scalar (string, bool, int32,
 // int64, uint32, uint64, double, bytes, any) or a type. Number 0 means the field is not in protobuf. Flags: keep (no
 // omitempty), zero (omitzero), inline (its fields appear in JSON in its place), req (required by OpenAPI), list=<type>[:keys],
-// map=<type>, atomic, merge=<strategies>[:key], as=<package>.<named scalar>, def=<JSON> (always last).
+// map=<type>, atomic, merge=<strategies>[:key], as=<package>.<named scalar>, since=<minor> (the release that added it
+// to its type), def=<JSON> (always last).
 package main
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"reflect"
+	"runtime/debug"
 	"sort"
 	"strconv"
 	"strings"
@@ -61,6 +62,14 @@ type generator struct {
 }
 
 func main() {
+	if len(os.Args) != 2 {
+		fail("expected the path of the schema file")
+	}
+	text, err := os.ReadFile(os.Args[1])
+	if err != nil {
+		fail("%v", err)
+	}
+
 	g := &generator{
 		types: map[reflect.Type]*strings.Builder{}, names: map[reflect.Type]string{}, kinds: map[reflect.Type][]string{},
 		enums: map[string][]string{}, pkgs: map[string]string{}, marks: newMarkers(),
@@ -86,7 +95,27 @@ func main() {
 	for _, object := range []any{metav1.Table{}, metav1.PartialObjectMetadata{}, metav1.PartialObjectMetadataList{}} {
 		g.visit(reflect.TypeOf(object))
 	}
-	g.print()
+
+	known := parseFacts(string(text))
+	known.merge(parseFacts(g.text()), importedMinor())
+	if err := os.WriteFile(os.Args[1], []byte(known.String()), 0o644); err != nil {
+		fail("%v", err)
+	}
+}
+
+// importedMinor is Y of the imported k8s.io/api v0.Y.Z.
+func importedMinor() int {
+	if build, found := debug.ReadBuildInfo(); found {
+		for _, module := range build.Deps {
+			if module.Path == "k8s.io/api" {
+				if minor, err := strconv.Atoi(strings.Split(module.Version, ".")[1]); err == nil {
+					return minor
+				}
+			}
+		}
+	}
+	fail("the build does not name the version of k8s.io/api")
+	return 0
 }
 
 func (g *generator) metaOnly(kind string) bool {
@@ -296,9 +325,8 @@ func contains(list []string, item string) bool {
 	return false
 }
 
-func (g *generator) print() {
-	out := bufio.NewWriter(os.Stdout)
-	fmt.Fprintln(out, "# Facts about the API types of Kubernetes v1.35. Written by api/schema/generate, which explains the format.")
+func (g *generator) text() string {
+	out := &strings.Builder{}
 	for _, short := range sortedKeys(g.pkgs) {
 		fmt.Fprintf(out, "P %s %s\n", short, g.pkgs[short])
 	}
@@ -318,9 +346,7 @@ func (g *generator) print() {
 		}
 		fmt.Fprint(out, g.types[t].String())
 	}
-	if err := out.Flush(); err != nil {
-		fail("%v", err)
-	}
+	return out.String()
 }
 
 func sortedKeys[V any](m map[string]V) []string {

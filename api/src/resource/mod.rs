@@ -1,14 +1,16 @@
 //! The built-in resources: a row each.
 //!
-//! The data is `schema/v1_35.resources`, which explains its format; `tests/integration/swagger.rs` compares it with upstream's
+//! The data is `schema/kubernetes.resources`, which explains its format; `tests/integration/swagger.rs` compares it with upstream's
 //! OpenAPI document.
 
 mod parse;
+pub(crate) mod releases;
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;
 
 use crate::gvk::{GroupResource, GroupVersion, GroupVersionKind, GroupVersionResource};
+use crate::release::Release;
 
 /// What every key of the API begins with.
 pub const REGISTRY: &str = "/registry";
@@ -110,11 +112,10 @@ pub struct Resource {
     pub storage_version: &'static str,
 }
 
-static RESOURCES: LazyLock<Vec<Resource>> = LazyLock::new(|| {
-    parse::parse(crate::version::RESOURCES).expect("the embedded table is well-formed, as a test shows")
-});
+static RESOURCES: LazyLock<Vec<Resource>> =
+    LazyLock::new(|| releases::resources_of(Release::OLDEST).cloned().collect());
 
-/// All built-in resources, the core group first.
+/// The built-in resources that every release serves, the core group first.
 pub fn resources() -> &'static [Resource] {
     &RESOURCES
 }
@@ -143,18 +144,9 @@ pub fn find_any_version(group: &str, plural: &str) -> Option<&'static Resource> 
     Some(versions.find(|other| other.version == first.storage_version).unwrap_or(first))
 }
 
-/// All group versions, the core group first, the preferred version of a group first.
+/// The group versions of [`resources`], the core group first, the preferred version of a group first.
 pub fn group_versions() -> Vec<GroupVersion> {
-    let mut all: Vec<GroupVersion> = Vec::new();
-    for resource in resources() {
-        let version = resource.group_version();
-        if !all.contains(&version) {
-            all.push(version);
-        }
-    }
-
-    all.sort_by(|a, b| a.group.cmp(&b.group).then_with(|| preference(&a.version, &b.version)));
-    all
+    releases::group_versions_of(Release::OLDEST)
 }
 
 /// Which of two versions comes first: stable ones, the newest first, then betas, then alphas, then names of other forms in the
@@ -308,7 +300,7 @@ mod tests {
 
     #[test]
     fn every_resource_has_schema_facts() {
-        for resource in resources() {
+        for resource in releases::resources_of(Release::NEWEST) {
             assert!(crate::schema::built_in_schema().kind(&resource.gvk()).is_some(), "{}", resource.gvk());
             if !resource.list_kind.is_empty() {
                 assert!(

@@ -1,6 +1,8 @@
 //! The reader of the resource table.
 
+use super::releases::Lifecycle;
 use super::{REGISTRY, Resource, Storage, Subresource, Verb};
+use crate::release::Release;
 
 /// A line that is not a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -11,8 +13,8 @@ pub(super) struct Error {
 }
 
 /// Reads the whole table.
-pub(super) fn parse(text: &'static str) -> Result<Vec<Resource>, Error> {
-    let mut resources: Vec<(Resource, Vec<Subresource>)> = Vec::new();
+pub(super) fn parse(text: &'static str) -> Result<Vec<(Resource, Lifecycle)>, Error> {
+    let mut resources: Vec<((Resource, Lifecycle), Vec<Subresource>)> = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let error = |what| Error { line: index + 1, what };
         let mut words = line.split(' ');
@@ -27,16 +29,15 @@ pub(super) fn parse(text: &'static str) -> Result<Vec<Resource>, Error> {
         }
     }
 
-    let finish = |(resource, subresources): (Resource, Vec<Subresource>)| Resource {
-        subresources: subresources.into_boxed_slice(),
-        ..resource
+    let finish = |((resource, lifecycle), subresources): ((Resource, Lifecycle), Vec<Subresource>)| {
+        (Resource { subresources: subresources.into_boxed_slice(), ..resource }, lifecycle)
     };
     Ok(resources.into_iter().map(finish).collect())
 }
 
 type Words = std::str::Split<'static, char>;
 
-fn resource(mut words: Words) -> Result<Resource, &'static str> {
+fn resource(mut words: Words) -> Result<(Resource, Lifecycle), &'static str> {
     let (group, version) = group_version(words.next().ok_or("an apiVersion is missing")?);
     let plural = words.next().ok_or("a plural is missing")?;
     let kind = words.next().ok_or("a kind is missing")?;
@@ -64,8 +65,12 @@ fn resource(mut words: Words) -> Result<Resource, &'static str> {
         storage_version: version,
     };
 
+    let mut lifecycle = Lifecycle { since: Release::OLDEST, deprecated: None };
+    let release = |minor| Release::of_data(minor).ok_or("an unknown release");
     for word in words {
         match word.split_once('=') {
+            Some(("since", minor)) => lifecycle.since = release(minor)?,
+            Some(("deprecated", minor)) => lifecycle.deprecated = Some(release(minor)?),
             Some(("short", names)) => resource.short_names = names.split(',').collect(),
             Some(("cat", names)) => resource.categories = names.split(',').collect(),
             Some(("key", prefix)) => resource.storage = Storage::Stored { prefix: format!("{REGISTRY}/{prefix}") },
@@ -76,7 +81,7 @@ fn resource(mut words: Words) -> Result<Resource, &'static str> {
             _ => return Err("an unknown flag"),
         }
     }
-    Ok(resource)
+    Ok((resource, lifecycle))
 }
 
 fn subresource(mut words: Words) -> Result<Subresource, &'static str> {

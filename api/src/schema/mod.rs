@@ -1,15 +1,17 @@
 //! What the API types are: fields, protobuf numbers, list types, merge keys, defaults.
 //!
-//! The data is `schema/v1_35.schema`, written by `schema/generate`, which explains its format. It is parsed once, on first
+//! The data is `schema/kubernetes.schema`, written by `schema/generate`, which explains its format. It is parsed once, on first
 //! use, into slices of the embedded text, so that a name costs nothing but a pointer.
 
 mod parse;
+pub(crate) mod releases;
 
 use std::sync::LazyLock;
 
 use foldhash::HashMap;
 
 use crate::gvk::GroupVersionKind;
+use crate::release::Release;
 
 /// A type's place in [`Schema`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -159,6 +161,8 @@ pub struct Type {
     pub(crate) index_of_number: Box<[Option<u16>]>,
     /// Indexes of the fields that Go may print though they are unset, and of inlined structs.
     pub(crate) printed: Box<[u16]>,
+    /// The fields that the oldest release lacks, each with the release that added it.
+    later_fields: Box<[(&'static str, Release)]>,
 }
 
 /// A package of types.
@@ -184,7 +188,7 @@ static FACTS: LazyLock<Schema> = LazyLock::new(|| {
     parse::parse(crate::version::SCHEMA).expect("the embedded facts are well-formed, as a test shows")
 });
 
-/// the schema of Kubernetes v1.35.
+/// The types and fields of all Kubernetes releases that are served.
 pub fn built_in_schema() -> &'static Schema {
     &FACTS
 }

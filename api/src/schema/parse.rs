@@ -3,6 +3,7 @@
 use foldhash::{HashMap, HashMapExt as _};
 
 use super::{Container, Element, Field, ListType, Package, Presence, Scalar, Schema, Special, Type, TypeId};
+use crate::release::Release;
 
 /// A line that is not a fact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +51,11 @@ pub(super) fn parse(text: &'static str) -> Result<Schema, Error> {
             }
             "F" => {
                 let field = field(rest, &names).map_err(error)?;
-                types.last_mut().ok_or(error("a field before any type"))?.fields.push(field);
+                let owner = types.last_mut().ok_or(error("a field before any type"))?;
+                if let Some(minor) = rest.split(' ').find_map(|word| word.strip_prefix("since=")) {
+                    owner.later_fields.push((field.name, Release::of_data(minor).ok_or(error("an unknown release"))?));
+                }
+                owner.fields.push(field);
             }
             _ => return Err(error("an unknown tag")),
         }
@@ -72,13 +77,20 @@ struct Building {
     atomic: bool,
     fields: Vec<Field>,
     kinds: Vec<(&'static str, &'static str)>,
+    later_fields: Vec<(&'static str, Release)>,
 }
 
 impl Building {
     fn new(rest: &'static str) -> Option<Self> {
         let mut words = rest.split(' ');
-        let mut building =
-            Self { name: words.next()?, special: None, atomic: false, fields: Vec::new(), kinds: Vec::new() };
+        let mut building = Self {
+            name: words.next()?,
+            special: None,
+            atomic: false,
+            fields: Vec::new(),
+            kinds: Vec::new(),
+            later_fields: Vec::new(),
+        };
         for word in words {
             match word.strip_prefix("special=") {
                 Some(name) => building.special = Some(special(name)?),
@@ -113,6 +125,7 @@ impl Building {
             atomic: self.atomic,
             fields: self.fields.into_boxed_slice(),
             kinds: self.kinds.into_boxed_slice(),
+            later_fields: self.later_fields.into_boxed_slice(),
             by_number: by_number.into_boxed_slice(),
             index_of_number: index_of_number.into_boxed_slice(),
         }
@@ -177,6 +190,8 @@ fn flag(field: &mut Field, word: &'static str) -> Result<(), &'static str> {
         "inline" => field.inline = true,
         "req" => field.required = true,
         "atomic" => field.atomic = true,
+        // The field's type records it.
+        "since" => {}
         "as" => field.named = Some(value),
         "map" => field.map_type = Some(value),
         "list" => {

@@ -6,6 +6,15 @@ use std::path::Path;
 use serde_json::Value;
 use xebec_api::GroupVersionKind;
 use xebec_api::codec;
+use xebec_api::internal::{Release, field_since};
+use xebec_api::schema::{Container, Type, built_in_schema};
+
+/// The directories of upstream's fixtures, with the minor version of each.
+const RELEASES: [(u32, &str); 3] = [
+    (35, "oracles/kubernetes-api-testdata"),
+    (36, "oracles/kubernetes-api-testdata-v1.36"),
+    (37, "oracles/kubernetes-api-testdata-v1.37-prerelease"),
+];
 
 /// Kinds whose `after_roundtrip` only types of a later release write: two have gained fields, one a field's default.
 const GAINED: [&str; 3] = [".CSINode", ".ListOptions", ".PodCertificateRequest"];
@@ -73,15 +82,51 @@ fn difference(ours: &Value, theirs: &Value, path: &str, out: &mut Vec<String>) {
 
 /// Collects failures over all fixtures, so that one look shows them all.
 fn check_all(check: impl Fn(&Fixture, &GroupVersionKind, &Value) -> Vec<String>) {
-    let Some(testdata) = xebec_machine::skip::shared("oracles/kubernetes-api-testdata") else { return };
-    let fixtures = fixtures(&testdata);
-    assert!(fixtures.len() > 190, "only {} fixtures found", fixtures.len());
+    check_releases(|_, fixture, gvk, json| check(fixture, gvk, json));
+}
+
+fn check_releases(check: impl Fn(Release, &Fixture, &GroupVersionKind, &Value) -> Vec<String>) {
     let mut failures = Vec::new();
-    for (name, fixture) in &fixtures {
-        let json: Value = serde_json::from_slice(&fixture.json).unwrap();
-        failures.extend(check(fixture, &gvk(name), &json).into_iter().map(|failure| format!("{name}: {failure}")));
+    for (minor, directory) in RELEASES {
+        let Some(testdata) = xebec_machine::skip::shared(directory) else { continue };
+        let fixtures = fixtures(&testdata);
+        assert!(fixtures.len() > 180, "only {} fixtures found", fixtures.len());
+
+        for (name, fixture) in &fixtures {
+            let json: Value = serde_json::from_slice(&fixture.json).unwrap();
+            let found = check(Release::of_minor(minor).unwrap(), fixture, &gvk(name), &json);
+            failures.extend(found.into_iter().map(|failure| format!("1.{minor} {name}: {failure}")));
+        }
     }
     assert!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
+}
+
+/// The fields of a fixture that the schema dates after its release.
+fn too_early(release: Release, ty: &Type, value: &Value, out: &mut Vec<String>) {
+    for field in ty.json_fields().into_iter().filter(|field| !value[field.name].is_null()) {
+        if field_since(ty, field) > release {
+            out.push(format!("{}.{} is dated {}", ty.name, field.name, field_since(ty, field)));
+        }
+
+        let child = &value[field.name];
+        let element = match field.container {
+            Container::List => child.get(0),
+            Container::Map => child.as_object().and_then(|map| map.values().next()),
+            Container::One | Container::Pointer => Some(child),
+        };
+        if let (Some(below), Some(element)) = (field.element_type(), element) {
+            too_early(release, below, element, out);
+        }
+    }
+}
+
+#[test]
+fn no_field_is_dated_after_a_release_that_has_it() {
+    check_releases(|release, _, gvk, json| {
+        let mut out = Vec::new();
+        too_early(release, built_in_schema().kind(gvk).unwrap(), json, &mut out);
+        out
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use xebec_api::internal::{Release, field_since};
 use xebec_api::resource::resources;
 use xebec_api::schema::{Field, ListType, built_in_schema};
 
@@ -28,7 +29,8 @@ fn fields_required_lists_and_merge_keys_are_upstreams() {
     for ty in built_in_schema().types().iter().filter(|ty| ty.special.is_none()) {
         let name = built_in_schema().openapi_name(ty.name);
         let Some(schema) = swagger["definitions"].get(&name) else { continue };
-        let fields: BTreeMap<&str, &Field> = ty.json_fields().into_iter().map(|field| (field.name, field)).collect();
+        let oldest = ty.json_fields().into_iter().filter(|field| field_since(ty, field) == Release::OLDEST);
+        let fields: BTreeMap<&str, &Field> = oldest.map(|field| (field.name, field)).collect();
         let properties = schema["properties"].as_object().cloned().unwrap_or_default();
         let ours: BTreeSet<&str> = fields.keys().copied().collect();
         let theirs: BTreeSet<&str> = properties.keys().map(String::as_str).collect();

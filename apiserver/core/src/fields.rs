@@ -55,6 +55,7 @@ pub fn selectable(group: &str, kind: &str) -> &'static [&'static str] {
         ("batch", "Job") => &["status.successful"],
         ("certificates.k8s.io", "CertificateSigningRequest") => &["spec.signerName"],
         ("certificates.k8s.io", "ClusterTrustBundle") => &["spec.signerName"],
+        ("certificates.k8s.io", "PodCertificateRequest") => &["spec.signerName", "spec.podName", "spec.nodeName"],
         ("resource.k8s.io", "ResourceSlice") => &["spec.nodeName", "spec.driver"],
         _ => &[],
     }

@@ -13,6 +13,7 @@ pub mod aggregation;
 pub mod audit;
 pub mod authn;
 pub mod authz;
+mod cluster_version;
 pub mod components;
 pub mod config_file;
 mod context;
@@ -52,11 +53,16 @@ pub use xebec_cel as cel;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::admission::pod_certificates::{check_certificate_start, unmounted_signer};
+    pub use crate::cluster_version::{Master, feature_changes, master_blocker, node_blocker, rehearse_object};
     pub use crate::conversion::stored_versions::to_storage_version;
     pub use crate::custom::kind::{decode_applied, serve_stored};
     pub use crate::custom::pruning::normalize_numbers;
+    pub use crate::openapi::document::{v2_document, v3_document, v3_paths};
     pub use crate::patch::apply::as_sent;
     pub use crate::patch::apply::versions::{Version, Versions, across_versions};
     pub use crate::registry::descriptor::default_status;
     pub use crate::registry::hooks::{Hooks, Termination, hooks};
+    pub use crate::registry::write::WriteRules;
+    pub use crate::validate::gated::later_fields;
 }

@@ -6,6 +6,7 @@ use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
 use crate::batching;
+use crate::cluster_version::{DeprecatedUse, VersionFlags};
 use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
@@ -49,6 +50,8 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// Longest lifetime of a ServiceAccount token in seconds; 0: no bound.
     pub max_token_seconds: u64,
+    /// The feature gates, and the version if it is not the cluster's.
+    pub version: VersionFlags,
     /// Where the control plane's status is read from.
     pub control_plane: crate::nonresource::ControlPlane,
 }
@@ -93,6 +96,8 @@ pub struct App {
     pub summaries: Summaries,
     /// The last OpenAPI document.
     pub openapi: LastDocument,
+    /// The clients of deprecated API versions.
+    pub deprecated_use: DeprecatedUse,
     /// Owned here; `objects` calls it.
     _converter: Arc<Converter>,
     bootstrapped: watch::Sender<bool>,
@@ -129,6 +134,7 @@ impl App {
             aggregator: parts.aggregator,
             summaries: Summaries::default(),
             openapi: LastDocument::default(),
+            deprecated_use: DeprecatedUse::default(),
             _converter: converter,
             bootstrapped: watch::Sender::new(false),
             node_ports: Arc::new(Mutex::new(())),

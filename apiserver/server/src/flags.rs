@@ -151,6 +151,8 @@ pub struct Flags {
     /// Do not verify the kubelets' serving certificates, which kubeadm leaves self-signed. Logs and exec can then be intercepted.
     #[arg(long, default_value = "false", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub(crate) kubelet_insecure_tls: bool,
+    #[command(flatten)]
+    pub(crate) version: crate::cluster_version::VersionFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -164,8 +166,12 @@ pub(crate) enum EndpointReconciler {
 impl Flags {
     /// A stable resource that `--runtime-config` turns off. The control loops and the nodes cannot run without them.
     pub fn disabled_stable_resource(&self) -> Option<&'static str> {
+        // They use none that a later release has added.
         let mut disabled = runtime_config::disabled(&self.runtime_config).into_iter();
-        disabled.find(|resource| runtime_config::maturity(resource) == "ga").map(|resource| resource.plural)
+        let needed = disabled.find(|resource| {
+            runtime_config::maturity(resource) == "ga" && xebec_api::resource::resources().contains(resource)
+        });
+        needed.map(|resource| resource.plural)
     }
 
     pub(crate) fn plugins(&self) -> Result<Plugins, crate::Error> {

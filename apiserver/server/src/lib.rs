@@ -14,6 +14,7 @@ mod authn;
 mod authz;
 mod batching;
 mod cache;
+mod cluster_version;
 mod config_file;
 mod conversion;
 mod crd_registry;
@@ -54,6 +55,7 @@ pub use error::Error;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        cluster_version::VersionFlags,
         flags::Flags,
         server::{run, run_on},
     };

@@ -401,6 +401,21 @@ impl Objects {
         }
     }
 
+    /// Objects of a resource from the key `start` on, as the store has them now, and the key at which more follow.
+    pub async fn page(&self, served: &ServedResource, start: &str) -> Result<(Vec<Stored>, Option<String>), Status> {
+        let end = prefix_end(self.prefix_of(served).as_bytes());
+        let page = self.store.list(start.as_bytes(), &end, PAGE_OBJECTS, 0).await?;
+
+        let mut objects = Vec::new();
+        for kv in &page.kvs {
+            objects.push(self.decode(served, String::from_utf8_lossy(&kv.key).into_owned(), kv).await?);
+        }
+
+        // The last key's successor.
+        let next = objects.last().filter(|_| page.more).map(|last| format!("{}\0", last.key));
+        Ok((objects, next))
+    }
+
     /// The preferred version of a built-in resource.
     pub fn served(&self, group: &str, resource: &str) -> Result<&Arc<ServedResource>, Status> {
         self.registry

@@ -9,8 +9,10 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_api::resource::{REGISTRY, Resource, Storage, resources};
+use xebec_api::internal::{Features, GateSettings, Lifecycle, Release, all_resources};
+use xebec_api::resource::{REGISTRY, Resource, Storage};
 use xebec_api::{GroupVersionKind, Status, codec, meta, schema};
 use xebec_apiserver_core::conversion::Conversion;
 use xebec_apiserver_core::custom::{ConversionWebhook, Kind};
@@ -34,6 +36,8 @@ pub struct ServedResource {
     pub has_protobuf: bool,
     /// Its discovery entry.
     pub api: ApiResource,
+    /// The releases that serve it.
+    pub lifecycle: Lifecycle,
     /// Cancelled when its CRD changes, which closes its watches; never for a built-in resource.
     pub retired: CancellationToken,
     /// Distinguishes it from other resources, and from itself under an earlier CRD.
@@ -41,7 +45,7 @@ pub struct ServedResource {
 }
 
 impl ServedResource {
-    fn of(resource: &'static Resource) -> Self {
+    fn of(resource: &'static Resource, lifecycle: Lifecycle) -> Self {
         let gvk = GroupVersionKind::new(resource.group, resource.version, resource.kind);
         let with_status = resource.subresources.iter().any(|sub| sub.name == "status");
         let status = if with_status { StatusRule::Subresource } else { StatusRule::Plain };
@@ -57,6 +61,7 @@ impl ServedResource {
             list_kind: resource.list_kind.clone(),
             has_protobuf: schema::built_in_schema().kind(&gvk).is_some(),
             api: ApiResource::from(resource),
+            lifecycle,
             retired: CancellationToken::new(),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
         }
@@ -72,6 +77,7 @@ impl ServedResource {
             list_kind: kind.list_kind.clone(),
             has_protobuf: false,
             api: ApiResource::from(&**kind),
+            lifecycle: Lifecycle { since: Release::OLDEST, deprecated: None },
             retired,
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
         }
@@ -107,7 +113,7 @@ impl ServedResource {
 
     /// Whether a response can be made from the stored protobuf without decoding it.
     pub fn is_served_as_stored(&self) -> bool {
-        self.is_transcodable() && !self.converts() && self.descriptor.gvk == self.storage
+        self.is_transcodable() && !self.converts()
     }
 
     /// Whether its objects are stored.
@@ -176,7 +182,7 @@ impl ServedResource {
     /// Whether the served form may differ from the stored one in more than its `apiVersion`. A custom resource's
     /// depends on its CRD's current schema.
     pub fn converts(&self) -> bool {
-        self.descriptor.custom.is_some() || self.conversion() != Conversion::Same
+        self.descriptor.custom.is_some() || self.descriptor.gvk != self.storage
     }
 
     /// A cached object in the version served as JSON, without `apiVersion` and `kind`; encoded once.
@@ -218,11 +224,19 @@ impl ServedResource {
     pub fn typed(&self, mut object: Value) -> Value {
         match &self.descriptor.custom {
             Some(kind) => kind.serve(&mut object),
+            None if self.converts() && self.conversion() == Conversion::Same => self.keep_own_fields(&mut object),
             None => self.conversion().serve(&mut object),
         }
         self.type_claim_templates(&mut object);
         meta::set_gvk(&mut object, &self.descriptor.gvk);
         object
+    }
+
+    /// A stable version may lack fields of the beta that it is stored in.
+    fn keep_own_fields(&self, object: &mut Value) {
+        if let Err(error) = codec::canonicalize(&self.descriptor.gvk, object) {
+            tracing::debug!(%error, kind = %self.descriptor.gvk, "an object does not fit the served version");
+        }
     }
 
     /// Protobuf stores no `apiVersion` and `kind` for the claim templates of a StatefulSet.
@@ -238,8 +252,17 @@ impl ServedResource {
     }
 }
 
-/// Everything that is built in.
+/// The release that is served, and how current that knowledge is.
+#[derive(Clone, Copy)]
+pub struct Served {
+    features: Features,
+    /// The store's revision when the cluster's version was read; 0 before that.
+    revision: i64,
+}
+
+/// Everything that is built in, in the cluster's Kubernetes version.
 pub struct Registry {
+    served: watch::Sender<Served>,
     all: Vec<Arc<ServedResource>>,
     by_name: HashMap<String, Arc<ServedResource>>,
     preferred: HashMap<String, Arc<ServedResource>>,
@@ -251,8 +274,8 @@ impl Registry {
         let mut all = Vec::new();
         let mut by_name = HashMap::new();
         let mut preferred: HashMap<String, Arc<ServedResource>> = HashMap::new();
-        for resource in resources() {
-            let served = Arc::new(ServedResource::of(resource));
+        for (resource, lifecycle) in all_resources() {
+            let served = Arc::new(ServedResource::of(resource, *lifecycle));
             all.push(Arc::clone(&served));
             by_name.insert(format!("{}/{}/{}", resource.group, resource.version, resource.plural), Arc::clone(&served));
 
@@ -265,7 +288,44 @@ impl Registry {
                 *slot = served;
             }
         }
-        Self { all, by_name, preferred }
+
+        let served = watch::Sender::new(Served { features: Features::of(Release::OLDEST), revision: 0 });
+        Self { served, all, by_name, preferred }
+    }
+
+    /// Applies `--feature-gates` and `--emulated-version`. No version in the store replaces the latter.
+    pub fn with_flags(self, settings: GateSettings, emulated: Option<Release>) -> Self {
+        let features = Features { release: emulated.unwrap_or(Release::OLDEST), settings };
+        self.served.send_replace(Served { features, revision: if emulated.is_some() { i64::MAX } else { 0 } });
+        self
+    }
+
+    /// What is on now.
+    pub fn features(&self) -> Features {
+        self.served.borrow().features
+    }
+
+    /// Whether the release is the cluster's, and not only assumed.
+    pub fn knows_release(&self) -> bool {
+        self.served.borrow().revision > 0
+    }
+
+    /// Serves what the store had at `revision`, unless a later read was faster. Returns whether that is news.
+    pub fn set_release(&self, release: Release, revision: i64) -> bool {
+        self.served.send_if_modified(|served| {
+            if revision <= served.revision {
+                return false;
+            }
+
+            let is_news = served.revision == 0 || served.features.release != release;
+            *served = Served { features: Features { release, ..served.features }, revision };
+            is_news
+        })
+    }
+
+    /// Notifies of each change of the release.
+    pub fn changes(&self) -> watch::Receiver<Served> {
+        self.served.subscribe()
     }
 
     /// Takes resources out of the API. The server itself still reads their stored objects.
@@ -289,14 +349,17 @@ impl Registry {
                 .any(|served| served.api.plural == plural && served.api.group == group && served.api.version == version)
     }
 
-    /// Every resource in every version, in the table's order.
+    /// Every resource in every version that the release has, in the table's order.
     pub fn all(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
-        self.all.iter()
+        let release = self.features().release;
+        self.all.iter().filter(move |served| served.lifecycle.since <= release)
     }
 
     /// The resource of a URL.
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<ServedResource>> {
-        self.by_name.get(&[group, "/", version, "/", plural].concat())
+        let served = self.by_name.get(&[group, "/", version, "/", plural].concat())?;
+        (served.lifecycle.since == Release::OLDEST || served.lifecycle.since <= self.features().release)
+            .then_some(served)
     }
 
     /// A resource in the version in which it is stored.

@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::filters::{self, Exchange};
 use crate::handlers::{self, ResourceRequest};
 use crate::http::{Outcome, Peer, Reply, RequestLabels, status_reply_to};
-use crate::{metrics_api, nonresource};
+use crate::{cluster_version, metrics_api, nonresource};
 use ::http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
 use futures::FutureExt as _;
@@ -89,6 +89,9 @@ pub async fn route(exchange: &Exchange, user: User, mut request: Request<Incomin
         return Box::pin(metrics_api::serve(exchange, request.headers())).await;
     }
 
+    if !app.objects.registry.knows_release() {
+        Box::pin(cluster_version::refresh(app)).await?;
+    }
     let served = app.objects.find(&info.api_group, &info.api_version, &info.resource).await?;
     handlers::dispatch(ResourceRequest::new(exchange, user, served, &request)?, request).await
 }

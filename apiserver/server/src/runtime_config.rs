@@ -1,7 +1,8 @@
 //! `--runtime-config`: which built-in resources are served.
 
 use std::str::FromStr;
-use xebec_api::resource::{Resource, resources};
+use xebec_api::internal::{Release, resources_of};
+use xebec_api::resource::Resource;
 
 /// The keys that stand for many versions. `api/legacy` has stood for none since Kubernetes 1.0.
 const WILDCARDS: [&str; 5] = ["api/all", "api/ga", "api/beta", "api/alpha", "api/legacy"];
@@ -31,11 +32,12 @@ impl FromStr for Setting {
         let is_enabled = value.to_ascii_lowercase().parse().map_err(|_| SettingError::Syntax)?;
         let key = if matches!(key, "v1" | "api/v1") { "/v1" } else { key }.to_owned();
 
-        let is_known =
-            key.is_empty() || WILDCARDS.contains(&&*key) || resources().iter().any(|one| keys(one).contains(&key));
-        let has_group = resources().iter().any(|one| key.starts_with(&format!("{}/v", one.group)));
+        let is_known = key.is_empty()
+            || WILDCARDS.contains(&&*key)
+            || resources_of(Release::NEWEST).any(|one| keys(one).contains(&key));
+        let has_group = resources_of(Release::NEWEST).any(|one| key.starts_with(&format!("{}/v", one.group)));
         let names_resource_of_known_version =
-            resources().iter().any(|one| key.starts_with(&format!("{}/{}/", one.group, one.version)));
+            resources_of(Release::OLDEST).any(|one| key.starts_with(&format!("{}/{}/", one.group, one.version)));
         match (is_known, is_enabled) {
             (false, _) if !has_group => Err(SettingError::Syntax),
             (false, true) => Err(SettingError::NotServed(key)),
@@ -62,7 +64,7 @@ pub(crate) fn disabled(settings: &[Setting]) -> Vec<&'static Resource> {
     let last_setting = |key: String| settings.iter().rfind(|setting| setting.key == key);
     let is_off =
         |resource| keys(resource).into_iter().find_map(last_setting).is_some_and(|setting| !setting.is_enabled);
-    resources().iter().filter(|resource| is_off(resource)).collect()
+    resources_of(Release::NEWEST).filter(|resource| is_off(resource)).collect()
 }
 
 #[cfg(test)]

@@ -89,14 +89,19 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
     tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
+    tasks.spawn(post_start::expire_pod_certificate_requests(Arc::clone(&app)));
     tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
     tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
     tasks.spawn(post_start::register_api_services(Arc::clone(&app)));
     tasks.spawn(post_start::run_service_cidrs(Arc::clone(&app)));
+    tasks.spawn(post_start::migrate_storage_versions(Arc::clone(&app)));
     tasks.spawn(follow_api_services(Arc::clone(&app)));
     tasks.spawn(post_start::run_policy_status_controller(Arc::clone(&app)));
     let endpoint_reconciler = tokio::spawn(post_start::run_endpoint_reconciler(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
+    if flags.version.emulated_version.is_some() {
+        crate::cluster_version::announce(&app);
+    }
 
     let reloaded = Arc::clone(&app);
     tasks.spawn(async move {
@@ -135,7 +140,10 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     })
     .map_err(|error| Error::Flag { flag: "etcd-servers", reason: error.to_string() })?;
 
-    let registry = Registry::built_in().without(&crate::runtime_config::disabled(&flags.runtime_config));
+    flags.version.check()?;
+    let registry = Registry::built_in()
+        .without(&crate::runtime_config::disabled(&flags.runtime_config))
+        .with_flags(flags.version.gates(), flags.version.emulated_version);
     let store = store.with_encryption(Encryption::new(&flags.encryption, &flags.etcd_prefix, &registry)?);
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
@@ -163,6 +171,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
         max_token_seconds: flags.service_account_max_token_expiration_seconds,
+        version: flags.version.clone(),
         control_plane: crate::nonresource::ControlPlane::new(&Flags {
             tls_cert_file: flags.serving.cert_file(flags)?,
             ..flags.clone()

@@ -2,6 +2,7 @@
 
 mod aggregation;
 mod clients;
+mod cluster_version;
 mod definitions;
 mod fairness;
 mod guards;

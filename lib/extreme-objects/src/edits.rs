@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use xebec_api::{
+    internal::{Release, field_since},
     meta,
     schema::{Container, Element, Field, Scalar, Type, built_in_schema},
 };
@@ -68,7 +69,8 @@ pub(super) fn edited(object: &Value, focus: Focus, rng: &mut SeededRng) -> Value
 }
 
 fn collect(ty: &'static Type, value: &Value, pointer: &str, sites: &mut Vec<Site>) {
-    for field in ty.json_fields() {
+    // The loops' types lack the fields of later releases.
+    for field in ty.json_fields().into_iter().filter(|field| field_since(ty, field) == Release::OLDEST) {
         if pointer == "/metadata" && !METADATA.contains(&field.name) {
             continue;
         }

@@ -13,9 +13,14 @@ use std::sync::LazyLock;
 
 use anyhow::{Result, anyhow, ensure};
 use serde_json::Value;
-use xebec_api::{codec, meta};
+use xebec_api::{
+    codec,
+    internal::{Features, Release},
+    meta,
+};
 use xebec_apiserver_core::{
     RequestContext, User,
+    internal::WriteRules,
     limits::Extent,
     registry::{ResourceDescriptor, StatusRule},
 };
@@ -86,6 +91,7 @@ fn admit(object: &Value, before: Option<&Value>) -> Result<Value> {
     let namespace = meta::namespace(object);
     let descriptor =
         ResourceDescriptor::new(meta::gvk(object)?, "objects", !namespace.is_empty(), StatusRule::Subresource);
+    let rules = WriteRules::new(&descriptor, Features::of(Release::OLDEST));
     let mut object = codec::decode_value(&descriptor.gvk, object)?.value;
     descriptor.default(&mut object);
 
@@ -96,9 +102,9 @@ fn admit(object: &Value, before: Option<&Value>) -> Result<Value> {
                 meta::set_resource_version(&mut version, 1);
                 version
             });
-            descriptor.before_update(&mut new, &old, "status")
+            rules.before_update(&mut new, &old, "status")
         }
-        _ => descriptor.before_create(&mut object.clone(), namespace, &context(), 0),
+        _ => rules.before_create(&mut object.clone(), namespace, &context(), 0),
     };
     validated.map_err(|status| anyhow!(status.message))?;
     Ok(codec::decode_any(&codec::encode_envelope(&descriptor.gvk, &object)?).expect("a stored object can be read"))

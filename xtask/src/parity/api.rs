@@ -31,6 +31,9 @@ pub struct Flags {
     /// Seed of the first sequence. Alone, it replays that sequence and prints each step [default: 1]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
+    /// The Kubernetes version that both sides serve
+    #[arg(long, value_name = "VERSION", default_value = "1.35")]
+    emulated_version: String,
     /// Print every difference, not only those that fail the run
     #[arg(long)]
     verbose: bool,
@@ -53,6 +56,7 @@ pub fn compare(flags: &Flags) -> Result<()> {
     command.arg("--xebec").arg(xebec).arg("parity").arg("--etcd").arg(build::etcd()?.join("etcd"));
     command.arg("--kubernetes").arg(stock::programs()?);
     command.arg(format!("--sequences={sequences}")).arg(format!("--seed={}", flags.seed.unwrap_or(1)));
+    command.arg(format!("--emulated-version={}", flags.emulated_version));
     // Saves kube-apiserver CPU time, for some memory.
     command.env("GOGC", "400");
     for path in manifests {

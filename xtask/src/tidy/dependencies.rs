@@ -41,10 +41,21 @@ pub fn check() -> Result<Vec<String>> {
             // A null kind is a normal dependency; dev-dependencies are unrestricted.
             if dependency["kind"].is_null() {
                 violations.extend(violation(name, dependency["name"].as_str().unwrap_or_default()));
+                violations.extend(changes_exported_types(name, dependency));
             }
         }
     }
     Ok(violations)
+}
+
+/// Exported items name this crate's types, which differ in its other releases and with its other features (ADR 122).
+fn changes_exported_types(package: &str, dependency: &serde_json::Value) -> Option<String> {
+    let features = dependency["features"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+    let versions: Vec<&str> = features.filter(|feature| feature.starts_with("v1_") || *feature == "latest").collect();
+
+    let is_released = dependency["req"] == "^0.29" && versions == ["v1_35"];
+    (dependency["name"] == "k8s-openapi" && !is_released)
+        .then(|| format!("{package} must depend on k8s-openapi 0.29 with the feature v1_35, as the released items do"))
 }
 
 fn violation(package: &str, dependency: &str) -> Option<String> {
@@ -78,7 +89,16 @@ fn violation(package: &str, dependency: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::violation;
+    use super::{changes_exported_types, violation};
+
+    #[test]
+    fn another_release_or_version_feature_of_the_exported_types_is_found() {
+        for (req, feature, is_found) in [("^0.29", "v1_35", false), ("^0.29", "v1_37", true), ("^0.30", "v1_35", true)]
+        {
+            let dependency = serde_json::json!({"name": "k8s-openapi", "req": req, "features": ["std", feature]});
+            assert_eq!(changes_exported_types("xebec-api", &dependency).is_some(), is_found, "{req} {feature}");
+        }
+    }
 
     #[test]
     fn directions_that_are_forbidden_are_found() {

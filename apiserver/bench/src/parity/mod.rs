@@ -11,16 +11,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use xebec_api::meta;
+use xebec_api::{internal::Release, meta};
 
 use crate::{
     compare::side::{Programs, Side},
     credentials::Credentials,
 };
 
-/// Makes a later kube-apiserver behave as the release that Xebec follows.
-const EMULATION: &str = "--emulated-version=1.35";
-/// Emulation leaves this admission plugin of a later release on.
+/// Xebec lacks this admission plugin of 1.36, which emulation leaves on.
 const LATER_PLUGINS: &str = "--disable-admission-plugins=PodResizeValidator";
 
 #[derive(Args)]
@@ -40,6 +38,9 @@ pub struct Flags {
     /// Seed of the first sequence
     #[arg(long)]
     seed: u64,
+    /// The Kubernetes version that both sides serve
+    #[arg(long, default_value_t = Release::OLDEST)]
+    emulated_version: Release,
     /// Also print the differences that do not fail the run
     #[arg(long)]
     verbose: bool,
@@ -49,10 +50,11 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     let seeds = flags.seed..flags.seed.checked_add(flags.sequences).context("--seed is too large")?;
     let credentials = Credentials::create(dir)?;
     let programs = Programs::Stock { etcd: &flags.etcd, kubernetes: &flags.kubernetes };
-    let stock = Side::start_with(programs, dir, &credentials, &[EMULATION, LATER_PLUGINS]).await?;
-    let ours = Side::start(Programs::Xebec(xebec), dir, &credentials).await?;
+    let emulation = format!("--emulated-version={}", flags.emulated_version);
+    let stock = Side::start_with(programs, dir, &credentials, &[&emulation, LATER_PLUGINS]).await?;
+    let ours = Side::start_with(Programs::Xebec(xebec), dir, &credentials, &[&emulation]).await?;
     let version = stock.api(0).get("/version").await?;
-    println!("stock: kube-apiserver {} {EMULATION}", meta::str_at(&version, &["gitVersion"]));
+    println!("stock: kube-apiserver {} {emulation}", meta::str_at(&version, &["gitVersion"]));
 
     // The sequences come first: the manifests may hold anything, such as a default class.
     let mut result = Ok(());

@@ -19,6 +19,7 @@ mod permissions;
 mod plugin_tests;
 mod plugins;
 mod pod;
+pub(crate) mod pod_certificates;
 mod pod_security;
 pub mod policy;
 pub mod quota;

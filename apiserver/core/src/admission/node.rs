@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 use xebec_api::{Status, meta};
 
-use super::{Operation, Request, Snapshot, node_pods};
+use super::{Operation, Request, Snapshot, node_pods, pod_certificates};
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// Labels of these domains a node may set on itself (KEP-279's list).
@@ -68,6 +68,9 @@ pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &
         }
         ("certificates.k8s.io", "certificatesigningrequests", "") if request.operation == Operation::Create => {
             own_csr(request, object)
+        }
+        ("certificates.k8s.io", "podcertificaterequests", _) => {
+            pod_certificates::restrict(snapshot, request, object, node)
         }
         _ => Ok(()),
     }

@@ -10,7 +10,7 @@ use super::node::require;
 use super::{Operation, Request, Snapshot};
 use crate::rbac::pod_references;
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Checks a node's request for a pod or one of its subresources.
 pub(super) fn restrict(
@@ -93,7 +93,7 @@ fn referenced_resource(pod: &Value) -> Option<&'static str> {
     named.or_else(|| others.into_iter().find_map(|(is_referenced, resource)| is_referenced.then_some(resource)))
 }
 
-fn projections(pod: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn projections(pod: &Value) -> impl Iterator<Item = &Value> {
     meta::list_at(pod, &["spec", "volumes"]).iter().flat_map(|volume| meta::list_at(volume, &["projected", "sources"]))
 }
 

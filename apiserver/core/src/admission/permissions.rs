@@ -1,5 +1,5 @@
-//! Permissions a write needs beyond the one to write: CertificateApproval, CertificateSigning and
-//! ClusterTrustBundleAttest. And what no permission allows: CertificateSubjectRestriction.
+//! Permissions a write needs beyond the one to write: CertificateApproval, CertificateSigning, ClusterTrustBundleAttest,
+//! and signing a PodCertificateRequest. And what no permission allows: CertificateSubjectRestriction.
 
 use base64::Engine as _;
 use serde_json::Value;
@@ -31,6 +31,11 @@ pub fn required_permissions(request: &Request<'_>, object: &Value) -> Vec<Permis
     let (verb, subject) = match request.subresource {
         "approval" if is_csr => ("approve", old),
         "status" if is_csr && (differs("certificate") || differs("conditions")) => ("sign", old),
+        "status"
+            if request.is("certificates.k8s.io", "podcertificaterequests") && old["status"] != object["status"] =>
+        {
+            ("sign", old)
+        }
         "" if request.is("certificates.k8s.io", "clustertrustbundles") && !only_collects_garbage(object, old) => {
             ("attest", object)
         }

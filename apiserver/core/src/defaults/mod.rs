@@ -26,7 +26,7 @@ pub use workload::{
 };
 
 pub(crate) use quantities::round_resource_lists;
-pub(crate) use workload::TEMPLATE_GENERATION;
+pub(crate) use workload::{TEMPLATE_GENERATION, stateful_set_max_unavailable};
 
 use serde_json::{Map, Value};
 use xebec_api::meta;

@@ -83,6 +83,16 @@ pub fn stateful_set(object: &mut Value) {
     claim_template_types(object);
 }
 
+/// What a StatefulSet without the field has always done.
+pub(crate) fn stateful_set_max_unavailable(object: &mut Value) {
+    if let Some(strategy) = meta::get_mut(object, &["spec", "updateStrategy"])
+        && strategy["type"] == "RollingUpdate"
+        && let Some(rolling) = existing(strategy, "rollingUpdate")
+    {
+        absent(rolling, "maxUnavailable", 1);
+    }
+}
+
 /// The claim templates of a StatefulSet have an `apiVersion` and a `kind`, which protobuf does not store.
 pub fn claim_template_types(set: &mut Value) {
     for claim in existing(set, "spec").into_iter().flat_map(|spec| items(spec, "volumeClaimTemplates")) {

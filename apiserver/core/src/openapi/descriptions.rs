@@ -46,12 +46,18 @@ impl Descriptions {
 
     /// A type's description, by its OpenAPI name; `""` if there is none.
     pub(crate) fn of_type(&self, name: &str) -> &str {
-        self.types.get(name).map_or("", |described| &described.text)
+        self.described(name).map_or("", |described| &described.text)
     }
 
     /// A field's description.
     pub(crate) fn of_field(&self, name: &str, field: &str) -> &str {
-        self.types.get(name).and_then(|described| described.fields.get(field)).map_or("", String::as_str)
+        self.described(name).and_then(|described| described.fields.get(field)).map_or("", String::as_str)
+    }
+
+    /// The descriptions are those of the oldest release. A type that has become stable since has those of its earlier version.
+    fn described(&self, name: &str) -> Option<&Described> {
+        let earlier = |version| self.types.get(&name.replacen(".v1.", version, 1));
+        self.types.get(name).or_else(|| [".v1beta1.", ".v1alpha3."].into_iter().find_map(earlier))
     }
 }
 

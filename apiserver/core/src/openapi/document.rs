@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 use xebec_api::GroupVersion;
-use xebec_api::resource::{Resource, Verb, group_versions, resources};
+use xebec_api::internal::{Release, group_versions_of, resources_of};
+use xebec_api::resource::{Resource, Verb};
 use xebec_api::schema::{Container, Field, built_in_schema};
 
 use super::custom::{self, Defined, published};
@@ -19,8 +20,8 @@ const API_RESOURCES: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceLis
 const API_GROUP: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroup";
 
 /// The paths of the v3 documents: `api/v1`, `apis/apps/v1`, and those of defined resources.
-pub fn v3_paths(defined: impl IntoIterator<Item = GroupVersion>) -> Vec<String> {
-    let mut served = group_versions();
+pub fn v3_paths(release: Release, defined: impl IntoIterator<Item = GroupVersion>) -> Vec<String> {
+    let mut served = group_versions_of(release);
     for group_version in defined {
         if !served.contains(&group_version) {
             served.push(group_version);
@@ -40,15 +41,15 @@ pub fn v3_index<'a>(documents: impl IntoIterator<Item = (&'a str, &'a str)>) -> 
 }
 
 /// The v3 document at `/openapi/v3/<path>`; `None` if no group version is there.
-pub fn v3_document(path: &str, definitions: &[Value]) -> Option<Value> {
-    let mut all = group_versions().into_iter().chain(definitions.iter().flat_map(custom::group_versions));
+pub fn v3_document(release: Release, path: &str, definitions: &[Value]) -> Option<Value> {
+    let mut all = group_versions_of(release).into_iter().chain(definitions.iter().flat_map(custom::group_versions));
     let served = all.find(|served| base(&served.group, &served.version)[1..] == *path)?;
 
     let descriptions = Descriptions::load();
-    let mut builder = Builder::new(Dialect::V3, &descriptions);
+    let mut builder = Builder::new(release, Dialect::V3, &descriptions);
     builder.discovery(&served);
     let own = |entry: &Entry| entry.group == served.group && entry.version == served.version;
-    for entry in built_in().filter(own) {
+    for entry in resources_of(release).map(Entry::of).filter(own) {
         builder.entry(&entry);
     }
 
@@ -57,7 +58,7 @@ pub fn v3_document(path: &str, definitions: &[Value]) -> Option<Value> {
 
     Some(json!({
         "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": xebec_api::version::VERSION},
+        "info": {"title": "Kubernetes", "version": release.version()},
         "paths": builder.paths,
         "components": {
             "schemas": schemas,
@@ -67,13 +68,13 @@ pub fn v3_document(path: &str, definitions: &[Value]) -> Option<Value> {
 }
 
 /// The one document of v2.
-pub fn v2_document(definitions: &[Value]) -> Value {
+pub fn v2_document(release: Release, definitions: &[Value]) -> Value {
     let descriptions = Descriptions::load();
-    let mut builder = Builder::new(Dialect::V2, &descriptions);
-    for served in group_versions().into_iter().chain(definitions.iter().flat_map(custom::group_versions)) {
+    let mut builder = Builder::new(release, Dialect::V2, &descriptions);
+    for served in group_versions_of(release).into_iter().chain(definitions.iter().flat_map(custom::group_versions)) {
         builder.discovery(&served);
     }
-    for entry in built_in() {
+    for entry in resources_of(release).map(Entry::of) {
         builder.entry(&entry);
     }
 
@@ -82,17 +83,12 @@ pub fn v2_document(definitions: &[Value]) -> Value {
 
     json!({
         "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": xebec_api::version::VERSION},
+        "info": {"title": "Kubernetes", "version": release.version()},
         "paths": builder.paths,
         "definitions": schemas,
         "securityDefinitions": {"BearerToken": {"type": "apiKey", "name": "authorization", "in": "header", "description": "Bearer token"}},
         "security": [{"BearerToken": []}],
     })
-}
-
-/// The built-in resources.
-fn built_in() -> impl Iterator<Item = Entry> {
-    resources().iter().map(Entry::of)
 }
 
 fn schema_name(group: &str, version: &str, kind: &str) -> String {
@@ -138,8 +134,13 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(dialect: Dialect, descriptions: &'a Descriptions) -> Self {
-        Self { dialect, schemas: Schemas::new(dialect, descriptions), paths: Map::new(), roots: BTreeSet::new() }
+    fn new(release: Release, dialect: Dialect, descriptions: &'a Descriptions) -> Self {
+        Self {
+            dialect,
+            schemas: Schemas::new(release, dialect, descriptions),
+            paths: Map::new(),
+            roots: BTreeSet::new(),
+        }
     }
 
     /// Adds defined resources; all schemas that anything leads to.

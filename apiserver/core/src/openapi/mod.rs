@@ -5,7 +5,7 @@
 
 mod custom;
 mod descriptions;
-mod document;
+pub(crate) mod document;
 mod operation;
 mod parameters;
 mod paths;
@@ -14,7 +14,9 @@ mod schema;
 
 pub(crate) use descriptions::Descriptions;
 
-pub use document::{v2_document, v3_document, v3_index, v3_paths};
+#[allow(deprecated)]
+pub use crate::deprecated::{v2_document, v3_document, v3_paths};
+pub use document::v3_index;
 pub use protobuf::v2_protobuf;
 
 /// The two dialects.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use xebec_api::resource::group_versions;
+use xebec_api::internal::{Release, field_since, group_versions_of};
 use xebec_api::schema::{Container, Element, Field, ListType, Scalar, Schema, Special, Type, built_in_schema};
 
 use super::Dialect;
@@ -14,6 +14,7 @@ pub(super) struct Schemas<'a> {
     pub(super) dialect: Dialect,
     pub(super) descriptions: &'a Descriptions,
     api_schema: &'static Schema,
+    release: Release,
 }
 
 /// The body of PATCH requests, which is no Go struct.
@@ -32,8 +33,15 @@ const UNIONS: [Union; 5] = [
 ];
 
 impl<'a> Schemas<'a> {
-    pub(super) fn new(dialect: Dialect, descriptions: &'a Descriptions) -> Self {
-        Self { dialect, descriptions, api_schema: built_in_schema() }
+    pub(super) fn new(release: Release, dialect: Dialect, descriptions: &'a Descriptions) -> Self {
+        Self { dialect, descriptions, api_schema: built_in_schema(), release }
+    }
+
+    /// The fields that a type has in this release.
+    fn fields<'t>(&self, ty: &'t Type) -> Vec<&'t Field> {
+        let mut fields = ty.json_fields();
+        fields.retain(|field| field_since(ty, field) <= self.release);
+        fields
     }
 
     /// All schemas these lead to, by OpenAPI name.
@@ -56,7 +64,7 @@ impl<'a> Schemas<'a> {
             out.insert(name, self.schema(ty));
             if ty.special.is_none() {
                 wanted.extend(
-                    ty.json_fields()
+                    self.fields(ty)
                         .into_iter()
                         .filter_map(Field::element_type)
                         .filter(|ty| ty.special != Some(Special::Items)),
@@ -81,7 +89,7 @@ impl<'a> Schemas<'a> {
 
         let mut properties = Map::new();
         let mut required: Vec<&str> = Vec::new();
-        for field in ty.json_fields() {
+        for field in self.fields(ty) {
             let property = self.property(field);
             properties.insert(
                 field.name.to_owned(),
@@ -139,7 +147,10 @@ impl<'a> Schemas<'a> {
         let kinds: Vec<Value> = match ty.name {
             "meta.v1.DeleteOptions" | "meta.v1.WatchEvent" => {
                 let kind = ty.name.rsplit('.').next().unwrap_or_default();
-                group_versions().iter().map(|served| entry(&served.group, &served.version, kind)).collect()
+                group_versions_of(self.release)
+                    .iter()
+                    .map(|served| entry(&served.group, &served.version, kind))
+                    .collect()
             }
             _ => ty
                 .kinds

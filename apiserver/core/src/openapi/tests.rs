@@ -2,8 +2,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use xebec_api::GroupVersion;
+use xebec_api::internal::Release;
 use xebec_api::resource::group_versions;
 
+use super::document::{v2_document, v3_document, v3_paths};
 use super::*;
 
 fn swagger() -> Option<Value> {
@@ -23,7 +25,7 @@ fn served(path: &str) -> bool {
 #[test]
 fn v2_has_upstreams_paths_and_operations() {
     let Some(theirs) = swagger() else { return };
-    let ours = v2_document(&[]);
+    let ours = v2_document(Release::OLDEST, &[]);
     let mut differences = Vec::new();
     let describe = |document: &Value, path: &str| -> BTreeSet<String> {
         let operations =
@@ -60,7 +62,7 @@ fn v2_has_upstreams_paths_and_operations() {
 #[test]
 fn v2_has_upstreams_schemas() {
     let Some(theirs) = swagger() else { return };
-    let ours = v2_document(&[]);
+    let ours = v2_document(Release::OLDEST, &[]);
     let mut differences = Vec::new();
     for (name, schema) in ours["definitions"].as_object().unwrap() {
         let upstream = &theirs["definitions"][name];
@@ -126,7 +128,10 @@ fn references(value: &Value, out: &mut BTreeSet<String>) {
 
 #[test]
 fn every_reference_leads_somewhere() {
-    let documents = v3_paths([]).into_iter().map(|path| v3_document(&path, &[]).unwrap()).chain([v2_document(&[])]);
+    let documents = v3_paths(Release::OLDEST, [])
+        .into_iter()
+        .map(|path| v3_document(Release::OLDEST, &path, &[]).unwrap())
+        .chain([v2_document(Release::OLDEST, &[])]);
     for document in documents {
         let mut wanted = BTreeSet::new();
         references(&document, &mut wanted);
@@ -138,7 +143,7 @@ fn every_reference_leads_somewhere() {
 
 #[test]
 fn explain_and_field_validation_find_what_they_look_for() {
-    let core = v3_document("api/v1", &[]).unwrap();
+    let core = v3_document(Release::OLDEST, "api/v1", &[]).unwrap();
     let schemas = &core["components"]["schemas"];
     let spec = &schemas["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"];
     assert_eq!(spec["items"]["$ref"], "#/components/schemas/io.k8s.api.core.v1.Container");
@@ -148,7 +153,7 @@ fn explain_and_field_validation_find_what_they_look_for() {
     assert_eq!(pod["properties"]["spec"]["allOf"][0]["$ref"], "#/components/schemas/io.k8s.api.core.v1.PodSpec");
     let patch = &core["paths"]["/api/v1/namespaces/{namespace}/pods/{name}"]["patch"];
     assert!(patch["parameters"].as_array().unwrap().iter().any(|parameter| parameter["name"] == "fieldValidation"));
-    assert_eq!(v3_document("apis/nobody/v1", &[]), None);
+    assert_eq!(v3_document(Release::OLDEST, "apis/nobody/v1", &[]), None);
 }
 
 #[test]
@@ -163,9 +168,9 @@ fn definitions_are_published_as_they_state_their_schemas() {
         "spec": {"group": "e.com", "scope": "Namespaced", "names": names, "versions": [version]},
         "status": {"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]}});
     let definitions = [definition];
-    assert!(v3_paths([GroupVersion::new("e.com", "v1")]).contains(&"apis/e.com/v1".to_owned()));
-    let v3 = v3_document("apis/e.com/v1", &definitions).unwrap();
-    let v2 = v2_document(&definitions);
+    assert!(v3_paths(Release::OLDEST, [GroupVersion::new("e.com", "v1")]).contains(&"apis/e.com/v1".to_owned()));
+    let v3 = v3_document(Release::OLDEST, "apis/e.com/v1", &definitions).unwrap();
+    let v2 = v2_document(Release::OLDEST, &definitions);
     for document in [&v3, &v2] {
         let mut wanted = BTreeSet::new();
         references(document, &mut wanted);

@@ -18,8 +18,8 @@ const CSI_NODE_SECRETS: [&str; 3] = ["nodePublishSecretRef", "nodeStageSecretRef
 /// In-tree volume sources with a `secretRef`.
 const SOURCES_WITH_SECRET: [&str; 7] = ["cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos"];
 
-/// Which node's pods refer to what. Kept current from the caches of pods, PersistentVolumes, VolumeAttachments and
-/// ResourceSlices.
+/// Which node's pods refer to what. Kept current from the caches of pods, PersistentVolumes, VolumeAttachments,
+/// ResourceSlices and PodCertificateRequests.
 #[derive(Clone, Debug, Default)]
 pub struct NodeGraph {
     pods: HashMap<(String, String), (String, Vec<Need>)>,
@@ -33,6 +33,8 @@ pub struct NodeGraph {
     volume_secrets: BTreeSet<(String, String, String)>,
     /// ResourceSlice name to node name.
     slices: BTreeMap<String, String>,
+    /// Namespace and name of a PodCertificateRequest to node name.
+    certificate_requests: HashMap<(String, String), String>,
 }
 
 impl NodeGraph {
@@ -109,6 +111,19 @@ impl NodeGraph {
         self.slices.remove(name);
     }
 
+    /// Records the node of a PodCertificateRequest.
+    #[doc(hidden)]
+    pub fn apply_certificate_request(&mut self, request: &Value) {
+        let key = (meta::namespace(request).to_owned(), meta::name(request).to_owned());
+        self.certificate_requests.insert(key, meta::str_at(request, &["spec", "nodeName"]).to_owned());
+    }
+
+    /// Removes a PodCertificateRequest.
+    #[doc(hidden)]
+    pub fn remove_certificate_request(&mut self, namespace: &str, name: &str) {
+        self.certificate_requests.remove(&(namespace.to_owned(), name.to_owned()));
+    }
+
     /// Takes over a VolumeAttachment.
     pub fn apply_attachment(&mut self, attachment: &Value) {
         self.attachments
@@ -131,6 +146,9 @@ impl NodeGraph {
         }
         if kind == "resourceslices" {
             return self.slices.get(name).is_some_and(|n| n == node);
+        }
+        if kind == "podcertificaterequests" {
+            return self.certificate_requests.get(&(namespace.to_owned(), name.to_owned())).is_some_and(|n| n == node);
         }
         if kind == "pods" {
             return self.runs(node, namespace, name);
@@ -232,6 +250,9 @@ pub fn authorize_node_selecting(
                 return read_pods(graph, node, asked, selects_own);
             }
             ("resource.k8s.io", "resourceslices") => return resource_slices(graph, node, asked, selects_own),
+            ("certificates.k8s.io", "podcertificaterequests") => {
+                return certificate_requests(graph, node, asked, selects_own);
+            }
             ("", "secrets") => return read_needed(graph, node, asked, "secrets"),
             ("", "configmaps") => return read_needed(graph, node, asked, "configmaps"),
             ("", "persistentvolumeclaims") if asked.subresource == "status" => {
@@ -285,6 +306,18 @@ fn resource_slices(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, select
         "get" | "update" | "patch" | "delete" => related(graph, node, asked, "resourceslices"),
         "list" | "watch" | "deletecollection" if selects_own => yes(),
         _ => no("can only list/watch/deletecollection resourceslices with nodeName field selector".into()),
+    }
+}
+
+fn certificate_requests(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, selects_own: bool) -> Decision {
+    match asked.verb {
+        _ if !asked.subresource.is_empty() => no("cannot authorize PodCertificateRequest subresources".into()),
+        // NodeRestriction checks the new object's node and pod.
+        "create" => yes(),
+        "get" => related(graph, node, asked, "podcertificaterequests"),
+        "list" | "watch" if selects_own => yes(),
+        "list" | "watch" => no("can only list/watch podcertificaterequests with nodeName field selector".into()),
+        verb => no(format!("nodes may not {verb} podcertificaterequests")),
     }
 }
 
@@ -454,6 +487,32 @@ mod tests {
             let fields = FieldSelector::parse(selector).expect("a selector");
             let decision = authorize_node_selecting(&graph, &super::super::bootstrap::node_rules(), &asked, &fields);
             assert_eq!(decision.is_allowed(), allowed, "{verb} {resource} {name} {selector}");
+        }
+    }
+
+    #[test]
+    fn a_node_creates_pod_certificate_requests_and_reads_its_own() {
+        let user = User::new("system:node:n1", &["system:nodes"]);
+        let mut graph = graph();
+        for node in ["n1", "n2"] {
+            let request = json!({"metadata": {"namespace": "ns", "name": node}, "spec": {"nodeName": node}});
+            graph.apply_certificate_request(&request);
+        }
+
+        for (verb, name, selector, allowed) in [
+            ("create", "", "", true),
+            ("get", "n1", "", true),
+            ("get", "n2", "", false),
+            ("watch", "", "spec.nodeName=n1", true),
+            ("list", "", "spec.nodeName=n2", false),
+            ("list", "", "", false),
+            ("delete", "n1", "", false),
+        ] {
+            let asked =
+                Attributes::of_resource(&user, verb, "certificates.k8s.io", "podcertificaterequests", "ns", name);
+            let fields = FieldSelector::parse(selector).expect("a selector");
+            let decision = authorize_node_selecting(&graph, &[], &asked, &fields);
+            assert_eq!(decision.is_allowed(), allowed, "{verb} {name} {selector}");
         }
     }
 

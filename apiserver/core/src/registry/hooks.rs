@@ -9,7 +9,7 @@ use super::{ResourceDescriptor, prepare};
 use crate::context::RequestContext;
 use crate::conversion::Conversion;
 use crate::request::Propagation;
-use crate::validate::SYSTEM_PRIORITIES;
+use crate::validate::{RELAXED_SERVICE_NAMES, SYSTEM_PRIORITIES};
 use crate::{defaults, subresource};
 
 /// Arguments: the subresource, the new object, the stored one.
@@ -25,6 +25,14 @@ pub struct Hooks {
     pub first_generation: i64,
     /// The field of `metadata` whose change also makes a new generation.
     pub counted_metadata: Option<&'static str>,
+    /// A default that the oldest release lacks.
+    pub later_default: Option<LaterDefault>,
+    /// The feature gate with which a change of the spec makes a new generation.
+    pub generation_gate: Option<&'static str>,
+    /// The feature gate with which any DNS label is a name.
+    pub name_gate: Option<&'static str>,
+    /// Whether its strategy validates more than the rules file does. No feature gate reaches that code.
+    pub has_own_validation: bool,
     /// Whether a finalizer must have a domain.
     pub qualifies_finalizers: bool,
     /// The group that a validation error names, if not the kind's own.
@@ -63,6 +71,17 @@ pub struct Hooks {
     pub returns_deleted: bool,
 }
 
+/// A default from one release on.
+#[derive(Clone, Copy)]
+pub struct LaterDefault {
+    /// `Y` of `1.Y`.
+    pub since_minor: u32,
+    /// The field and its value, for a rehearsal.
+    pub description: &'static str,
+    /// Runs after the strategy's defaults.
+    pub apply: fn(&mut Value),
+}
+
 /// What a deletion waits for, besides `metadata.finalizers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Termination {
@@ -81,6 +100,10 @@ const D: Hooks = Hooks {
     default_labels: None,
     first_generation: 1,
     counted_metadata: None,
+    later_default: None,
+    generation_gate: None,
+    name_gate: None,
+    has_own_validation: false,
     qualifies_finalizers: true,
     error_group: None,
     round_trip: |_| {},
@@ -100,17 +123,18 @@ const D: Hooks = Hooks {
     returns_deleted: false,
 };
 const RETURNED: Hooks = Hooks { returns_deleted: true, ..D };
+const AUTOSCALER: Hooks = Hooks { generation_gate: Some("HPAGeneration"), ..D };
 /// A write to the status changes no metadata.
 const STATUS_ONLY: Hooks = Hooks { status_metadata: &[], unowned_by_status: Some(&[]), ..D };
 /// Also for the built-in kinds whose metadata upstream treats like a custom resource's.
-const CUSTOM: Hooks = Hooks { qualifies_finalizers: false, ..STATUS_ONLY };
+const CUSTOM: Hooks = Hooks { qualifies_finalizers: false, has_own_validation: true, ..STATUS_ONLY };
 
 /// The hooks of a resource.
 pub fn hooks(descriptor: &ResourceDescriptor) -> &'static Hooks {
     if descriptor.custom.is_some() { &CUSTOM } else { of_built_in(&descriptor.gvk) }
 }
 
-pub(super) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
+pub(crate) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
     match gvk.group.as_str() {
         "" => of_core(&gvk.kind),
         "apps" | "batch" | "autoscaling" => of_workload(&gvk.kind, &gvk.version),
@@ -131,7 +155,8 @@ fn of_core(kind: &str) -> &'static Hooks {
         "Node" => &Hooks { is_created_with_status: true, default_status: Some(defaults::node_status), ..D },
         "Namespace" => &Hooks { termination: Termination::Namespace, ..RETURNED },
         "PersistentVolume" => &Hooks { stamp_status: prepare::volume_status, ..RETURNED },
-        "Service" | "ServiceAccount" | "PersistentVolumeClaim" | "PodTemplate" | "ResourceQuota" => &RETURNED,
+        "Service" => &Hooks { name_gate: Some(RELAXED_SERVICE_NAMES), ..RETURNED },
+        "ServiceAccount" | "PersistentVolumeClaim" | "PodTemplate" | "ResourceQuota" => &RETURNED,
         // As a Job, it leaves its pods behind, as it did before there was a garbage collector.
         "ReplicationController" => &Hooks { default_propagation: Some(Propagation::Orphan), ..D },
         "Event" => &Hooks { qualifies_finalizers: false, is_collected: false, ..D },
@@ -148,6 +173,14 @@ fn of_workload(kind: &str, version: &str) -> &'static Hooks {
             unowned_by_status: Some(&["labels"]),
             ..D
         },
+        ("StatefulSet", _) => &Hooks {
+            later_default: Some(LaterDefault {
+                since_minor: 37,
+                description: "spec.updateStrategy.rollingUpdate.maxUnavailable: 1",
+                apply: defaults::stateful_set_max_unavailable,
+            }),
+            ..D
+        },
         ("DaemonSet", _) => &Hooks { prepare_status: prepare::daemon_set_update, ..D },
         ("Job", _) => &Hooks {
             default_labels: Some(defaults::share_job_labels),
@@ -158,7 +191,8 @@ fn of_workload(kind: &str, version: &str) -> &'static Hooks {
             ),
             ..D
         },
-        ("HorizontalPodAutoscaler", "v1") => &Hooks { round_trip: autoscaler_round_trip, ..D },
+        ("HorizontalPodAutoscaler", "v1") => &Hooks { round_trip: autoscaler_round_trip, ..AUTOSCALER },
+        ("HorizontalPodAutoscaler", _) => &AUTOSCALER,
         _ => &D,
     }
 }
@@ -168,9 +202,8 @@ fn of_other(group: &str, kind: &str) -> &'static Hooks {
         ("apiextensions", _) => &Hooks { termination: Termination::Definition, ..CUSTOM },
         ("apiregistration", _) | ("admissionregistration", "ValidatingAdmissionPolicy") => &CUSTOM,
         ("coordination", "Lease") => &Hooks { is_heartbeat: true, qualifies_finalizers: false, ..D },
-        ("admissionregistration" | "coordination" | "node" | "policy", _) => {
-            &Hooks { qualifies_finalizers: false, ..D }
-        }
+        ("admissionregistration", _) => &Hooks { qualifies_finalizers: false, has_own_validation: true, ..D },
+        ("coordination" | "node" | "policy", _) => &Hooks { qualifies_finalizers: false, ..D },
 
         ("certificates", "CertificateSigningRequest") => {
             &Hooks { has_unowned_spec: true, merge_status: csr_status, ..D }

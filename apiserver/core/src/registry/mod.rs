@@ -1,7 +1,7 @@
 //! The generic registry: what every kind has in common, and the few lines in which kinds differ.
 //!
-//! A write walks: [`ResourceDescriptor::default`], admission, [`ResourceDescriptor::default`] again, [`ResourceDescriptor::before_create`] or
-//! [`ResourceDescriptor::before_update`] (system fields, preparation, validation), then the store's compare-and-set. A delete asks
+//! A write walks: [`ResourceDescriptor::default`], admission, [`ResourceDescriptor::default`] again, `WriteRules::before_create` or
+//! `before_update` (system fields, preparation, validation), then the store's compare-and-set. A delete asks
 //! [`deletion::decide`].
 
 mod api_service;
@@ -14,6 +14,7 @@ pub(crate) mod prepare;
 mod strategies;
 mod strategy;
 mod subresource_fields;
+pub(crate) mod write;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Row;

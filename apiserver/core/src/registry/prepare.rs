@@ -86,6 +86,13 @@ fn drop_replaced_pod_ips(new: &mut Value, old: &Value) {
     addresses.retain(|entry| families.insert(meta::str_at(entry, &["ip"]).contains(':')) || !stored.contains(entry));
 }
 
+/// A pod's certificate is asked for a day, unless its request says otherwise.
+pub(super) fn certificate_lifetime(request: &mut Value) {
+    if let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) {
+        spec.entry("maxExpirationSeconds").or_insert(86_400.into());
+    }
+}
+
 /// A new Namespace is Active and is finalized by the namespace controller.
 pub(crate) fn namespace(object: &mut Value, _: &RequestContext) {
     object["status"] = json!({"phase": "Active"});

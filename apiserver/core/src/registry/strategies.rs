@@ -86,7 +86,13 @@ fn workload_strategy(kind: &str) -> &'static Strategy {
 
 fn infrastructure_strategy(kind: &str) -> &'static Strategy {
     match kind {
-        "Ingress" | "ResourceSlice" | "DeviceClass" | "DeviceTaintRule" => &SPEC,
+        "Ingress" | "ResourceSlice" | "DeviceClass" => &SPEC,
+        "DeviceTaintRule" => &Strategy {
+            warnings: |_, _| {
+                vec!["this rule has no effect: Xebec does not implement the feature DRADeviceTaintRules".into()]
+            },
+            ..SPEC
+        },
         "IngressClass" => &Strategy { default: defaults::ingress_class, ..SPEC },
         "NetworkPolicy" => &Strategy { default: defaults::network_policy, ..SPEC },
         "IPAddress" => &Strategy { name: validate::ip_address_name, ..D },
@@ -113,6 +119,7 @@ fn other_strategy(group: &str, kind: &str) -> &'static Strategy {
         },
         // `kubernetes.io:signer:name`: a colon for every slash of the signer's name.
         ("certificates.k8s.io", "ClusterTrustBundle") => &Strategy { name: path_segment_name, ..CONDITIONAL },
+        ("certificates.k8s.io", "PodCertificateRequest") => &Strategy { default: prepare::certificate_lifetime, ..D },
         ("policy", "PodDisruptionBudget") => &Strategy { name: path_segment_name, unconditional_update: false, ..SPEC },
         ("scheduling.k8s.io", "PriorityClass") => &Strategy { default: defaults::priority_class, ..SPEC },
         ("admissionregistration.k8s.io", _) => &Strategy {

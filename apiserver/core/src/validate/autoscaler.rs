@@ -3,7 +3,15 @@
 use super::cursor::Cursor;
 use crate::conversion::Conversion;
 
-checks!(autoscaler, autoscaler_v1, autoscaler_v1_status, scaling_policies, metric_spec, metric_target_type);
+checks!(
+    autoscaler,
+    min_replicas,
+    autoscaler_v1,
+    autoscaler_v1_status,
+    scaling_policies,
+    metric_spec,
+    metric_target_type
+);
 
 /// A metric's `type`, and the field that describes it.
 const SOURCES: [(&str, &str); 5] = [
@@ -49,6 +57,13 @@ fn autoscaler(spec: &Cursor<'_>) {
         }
         0 | 1 => {}
         _ => version.invalid(format!("unexpected GroupVersion string: {}", version.str())),
+    }
+}
+
+fn min_replicas(replicas: &Cursor<'_>) {
+    let least = i64::from(!replicas.has_feature("HPAScaleToZero"));
+    if replicas.int() < least {
+        replicas.invalid(format!("must be greater than or equal to {least}"));
     }
 }
 

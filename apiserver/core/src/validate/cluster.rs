@@ -9,6 +9,7 @@ use super::cursor::{Cursor, lookup};
 use super::{formats, resources};
 
 checks!(
+    migrated_resource,
     finalizer_name,
     namespace_status,
     node,
@@ -111,5 +112,15 @@ fn priority_class(class: &Cursor<'_>) {
 fn priority_class_update(class: &Cursor<'_>) {
     if class.changed("value") {
         class.at("value").forbidden("may not be changed in an update.");
+    }
+}
+
+fn migrated_resource(spec: &Cursor<'_>) {
+    match spec.get("resource.resource").filter(|name| !name.str().is_empty()) {
+        Some(name) => name.problems_of(name.str(), xebec_api::name_rules::dns_1035_label),
+        None => spec.at("resource.resource").required("resource is required to be set"),
+    }
+    if let Some(group) = spec.get("resource.group").filter(|group| !group.str().is_empty()) {
+        group.problems_of(group.str(), xebec_api::name_rules::dns_subdomain);
     }
 }

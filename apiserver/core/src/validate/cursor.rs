@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
+use xebec_api::internal::{Features, Release};
 use xebec_api::{Quantity, meta};
 
 use crate::limits::Extent;
@@ -18,14 +19,24 @@ static EMPTY_STRING: Value = Value::String(String::new());
 static ZERO: LazyLock<Value> = LazyLock::new(|| 0.into());
 
 /// The errors of one validation.
-#[derive(Default)]
 pub(super) struct Report {
+    features: Features,
     errors: RefCell<Vec<Error>>,
     count: Cell<usize>,
     bytes: Cell<usize>,
 }
 
+impl Default for Report {
+    fn default() -> Self {
+        Self::new(Features::of(Release::OLDEST))
+    }
+}
+
 impl Report {
+    pub fn new(features: Features) -> Self {
+        Self { features, errors: RefCell::default(), count: Cell::default(), bytes: Cell::default() }
+    }
+
     pub fn into_errors(self) -> Vec<Error> {
         self.errors.into_inner()
     }
@@ -68,6 +79,11 @@ pub(super) fn quantity(value: &Value) -> Option<Quantity> {
 impl<'a> Cursor<'a> {
     pub fn new(value: &'a Value, path: Path, old: &'a Value, report: &'a Report) -> Self {
         Self { value, path, old, report }
+    }
+
+    /// Whether the feature gate of this name is on.
+    pub fn has_feature(&self, gate: &str) -> bool {
+        self.report.features.is_on(gate)
     }
 
     /// Another value under another path.

@@ -77,7 +77,9 @@ of_kinds!(@update pod_status_update status_update "v1" "Pod");
 #[deprecated(note = "use `validate::object`")]
 pub fn pod_spec(spec: &Value, path: &Path) -> Vec<Error> {
     let pod = typed(&json!({"spec": spec}), "v1", "Pod");
-    super::run(&pod, &Value::Null, |_, pod| pod.with(&pod.value["spec"], path.clone()).validate_as("core.v1.PodSpec"))
+    super::run(super::OLDEST, &pod, &Value::Null, |_, pod| {
+        pod.with(&pod.value["spec"], path.clone()).validate_as("core.v1.PodSpec")
+    })
 }
 
 macro_rules! moved {

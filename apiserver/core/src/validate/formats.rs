@@ -29,6 +29,8 @@ checks!(
     ip,
     endpoint_ip,
     cidr,
+    interface_address,
+    service_name,
     config_key,
     domain_prefixed_path,
     driver_name,
@@ -44,6 +46,12 @@ checks!(
     template_metadata,
 );
 
+/// The gate that rejects addresses which programs read in different ways (KEP-4858).
+pub(super) const STRICT_ADDRESSES: &str = "StrictIPCIDRValidation";
+pub(super) const HOST_BITS: &str = "must not have bits set beyond the prefix length";
+/// The gate that lets a Service's name begin with a digit (KEP-5311).
+pub(crate) const RELAXED_SERVICE_NAMES: &str = "RelaxedServiceNameValidation";
+
 pub(super) const NOT_AN_IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
 /// Longest name of a CSI or DRA driver, in bytes.
@@ -55,6 +63,10 @@ pub(super) fn dns_label(name: &Cursor<'_>) {
 
 pub(super) fn dns_subdomain(name: &Cursor<'_>) {
     name.problems_of(name.str(), name_rules::dns_subdomain);
+}
+
+fn service_name(name: &Cursor<'_>) {
+    if name.has_feature(RELAXED_SERVICE_NAMES) { dns_label(name) } else { dns_1035_label(name) }
 }
 
 fn dns_1035_label(name: &Cursor<'_>) {
@@ -168,15 +180,21 @@ fn port_or_name(value: &Cursor<'_>) {
 }
 
 pub(super) fn ip(address: &Cursor<'_>) {
-    if address.str().parse::<IpAddr>().is_err() {
-        address.invalid_as(address.str(), NOT_AN_IP);
+    match address.str().parse::<IpAddr>() {
+        Err(_) => address.invalid_as(address.str(), NOT_AN_IP),
+        Ok(parsed) if parsed != parsed.to_canonical() && address.has_feature(STRICT_ADDRESSES) => {
+            address.invalid("must not be an IPv4-mapped IPv6 address");
+        }
+        Ok(_) => {}
     }
 }
 
 /// Loopback and link-local addresses lead somewhere else on every node.
 pub(super) fn endpoint_ip(address: &Cursor<'_>) {
-    let Ok(parsed) = address.str().parse::<IpAddr>() else { return ip(address) };
-    let parsed = parsed.to_canonical();
+    if !address.passes(ip) {
+        return;
+    }
+    let Ok(parsed) = address.str().parse::<IpAddr>().map(|parsed| parsed.to_canonical()) else { return };
     let (unicast, multicast) = match parsed {
         IpAddr::V4(v4) => (v4.is_link_local(), v4.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(v6) => (v6.is_unicast_link_local(), v6.segments()[0] & 0xff0f == 0xff02),
@@ -194,10 +212,30 @@ pub(super) fn endpoint_ip(address: &Cursor<'_>) {
 }
 
 pub(super) fn cidr(range: &Cursor<'_>) {
-    range.problems_of(range.str(), cidr_problems);
+    cidr_in(range, range.str());
 }
 
-pub(super) fn cidr_problems(range: &str) -> Vec<String> {
+/// Checks a CIDR that is `place`, or a part of it.
+pub(super) fn cidr_in(place: &Cursor<'_>, range: &str) {
+    place.problems_of(range, cidr_problems);
+
+    let Ok(parsed) = range.parse::<IpNet>() else { return };
+    if !place.has_feature(STRICT_ADDRESSES) {
+        return;
+    }
+    if parsed.addr() != parsed.addr().to_canonical() {
+        place.invalid_as(range, "must not have an IPv4-mapped IPv6 address");
+    } else if parsed != parsed.trunc() {
+        place.invalid_as(range, HOST_BITS);
+    }
+}
+
+/// An address with the prefix length of its network.
+fn interface_address(address: &Cursor<'_>) {
+    address.problems_of(address.str(), cidr_problems);
+}
+
+fn cidr_problems(range: &str) -> Vec<String> {
     let problem = |_| "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned();
     Vec::from_iter(range.parse::<IpNet>().err().map(problem))
 }

@@ -145,9 +145,9 @@ fn ip_block(block: &Cursor<'_>) {
     let Ok(range) = block.text("cidr").parse::<IpNet>() else { return };
     for exception in block.each("except") {
         match exception.str().parse::<IpNet>() {
-            Err(_) => formats::cidr(&exception),
+            _ if !exception.passes(formats::cidr) => {}
             Ok(inner) if range.contains(&inner) && inner.prefix_len() > range.prefix_len() => {}
-            Ok(_) => exception.invalid("must be a strict subset of `cidr`"),
+            _ => exception.invalid("must be a strict subset of `cidr`"),
         }
     }
 }
@@ -161,7 +161,7 @@ fn service_cidrs(spec: &Cursor<'_>) {
         spec.at("cidrs").invalid(why);
     }
     for range in spec.each("cidrs").filter(|range| range.str().parse::<IpNet>().is_ok_and(|net| net != net.trunc())) {
-        range.invalid("must not have bits set beyond the prefix length");
+        range.invalid(formats::HOST_BITS);
     }
 }
 

@@ -7,7 +7,7 @@ use xebec_api::cron::{self, Schedule};
 use xebec_api::selector::LabelSelector;
 use xebec_api::{meta, name_rules};
 
-use super::cursor::{Cursor, lookup, text};
+use super::cursor::{Cursor, list, lookup, text};
 use super::workload::selects_template;
 
 checks!(job, job_create, job_update, job_spec, failure_rule, exit_codes, cron_job, schedule, time_zone);
@@ -258,23 +258,52 @@ fn job_update(job: &Cursor<'_>) {
         spec.at("completions").invalid("can only be modified in tandem with spec.parallelism");
     }
 
-    // A suspended Job that never started may be placed elsewhere (KEP-2926).
-    let is_waiting = lookup(job.old, "spec.suspend") == true && lookup(job.old, "status.startTime").is_null();
+    if job.changed("spec.template") {
+        template_update(job);
+    }
+}
+
+/// A suspended Job may be placed elsewhere (KEP-2926), and be given other resources (KEP-5440).
+fn template_update(job: &Cursor<'_>) {
+    let is_suspended = lookup(job.old, "spec.suspend") == true;
+    let has_started = !lookup(job.old, "status.startTime").is_null();
+    let has_stopped =
+        list(job.old, "status.conditions").iter().any(|one| one["type"] == "Suspended" && one["status"] == "True");
+    let is_idle =
+        is_suspended && (has_stopped || !has_started) && lookup(job.old, "status.active").as_i64().unwrap_or(0) == 0;
+
+    let may_move = if job.has_feature("MutableSchedulingDirectivesForSuspendedJobs") {
+        is_idle
+    } else {
+        is_suspended && !has_started
+    };
+    let may_resize = is_idle && job.has_feature("MutablePodResourcesForSuspendedJobs");
+
     let fixed = |job: &Value| {
         let mut template = job["spec"]["template"].clone();
-        if !is_waiting {
-            return template;
+        if may_move {
+            let placement =
+                ["spec.affinity.nodeAffinity", "spec.nodeSelector", "spec.tolerations", "spec.schedulingGates"];
+            for path in placement.into_iter().chain(["metadata.labels", "metadata.annotations"]) {
+                meta::set(&mut template, &path.split('.').collect::<Vec<_>>(), Value::Null);
+            }
         }
-
-        let placement = ["spec.affinity.nodeAffinity", "spec.nodeSelector", "spec.tolerations", "spec.schedulingGates"];
-        for path in placement.into_iter().chain(["metadata.labels", "metadata.annotations"]) {
-            meta::set(&mut template, &path.split('.').collect::<Vec<_>>(), Value::Null);
+        if may_resize {
+            for name in ["containers", "initContainers"] {
+                let containers = meta::get_mut(&mut template, &["spec", name]).and_then(Value::as_array_mut);
+                for container in containers.into_iter().flatten() {
+                    meta::remove(container, &["resources"]);
+                }
+            }
         }
         template
     };
 
-    if job.changed("spec.template") && fixed(job.value) != fixed(job.old) {
-        spec.at("template").invalid("field is immutable");
+    let (new, old) = (fixed(job.value), fixed(job.old));
+    if may_resize && new["spec"] != old["spec"] {
+        job.at("spec.template.spec").invalid("field is immutable");
+    } else if new != old {
+        job.at("spec.template").invalid("field is immutable");
     }
 }
 

@@ -1,7 +1,7 @@
 //! What an object of a built-in kind must be beyond its schema, in upstream's words (kubernetes
 //! `pkg/apis/*/validation`).
 //!
-//! Formats, ranges, enums, unions and immutability are data: `api/schema/v1_35.rules`. Rules that relate several fields
+//! Formats, ranges, enums, unions and immutability are data: `api/schema/kubernetes.rules`. Rules that relate several fields
 //! are functions of the modules here, which that file names. Both expect an object that is defaulted and in canonical
 //! form, so that an empty optional field is an absent one.
 
@@ -23,16 +23,17 @@ mod cursor;
 mod definition;
 mod deprecated;
 mod devices;
-mod disabled;
 mod downward_api;
 mod event;
 mod flow_control;
 mod formats;
+pub(crate) mod gated;
 mod ingress;
 mod job;
 mod job_status;
 mod network;
 mod pod;
+mod pod_certificates;
 mod pod_update;
 mod quota;
 mod ratchet;
@@ -55,13 +56,15 @@ pub(crate) use cluster::SYSTEM_PRIORITIES;
 pub use definition::{custom_resource_definition, custom_resource_definition_update};
 #[allow(deprecated)]
 pub use deprecated::*;
-pub(crate) use disabled::drop_disabled;
+pub(crate) use formats::RELAXED_SERVICE_NAMES;
+pub(crate) use gated::{drop_unserved, lost_fields};
 pub(crate) use ingress::ip_address_name;
 pub use job::cron_job_name;
 pub(crate) use ratchet::ratchet;
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
+use xebec_api::internal::{Features, Release};
 use xebec_api::meta;
 use xebec_api::schema::{Type, built_in_schema};
 
@@ -89,6 +92,7 @@ fn named_check(name: &str) -> Result<Check, String> {
         job_status::CHECKS,
         network::CHECKS,
         pod::CHECKS,
+        pod_certificates::CHECKS,
         pod_update::CHECKS,
         quota::CHECKS,
         rbac::CHECKS,
@@ -106,39 +110,54 @@ fn named_check(name: &str) -> Result<Check, String> {
     }
 }
 
+/// The features of the functions that take none.
+pub(crate) const OLDEST: Features = Features::of(Release::OLDEST);
+
 /// Runs `check` on an object by its own `apiVersion` and `kind`. A kind outside the schema has no rules.
-fn run(new: &Value, old: &Value, check: impl FnOnce(&'static Type, &Cursor<'_>)) -> Vec<Error> {
-    let report = Report::default();
+fn run(features: Features, new: &Value, old: &Value, check: impl FnOnce(&'static Type, &Cursor<'_>)) -> Vec<Error> {
+    let report = Report::new(features);
     if let Some(ty) = meta::gvk(new).ok().and_then(|gvk| built_in_schema().kind(&gvk)) {
         check(ty, &Cursor::new(new, Path::root(), old, &report));
     }
     report.into_errors()
 }
 
-/// What is wrong with an object beyond its metadata and status.
+/// What is wrong with an object beyond its metadata and status, in the oldest release.
 pub fn object(object: &Value) -> Vec<Error> {
-    run(object, &Value::Null, walk::walk)
+    object_with(OLDEST, object)
 }
 
-/// What an update of the object itself may not change.
+/// What an update of the object itself may not change, in the oldest release.
 pub fn update(new: &Value, old: &Value) -> Vec<Error> {
-    run(new, old, |ty, cursor| {
+    update_with(OLDEST, new, old)
+}
+
+/// What is wrong with an update of the status, in the oldest release.
+pub fn status_update(new: &Value, old: &Value) -> Vec<Error> {
+    status_update_with(OLDEST, new, old)
+}
+
+pub(crate) fn object_with(features: Features, object: &Value) -> Vec<Error> {
+    run(features, object, &Value::Null, walk::walk)
+}
+
+pub(crate) fn update_with(features: Features, new: &Value, old: &Value) -> Vec<Error> {
+    run(features, new, old, |ty, cursor| {
         walk::walk_immutable(ty, cursor, old);
         walk::run_checks(ty, "update", cursor);
     })
 }
 
-/// What is wrong with an update of the status.
-pub fn status_update(new: &Value, old: &Value) -> Vec<Error> {
-    run(new, old, |ty, cursor| {
+pub(crate) fn status_update_with(features: Features, new: &Value, old: &Value) -> Vec<Error> {
+    run(features, new, old, |ty, cursor| {
         walk::walk_status(ty, cursor);
         walk::run_checks(ty, "status", cursor);
     })
 }
 
 /// What is wrong with a `create`, or with a write to the subresource of this name, besides what [`object`] finds.
-pub(crate) fn operation(name: &str, new: &Value, old: &Value) -> Vec<Error> {
-    run(new, old, |ty, cursor| walk::run_checks(ty, name, cursor))
+pub(crate) fn operation(features: Features, name: &str, new: &Value, old: &Value) -> Vec<Error> {
+    run(features, new, old, |ty, cursor| walk::run_checks(ty, name, cursor))
 }
 
 /// The value must be as it was.

@@ -80,11 +80,11 @@ fn cluster_ips(spec: &Cursor<'_>) {
                     address.invalid(format!("may not be set to 'None' for {kind} services"));
                 }
             }
-            Err(_) => formats::ip(&address),
+            _ if !address.passes(formats::ip) => {}
             Ok(ip) if family == if ip.is_ipv4() { "IPv6" } else { "IPv4" } => {
                 address.invalid(format!("expected an {family} value as indicated by `ipFamilies[{index}]`"));
             }
-            Ok(_) => {}
+            _ => {}
         }
     }
 
@@ -129,11 +129,11 @@ fn source_ranges(service: &Cursor<'_>) {
     }
 
     for range in given.items() {
-        range.problems_of(range.str().trim(), formats::cidr_problems);
+        formats::cidr_in(&range, range.str().trim());
     }
     if !given.str().trim().is_empty() {
         for range in given.str().split(',') {
-            given.problems_of(range.trim(), formats::cidr_problems);
+            formats::cidr_in(given, range.trim());
         }
     }
 }

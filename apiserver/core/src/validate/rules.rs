@@ -1,8 +1,9 @@
-//! The rules of `api/schema/v1_35.rules`, whose header explains the format.
+//! The rules of `api/schema/kubernetes.rules`, whose header explains the format.
 
 use std::sync::LazyLock;
 
 use foldhash::{HashMap, HashMapExt as _};
+use xebec_api::internal::Features;
 use xebec_api::schema::{Field, Type, built_in_schema};
 
 use super::{Check, named_check};
@@ -25,6 +26,16 @@ pub(super) enum Descent {
     Free,
 }
 
+/// What a field is behind.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Gate {
+    #[default]
+    None,
+    /// A feature that is off in every release.
+    Disabled,
+    Named(&'static str),
+}
+
 /// The rules of one field.
 #[derive(Clone, Default)]
 pub(super) struct FieldRules {
@@ -36,7 +47,7 @@ pub(super) struct FieldRules {
     /// The field that tells items apart; empty for the items themselves.
     pub unique: Option<&'static str>,
     pub immutable: bool,
-    pub disabled: bool,
+    pub gate: Gate,
     pub flat: bool,
     pub alias: Option<&'static str>,
     pub descent: Descent,
@@ -183,7 +194,9 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
         "max-items" => rules.items_max = Some(length()?),
         "unique" => rules.unique = Some(argument),
         "immutable" => rules.immutable = true,
-        "disabled" => rules.disabled = true,
+        "disabled" => rules.gate = Gate::Disabled,
+        "gate" if Features::gates().any(|gate| gate == argument) => rules.gate = Gate::Named(argument),
+        "gate" => return Err(format!("unknown feature gate {argument}")),
         "flat" => rules.flat = true,
         "at" => rules.alias = Some(argument),
         "code" => rules.descent = Descent::Code,
@@ -197,6 +210,7 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
 mod tests {
     use std::collections::BTreeSet;
 
+    use xebec_api::internal::{Release, field_since, resources_of};
     use xebec_api::schema::{Element, Scalar};
 
     use super::*;
@@ -206,6 +220,10 @@ mod tests {
         for field in ty.fields.iter().filter(|field| field.number != 0 && field.name != "metadata") {
             let rules = rules_of(ty).and_then(|rules| rules.fields.get(field.name));
             match field.element_type().filter(|below| below.special.is_none()) {
+                // Whether it is served must have been decided.
+                _ if rules.is_none() && field_since(ty, field) > Release::OLDEST => {
+                    found.push(format!("{} {}", ty.name, field.name));
+                }
                 Some(_) if rules.is_some_and(|rules| rules.descent == Descent::Free) => {}
                 Some(below) if below.name.starts_with("apiextensions.") || !seen.insert(below.name) => {}
                 Some(below) => unruled(below, seen, found),
@@ -218,14 +236,11 @@ mod tests {
     #[test]
     fn every_field_of_a_served_kind_has_a_rule_or_is_declared_free() {
         let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-        for line in include_str!("../../../../api/schema/v1_35.resources").lines() {
-            if let ["R", api_version, _, kind, ..] = line.split(' ').collect::<Vec<_>>()[..] {
-                let gvk = xebec_api::GroupVersionKind::from_api_version(api_version, kind).unwrap();
-                unruled(built_in_schema().kind(&gvk).unwrap(), &mut seen, &mut found);
-            }
+        for resource in resources_of(Release::NEWEST) {
+            unruled(built_in_schema().kind(&resource.gvk()).unwrap(), &mut seen, &mut found);
         }
         assert!(seen.len() > 300, "only {} types were visited", seen.len());
-        assert!(found.is_empty(), "fields without a line in v1_35.rules:\n{}", found.join("\n"));
+        assert!(found.is_empty(), "fields without a line in kubernetes.rules:\n{}", found.join("\n"));
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! The verdicts of a stock API server on creates and updates, through the descriptor as the server uses it.
 
 use serde_json::{Value, json};
+use xebec_api::internal::{Features, Release};
 use xebec_api::{GroupVersionKind, Status, meta};
 
 use crate::context::{User, test_context};
+use crate::registry::write::WriteRules;
 use crate::registry::{ResourceDescriptor, StatusRule};
+
+mod releases;
 
 const VALID: [&str; 0] = [];
 
@@ -22,14 +26,24 @@ fn patched(object: &Value, patch: Value) -> Value {
     crate::patch::strategic_merge_patch(&meta::gvk(object).unwrap(), object, &patch).unwrap()
 }
 
-fn create(mut object: Value) -> Result<Value, Status> {
-    descriptor(&object).before_create(&mut object, "ns", &test_context(User::default()), 0).map(|()| object)
+fn create(object: Value) -> Result<Value, Status> {
+    create_in(Release::OLDEST, object)
+}
+
+fn create_in(release: Release, mut object: Value) -> Result<Value, Status> {
+    let descriptor = descriptor(&object);
+    let rules = WriteRules::new(&descriptor, Features::of(release));
+    rules.before_create(&mut object, "ns", &test_context(User::default()), 0).map(|()| object)
 }
 
 fn update(old: &Value, subresource: &str, patch: Value) -> Result<Value, Status> {
+    update_in(Release::OLDEST, old, subresource, patch)
+}
+
+fn update_in(release: Release, old: &Value, subresource: &str, patch: Value) -> Result<Value, Status> {
     let mut new = patched(old, patch);
     descriptor(old).default(&mut new);
-    descriptor(old).before_update(&mut new, old, subresource).map(|()| new)
+    WriteRules::new(&descriptor(old), Features::of(release)).before_update(&mut new, old, subresource).map(|()| new)
 }
 
 /// The fields that a result's causes name.

@@ -7,7 +7,7 @@ use xebec_api::field::Error;
 use xebec_api::schema::{Container, Element, Field, Scalar, Special, Type, built_in_schema};
 
 use super::cursor::{Cursor, quantity};
-use super::rules::{Descent, FieldRules, Union, ValueRule, rules_of};
+use super::rules::{Descent, FieldRules, Gate, Union, ValueRule, rules_of};
 
 static NO_RULES: FieldRules = FieldRules {
     required: None,
@@ -16,7 +16,7 @@ static NO_RULES: FieldRules = FieldRules {
     items_max: None,
     unique: None,
     immutable: false,
-    disabled: false,
+    gate: Gate::None,
     flat: false,
     alias: None,
     descent: Descent::Rules,

@@ -4,8 +4,9 @@ use super::lookups::with_snapshot;
 use super::webhooks::Reinvocation;
 use crate::handlers::ResourceRequest;
 use serde_json::Value;
-use xebec_api::Status;
+use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{self, Attributes, Operation, required_permissions};
+use xebec_apiserver_core::internal::{check_certificate_start, unmounted_signer};
 use xebec_apiserver_core::rbac;
 
 /// The mutating phase.
@@ -51,6 +52,16 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
         return Ok(());
     }
 
+    if admitted.resource.group == "certificates.k8s.io" && admitted.resource.resource == "podcertificaterequests" {
+        // Boxed, so that the futures of all other writes stay small.
+        Box::pin(check_requested_signer(request, attributes, object)).await?;
+        // Without the gate, a status is neither checked nor does it need the verb `sign`.
+        if !request.app.objects.registry.features().is_on("PodCertificateRequest") {
+            return Ok(());
+        }
+        check_certificate_start(admitted, object)?;
+    }
+
     for needed in required_permissions(admitted, object) {
         let mut is_held = false;
         for name in &needed.names {
@@ -66,4 +77,34 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
         authorizer.escalation(user, object, admitted.old).await.map_err(|why| forbidden(&why))?;
     }
     Ok(())
+}
+
+/// A node needs a permission to request a certificate from a signer that the pod does not mount.
+async fn check_requested_signer(
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    object: &Value,
+) -> Result<(), Status> {
+    let admitted = &attributes.request;
+    let signer = with_snapshot(request, |snapshot| unmounted_signer(snapshot, admitted, object)).await?;
+    let Some(signer) = signer else { return Ok(()) };
+
+    let verb = "request-serviceaccounts-podcertificate-signer";
+    let resource = signer.replace('/', ":");
+    let account = meta::str_at(object, &["spec", "serviceAccountName"]);
+    let asked = rbac::Attributes::of_resource(
+        &request.ctx.user,
+        verb,
+        "certificates.k8s.io",
+        &resource,
+        admitted.namespace,
+        account,
+    );
+    if request.app.authorizer.decide(&asked).await.is_allowed() {
+        return Ok(());
+    }
+
+    let pod = meta::str_at(object, &["spec", "podName"]);
+    let why = format!("pod {pod:?} does not mount a podCertificate projected volume for signer {signer:?}");
+    Err(Status::forbidden(admitted.resource, admitted.name, &why))
 }

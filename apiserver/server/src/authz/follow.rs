@@ -11,7 +11,7 @@ use std::time::Duration;
 use xebec_api::codec;
 
 /// The resources that authorization depends on.
-pub(super) const FOLLOWED: [(&str, &str); 8] = [
+pub(super) const FOLLOWED: [(&str, &str); 9] = [
     ("rbac.authorization.k8s.io", "clusterroles"),
     ("rbac.authorization.k8s.io", "clusterrolebindings"),
     ("rbac.authorization.k8s.io", "roles"),
@@ -20,6 +20,7 @@ pub(super) const FOLLOWED: [(&str, &str); 8] = [
     ("", "persistentvolumes"),
     ("storage.k8s.io", "volumeattachments"),
     ("resource.k8s.io", "resourceslices"),
+    ("certificates.k8s.io", "podcertificaterequests"),
 ];
 /// What the node authorizer reads of a pod, besides its name.
 const POD_FIELDS: [&[&str]; 4] = [

@@ -175,6 +175,7 @@ impl Authorizer {
             "persistentvolumes" => self.graph.write().apply_volume(object),
             "volumeattachments" => self.graph.write().apply_attachment(object),
             "resourceslices" => self.graph.write().apply_resource_slice(object),
+            "podcertificaterequests" => self.graph.write().apply_certificate_request(object),
             _ => self.rbac.write().apply(object),
         }
     }
@@ -185,6 +186,7 @@ impl Authorizer {
             "persistentvolumes" => self.graph.write().remove_volume(name),
             "volumeattachments" => self.graph.write().remove_attachment(name),
             "resourceslices" => self.graph.write().remove_resource_slice(name),
+            "podcertificaterequests" => self.graph.write().remove_certificate_request(namespace, name),
             "roles" => self.rbac.write().remove("Role", namespace, name),
             "clusterroles" => self.rbac.write().remove("ClusterRole", namespace, name),
             "rolebindings" => self.rbac.write().remove("RoleBinding", namespace, name),

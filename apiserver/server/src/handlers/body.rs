@@ -9,7 +9,9 @@ use ::http::{HeaderMap, Request};
 use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::codec::{self, Budget, Census, Decoded};
+use xebec_api::internal::Release;
 use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::internal::later_fields;
 use xebec_apiserver_core::limits::Extent;
 use xebec_apiserver_core::registry::ResourceDescriptor;
 use xebec_apiserver_core::request::{FieldValidation, MediaType, negotiate_input};
@@ -26,6 +28,8 @@ pub struct Payload {
     /// Content-Type as given.
     pub content_type: String,
     memory: RequestMemory,
+    /// The cluster's Kubernetes version, which decides what is an unknown field.
+    release: Release,
     /// Absent if the request is not audited.
     audit: Option<RequestBody>,
 }
@@ -43,7 +47,17 @@ impl Payload {
         if let Some(audit) = &audit {
             audit.note_read(bytes.len());
         }
-        Ok(Self { bytes, content_type, memory: request.memory.clone(), audit })
+        let release = request.app.objects.registry.features().release;
+        Ok(Self { bytes, content_type, memory: request.memory.clone(), release, audit })
+    }
+
+    /// The fields of a decoded object that only a later release knows.
+    pub fn later_fields(
+        &self,
+        gvk: &GroupVersionKind,
+        object: &Value,
+    ) -> impl Iterator<Item = codec::StrictError> + use<> {
+        later_fields(self.release, gvk, object).into_iter().map(codec::StrictError::UnknownField)
     }
 
     /// Runs a decoder within the limits of a body, as [`RequestMemory::decode`] does.
@@ -166,7 +180,7 @@ impl Payload {
             }
         };
 
-        found.extend(strict.iter().map(ToString::to_string));
+        found.extend(strict.into_iter().chain(self.later_fields(gvk, &value)).map(|error| error.to_string()));
         meta::set_gvk(&mut value, gvk);
         self.audit(&value);
         Ok((value, check_strict(gvk, &found, validation)?))

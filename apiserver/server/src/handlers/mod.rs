@@ -39,6 +39,7 @@ use std::sync::Arc;
 use xebec_api::Status;
 use xebec_api::selector::{FieldSelector, LabelSelector, Operator};
 use xebec_apiserver_core::fields as core_fields;
+use xebec_apiserver_core::internal::WriteRules;
 use xebec_apiserver_core::limits::{self, Extent};
 use xebec_apiserver_core::rbac::Attributes;
 use xebec_apiserver_core::request::{
@@ -125,11 +126,14 @@ impl ResourceRequest {
             token => Some(Fence::parse(token).ok_or_else(commit::leadership_lost)?),
         };
 
+        let now = jiff::Timestamp::now();
+        exchange.app.deprecated_use.record(&served, &user, agent, now);
+
         let agent = agent.split('/').next().filter(|agent| !agent.is_empty());
         let manager = query.get("fieldManager").filter(|manager| !manager.is_empty());
         let memory = RequestMemory::new(exchange.app.bodies.reserve(&user.name));
         let ctx = RequestContext {
-            now: jiff::Timestamp::now(),
+            now,
             uid: uuid::Uuid::new_v4().to_string(),
             entropy: rand::random(),
             user,
@@ -228,6 +232,11 @@ impl ResourceRequest {
     pub fn check_limits(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
         limits::check_object(object, old)?;
         self.memory.reserve_for(Extent::of(object))
+    }
+
+    /// The rules of its kind in the cluster's release.
+    pub fn rules(&self) -> WriteRules<'_> {
+        WriteRules::new(&self.served.descriptor, self.app.objects.registry.features())
     }
 
     /// Options of a write; `kind` names them in errors.

@@ -71,6 +71,20 @@ impl Patch<'_> {
         Ok(new)
     }
 
+    /// The fields of a later release that the patch has added, as unknown ones.
+    fn later_fields(&self, new: &Value, stored: &Value) -> Vec<String> {
+        let release = self.request.app.objects.registry.features().release;
+        let paths =
+            |object| xebec_apiserver_core::internal::later_fields(release, &self.request.served.descriptor.gvk, object);
+
+        let mut added = paths(new);
+        if !added.is_empty() {
+            let known: std::collections::HashSet<String> = paths(stored).into_iter().collect();
+            added.retain(|path| !known.contains(path));
+        }
+        added.into_iter().map(|path| codec::StrictError::UnknownField(path).to_string()).collect()
+    }
+
     /// The patched object, decoded like a body.
     fn patched(&mut self, stored: &Value) -> Result<Value, Status> {
         let descriptor = &self.request.served.descriptor;
@@ -87,7 +101,7 @@ impl Patch<'_> {
             PatchType::Merge => merge_patch_owned(base(), document),
             PatchType::Strategic => strategic_merge_patch_owned(gvk, base(), document),
             PatchType::Apply => {
-                let applied = self.applied(Some(&descriptor.defaulted(stored)))?;
+                let applied = self.applied(Some(&self.request.rules().defaulted(stored)))?;
                 return of_subresource(self.request, stored, applied);
             }
         };
@@ -107,6 +121,7 @@ impl Patch<'_> {
         let clears_managed_fields = patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty);
         let decoded = self.decode(patched, invalid_patch)?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
+        strict.extend(self.later_fields(&decoded.value, stored));
         let warnings = strict_warnings(&strict, validation).map_err(|error| invalid_patch(&error.to_string()))?;
         self.request.recorder.warn_all(warnings);
 

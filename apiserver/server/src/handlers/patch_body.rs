@@ -117,6 +117,7 @@ fn applied(
             .strict
             .retain(|error| !matches!(error, StrictError::UnknownField(path) if is_below_preserving(schema, path)));
     }
+    decoded.strict.extend(payload.later_fields(gvk, &decoded.value));
     check_applied(request, gvk, &value)?;
     let undeclared = check_fields_declared(gvk, &value, &decoded.strict).err().map(Box::new);
 

@@ -89,9 +89,9 @@ fn track_changes(request: &ResourceRequest, new: &mut Value, stored: Option<&Val
         return track_update(request.ownership_target(), new, stored, writer(request), &request.ctx);
     }
 
-    descriptor.default(new);
+    request.rules().default(new);
     (hooks(descriptor).round_trip)(new);
-    let stored = stored.map(|stored| descriptor.defaulted(stored));
+    let stored = stored.map(|stored| request.rules().defaulted(stored));
     track_update(request.ownership_target(), new, stored.as_ref(), writer(request), &request.ctx);
 }
 

@@ -59,6 +59,7 @@ pub struct Metrics {
     series: Mutex<HashSet<ResponseLabels>>,
     durations: Durations,
     sli_durations: Durations,
+    build: Gauges<3>,
     objects: Gauges<2>,
     executing: Gauges<1>,
     queued: Gauges<1>,
@@ -82,13 +83,11 @@ impl Metrics {
         let mut registry = Registry::default();
         let build =
             register(&mut registry, "kubernetes_build_info", "The version that is served", Gauges::<3>::default());
-        let version =
-            [("git_version", xebec_api::version::GIT_VERSION), ("major", "1"), ("minor", xebec_api::version::MINOR)];
-        build.get_or_create(&version.map(|(name, value)| (name, value.to_owned()))).set(1);
 
         let durations = || Durations::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
         let own = registry.sub_registry_with_prefix("apiserver");
         Self {
+            build,
             requests: register(own, "request", "Requests", Family::default()),
             terminations: register(
                 own,
@@ -167,6 +166,14 @@ impl Metrics {
         if matches!(outcome.code, 429 | 504) && labels.request.subresource != "eviction" {
             self.terminations.get_or_create(&labels).inc();
         }
+    }
+
+    /// Records the Kubernetes version that is served.
+    pub fn set_release(&self, release: xebec_api::internal::Release) {
+        let labels =
+            [("git_version", release.git_version()), ("major", "1".to_owned()), ("minor", release.minor().to_string())];
+        self.build.clear();
+        self.build.get_or_create(&labels).set(1);
     }
 
     /// Drops the series of the resources that are not served any more.

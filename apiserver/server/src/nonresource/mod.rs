@@ -12,6 +12,7 @@ pub use leaderships::{election_of, leadership};
 pub use openapi::LastDocument;
 
 use crate::app::App;
+use crate::cluster_version;
 use crate::http::{Reply, bytes_reply, json_reply};
 use discovery::Discovery;
 use http::{Method, Request, StatusCode};
@@ -19,7 +20,6 @@ use hyper::body::Incoming;
 use serde_json::json;
 use std::sync::Arc;
 use xebec_api::Status;
-use xebec_api::version::{GIT_VERSION, MINOR, minor};
 use xebec_apiserver_core::request::RequestInfo;
 
 /// Prometheus 3 rejects a scrape whose content type has no version.
@@ -50,6 +50,9 @@ const ROOT_PATHS: &[&str] = &[
 
 /// Serves an authorized request for a path.
 pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestInfo) -> Result<Reply, Status> {
+    if info.path == cluster_version::PATH {
+        return cluster_version::serve(app, request.method(), request.uri().query().unwrap_or_default()).await;
+    }
     if request.method() != Method::GET && request.method() != Method::HEAD {
         return Err(Status::method_not_allowed());
     }
@@ -62,7 +65,7 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
 
     match path {
         "" => Ok(root(&Discovery::now(app).await?)),
-        "/version" => Ok(version()),
+        "/version" => Ok(version(app)),
         control_plane::PATH => app.settings.control_plane.serve(&app.objects.store.timeouts).await,
         "/metrics" => metrics(app),
         "/metrics/slis" => Ok(health::slis(app).await),
@@ -85,7 +88,7 @@ fn root(discovery: &Discovery) -> Reply {
     json_reply(StatusCode::OK, &json!({"paths": paths}))
 }
 
-fn version() -> Reply {
+fn version(app: &App) -> Reply {
     // Clients expect Go's names.
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -93,16 +96,20 @@ fn version() -> Reply {
         other => other,
     };
 
+    let release = app.objects.registry.features().release;
+    let minor = release.minor().to_string();
+    let compatible = app.settings.version.min_compatibility_minor(release).to_string();
     let version = json!({
-        "major": "1", "minor": MINOR, "emulationMajor": "1", "emulationMinor": MINOR,
-        "minCompatibilityMajor": "1", "minCompatibilityMinor": (minor() - 1).to_string(),
-        "gitVersion": GIT_VERSION, "gitCommit": "", "gitTreeState": "clean", "buildDate": "2026-11-21T00:00:00Z",
+        "major": "1", "minor": minor, "emulationMajor": "1", "emulationMinor": minor,
+        "minCompatibilityMajor": "1", "minCompatibilityMinor": compatible,
+        "gitVersion": release.git_version(), "gitCommit": "", "gitTreeState": "clean", "buildDate": "2026-11-21T00:00:00Z",
         "goVersion": "", "compiler": "rustc", "platform": format!("linux/{architecture}"),
     });
     json_reply(StatusCode::OK, &version)
 }
 
 fn metrics(app: &App) -> Result<Reply, Status> {
+    app.metrics.set_release(app.objects.registry.features().release);
     app.metrics.set_flow_control(app.fairness.usage(), app.fairness.nominal_seats());
     let caches =
         app.objects.caches.sizes().into_iter().map(|(prefix, size)| (prefix.clone(), resource_of(&prefix), size));

@@ -1,6 +1,5 @@
 //! `/openapi/v2` and `/openapi/v3`. Documents are built on request and kept only briefly: they are megabytes, and clients cache them.
 
-use super::GIT_VERSION;
 use crate::app::App;
 use crate::cache::{Entry, Snapshot};
 use crate::http::{Reply, bytes_reply, chunked_reply, json_reply};
@@ -14,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use xebec_api::Status;
+use xebec_api::internal::Release;
 use xebec_apiserver_core::aggregation::openapi::merge_v2;
+use xebec_apiserver_core::internal::{v2_document, v3_document, v3_paths};
 use xebec_apiserver_core::openapi;
 
 /// The `Cache-Control` of a document whose URL has its hash.
@@ -44,7 +45,7 @@ pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
     }
 
     let build = move || {
-        let mut document = openapi::v2_document(&crds.objects("v2"));
+        let mut document = v2_document(crds.release, &crds.objects("v2"));
         for share in shares.iter().filter_map(|share| serde_json::from_slice(share).ok()) {
             merge_v2(&mut document, share);
         }
@@ -56,7 +57,8 @@ pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
 /// `/openapi/v3`.
 pub async fn v3_index(app: &App) -> Result<Reply, Status> {
     let crds = Crds::now(app).await;
-    let paths = openapi::v3_paths(app.objects.crd_registry().all().map(|served| served.descriptor.gvk.group_version()));
+    let paths =
+        v3_paths(crds.release, app.objects.crd_registry().all().map(|served| served.descriptor.gvk.group_version()));
     let mut hashes: BTreeMap<String, String> = paths.into_iter().map(|path| (path.clone(), crds.hash(&path))).collect();
 
     for (served, backend) in app.aggregator.backends().await?.iter() {
@@ -76,7 +78,7 @@ pub async fn v3(app: &App, headers: &HeaderMap, path: &str, query: &str) -> Resu
     let crds = Crds::now(app).await;
     let wanted = path.to_owned();
     let hash = crds.hash(path);
-    let build = move || Some(openapi::v3_document(&wanted, &crds.objects(&wanted))?.to_string().into());
+    let build = move || Some(v3_document(crds.release, &wanted, &crds.objects(&wanted))?.to_string().into());
     let mut reply = document(app, headers, JSON, &hash, build).await?;
 
     if query.split('&').any(|pair| pair.strip_prefix("hash=") == Some(&hash)) {
@@ -85,14 +87,18 @@ pub async fn v3(app: &App, headers: &HeaderMap, path: &str, query: &str) -> Resu
     Ok(reply)
 }
 
-/// The CRDs at one revision, by name.
-struct Crds(Snapshot);
+/// What documents are made of: the CRDs at one revision, by name, and the cluster's release.
+struct Crds {
+    snapshot: Snapshot,
+    release: Release,
+}
 
 impl Crds {
     async fn now(app: &App) -> Self {
         // Waits until the cache has caught up with the store.
         app.objects.current_crd_registry().await;
-        Self(app.objects.cache(app.objects.definitions()).snapshot().0)
+        let snapshot = app.objects.cache(app.objects.definitions()).snapshot().0;
+        Self { snapshot, release: app.objects.registry.features().release }
     }
 
     /// Those that are in a document: in `v2` all, in `apis/example.com/v1` those of the group.
@@ -102,16 +108,17 @@ impl Crds {
             Some(group) => name.split_once('.').is_some_and(|(_, own)| own == group),
             None => true,
         };
-        self.0.iter().filter(move |(name, _)| is_in(name))
+        self.snapshot.iter().filter(move |(name, _)| is_in(name))
     }
 
     fn objects(&self, path: &str) -> Vec<Value> {
         self.of(path).map(|(_, entry)| entry.value()).collect()
     }
 
-    /// Changes with the program and with the CRDs that are in the document.
+    /// Changes with the program, the release and the CRDs that are in the document.
     fn hash(&self, path: &str) -> String {
-        let mut digest = Sha256::new_with_prefix(format!("{GIT_VERSION} {} {path}", env!("CARGO_PKG_VERSION")));
+        let mut digest =
+            Sha256::new_with_prefix(format!("{} {} {path}", self.release.git_version(), env!("CARGO_PKG_VERSION")));
         for (name, entry) in self.of(path) {
             digest.update(format!(" {name} {}", entry.revision));
         }

@@ -11,6 +11,7 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
+use xebec_api::internal::group_versions_of;
 use xebec_api::{Status, meta, time};
 use xebec_apiserver_core::aggregation::availability::Availability;
 use xebec_apiserver_core::aggregation::registration::{Change, plan};
@@ -31,6 +32,7 @@ pub async fn register_api_services(app: Arc<App>) {
         && crds.wait(1, RETRY_PAUSE).await)
     {}
 
+    let mut releases = app.objects.registry.changes();
     loop {
         let (snapshot, _, mut api_service_events) = api_services.snapshot_and_cursor();
         let (_, _, mut crd_events) = crds.snapshot_and_cursor();
@@ -44,13 +46,17 @@ pub async fn register_api_services(app: Arc<App>) {
         tokio::select! {
             () = api_service_events.changed() => {}
             () = crd_events.changed() => {}
+            _ = releases.changed() => {}
         }
     }
 }
 
 async fn sync(app: &Arc<App>, served: &Arc<ServedResource>, existing: Vec<Value>) -> Result<(), Status> {
-    let changes =
-        |crds: Arc<CrdRegistry>| plan(crds.all().map(|custom| custom.descriptor.gvk.group_version()), &existing);
+    // A group version that a later release adds comes and goes like a CRD's.
+    let later = group_versions_of(app.objects.registry.features().release);
+    let changes = |crds: Arc<CrdRegistry>| {
+        plan(crds.all().map(|custom| custom.descriptor.gvk.group_version()).chain(later.iter().cloned()), &existing)
+    };
     if changes(app.objects.crd_registry()).is_empty() {
         return Ok(());
     }

@@ -48,6 +48,8 @@ pub async fn bootstrap(app: Arc<App>) {
 }
 
 async fn attempt(app: &Arc<App>) -> Result<(), Status> {
+    crate::cluster_version::refresh(app).await?;
+
     for name in NAMESPACES {
         let namespace = json!({"metadata": {"name": name}, "spec": {"finalizers": ["kubernetes"]}});
         ensure(app, "", "namespaces", &namespace).await?;

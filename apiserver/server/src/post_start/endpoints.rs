@@ -2,10 +2,11 @@
 //!
 //! Each master holds a key under `masterleases/` on a lease of a few seconds, as upstream's lease reconciler does (kubernetes
 //! `pkg/controlplane/reconcilers/lease.go`). After each renewal it reconciles the Endpoints and the EndpointSlice with the
-//! remaining keys, so that a failed master is removed.
+//! remaining keys, so that a failed master is removed, and reads the cluster's Kubernetes version.
 
 use super::{controller_rights, ensure, reconcile};
 use crate::app::App;
+use crate::cluster_version;
 use crate::flags::EndpointReconciler;
 use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
 use serde_json::{Value, json};
@@ -15,7 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
+use xebec_api::internal::{NEWEST_RELEASE_ANNOTATION, Release};
 use xebec_api::{GroupVersionKind, Status, codec, known_masters, meta};
+use xebec_apiserver_core::internal::Master;
 
 /// Time to live of a master's key, in seconds. It allows for two late or lost renewals.
 const LEASE_SECONDS: i64 = 10;
@@ -28,6 +31,8 @@ const MASTERS_MAX: i64 = 100;
 const LEASES: &str = "masterleases/";
 /// On a master's key: its release. Masters of 0.3 and older have none.
 const RELEASE_ANNOTATION: &str = "xebec.io/release";
+/// On a master's key: its `--emulated-version`.
+const EMULATED_ANNOTATION: &str = "xebec.io/emulated-version";
 
 /// The masters whose keys exist.
 #[derive(Debug)]
@@ -94,7 +99,7 @@ async fn step(
         *lease = Some(register(app).await?);
     }
 
-    let masters = live_masters(app).await?;
+    let (masters, ()) = tokio::try_join!(async { Ok(masters(app).await?) }, cluster_version::refresh(app))?;
     if published != Some(&masters.addresses) {
         publish(app, &masters.addresses).await?;
         tracing::debug!(?masters, "published the kubernetes Service's endpoints");
@@ -109,8 +114,12 @@ async fn register(app: &App) -> Result<i64, StoreError> {
     let address = app.settings.advertise_address.to_string();
     let key = app.objects.path(&format!("{LEASES}{address}"));
     let gvk = GroupVersionKind::new("", "v1", "Endpoints");
-    let metadata = json!({"annotations": {RELEASE_ANNOTATION: env!("CARGO_PKG_VERSION")}});
-    let object = json!({"metadata": metadata, "subsets": [{"addresses": [{"ip": address}]}]});
+    let mut object = json!({"subsets": [{"addresses": [{"ip": address}]}]});
+    meta::set_annotation(&mut object, RELEASE_ANNOTATION, env!("CARGO_PKG_VERSION"));
+    meta::set_annotation(&mut object, NEWEST_RELEASE_ANNOTATION, &Release::NEWEST.to_string());
+    if let Some(emulated) = app.settings.version.emulated_version {
+        meta::set_annotation(&mut object, EMULATED_ANNOTATION, &emulated.to_string());
+    }
     let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
 
     let (found, _) = app.objects.store.get(&key).await?;
@@ -126,18 +135,31 @@ async fn register(app: &App) -> Result<i64, StoreError> {
     }
 }
 
-async fn live_masters(app: &App) -> Result<Masters, StoreError> {
+/// Each master's address, and the value of its key; null if that cannot be decoded.
+async fn leases(app: &App) -> Result<Vec<(String, Value)>, StoreError> {
     let prefix = app.objects.path(LEASES);
     let page = app.objects.store.list(prefix.as_bytes(), &prefix_end(prefix.as_bytes()), MASTERS_MAX, 0).await?;
-    let address = |key: &[u8]| std::str::from_utf8(key).ok()?.strip_prefix(&prefix)?.parse::<IpAddr>().ok();
-    let has_release = |value: &[u8]| {
-        codec::decode_any(value).is_ok_and(|lease| meta::annotation(&lease, RELEASE_ANNOTATION).is_some())
-    };
 
+    let address = |key: &[u8]| String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
+    Ok(page.kvs.iter().map(|kv| (address(&kv.key), codec::decode_any(&kv.value).unwrap_or_default())).collect())
+}
+
+async fn masters(app: &App) -> Result<Masters, StoreError> {
+    let leases = leases(app).await?;
     Ok(Masters {
-        addresses: page.kvs.iter().filter_map(|kv| address(&kv.key)).collect(),
-        has_older_release: !page.kvs.iter().all(|kv| has_release(&kv.value)),
+        addresses: leases.iter().filter_map(|(address, _)| address.parse().ok()).collect(),
+        has_older_release: leases.iter().any(|(_, lease)| meta::annotation(lease, RELEASE_ANNOTATION).is_none()),
     })
+}
+
+/// The Kubernetes versions that the running masters can serve.
+pub async fn live_masters(app: &App) -> Result<Vec<Master>, StoreError> {
+    let master = |(address, lease): (String, Value)| Master {
+        address,
+        newest: meta::annotation(&lease, NEWEST_RELEASE_ANNOTATION).map(str::to_owned),
+        emulated: meta::annotation(&lease, EMULATED_ANNOTATION).map(str::to_owned),
+    };
+    Ok(leases(app).await?.into_iter().map(master).collect())
 }
 
 async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {

@@ -1,5 +1,6 @@
 //! Post-start hooks and the API server's own controllers: bootstrap objects, the `kubernetes` Service and its endpoints,
-//! compaction, the expiry of Events, CRDs, local APIServices, ServiceCIDRs and the flow control configuration.
+//! compaction, the expiry of Events and PodCertificateRequests, CRDs, local APIServices, ServiceCIDRs and the flow control
+//! configuration.
 
 mod api_services;
 mod authentication_trust;
@@ -10,18 +11,22 @@ mod crd;
 mod endpoints;
 mod event_expiry;
 mod flow_control;
+mod pod_certificates;
 mod policy_status;
 mod service_cidr;
+mod storage_migration;
 
 pub use api_services::register_api_services;
 pub use bootstrap::bootstrap;
 pub use compaction::compact;
 pub use crd::run_crd_controller;
-pub use endpoints::run_endpoint_reconciler;
+pub use endpoints::{live_masters, run_endpoint_reconciler};
 pub use event_expiry::expire_events;
 pub use flow_control::run_flow_control;
+pub use pod_certificates::expire_pod_certificate_requests;
 pub use policy_status::run_policy_status_controller;
 pub use service_cidr::run_service_cidrs;
+pub use storage_migration::migrate_storage_versions;
 
 use crate::app::App;
 use crate::handlers::ResourceRequest;

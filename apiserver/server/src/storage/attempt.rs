@@ -207,7 +207,7 @@ async fn prepare(
     let name = request.info.subresource.as_str();
     descriptor.check_namespace(new, meta::namespace(old))?;
     if name.is_empty() {
-        descriptor.default(new);
+        request.rules().default(new);
     }
     request.check_limits(new, Some(old))?;
 
@@ -222,7 +222,7 @@ async fn prepare(
     if name == "status" {
         (hooks(descriptor).stamp_status)(new, old, &request.ctx);
     }
-    descriptor.before_update(new, old, name)?;
+    request.rules().before_update(new, old, name)?;
     if matches!(name, "" | "scale") {
         request.recorder.warn_all((descriptor.strategy.warnings)(new, Some(old)));
     }

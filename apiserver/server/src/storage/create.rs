@@ -30,7 +30,7 @@ pub async fn create_object(
     descriptor.check_namespace(&mut object, namespace)?;
 
     let default_labels = hooks(descriptor).default_labels.filter(|_| meta::labels(&object).is_none_or(Map::is_empty));
-    descriptor.default(&mut object);
+    request.rules().default(&mut object);
     request.check_limits(&object, None)?;
 
     let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
@@ -41,7 +41,7 @@ pub async fn create_object(
     let generates_name = meta::name(&object).is_empty();
     for attempt in 0..NAME_ATTEMPTS_MAX {
         let mut new = if generates_name || default_labels.is_some() { object.clone() } else { object.take() };
-        descriptor.before_create(&mut new, namespace, &request.ctx, attempt)?;
+        request.rules().before_create(&mut new, namespace, &request.ctx, attempt)?;
         if let Some(default_labels) = default_labels {
             default_labels(&mut new, &object);
         }

@@ -4,9 +4,14 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 use serde_json::Value;
-use xebec_api::{GroupVersionKind, codec, meta};
+use xebec_api::{
+    GroupVersionKind, codec,
+    internal::{Features, Release},
+    meta,
+};
 use xebec_apiserver_core::{
     RequestContext, User,
+    internal::WriteRules,
     limits::Extent,
     registry::{ResourceDescriptor, StatusRule},
 };
@@ -116,7 +121,7 @@ pub(super) fn context() -> RequestContext {
 /// Defaults and validates a new object, and returns it as it is read back from the store.
 pub(super) fn create(descriptor: &ResourceDescriptor, mut object: Value) -> Result<Value, Rejection> {
     descriptor.default(&mut object);
-    descriptor.before_create(&mut object, "default", &context(), 0)?;
+    WriteRules::new(descriptor, Features::of(Release::NEWEST)).before_create(&mut object, "default", &context(), 0)?;
     store(descriptor, &object)
 }
 

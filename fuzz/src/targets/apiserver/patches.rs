@@ -2,8 +2,13 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use xebec_api::{GroupVersionKind, meta};
+use xebec_api::{
+    GroupVersionKind,
+    internal::{Features, Release},
+    meta,
+};
 use xebec_apiserver_core::{
+    internal::WriteRules,
     patch::{
         PatchError,
         apply::{Writer, apply, track_update},
@@ -131,6 +136,6 @@ fn apply_twice(input: &Input) -> Result<(), Rejection> {
 
 fn update(descriptor: &ResourceDescriptor, mut new: Value, stored: &Value) -> Result<(), Rejection> {
     descriptor.default(&mut new);
-    descriptor.before_update(&mut new, stored, "")?;
+    WriteRules::new(descriptor, Features::of(Release::NEWEST)).before_update(&mut new, stored, "")?;
     store(descriptor, &new).map(drop)
 }

@@ -3,11 +3,16 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use xebec_api::{Status, meta};
+use xebec_api::{
+    Status,
+    internal::{Features, Release},
+    meta,
+};
 use xebec_apiserver_core::{
     RequestContext, User,
     admission::{self, Operation, Request, quota},
     eviction::{self, Permit},
+    internal::WriteRules,
     patch::{self, PatchType},
     registry::{
         ResourceDescriptor, StatusRule, check_update_preconditions,
@@ -19,6 +24,9 @@ use xebec_apiserver_core::{
 
 use super::{Kind, Store, kind, refusals::DAEMON_NODE, store::scope_of};
 use crate::driver::DRIVER;
+
+/// The stock programs emulate this release.
+const FEATURES: Features = Features::of(Release::OLDEST);
 
 type Written = Result<Arc<Value>, Status>;
 
@@ -75,7 +83,7 @@ impl Writer<'_> {
             ctx: &ctx,
         };
         admission::mutate(self.store, &request, &mut object)?;
-        descriptor.before_create(&mut object, namespace, &ctx, 0)?;
+        WriteRules::new(&descriptor, FEATURES).before_create(&mut object, namespace, &ctx, 0)?;
         self.check_refusals(None, Some(&object))?;
         if self.store.get(kind, namespace, &name).is_ok() {
             return Err(Status::already_exists(&descriptor.resource, &name));
@@ -136,7 +144,7 @@ impl Writer<'_> {
         check_update_preconditions(&descriptor, &new, old)?;
 
         meta::set_str(&mut new, "resourceVersion", meta::resource_version(old));
-        descriptor.before_update(&mut new, old, subresource)?;
+        WriteRules::new(&descriptor, FEATURES).before_update(&mut new, old, subresource)?;
         self.check_refusals(Some(old), Some(&new))?;
         if new == **old {
             return Ok(Arc::clone(old));

@@ -1,0 +1,223 @@
+//! Fields that a cluster does not serve: those of a later release, and those behind a feature gate that is not on (the
+//! `dropDisabledFields` of upstream's strategies).
+//!
+//! A write loses such a field. If Kubernetes has the feature on and Xebec lacks it, the write is refused instead, since
+//! its client counts on the field. Neither applies to a field that the stored object uses already, so that what another release
+//! stored stays.
+
+use std::sync::LazyLock;
+
+use foldhash::{HashMap, HashMapExt as _};
+use serde_json::Value;
+use xebec_api::GroupVersionKind;
+use xebec_api::field::{Error, Path};
+use xebec_api::internal::{Feature, Features, Release, field_since};
+use xebec_api::schema::{Container, Field, Type, built_in_schema};
+
+use super::cursor::ERRORS_MAX;
+use super::rules::{Gate, rules_of};
+use super::walk::struct_of;
+
+/// A field that is not always served, or leads to one.
+struct Route {
+    field: &'static Field,
+    since: Release,
+    gate: Gate,
+}
+
+/// By type. Only these fields are visited.
+type Routes = HashMap<&'static str, Vec<Route>>;
+
+static ROUTES: LazyLock<Routes> = LazyLock::new(|| {
+    let mut routes = Routes::new();
+    for ty in built_in_schema().types() {
+        add_routes(ty, &mut routes);
+    }
+    routes
+});
+
+/// Returns whether `ty` has any.
+fn add_routes(ty: &'static Type, routes: &mut Routes) -> bool {
+    if !routes.contains_key(ty.name) {
+        // Ends the recursion of a type that contains itself.
+        routes.insert(ty.name, Vec::new());
+
+        let mut own = Vec::new();
+        for field in &ty.fields {
+            let rules = rules_of(ty).and_then(|rules| rules.fields.get(field.name));
+            let route =
+                Route { field, since: field_since(ty, field), gate: rules.map_or(Gate::None, |rules| rules.gate) };
+
+            let leads_on = struct_of(field).is_some_and(|below| add_routes(below, routes));
+            if leads_on || route.since > Release::OLDEST || route.gate != Gate::None {
+                own.push(route);
+            }
+        }
+        routes.insert(ty.name, own);
+    }
+    !routes[ty.name].is_empty()
+}
+
+/// Why a field is not served.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    LaterRelease,
+    Off,
+    Missing(&'static str),
+}
+
+impl Route {
+    fn reason(&self, features: Features) -> Option<Reason> {
+        match self.gate {
+            _ if self.since > features.release => Some(Reason::LaterRelease),
+            Gate::None => None,
+            Gate::Disabled => Some(Reason::Off),
+            Gate::Named(name) => match features.state(name) {
+                Feature::On | Feature::Internal => None,
+                Feature::Off => Some(Reason::Off),
+                Feature::Missing => Some(Reason::Missing(name)),
+            },
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Step<'a> {
+    Field(&'static str),
+    Index(usize),
+    Key(&'a str),
+}
+
+/// A place where a field is set, but not served.
+struct Unserved {
+    route: &'static Route,
+    reason: Reason,
+    path: Path,
+    /// The JSON pointer of the object that has the field.
+    parent: String,
+}
+
+/// The walk through one object. The schema bounds its depth: no type on a route contains itself.
+struct Search<'a> {
+    features: Features,
+    steps: Vec<Step<'a>>,
+    found: Vec<Unserved>,
+}
+
+impl<'a> Search<'a> {
+    fn run(features: Features, ty: &'static Type, object: &'a Value) -> Vec<Unserved> {
+        let mut search = Self { features, steps: Vec::new(), found: Vec::new() };
+        search.visit(ty, object);
+        search.found
+    }
+
+    fn visit(&mut self, ty: &'static Type, value: &'a Value) {
+        for route in ROUTES.get(ty.name).into_iter().flatten() {
+            let field = route.field;
+            let child = if field.inline { value } else { &value[field.name] };
+            if child.is_null() {
+                continue;
+            }
+
+            match (route.reason(self.features), struct_of(field)) {
+                (Some(reason), _) => self.record(route, reason, child),
+                (None, Some(below)) if field.inline => self.visit(below, child),
+                (None, Some(below)) => {
+                    self.steps.push(Step::Field(field.name));
+                    self.visit_elements(field.container, below, child);
+                    self.steps.pop();
+                }
+                (None, None) => {}
+            }
+        }
+    }
+
+    fn visit_elements(&mut self, container: Container, ty: &'static Type, value: &'a Value) {
+        let mut visit_at = |step, element| {
+            self.steps.push(step);
+            self.visit(ty, element);
+            self.steps.pop();
+        };
+
+        match (container, value) {
+            (Container::List, Value::Array(items)) => {
+                for (index, item) in items.iter().enumerate() {
+                    visit_at(Step::Index(index), item);
+                }
+            }
+            (Container::Map, Value::Object(entries)) => {
+                for (key, entry) in entries {
+                    visit_at(Step::Key(key), entry);
+                }
+            }
+            _ => self.visit(ty, value),
+        }
+    }
+
+    fn record(&mut self, route: &'static Route, reason: Reason, value: &Value) {
+        let mut path = Path::root();
+        let mut parent = String::new();
+        for step in &self.steps {
+            let token;
+            (path, token) = match *step {
+                Step::Field(name) => (path.child(name), name.to_owned()),
+                Step::Index(index) => (path.index(index), index.to_string()),
+                Step::Key(key) => (path.key(key), key.replace('~', "~0").replace('/', "~1")),
+            };
+            parent = format!("{parent}/{token}");
+        }
+
+        // `false` and `[]` ask for nothing that is missing.
+        let asks_nothing = *value == false || value.as_array().is_some_and(Vec::is_empty);
+        let reason = if asks_nothing && matches!(reason, Reason::Missing(_)) { Reason::Off } else { reason };
+        self.found.push(Unserved { route, reason, path: path.child(route.field.name), parent });
+    }
+}
+
+/// Removes the fields of `new` that are not served, and returns an error for those of a missing feature.
+pub(crate) fn drop_unserved(
+    features: Features,
+    ty: &'static Type,
+    new: &mut Value,
+    stored: Option<&Value>,
+) -> Vec<Error> {
+    let mut found = Search::run(features, ty, new);
+    if let Some(stored) = stored
+        && !found.is_empty()
+    {
+        let mut in_use: Vec<*const Route> =
+            Search::run(features, ty, stored).iter().map(|used| std::ptr::from_ref(used.route)).collect();
+        in_use.sort_unstable();
+        found.retain(|one| in_use.binary_search(&std::ptr::from_ref(one.route)).is_err());
+    }
+
+    let mut errors = Vec::new();
+    for Unserved { route, reason, path, parent } in found {
+        if let Some(Value::Object(parent)) = new.pointer_mut(&parent) {
+            parent.remove(route.field.name);
+        }
+        if let Reason::Missing(feature) = reason
+            && errors.len() < ERRORS_MAX
+        {
+            errors.push(Error::forbidden(&path, format!("Xebec does not implement the feature {feature}")));
+        }
+    }
+    errors
+}
+
+/// The paths of an object's fields that a later release has added. To this release they are unknown fields.
+pub fn later_fields(release: Release, gvk: &GroupVersionKind, object: &Value) -> Vec<String> {
+    let Some(ty) = built_in_schema().kind(gvk).filter(|_| release < Release::NEWEST) else { return Vec::new() };
+    let found = Search::run(Features::of(release), ty, object).into_iter();
+    found
+        .filter(|one| one.reason == Reason::LaterRelease)
+        .take(ERRORS_MAX)
+        .map(|one| one.path.as_str().to_owned())
+        .collect()
+}
+
+/// The paths of an object's fields that `from` serves, and `to` does not.
+pub(crate) fn lost_fields(from: Features, to: Features, ty: &'static Type, object: &Value) -> Vec<Path> {
+    let found = Search::run(to, ty, object).into_iter();
+    found.filter(|one| one.route.reason(from).is_none()).map(|one| one.path).collect()
+}

@@ -1,0 +1,136 @@
+//! The verdicts that depend on the cluster's release.
+
+use serde_json::{Value, json};
+use xebec_api::internal::{Features, Release};
+use xebec_api::meta;
+
+use super::{VALID, create_in, descriptor, fields, object, patched, pod, update_in};
+use crate::internal::{later_fields, rehearse_object};
+
+const OLDEST: Release = Release::OLDEST;
+const NEWEST: Release = Release::NEWEST;
+
+fn network_policy(cidr: &str) -> Value {
+    let spec = json!({"podSelector": {}, "ingress": [{"from": [{"ipBlock": {"cidr": cidr}}]}]});
+    object("networking.k8s.io/v1", "NetworkPolicy", spec)
+}
+
+fn pod_with_trust_bundle() -> Value {
+    let source = json!({"clusterTrustBundle": {"name": "roots", "path": "ca.crt"}});
+    pod(json!({"volumes": [{"name": "v", "projected": {"sources": [source]}}]}))
+}
+
+fn autoscaler(min_replicas: i32) -> Value {
+    let metric = json!({"metric": {"name": "queue"}, "target": {"type": "Value", "value": "1"}});
+    let spec = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"},
+        "minReplicas": min_replicas, "maxReplicas": 3, "metrics": [{"type": "External", "external": metric}]});
+    object("autoscaling/v2", "HorizontalPodAutoscaler", spec)
+}
+
+fn rehearsal(object: &Value, from: Release, to: Release) -> Vec<String> {
+    rehearse_object(&descriptor(object), object, Features::of(from), Features::of(to))
+}
+
+#[test]
+fn an_ambiguous_address_is_rejected_later_but_its_stored_object_stays_changeable() {
+    let policy = network_policy("10.0.0.1/8");
+    let alias = pod(json!({"hostAliases": [{"ip": "::ffff:10.0.0.1", "hostnames": ["a"]}]}));
+    assert_eq!(fields(create_in(NEWEST, policy.clone())), ["spec.ingress[0].from[0].ipBlock.cidr"]);
+    assert_eq!(fields(create_in(NEWEST, alias.clone())), ["spec.hostAliases[0].ip"]);
+    assert_eq!(fields(create_in(OLDEST, alias)), VALID);
+
+    let stored = create_in(OLDEST, policy).unwrap();
+    assert_eq!(fields(update_in(NEWEST, &stored, "", json!({"spec": {"policyTypes": ["Ingress", "Egress"]}}))), VALID);
+
+    let [finding] = &rehearsal(&stored, OLDEST, NEWEST)[..] else { panic!("expected one finding") };
+    assert!(finding.starts_with("NetworkPolicy ns/x could not be created again: spec.ingress[0]"), "{finding}");
+    assert!(rehearsal(&create_in(OLDEST, network_policy("10.0.0.0/8")).unwrap(), OLDEST, NEWEST).is_empty());
+}
+
+#[test]
+fn a_gated_field_is_dropped_before_its_release_and_stays_where_it_is_stored() {
+    const SOURCE: &str = "/spec/volumes/0/projected/sources/0/clusterTrustBundle";
+    assert_eq!(create_in(OLDEST, pod_with_trust_bundle()).unwrap().pointer(SOURCE), None);
+
+    let stored = create_in(NEWEST, pod_with_trust_bundle()).unwrap();
+    let relabelled = update_in(OLDEST, &stored, "", json!({"metadata": {"labels": {"a": "b"}}})).unwrap();
+    assert_eq!(relabelled.pointer(SOURCE).unwrap()["name"], "roots");
+
+    let expected =
+        "Pod ns/x uses spec.volumes[0].projected.sources[0].clusterTrustBundle, which new objects would lose";
+    assert_eq!(rehearsal(&stored, NEWEST, OLDEST), [expected]);
+}
+
+#[test]
+fn the_field_of_a_missing_feature_is_refused_by_name() {
+    let class = object("resource.k8s.io/v1", "DeviceClass", json!({"extendedResourceName": "example.com/gpu"}));
+
+    assert_eq!(create_in(OLDEST, class.clone()).unwrap()["spec"], json!({}));
+    let message = create_in(NEWEST, class).unwrap_err().message;
+    assert!(message.ends_with("Xebec does not implement the feature DRAExtendedResource"), "{message}");
+}
+
+#[test]
+fn a_field_of_a_later_release_is_unknown_before_it() {
+    let sent = pod(json!({"volumes": [{"name": "v", "emptyDir": {"mode": 448}}]}));
+    let unknown = |release| later_fields(release, &meta::gvk(&sent).unwrap(), &sent);
+
+    assert_eq!(unknown(OLDEST), ["spec.volumes[0].emptyDir.mode"]);
+    assert!(unknown(NEWEST).is_empty());
+    for release in Release::all() {
+        assert_eq!(
+            create_in(release, sent.clone()).unwrap()["spec"]["volumes"][0]["emptyDir"],
+            json!({}),
+            "it is alpha"
+        );
+    }
+}
+
+#[test]
+fn a_service_name_may_begin_with_a_digit_later() {
+    let service =
+        patched(&object("v1", "Service", json!({"ports": [{"port": 80}]})), json!({"metadata": {"name": "1a"}}));
+
+    assert_eq!(fields(create_in(OLDEST, service.clone())), ["metadata.name"]);
+    assert_eq!(fields(create_in(NEWEST, service)), VALID);
+}
+
+#[test]
+fn an_autoscaler_may_scale_to_zero_and_counts_generations_later() {
+    assert_eq!(fields(create_in(OLDEST, autoscaler(0))), ["spec.minReplicas"]);
+    assert_eq!(meta::generation(&create_in(OLDEST, autoscaler(1)).unwrap()), 0);
+
+    let stored = create_in(NEWEST, autoscaler(0)).unwrap();
+    let raise = json!({"spec": {"maxReplicas": 4}});
+    assert_eq!(meta::generation(&update_in(NEWEST, &stored, "", raise.clone()).unwrap()), 2);
+    assert_eq!(fields(update_in(OLDEST, &stored, "", raise)), VALID);
+}
+
+#[test]
+fn a_later_default_makes_no_new_generation() {
+    const FIELD: &str = "/spec/updateStrategy/rollingUpdate/maxUnavailable";
+    let labels = json!({"app": "a"});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let set = object("apps/v1", "StatefulSet", json!({"selector": {"matchLabels": labels}, "template": template}));
+    assert_eq!(create_in(NEWEST, set.clone()).unwrap().pointer(FIELD), Some(&json!(1)));
+
+    let stored = create_in(OLDEST, set).unwrap();
+    assert_eq!(stored.pointer(FIELD), None);
+    let updated = update_in(NEWEST, &stored, "", json!({})).unwrap();
+    assert_eq!((updated.pointer(FIELD), meta::generation(&updated)), (Some(&json!(1)), 1));
+}
+
+#[test]
+fn a_suspended_job_may_be_resized_later_once_its_pods_are_gone() {
+    let template = json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}});
+    let mut job = create_in(NEWEST, object("batch/v1", "Job", json!({"suspend": true, "template": template}))).unwrap();
+    let change = |container: Value| json!({"spec": {"template": {"spec": {"containers": [container]}}}});
+    let resize = change(json!({"name": "c", "resources": {"requests": {"cpu": "1"}}}));
+
+    assert_eq!(fields(update_in(OLDEST, &job, "", resize.clone())), ["spec.template"]);
+    assert_eq!(fields(update_in(NEWEST, &job, "", resize.clone())), VALID);
+    assert_eq!(fields(update_in(NEWEST, &job, "", change(json!({"name": "c", "image": "j"})))), ["spec.template.spec"]);
+
+    job["status"] = json!({"active": 1});
+    assert_eq!(fields(update_in(NEWEST, &job, "", resize)), ["spec.template"]);
+}

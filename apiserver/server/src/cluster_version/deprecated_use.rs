@@ -1,0 +1,64 @@
+//! Who has used an API version that a served release deprecates, since this server started.
+
+use crate::registry::ServedResource;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use xebec_api::internal::Release;
+use xebec_apiserver_core::User;
+
+/// Beyond this, the client that has been silent for longest is forgotten.
+const CLIENTS_MAX: usize = 256;
+/// Of a user's name or a user agent.
+const TEXT_BYTES_MAX: usize = 128;
+/// They follow discovery, and so use every API that is served.
+const GENERIC_CLIENTS: [&str; 4] = [
+    "system:kube-controller-manager",
+    "system:serviceaccount:kube-system:generic-garbage-collector",
+    "system:serviceaccount:kube-system:namespace-controller",
+    "system:serviceaccount:kube-system:resourcequota-controller",
+];
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Client {
+    api: String,
+    deprecated_in: Release,
+    user: String,
+    user_agent: String,
+}
+
+/// The time of each client's last request.
+#[derive(Default)]
+pub struct DeprecatedUse(Mutex<BTreeMap<Client, jiff::Timestamp>>);
+
+impl DeprecatedUse {
+    /// Notes a request, if its resource's version is deprecated in any release.
+    pub fn record(&self, served: &ServedResource, user: &User, user_agent: &str, now: jiff::Timestamp) {
+        let Some(deprecated_in) = served.lifecycle.deprecated else { return };
+        // An agent is upgraded with the masters.
+        if GENERIC_CLIENTS.contains(&user.name.as_str()) || user.node_name().is_some() {
+            return;
+        }
+
+        let short = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+        let api = format!("{} {}", served.descriptor.gvk.api_version(), served.api.plural);
+        let client = Client { api, deprecated_in, user: short(&user.name), user_agent: short(user_agent) };
+
+        let mut clients = self.0.lock();
+        clients.insert(client, now);
+        if clients.len() > CLIENTS_MAX
+            && let Some(oldest) = clients.iter().min_by_key(|(_, time)| **time).map(|(client, _)| client.clone())
+        {
+            clients.remove(&oldest);
+        }
+    }
+
+    /// The clients, as JSON.
+    pub fn report(&self) -> Vec<Value> {
+        let entry = |(client, time): (&Client, &jiff::Timestamp)| {
+            json!({"api": client.api, "deprecatedIn": client.deprecated_in.to_string(), "user": client.user,
+                "userAgent": client.user_agent, "lastRequest": xebec_api::time::format_time(*time)})
+        };
+        self.0.lock().iter().map(entry).collect()
+    }
+}

@@ -1,0 +1,55 @@
+//! The flags that choose a component's Kubernetes version and features.
+
+use xebec_api::internal::{GateSettings, Release};
+
+use crate::Error;
+
+/// `--feature-gates`, `--emulated-version` and `--min-compatibility-version`.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct VersionFlags {
+    /// Kubernetes feature gates, as Name=true,Other=false. Each is accepted only with a value that describes Xebec in one of its Kubernetes versions
+    #[arg(long, value_name = "NAME=BOOL", value_parser = GateSettings::parse)]
+    feature_gates: Vec<GateSettings>,
+    /// Kubernetes version that the API server serves in place of the cluster's, from 1.35 to 1.37. The other components work with each
+    #[arg(long, value_name = "VERSION", value_parser = emulated)]
+    pub(crate) emulated_version: Option<Release>,
+    /// Oldest Kubernetes version that must be able to read what is stored. Every value from 1.34 on holds
+    #[arg(long, value_name = "VERSION", value_parser = min_compatibility)]
+    min_compatibility_version: Option<u32>,
+}
+
+/// Upstream's flags take a version for each of a program's components, of which there is one.
+fn without_component(text: &str) -> &str {
+    text.strip_prefix("kube=").unwrap_or(text)
+}
+
+fn emulated(text: &str) -> Result<Release, xebec_api::internal::UnknownRelease> {
+    without_component(text).parse()
+}
+
+fn min_compatibility(text: &str) -> Result<u32, String> {
+    let minors = Release::OLDEST.minor() - 1..=Release::NEWEST.minor();
+    let minor = without_component(text).strip_prefix("1.").and_then(|minor| minor.parse().ok());
+    minor.filter(|minor| minors.contains(minor)).ok_or(format!("expected 1.{} to 1.{}", minors.start(), minors.end()))
+}
+
+impl VersionFlags {
+    pub(crate) fn gates(&self) -> GateSettings {
+        self.feature_gates.iter().copied().fold(GateSettings::default(), GateSettings::then)
+    }
+
+    /// `Y` of the `1.Y` that `/version` reports beside this release.
+    pub(crate) fn min_compatibility_minor(&self, release: Release) -> u32 {
+        self.min_compatibility_version.map_or(release.minor() - 1, |minor| minor.min(release.minor()))
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match (self.min_compatibility_version, self.emulated_version) {
+            (Some(minor), Some(emulated)) if minor > emulated.minor() => Err(Error::Flag {
+                flag: "min-compatibility-version",
+                reason: format!("1.{minor} is later than the emulated version {emulated}"),
+            }),
+            _ => Ok(()),
+        }
+    }
+}

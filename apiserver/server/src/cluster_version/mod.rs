@@ -1,0 +1,87 @@
+//! The cluster's Kubernetes version: one value in the store, which every API server follows without a restart (ADR 122).
+//!
+//! A store without the value is at the oldest release. A server reads it before it serves its first object, and again with each
+//! renewal of its lease. For those few seconds masters may differ, which is safe: all releases store the same versions, and a
+//! write keeps the fields that its stored object uses. A value that this binary does not know fails every request for an object,
+//! since serving an older release would drop fields.
+
+mod deprecated_use;
+mod endpoint;
+mod flags;
+mod rehearsal;
+
+pub use deprecated_use::DeprecatedUse;
+pub use endpoint::{PATH, serve};
+pub use flags::VersionFlags;
+
+use crate::app::App;
+use crate::store::{Compare, Outcome, Txn};
+use xebec_api::Status;
+use xebec_api::internal::Release;
+
+/// Below the store's prefix. The value is text, such as `1.37`.
+const KEY: &str = "clusterversion";
+
+/// The version in the store.
+#[derive(Clone, Copy)]
+struct StoredVersion {
+    release: Release,
+    /// 0 if there is none.
+    mod_revision: i64,
+}
+
+/// Reads the cluster's version, and serves it from now on.
+pub async fn refresh(app: &App) -> Result<(), Status> {
+    if app.settings.version.emulated_version.is_none() {
+        read(app).await?;
+    }
+    Ok(())
+}
+
+async fn read(app: &App) -> Result<StoredVersion, Status> {
+    let (found, revision) = app.objects.store.get(&app.objects.path(KEY)).await?;
+    let release = found.as_ref().map_or(Ok(Release::OLDEST), |kv| String::from_utf8_lossy(&kv.value).parse());
+    let release = release.map_err(|error| {
+        Status::service_unavailable(format!(
+            "this binary cannot serve the cluster's version: {error}; install a later one"
+        ))
+    })?;
+
+    adopt(app, release, revision);
+    Ok(StoredVersion { release, mod_revision: found.map_or(0, |kv| kv.mod_revision) })
+}
+
+async fn replace(app: &App, stored: StoredVersion, release: Release) -> Result<(), Status> {
+    let key = app.objects.path(KEY);
+    let txn = Txn {
+        checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.mod_revision }],
+        puts: vec![(key, release.to_string().into())],
+        ..Txn::default()
+    };
+
+    match app.objects.store.commit(&txn).await? {
+        Outcome::Committed(revision) => {
+            adopt(app, release, revision);
+            Ok(())
+        }
+        Outcome::Failed(_) => {
+            Err(Status::failure(409, "Conflict", "the cluster's version has just changed; try again"))
+        }
+    }
+}
+
+fn adopt(app: &App, release: Release, revision: i64) {
+    // A store that has never been written to is at revision 1.
+    if app.objects.registry.set_release(release, revision.max(1)) {
+        announce(app);
+    }
+}
+
+/// Logs the version that is served.
+pub fn announce(app: &App) {
+    let features = app.objects.registry.features();
+    tracing::info!(version = %features.release, "serving this Kubernetes version");
+    for gate in features.waiting() {
+        tracing::warn!(gate, "a feature gate is set to true, but takes effect only in a later Kubernetes version");
+    }
+}

@@ -1,0 +1,48 @@
+//! Judges the stored objects by the rules of another release, a part in each request.
+
+use crate::app::App;
+use xebec_api::Status;
+use xebec_api::internal::Features;
+use xebec_apiserver_core::internal::rehearse_object;
+
+/// A request ends after the page that reaches this many objects, well within its deadline.
+const OBJECTS_PER_REQUEST: usize = 2000;
+
+/// What one request has found.
+#[derive(Default)]
+pub struct Part {
+    pub findings: Vec<String>,
+    pub checked: usize,
+    /// The key at which the next request starts; `None` after the last object.
+    pub next: Option<String>,
+}
+
+/// Judges the objects from the key `start` on. Custom resources have the same rules in every release.
+pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> Result<Part, Status> {
+    let objects = &app.objects;
+    let stored = objects.registry.all().filter(|served| served.is_stored() && served.descriptor.gvk == served.storage);
+    let mut resources: Vec<_> = stored.map(|served| (objects.prefix_of(served), served)).collect();
+    resources.retain(|(_, served)| !served.descriptor.is("", "Event"));
+    resources.sort_by(|a, b| a.0.cmp(&b.0));
+
+    let mut part = Part::default();
+    for (prefix, served) in resources {
+        let mut next =
+            if start.starts_with(&prefix) { Some(start.to_owned()) } else { (*start < *prefix).then_some(prefix) };
+
+        while let Some(key) = next {
+            if part.checked >= OBJECTS_PER_REQUEST {
+                return Ok(Part { next: Some(key), ..part });
+            }
+
+            let page;
+            (page, next) = objects.page(served, &key).await?;
+            for stored in page {
+                part.findings.extend(rehearse_object(&served.descriptor, &stored.object, from, to));
+                part.checked += 1;
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+    Ok(part)
+}

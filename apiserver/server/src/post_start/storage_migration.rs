@@ -1,0 +1,142 @@
+//! Carries out StorageVersionMigrations (KEP-4192): it writes each object of a resource again that is stored in an earlier
+//! version, or under an old encryption key.
+//!
+//! A migration is `Running`, and then `Succeeded` or `Failed` for good. An error that may pass, such as that of a conversion
+//! webhook which is down, is shown in `Running`, and the migration begins again after the others have had their turn. Every API
+//! server runs each migration. That is safe, because only stale objects are written, each by compare-and-set, and a server reports
+//! success only after it has seen every object itself.
+
+use super::update_status;
+use crate::app::App;
+use crate::handlers::ResourceRequest;
+use crate::registry::ServedResource;
+use crate::storage::{ObjectUpdater, update_object};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use xebec_api::{Status, meta, time};
+use xebec_apiserver_core::request::{Verb, WriteOptions};
+use xebec_apiserver_core::subresource::set_condition;
+
+const GROUP: &str = "storagemigration.k8s.io";
+const RESOURCE: &str = "storageversionmigrations";
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Time after a migration's creation in which its resource may still appear.
+const RESOURCE_WAIT: jiff::SignedDuration = jiff::SignedDuration::from_mins(1);
+
+/// Runs for ever, and rests while the feature is off.
+pub async fn migrate_storage_versions(app: Arc<App>) {
+    let registry = &app.objects.registry;
+    let served = registry.preferred(GROUP, RESOURCE).expect("migrations are built in");
+    let mut releases = registry.changes();
+
+    loop {
+        if !registry.features().is_on("StorageVersionMigrator") {
+            releases.changed().await.expect("the registry lives as long as the server");
+            continue;
+        }
+
+        let cache = app.objects.cache(served);
+        if !cache.wait(1, RETRY_PAUSE).await {
+            continue;
+        }
+
+        let (snapshot, _, mut events) = cache.snapshot_and_cursor();
+        let mut is_done = true;
+        for migration in snapshot.values().map(|entry| served.read(entry)).filter(|migration| !has_ended(migration)) {
+            if let Err(status) = run(&app, &migration).await {
+                tracing::warn!(name = meta::name(&migration), error = status.message, "a storage migration is retried");
+                is_done = false;
+            }
+        }
+
+        if is_done { events.changed().await } else { tokio::time::sleep(RETRY_PAUSE).await }
+    }
+}
+
+fn has_ended(migration: &Value) -> bool {
+    let mut conditions = meta::list_at(migration, &["status", "conditions"]).iter();
+    conditions.any(|one| (one["type"] == "Succeeded" || one["type"] == "Failed") && one["status"] == "True")
+}
+
+async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
+    let [group, plural] = ["group", "resource"].map(|field| meta::str_at(migration, &["spec", "resource", field]));
+    let crds = app.objects.current_crd_registry().await;
+    let served = app.objects.registry.preferred(group, plural).or_else(|| crds.stored(&format!("{plural}.{group}")));
+
+    let Some(served) = served.filter(|served| served.is_stored()) else {
+        let message = format!("there is no stored resource {plural:?} in the group {group:?}");
+        let created = meta::creation_timestamp(migration).and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        if created.is_some_and(|created| jiff::Timestamp::now().duration_since(created) < RESOURCE_WAIT) {
+            return Err(Status::service_unavailable(message));
+        }
+        return report(app, migration, "Failed", &message).await;
+    };
+
+    if meta::list_at(migration, &["status", "conditions"]).is_empty() {
+        report(app, migration, "Running", "The objects are being written again").await?;
+    }
+
+    match rewrite_stale(app, served).await {
+        Ok(()) => report(app, migration, "Succeeded", "Migration completed").await,
+        Err(status) if status.code == 429 || status.code >= 500 => {
+            report(app, migration, "Running", &status.message).await?;
+            Err(status)
+        }
+        Err(status) => report(app, migration, "Failed", &status.message).await,
+    }
+}
+
+async fn rewrite_stale(app: &Arc<App>, served: &Arc<ServedResource>) -> Result<(), Status> {
+    struct Unchanged;
+    impl ObjectUpdater for Unchanged {
+        fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
+            Ok(stored.clone())
+        }
+    }
+
+    let mut next = Some(app.objects.prefix_of(served));
+    while let Some(start) = next {
+        let page;
+        (page, next) = app.objects.page(served, &start).await?;
+
+        for stored in page.iter().filter(|stored| stored.is_stale) {
+            let name = meta::name(&stored.object);
+            let request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(&stored.object), name);
+            match update_object(&request, name, &WriteOptions::default(), &mut Unchanged).await {
+                Err(status) if status.code != 404 => return Err(status),
+                _ => {}
+            }
+        }
+    }
+
+    // The objects would be in the version that its CRD stored before.
+    if served.retired.is_cancelled() {
+        return Err(Status::service_unavailable("the resource's definition has changed during the migration"));
+    }
+    Ok(())
+}
+
+async fn report(app: &Arc<App>, migration: &Value, state: &str, message: &str) -> Result<(), Status> {
+    let now = time::format_time(jiff::Timestamp::now());
+    let condition = |kind: &str| {
+        let status = if kind == state { "True" } else { "False" };
+        let reason = format!("StorageVersionMigration{}", if state == "Running" { "InProgress" } else { state });
+        json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": now})
+    };
+
+    update_status(app, GROUP, RESOURCE, migration, |stored| {
+        if meta::uid(stored) != meta::uid(migration) || has_ended(stored) {
+            return None;
+        }
+
+        let mut new = stored.clone();
+        set_condition(&mut new, condition("Running"));
+        set_condition(&mut new, condition(state));
+        if meta::str_at(stored, &["status", "resourceVersion"]).is_empty() {
+            new["status"]["resourceVersion"] = meta::resource_version(stored).into();
+        }
+        Some(new)
+    })
+    .await
+}
