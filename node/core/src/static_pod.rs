@@ -7,7 +7,7 @@ use k8s_openapi::{
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, codec, meta, name_rules};
 
-use crate::{labels, pod, validate};
+use crate::{internal::certificate_files, labels, pod, validate};
 
 /// The priority of each class that needs no lookup.
 const SYSTEM_PRIORITIES: [(&str, i32); 2] =
@@ -74,6 +74,8 @@ fn check(pod: &Pod) -> Result<(), String> {
                 || projections.any(|source| source.service_account_token.is_some()),
             "ServiceAccounts",
         ),
+        (volumes().flat_map(certificate_files::trust_bundles).next().is_some(), "ClusterTrustBundles"),
+        (volumes().flat_map(certificate_files::pod_certificates).next().is_some(), "pod certificates"),
     ];
     match references.into_iter().find(|(is_referenced, _)| *is_referenced) {
         Some((_, kinds)) => Err(format!("static pods may not reference {kinds}")),
@@ -162,6 +164,10 @@ mod tests {
             (json!({"containers": []}), "at least one container"),
             (json!({"containers": [container, container]}), "duplicate name"),
             (json!({"serviceAccountName": "a"}), "may not reference ServiceAccounts"),
+            (
+                json!({"volumes": [{"name": "v", "projected": {"sources": [{"podCertificate": {"keyPath": "k"}}]}}]}),
+                "may not reference pod certificates",
+            ),
             (
                 json!({"volumes": [{"name": "v", "secret": {"secretName": "s"}}]}),
                 "may not reference ConfigMaps or Secrets",

@@ -12,8 +12,8 @@ const VOLUME_SOURCES: &str =
 const POD_FIELDS: [&str; 4] = [
     "resources.claims",
     "securityContext.windowsOptions.hostProcess=true",
-    "volumes.projected.sources.clusterTrustBundle",
-    "volumes.projected.sources.podCertificate",
+    "volumes.projected.sources.podCertificate.keyType=RSA3072",
+    "volumes.projected.sources.podCertificate.keyType=RSA4096",
 ];
 /// Likewise, below a container of any kind.
 const CONTAINER_FIELDS: [&str; 5] = [

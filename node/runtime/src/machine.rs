@@ -150,7 +150,7 @@ impl Machine {
 }
 
 /// The Node's `nodeInfo`. `node` stands in for the UUID of a machine that has none.
-pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
+pub fn system_info(node: &str, runtime_version: String, kubelet_version: String) -> NodeSystemInfo {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let os_release = read("/etc/os-release");
     let os_image = os_release
@@ -165,7 +165,7 @@ pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
         container_runtime_version: runtime_version,
         kernel_version: read("/proc/sys/kernel/osrelease"),
         kube_proxy_version: String::new(),
-        kubelet_version: KUBELET_VERSION.to_owned(),
+        kubelet_version,
         machine_id: read("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image,

@@ -1,4 +1,7 @@
 //! The Node object: registered once, its status written when it changes and every few minutes, its heartbeat a Lease.
+//!
+//! An annotation names the newest Kubernetes release that this agent supports. `kubeletVersion` follows the cluster's version, which
+//! may be older and may change, since a kubelet must not be newer than its API server.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -17,10 +20,14 @@ use k8s_openapi::{
     },
 };
 use kube::api::{Api, GetParams, ObjectMeta, Patch, PatchParams, PostParams};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use xebec_api::typed::enums::{ConditionStatus, NodeConditionType, TaintEffect};
+use xebec_api::{
+    internal::{NEWEST_RELEASE_ANNOTATION, Release},
+    typed::enums::{ConditionStatus, NodeConditionType, TaintEffect},
+};
 use xebec_client::{Cache, ObjectKey, failure, jitter};
 use xebec_node_core::{eviction::Pressure, runtime_features::RuntimeFeatures};
 
@@ -38,6 +45,9 @@ const CHECK_PERIOD: Duration = Duration::from_secs(10);
 const CHECK_PERIOD_UNREADY: Duration = Duration::from_millis(500);
 /// Pause before a failed registration or heartbeat is tried again.
 const RETRY: Duration = Duration::from_millis(500);
+/// Time between two reads of the cluster's version, and after a read that failed.
+const VERSION_PERIOD: Duration = Duration::from_secs(600);
+const VERSION_RETRY: Duration = Duration::from_secs(30);
 /// The part by which pauses vary, so that nodes that started together spread out.
 const JITTER: f64 = 0.1;
 /// Most images a Node lists (upstream's `nodeStatusMaxImages`).
@@ -102,14 +112,21 @@ pub async fn run(
     runtime: Arc<dyn Runtime>,
     stop: CancellationToken,
 ) {
-    let updater = NodeUpdater { api: Api::all(client.clone()), config, nodes, runtime: Reporter::new(runtime) };
+    let updater = NodeUpdater {
+        api: Api::all(client.clone()),
+        config,
+        nodes,
+        runtime: Reporter::new(runtime),
+        cluster_release: Mutex::new(None),
+    };
     let work = async {
         updater.register().await;
-        tokio::join!(updater.keep_status(), updater.keep_lease(client));
+        tokio::join!(updater.keep_status(), updater.keep_lease(client.clone()), updater.keep_newest_release());
     };
     tokio::select! {
         () = stop.cancelled() => {}
         () = work => {}
+        () = updater.follow_cluster_release(&client) => {}
     }
 }
 
@@ -119,6 +136,8 @@ struct NodeUpdater {
     /// This node, at least.
     nodes: Cache<Node>,
     runtime: Reporter,
+    /// `None` until it is read, and if this agent does not know it.
+    cluster_release: Mutex<Option<Release>>,
 }
 
 impl NodeUpdater {
@@ -133,12 +152,14 @@ impl NodeUpdater {
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
 
         let provided = self.config.external_cloud.then(|| (PROVIDED_IP.to_owned(), self.config.ip.to_string()));
+        let annotations = [
+            (ATTACH_DETACH.to_owned(), "true".to_owned()),
+            (NEWEST_RELEASE_ANNOTATION.to_owned(), Release::NEWEST.to_string()),
+        ];
         let mut node = Node {
             metadata: ObjectMeta {
                 name: Some(self.config.name.clone()),
-                annotations: Some(
-                    provided.into_iter().chain([(ATTACH_DETACH.to_owned(), "true".to_owned())]).collect(),
-                ),
+                annotations: Some(provided.into_iter().chain(annotations).collect()),
                 labels: Some(labels.into_iter().chain(self.config.labels.iter().cloned()).collect()),
                 ..Default::default()
             },
@@ -237,6 +258,49 @@ impl NodeUpdater {
                 Ok(()) = state.changed() => {}
             }
         }
+    }
+
+    /// Restores the annotation if the watch shows the Node without it, or with another value.
+    async fn keep_newest_release(&self) {
+        let key = ObjectKey::cluster(self.config.name.clone());
+        let newest = Release::NEWEST.to_string();
+        loop {
+            tokio::time::sleep(jitter(CHECK_PERIOD, JITTER)).await;
+            let Some(node) = self.nodes.get(&key) else { continue };
+            let stored = node.metadata.annotations.as_ref().and_then(|all| all.get(NEWEST_RELEASE_ANNOTATION));
+            if stored == Some(&newest) {
+                continue;
+            }
+
+            let patch = json!({"metadata": {"annotations": {NEWEST_RELEASE_ANNOTATION: newest}}});
+            if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+                tracing::warn!(%error, "failed to update node annotations; retrying");
+            }
+        }
+    }
+
+    /// Runs beside the registration, so that it cannot delay it. A failed read keeps the release that was last read.
+    async fn follow_cluster_release(&self, client: &kube::Client) {
+        loop {
+            let pause = match client.apiserver_version().await {
+                Ok(version) => {
+                    // Distributions report a minor version such as "36+".
+                    let minor = version.minor.trim_end_matches('+').parse::<u32>().ok();
+                    *self.cluster_release.lock() = minor.and_then(Release::of_minor);
+                    VERSION_PERIOD
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the cluster's version; retrying");
+                    VERSION_RETRY
+                }
+            };
+            tokio::time::sleep(jitter(pause, JITTER)).await;
+        }
+    }
+
+    fn kubelet_version(&self) -> String {
+        let release = *self.cluster_release.lock();
+        release.map_or_else(|| machine::KUBELET_VERSION.to_owned(), |release| release.version())
     }
 
     /// Notified when the node lifecycle controller sets this node's conditions to Unknown.
@@ -345,7 +409,7 @@ impl NodeUpdater {
             features: Some(NodeFeatures {
                 supplemental_groups_policy: Some(runtime.features.supplemental_groups_policy),
             }),
-            node_info: Some(machine::system_info(&config.name, runtime.version)),
+            node_info: Some(machine::system_info(&config.name, runtime.version, self.kubelet_version())),
             ..Default::default()
         }
     }
@@ -505,12 +569,8 @@ mod tests {
         assert_eq!(spec(&[], None, false), NodeSpec::default());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_deleted_node_is_not_registered_again() {
-        // The creation succeeds, and every later request finds no Node.
-        let (api, client) = FakeApi::start();
-        api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
-        let config = NodeConfig {
+    fn config() -> NodeConfig {
+        NodeConfig {
             name: "n".into(),
             ip: IpAddr::from([127, 0, 0, 1]),
             secondary_ip: None,
@@ -526,10 +586,40 @@ mod tests {
             state: watch::channel(NodeState::default()).1,
             provider_id: None,
             external_cloud: false,
-        };
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_follows_the_clusters_version_and_restores_its_annotation() {
+        let (api, client) = FakeApi::start();
+        let bare = json!({"metadata": {"name": "n"}});
+        api.lock().objects.insert("/api/v1/nodes".into(), bare.clone());
+        api.lock().objects.insert("/api/v1/nodes/n".into(), bare.clone());
+        let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(bare).unwrap()]);
+        let runtime = Arc::new(HollowRuntime::default());
+        let mut running = Box::pin(run(config(), client, nodes, runtime, CancellationToken::new()));
+        let last_patched =
+            |pointer: &str| api.lock().patches.iter().rev().find_map(|patch| patch.pointer(pointer).cloned());
+
+        for release in [Release::OLDEST, Release::NEWEST] {
+            api.lock().objects.insert("/version".into(), json!({"minor": release.minor().to_string()}));
+            assert!(tokio::time::timeout(VERSION_PERIOD * 2, &mut running).await.is_err());
+            assert_eq!(last_patched("/status/nodeInfo/kubeletVersion"), Some(json!(release.version())));
+        }
+
+        let newest = json!(Release::NEWEST.to_string());
+        assert_eq!(api.lock().writes[0]["metadata"]["annotations"][NEWEST_RELEASE_ANNOTATION], newest);
+        assert_eq!(last_patched("/metadata/annotations").unwrap()[NEWEST_RELEASE_ANNOTATION], newest);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_node_is_not_registered_again() {
+        // The creation succeeds, and every later request finds no Node.
+        let (api, client) = FakeApi::start();
+        api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
 
         let nodes = Cache::fixed(Vec::<Node>::new());
-        let running = run(config, client, nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
+        let running = run(config(), client, nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
         assert!(tokio::time::timeout(STATUS_REPORT_PERIOD * 2, running).await.is_err());
 
         assert!(api.lock().patches.iter().any(|patch| patch["status"].is_object()));

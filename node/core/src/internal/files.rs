@@ -9,7 +9,10 @@ use k8s_openapi::api::core::v1::{Container, DownwardAPIVolumeFile, KeyToPath, Po
 
 use crate::{
     byte_budget::{BuildError, ByteBudget},
-    internal::env::{self, DownwardValues, Objects},
+    internal::{
+        certificate_files,
+        env::{self, DownwardValues, Objects},
+    },
     pod,
 };
 
@@ -86,7 +89,7 @@ impl Content<'_> {
     }
 }
 
-/// The files of a volume that is made of API objects; `None` if it is of another kind.
+/// The files of a volume that is made of API objects, but for its [`certificate_files`]; `None` if it is of another kind.
 pub fn volume_files(
     pod: &Pod,
     volume: &Volume,
@@ -126,11 +129,7 @@ pub fn volume_files(
                 };
                 let token = tokens.get(&projection).ok_or_else(|| Error::Token(projection.audience.clone()))?;
 
-                // Only its owner or the pod's group can read a token, where either is known.
-                let has_group =
-                    pod::spec(pod).security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
-                let private = has_group || common_user(pod).is_some();
-                let mode = if private { 0o600 } else { mode };
+                let mode = token_mode(pod, mode);
                 files.insert(&source.path, File { content: token.clone().into_bytes(), mode })?;
             }
         }
@@ -139,6 +138,12 @@ pub fn volume_files(
     }
 
     Ok(Some(files.files))
+}
+
+/// Only its owner or the pod's group can read a token, where either is known.
+pub(super) fn token_mode(pod: &Pod, default: i32) -> i32 {
+    let has_group = pod::spec(pod).security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
+    if has_group || common_user(pod).is_some() { 0o600 } else { default }
 }
 
 type Data = BTreeMap<String, Vec<u8>>;
@@ -206,7 +211,7 @@ fn downward(
 }
 
 /// The path without empty and `.` components.
-fn checked(path: &str) -> Result<String, Error> {
+pub(super) fn checked(path: &str) -> Result<String, Error> {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let is_inside =
         !path.starts_with('/') && !parts.contains(&"..") && parts.first().is_some_and(|first| !first.starts_with(".."));
@@ -230,11 +235,13 @@ fn common_user(pod: &Pod) -> Option<u32> {
     if users.all(|user| user == Some(first)) { first.try_into().ok() } else { None }
 }
 
-/// The owners of a volume's files that are not root's, by path: a token belongs to the user that all containers run as.
+/// The owners of a volume's files that are not root's, by path: tokens and certificates belong to the user that all containers
+/// run as.
 pub fn owners(pod: &Pod, volume: &Volume) -> BTreeMap<String, u32> {
     let user = common_user(pod);
     let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
-    sources.filter_map(|source| Some((checked(&source.service_account_token.as_ref()?.path).ok()?, user?))).collect()
+    let tokens = sources.filter_map(|source| Some(source.service_account_token.as_ref()?.path.as_str()));
+    tokens.chain(certificate_files::paths(volume)).filter_map(|path| Some((checked(path).ok()?, user?))).collect()
 }
 
 /// The directories in a volume at which containers mount other volumes. None takes the name of one of its `files`.

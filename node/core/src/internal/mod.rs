@@ -1,10 +1,13 @@
 //! The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice
 //! (docs/compatibility.md).
 
+pub mod certificate_files;
 pub mod env;
 pub mod files;
+pub mod pem;
 pub mod plan;
 pub mod pod_addresses;
+pub mod pod_certificate;
 pub mod resize;
 pub mod resolv;
 pub mod security;

@@ -17,6 +17,7 @@ mod observe;
 mod options;
 mod orphans;
 mod pod_files;
+mod pod_key;
 mod pod_status;
 mod pod_volumes;
 mod pressure;
@@ -26,11 +27,13 @@ mod pull;
 mod relist;
 mod report;
 mod resize;
+mod shared_watch;
 mod start;
 mod static_pods;
 mod stop;
 mod storage;
 mod terminate;
+mod volume_certificates;
 mod worker;
 
 use std::{
@@ -55,7 +58,7 @@ pub use logs::{LogPaths, rotate_logs};
 pub use pressure::evict_under_pressure;
 pub use terminate::NodeState;
 
-use self::options::Detected;
+use self::{options::Detected, volume_certificates::CertificateWatches};
 #[allow(deprecated)]
 pub use crate::deprecated::kubelet::{HostOptions, Options, Parts, Settings};
 use crate::{internal, restart, server::Counters, stats::VolumeMeters};
@@ -107,6 +110,7 @@ pub struct Kubelet {
     /// Where each pod can be dialed, by UID, as of its last observation.
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
     pub(crate) volume_meters: VolumeMeters,
+    certificate_watches: CertificateWatches,
     /// Signals that a pod has freed resources, or taken exclusive CPUs.
     resources_changed: tokio::sync::watch::Sender<()>,
     /// The pods of the manifest files; `None` until those have been read.
@@ -126,6 +130,7 @@ impl Kubelet {
             static_pods: Mutex::new(settings.static_pod_path.is_none().then(Vec::new)),
             settings,
             volume_meters: VolumeMeters::default(),
+            certificate_watches: CertificateWatches::default(),
             resources_changed: Default::default(),
             node_state: Default::default(),
             counters: Counters::default(),

@@ -22,14 +22,14 @@ use xebec_node_core::{
     persistent_volume, pod,
 };
 
-use super::Kubelet;
+use super::{Kubelet, volume_certificates::VolumeCertificates};
 use crate::{
     metrics,
     restart::COMPONENT,
     volumes::{Mounted, VolumeError, VolumeRequest, mount_table},
 };
 
-/// Time between two refreshes without a change: for tokens, and for CSI drivers that republish or expand.
+/// Time between two refreshes without a change: for tokens and certificates, and for CSI drivers that republish or expand.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 /// First and longest pause after a failure.
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -108,7 +108,9 @@ impl PodVolumes {
         // The runtime mounts images itself.
         for volume in pod::used_volumes(pod).into_iter().filter(|volume| volume.image.is_none()) {
             if self.started.insert(volume.name.clone()) {
-                self.tasks.spawn(VolumeTask { shared: self.shared.clone(), volume: volume.clone(), bytes: 0 }.run());
+                let certificates = VolumeCertificates::new(self.shared.kubelet.clone(), pod, volume);
+                let task = VolumeTask { shared: self.shared.clone(), volume: volume.clone(), certificates, bytes: 0 };
+                self.tasks.spawn(task.run());
             }
         }
     }
@@ -133,6 +135,7 @@ impl PodVolumes {
 struct VolumeTask {
     shared: Arc<Shared>,
     volume: Volume,
+    certificates: VolumeCertificates,
     /// Its part of the budget.
     bytes: usize,
 }
@@ -166,6 +169,7 @@ impl VolumeTask {
                 () = shared.stop.cancelled() => return,
                 Ok(()) = inputs.changed() => {}
                 Ok(()) = changes.changed(), if has_content => {}
+                () = self.certificates.changed() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
@@ -192,6 +196,12 @@ impl VolumeTask {
     async fn set_up(&mut self, Input { pod, downward }: &Input) -> Result<(), VolumeError> {
         let shared = self.shared.clone();
         let kubelet = &shared.kubelet;
+        let Some(certificates) = shared.stop.run_until_cancelled(self.certificates.refresh(pod)).await else {
+            return Ok(());
+        };
+        let certificates = certificates
+            .map_err(|error| VolumeError::File { volume: self.volume.name.clone(), source: io::Error::other(error) })?;
+
         let _render = if files::has_content(&self.volume) { shared.renders.acquire().await.ok() } else { None };
         let Some(sources) =
             shared.stop.run_until_cancelled(kubelet.settings.objects.for_volume(pod, &self.volume)).await
@@ -201,7 +211,7 @@ impl VolumeTask {
 
         let mut request =
             VolumeRequest::new(pod.clone(), self.volume.clone(), sources?, kubelet.downward_values(Vec::new()));
-        shared.budget.lock().replace_part(&mut self.bytes, |budget| request.render(downward, budget))?;
+        shared.budget.lock().replace_part(&mut self.bytes, |budget| request.render(downward, &certificates, budget))?;
         let is_new = !shared.ready.lock().contains_key(&self.volume.name);
         if is_new && let Some(spec) = request.persistent_spec() {
             let usable = persistent_volume::check(pod, &self.volume.name, spec, kubelet.node().as_deref());

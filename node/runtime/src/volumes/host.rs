@@ -33,7 +33,11 @@ impl HostVolumes {
         if request.files.is_some() {
             let mut sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
             let is_secret = volume.secret.is_some()
-                || sources.any(|source| source.secret.is_some() || source.service_account_token.is_some());
+                || sources.any(|source| {
+                    source.secret.is_some()
+                        || source.service_account_token.is_some()
+                        || source.pod_certificate.is_some()
+                });
             return Location { path: self.dir(pod, is_secret, "api", &volume.name), is_mount: false };
         }
 

@@ -8,6 +8,7 @@ use xebec_client::EventType;
 use xebec_node_core::{
     byte_budget::{BuildError, ByteBudget},
     internal::{
+        certificate_files::{self, Certificates},
         env::{DownwardValues, Objects},
         files::{self, Files},
     },
@@ -39,7 +40,12 @@ impl VolumeRequest {
     }
 
     /// Computes [`Self::files`], with `pod` as the downward API shows it.
-    pub(crate) fn render(&mut self, pod: &Pod, budget: &mut ByteBudget) -> Result<(), VolumeError> {
+    pub(crate) fn render(
+        &mut self,
+        pod: &Pod,
+        certificates: &Certificates,
+        budget: &mut ByteBudget,
+    ) -> Result<(), VolumeError> {
         let VolumeObjects { objects, tokens, .. } = &self.sources;
         self.files = files::volume_files(pod, &self.volume, objects, tokens, &self.values, budget).map_err(
             |error| match error {
@@ -47,6 +53,12 @@ impl VolumeRequest {
                 other => self.failed(io::Error::new(io::ErrorKind::FileTooLarge, other)),
             },
         )?;
+
+        let rendered = certificate_files::render(pod, &self.volume, certificates, budget);
+        let rendered = rendered.map_err(|error| self.failed(io::Error::other(error)))?;
+        if let Some(files) = &mut self.files {
+            files.extend(rendered);
+        }
         Ok(())
     }
 
@@ -108,7 +120,7 @@ pub(super) async fn set_up_all(
     for volume in pod::spec(pod).volumes.iter().flatten() {
         let sources = VolumeObjects::select(pod, volume, objects.clone(), tokens.clone());
         let mut request = VolumeRequest::new(shared.clone(), volume.clone(), sources, values.clone());
-        request.render(pod, &mut budget)?;
+        request.render(pod, &Certificates::default(), &mut budget)?;
         mounts.extend(volumes.set_up(Arc::new(request)).await?.map(|mounted| (volume.name.clone(), mounted)));
     }
     Ok(mounts)

@@ -1,13 +1,20 @@
 //! No field of PodSpec is silently ignored: without it, a pod of `pod_fields.yaml` has another effect; or admission rejects it by
-//! name; or it is listed here. A field that a new API version adds fails this test.
+//! name; or it is listed here. A field that a new API version adds fails this test, unless it is newer than the oldest
+//! supported release: those are alpha, and the API server drops them.
 
 use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::{
+    certificates::v1beta1::ClusterTrustBundle,
+    core::v1::{Container, Pod, Volume},
+};
 use parking_lot::Mutex;
 use serde_json::{Value, from_value, json};
-use xebec_api::schema::{Type, built_in_schema};
+use xebec_api::{
+    internal::{Release, field_since},
+    schema::{Field, Type, built_in_schema},
+};
 use xebec_node::{
     cri::CriRuntime,
     internal::{Settings, runtime::Runtime as _},
@@ -17,8 +24,10 @@ use xebec_node_core::{
     admit,
     byte_budget::ByteBudget,
     internal::{
-        env, files,
+        certificate_files::{self, Certificates},
+        env, files, pem,
         plan::{self, Desired, Intent, WorkerState},
+        pod_certificate::{self, Credentials, Requester},
         resize, resolv,
         security::{self, HostSecurity, Rejection},
     },
@@ -125,6 +134,7 @@ impl Bench {
             effect
                 .rest
                 .push(format!("{:?}", files::volume_files(pod, &volume, objects, &tokens, &values, &mut budget())));
+            effect.rest.extend(certificate_effects(pod, &volume));
         }
         let mounts = self.machine.host_volumes().mount(&plain, objects, &Tokens::new(), &values).await;
         effect.rest.push(format!("{mounts:?}"));
@@ -215,6 +225,24 @@ fn budget() -> ByteBudget {
     ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX)
 }
 
+/// The certificate files of a volume, and its requests.
+fn certificate_effects(pod: &Pod, volume: &Volume) -> Vec<String> {
+    let bundle = |name: &str| -> Arc<ClusterTrustBundle> {
+        let spec = json!({"signerName": "s", "trustBundle": pem::encode("CERTIFICATE", name.as_bytes())});
+        Arc::new(from_value(json!({"metadata": {"name": name, "labels": {"k": name}}, "spec": spec})).unwrap())
+    };
+    let certificates = Certificates {
+        bundles: vec![bundle("a"), bundle("b")],
+        credentials: vec![Credentials { key: "key".into(), chain: "chain".into() }],
+    };
+
+    let mut effects = vec![format!("{:?}", certificate_files::render(pod, volume, &certificates, &mut budget()))];
+    for source in certificate_files::pod_certificates(volume) {
+        effects.push(pod_certificate::request(pod, source, &Requester::default(), Vec::new()).to_string());
+    }
+    effects
+}
+
 /// All checks that a pod meets on a runtime without optional features.
 fn admission(pod: &Pod) -> Result<(), Rejection> {
     security::admit(&security(), pod, &RuntimeFeatures::default())?;
@@ -257,9 +285,21 @@ fn is_rejected(path: &[(&str, bool)], sample: Value) -> bool {
     })
 }
 
+/// [`Type::json_fields`] as of the oldest supported release.
+fn oldest_fields(owner: &Type) -> Vec<&Field> {
+    let mut fields = Vec::new();
+    for field in owner.fields.iter().filter(|field| field_since(owner, field) <= Release::OLDEST) {
+        match field.element_type() {
+            Some(inner) if field.inline => fields.extend(oldest_fields(inner)),
+            _ => fields.push(field),
+        }
+    }
+    fields
+}
+
 fn ignored_fields(owner: &Type, path: &[(&'static str, bool)], effective: &BTreeSet<String>) -> BTreeSet<String> {
     let mut ignored = BTreeSet::new();
-    for field in owner.json_fields() {
+    for field in oldest_fields(owner) {
         let id = field_id(owner, field.name);
         let path = [path, &[(field.name, field.is_list())]].concat();
         let inner = field.element_type().filter(|inner| inner.special.is_none());

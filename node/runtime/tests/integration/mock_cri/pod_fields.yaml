@@ -1,5 +1,5 @@
 # Pod specs for pod_fields.rs. Each field must matter in one of them. The ConfigMap `m` and the Secret `s` have the key `k`, the host path
-# DIR has the file `env`, and PORT is an HTTP server's on 127.0.0.3.
+# DIR has the file `env`, and PORT is an HTTP server's on 127.0.0.3. The ClusterTrustBundles `a` and `b` of signer `s` have their names as label `k`.
 - {hostname: h, subdomain: s, setHostnameAsFQDN: true, hostAliases: [{ip: 192.0.2.1, hostnames: [a]}], shareProcessNamespace: true}
 - {hostnameOverride: h, hostIPC: true, hostPID: true, activeDeadlineSeconds: 900, terminationGracePeriodSeconds: 5, restartPolicy: Never}
 - {hostNetwork: true, overhead: {cpu: "1"}, priority: 2000000000, priorityClassName: system-node-critical, enableServiceLinks: false}
@@ -101,5 +101,21 @@
   - {name: d, projected: {defaultMode: 256, sources: [{configMap: {name: m, optional: true, items: *items}}]}}
   - {name: e, projected: {sources: [{secret: {name: s, optional: true, items: *items}}]}}
   - {name: f, projected: {sources: [{downwardAPI: {items: *fields}}, {serviceAccountToken: {path: t, audience: a, expirationSeconds: 600}}]}}
+- volumes:
+  - name: v
+    projected:
+      sources:
+      - clusterTrustBundle: {path: a, name: a}
+      - clusterTrustBundle: {path: b, name: absent, optional: true}
+      - clusterTrustBundle: {path: c, signerName: s, labelSelector: {matchLabels: {k: a}}}
+      - clusterTrustBundle: {path: d, signerName: s, labelSelector: {matchExpressions: [{key: k, operator: In, values: [a]}]}}
+      - podCertificate:
+          signerName: s
+          maxExpirationSeconds: 3600
+          userAnnotations: {a: b}
+          credentialBundlePath: e
+          keyPath: f
+          certificateChainPath: g
+- volumes: [{name: v, projected: {sources: [{podCertificate: {keyType: RSA4096}}]}}]
 # Last: without its restartPolicy, which has been tried by now, it would never finish.
 - initContainers: [{name: s, image: "app:1", restartPolicy: Always}]
