@@ -10,6 +10,7 @@ mod join;
 mod join_master;
 pub(crate) mod join_node;
 mod kubeconfig;
+mod kubernetes_version;
 mod member;
 mod output;
 #[cfg(test)]
@@ -93,7 +94,7 @@ pub enum InstallerCommand {
     Config(config::ConfigFlags),
     /// Create a kubeconfig for a person
     Kubeconfig(kubeconfig::KubeconfigFlags),
-    /// Take a backup, and restart the masters into their installed package, one at a time
+    /// Take a backup, and restart the masters into their installed package, one at a time; or change the Kubernetes version
     Upgrade(upgrade::Upgrade),
     /// Write this machine's status, configuration, logs and metrics into one archive, without secrets
     SupportBundle(support_bundle::SupportBundle),

@@ -1,9 +1,10 @@
 //! `xebec upgrade`.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
+use xebec_api::internal::Release;
 use xebec_installer_core::{
     plans::upgrade::{self, Step},
     report::Report,
@@ -13,6 +14,7 @@ use xebec_installer_core::{
 use super::{
     CheckArgs, Location, certs,
     control_plane::{check_reconciling, wait_for_reconciling},
+    kubernetes_version::{self, Cluster},
     output::{PlanFlags, carry_out},
     status,
 };
@@ -42,12 +44,26 @@ pub struct Upgrade {
     /// Time for each master to restart and become healthy, in seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(10..=86_400))]
     timeout_seconds: u64,
+    /// Change the cluster's Kubernetes version, up or down, and restart nothing. With --dry-run, a rehearsal
+    #[arg(long, value_name = "VERSION")]
+    kubernetes: Option<Release>,
+    /// With --kubernetes: an administrator's kubeconfig, for a cluster that `init` did not set up. No backup is taken
+    #[arg(long, value_name = "FILE", requires = "kubernetes")]
+    kubeconfig: Option<PathBuf>,
 }
 
 pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
+    let limit = Duration::from_secs(flags.timeout_seconds);
+    if let Some(target) = flags.kubernetes {
+        let cluster = match &flags.kubeconfig {
+            Some(kubeconfig) => Cluster::of_kubeconfig(kubeconfig).await?,
+            None => Cluster::installed(Machine::load_master(&flags.location.config_dir)?, flags.plan.force).await?,
+        };
+        return kubernetes_version::change(&cluster, target, flags.plan, limit).await;
+    }
+
     let machine = &Machine::load_master(&flags.location.config_dir)?;
     let version = xebec_machine::version::describe();
-    let limit = Duration::from_secs(flags.timeout_seconds);
 
     // The package may just have been installed.
     tokio::time::sleep(status::REPORT_DELAY).await;
