@@ -192,7 +192,7 @@ fn merge_list(
         return Ok(changes.into_iter().map(strip).collect());
     }
 
-    if !has_maps && !patch.is_empty() {
+    if !has_maps && (!patch.is_empty() || order.is_none()) {
         // A list of scalars is merged as a set. An order alone removes nothing.
         let mut seen = HashSet::new();
         original.retain(|item| seen.insert(item.clone()));
@@ -375,6 +375,7 @@ mod tests {
             pod(finalizers(json!(["b", "b", "a"])), finalizers(json!(["a"]))),
             Ok(finalizers(json!(["b", "a"])))
         );
+        assert_eq!(pod(finalizers(json!(["b", "a", "b"])), finalizers(json!([]))), Ok(finalizers(json!(["b", "a"]))));
 
         let order = json!({"metadata": {"$setElementOrder/finalizers": ["b", "a"]}});
         assert_eq!(pod(finalizers(json!(["b", "b", "a"])), order), Ok(finalizers(json!(["b", "b", "a"]))));
