@@ -106,6 +106,12 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
     print_section("Requests to deprecated APIs since the masters started", &deprecated_requests(cluster, target).await);
     print_section("Blockers", &rehearsal.blockers);
     ensure!(rehearsal.blockers.is_empty(), "refused: see the blockers above (--force overlooks those of nodes)");
+
+    // The lease of a slow master may have expired, and then it is no blocker. An old one does not serve this path.
+    for server in &cluster.servers {
+        call::<State>(server, Method::GET, PATH).await?;
+    }
+
     if plan.dry_run {
         println!("dry run: nothing was changed");
         return Ok(());
