@@ -48,7 +48,10 @@ pub fn ensure_bridge(spec: &ClusterSpec) -> Result<()> {
     let Placement::Namespaces { subnet } = spec.placement else { return Ok(()) };
     let bridge = spec.bridge();
     if !succeeds("ip", &["link", "show", &bridge]) {
-        run("ip", &["link", "add", &bridge, "type", "bridge"])?;
+        // Without an address of its own, a bridge takes the lowest of its ports'. That would change when a host joins or is
+        // cut off, and the other hosts would send to the old one until their neighbor caches expire, for about 30 s.
+        let address = format!("02:00:0a:4d:{subnet:02x}:01");
+        run("ip", &["link", "add", &bridge, "address", &address, "type", "bridge"])?;
     }
     set_address(spec, None, &bridge, Ipv4Addr::new(10, 77, subnet, 1))
 }

@@ -31,7 +31,7 @@ pub fn kill_store_leader(setting: &Setting) -> Result<()> {
         record.acknowledged.len(),
         record.longest_gap().as_secs_f64()
     );
-    ensure!(restarts(setting)? == before, "a running pod noticed the master's death");
+    pods_are_undisturbed(setting, &before)?;
     comes_back(setting, &leader)
 }
 
@@ -45,7 +45,7 @@ pub fn kill_controllers_leader(setting: &Setting) -> Result<()> {
         Ok((holder.name != leader.name).then_some(holder))
     })?;
     eprintln!("    {} took over from {}", successor.name, leader.name);
-    ensure!(restarts(setting)? == before, "a running pod noticed the master's death");
+    pods_are_undisturbed(setting, &before)?;
     comes_back(setting, &leader)
 }
 
@@ -91,6 +91,12 @@ fn comes_back(setting: &Setting, host: &Host) -> Result<()> {
     setting.eventually(&format!("{} to serve", host.name), || {
         setting.kubectl.run(&[&server, "get", "--raw=/readyz"]).map(Some)
     })?;
+    Ok(())
+}
+
+fn pods_are_undisturbed(setting: &Setting, before: &BTreeMap<String, u64>) -> Result<()> {
+    let after = restarts(setting)?;
+    ensure!(after == *before, "a running pod noticed the master's death: restarts were {before:?}, and are {after:?}");
     Ok(())
 }
 

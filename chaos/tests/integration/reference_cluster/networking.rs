@@ -189,11 +189,11 @@ pub fn load_balancer_moves(setting: &Setting) -> Result<()> {
     let link = holder.network_namespace.as_deref().context("no namespace")?;
     shell::run("ip", &["link", "set", link, "nomaster"])?;
     let cut = Instant::now();
-    let moved = served(public[0]).map(|_| cut.elapsed()).and_then(|took| served(public[1]).map(|_| took));
+    let moved = served(public[0]).and_then(|_| served(public[1])).map(|_| cut.elapsed());
     xebec_cluster::network::ensure_host(&setting.cluster.spec, &holder)?;
     let took = moved?;
-    eprintln!("    the address moved after {took:.1?}");
-    ensure!(took < TAKEOVER_MAX, "the address moved only after {took:?}");
+    eprintln!("    the addresses moved after {took:.1?}");
+    ensure!(took < TAKEOVER_MAX, "the addresses moved only after {took:?}");
     setting.kubectl.run(&["delete", "service", "public", "outside-pool"])?;
     clean_up(setting)
 }
