@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use xebec_machine::{cgroups, mounts, shell};
 
 use crate::{
-    Cluster, Host, State, network,
+    Cluster, Host, State, network, node_mounts,
     process::{send, wait_for},
 };
 
@@ -107,6 +107,7 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
     for mount in mounts::under(&host.dir)? {
         shell::run("umount", &["--lazy", &mount])?;
     }
+    node_mounts::unshare(host)?;
 
     for cgroup in &cgroups {
         cgroups::remove(cgroup);

@@ -21,6 +21,7 @@ pub mod kubectl;
 mod leaders;
 mod master;
 pub mod network;
+mod node_mounts;
 pub mod progress;
 mod spec;
 mod state;

@@ -11,7 +11,7 @@ use xebec_machine::{preflight::CNI_BIN_DIR, shell};
 use crate::{
     Cluster, Host,
     images::PAUSE_IMAGE,
-    network,
+    network, node_mounts,
     process::{Launch, wait_for},
 };
 
@@ -35,7 +35,9 @@ pub struct Worker {
 
 impl Cluster {
     pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
-        fs::create_dir_all(&host.dir)?;
+        if self.runtime(host).pid().is_none() {
+            node_mounts::share(host)?;
+        }
         self.start_runtime(host)?;
 
         let images = self.spec.dir.join("images");
@@ -63,6 +65,7 @@ impl Cluster {
             argv.push(format!("--cluster-cidr=10.244.0.0/16,{}", network::IPV6_POD_CIDR));
         }
 
+        let argv = node_mounts::command(host, argv);
         let launch =
             Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
         self.component(host).start(&launch)?;
@@ -120,6 +123,7 @@ impl Cluster {
         fs::write(&config, self.runtime_config(host)).with_context(|| format!("cannot write {}", config.display()))?;
 
         let argv = vec!["containerd".to_owned(), "--config".to_owned(), config.display().to_string()];
+        let argv = node_mounts::command(host, argv);
         let launch = Launch { argv, network_namespace: host.network_namespace.clone(), env: vec![] };
         let slot = self.runtime(host);
         slot.start(&launch)?;

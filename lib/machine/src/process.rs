@@ -92,8 +92,8 @@ impl Slot {
             .open(&self.log)
             .with_context(|| format!("cannot write {}", self.log.display()))?;
 
-        // setsid and nsenter both exec in place, so the child's pid is the program's. Only the network namespace is
-        // entered: mounts must be seen by container runtime and node agent alike.
+        // setsid and nsenter both exec in place, so the child's pid is the program's. `ip netns exec` would also enter a mount
+        // namespace, from which no mount propagates.
         let mut command = Command::new("setsid");
         if let Some(namespace) = &launch.network_namespace {
             command.arg("nsenter").arg(format!("--net=/run/netns/{namespace}"));
