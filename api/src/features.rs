@@ -16,6 +16,8 @@ use crate::version::GATES;
 pub enum Feature {
     /// Implemented, and in effect.
     On,
+    /// Implemented, and in effect where a flag or a configuration file asks for it.
+    Optional,
     /// Off in Kubernetes, and here.
     Off,
     /// On in Kubernetes, but not implemented.
@@ -62,6 +64,7 @@ fn parse_state(word: &str) -> Option<(Release, Feature)> {
     };
     let state = match state {
         "on" => Feature::On,
+        "optional" => Feature::Optional,
         "off" => Feature::Off,
         "missing" => Feature::Missing,
         "internal" => Feature::Internal,
@@ -100,8 +103,11 @@ impl GateSettings {
     /// A value that one release accepts is accepted in all, so that no flag stops a master when the version changes.
     pub(crate) fn of_gate(name: &str, is_enabled: bool) -> Result<Self, Error> {
         let gate = TABLE.get(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
-        let holds =
-            |(_, state): &(Release, Feature)| *state == Feature::Internal || (*state == Feature::On) == is_enabled;
+        let holds = |(_, state): &(Release, Feature)| match state {
+            Feature::On => is_enabled,
+            Feature::Off | Feature::Missing => !is_enabled,
+            Feature::Optional | Feature::Internal => true,
+        };
 
         match (gate.states.iter().any(holds), is_enabled) {
             (true, true) => Ok(Self { turned_on: gate.bit, turned_off: 0 }),

@@ -73,7 +73,7 @@ impl Route {
             Gate::None => None,
             Gate::Disabled => Some(Reason::Off),
             Gate::Named(name) => match features.state(name) {
-                Feature::On | Feature::Internal => None,
+                Feature::On | Feature::Optional | Feature::Internal => None,
                 Feature::Off => Some(Reason::Off),
                 Feature::Missing => Some(Reason::Missing(name)),
             },
