@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use xebec_machine::shell;
 
-use super::registry;
+use super::{programs::succeed, registry};
 
 /// The namespace that holds the cluster's bridge and load balancer, and the specs.
 const NAMESPACE: &str = "conformance";
@@ -62,14 +62,27 @@ impl IsolatedCluster {
     }
 
     pub fn up(&self) -> Result<()> {
+        Self::ensure_namespace()?;
+        succeed(&mut self.cluster("up"))
+    }
+
+    /// Starts the cluster at Kubernetes 1.`minor`, with the containerd in a directory.
+    pub fn up_at(&self, minor: u32, containerd: &Path) -> Result<()> {
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let path = env::join_paths([containerd.to_owned()].into_iter().chain(env::split_paths(&inherited)))?;
+
+        Self::ensure_namespace()?;
+        succeed(self.cluster("up").arg(format!("--kubernetes-version=1.{minor}")).env("PATH", path))
+    }
+
+    fn ensure_namespace() -> Result<()> {
         if namespace_path(NAMESPACE).exists() {
             eprintln!("reusing the cluster of an earlier run; its running processes keep their binary");
         } else {
             Self::check_no_other()?;
             shell::run("ip", &["netns", "add", NAMESPACE])?;
         }
-        shell::run("ip", &["-n", NAMESPACE, "link", "set", "lo", "up"])?;
-        self.cluster("up")
+        shell::run("ip", &["-n", NAMESPACE, "link", "set", "lo", "up"]).map(drop)
     }
 
     /// Runs `work` while the namespace has the cluster's bridge, at `address`, and no cluster.
@@ -83,7 +96,7 @@ impl IsolatedCluster {
 
     pub fn down(&self) -> Result<()> {
         if namespace_path(NAMESPACE).exists() {
-            self.cluster("down")?;
+            succeed(&mut self.cluster("down"))?;
             shell::run("ip", &["netns", "del", NAMESPACE])?;
         }
         Ok(())
@@ -108,10 +121,10 @@ impl IsolatedCluster {
         Ok((token.trim().to_owned(), format!("sha256:{}", shell::run("sh", &["-c", &hash])?.trim())))
     }
 
-    fn cluster(&self, verb: &str) -> Result<()> {
-        let status = Self::command(&self.xebec).args(["cluster", verb]).stdout(Stdio::null()).status();
-        ensure!(status.context("failed to run nsenter")?.success(), "`xebec cluster {verb}` failed");
-        Ok(())
+    fn cluster(&self, verb: &str) -> Command {
+        let mut command = Self::command(&self.xebec);
+        command.args(["cluster", verb]).stdout(Stdio::null());
+        command
     }
 }
 

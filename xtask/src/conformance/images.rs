@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use serde_json::json;
+use serde_json::{Value, json};
 use xebec_machine::{preflight::BUSYBOX, shell};
 
 use super::oci::{Layer, Store, Tree};
@@ -48,8 +48,18 @@ const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bi
 const GROUP: &str = "root:x:0:\nnobody:x:65534:\nuser-defined-in-image:x:1000:\n\
     group-defined-in-image:x:50000:user-defined-in-image\n";
 
-/// Returns `dir/images`, built first if it is missing or was built by another version of this code. `dir` holds `agnhost`
-/// and `sample-apiserver`.
+/// The names under which the specs of any release ask for an image (`test/utils/image/manifest.go`).
+const BUSYBOX_NAMES: [&str; 2] = ["busybox:1.37.0-1", "busybox:1.37.0-2"];
+const NONROOT_NAMES: [&str; 2] = ["nonroot:1.4", "nonroot:1.5"];
+const DNS_NAMES: [&str; 2] = ["jessie-dnsutils:1.7", "glibc-dns-testing:2.1.1"];
+const PAUSE_NAMES: [&str; 2] = ["pause:3.10.1", "pause:3.10.2"];
+const SETUID_NAMES: [&str; 2] = ["nonewprivs:1.3", "nonewprivs:1.4"];
+const NGINX_NAMES: [&str; 4] = ["nginx:1.14-4", "nginx:1.15-4", "nginx:1.27.0-2", "nginx:1.28.0-2"];
+const ETCD_NAMES: [&str; 2] = ["etcd:3.6.6-0", "etcd:3.7.0-0"];
+const AGNHOST_NAMES: [&str; 3] = ["agnhost:2.55", "agnhost:2.59", "agnhost:2.66.1"];
+
+/// Returns `dir/images`, built first if it is missing or was built by another version of this code. `dir` holds the suite's
+/// programs.
 pub fn ensure(dir: &Path) -> Result<PathBuf> {
     let images = dir.join("images");
     let staged = dir.join("images.new");
@@ -75,28 +85,29 @@ pub fn ensure(dir: &Path) -> Result<PathBuf> {
 fn write_all(store: &Store, programs: &Path) -> Result<()> {
     let base = store.layer(base)?;
     let tools = store.layer(network_tools)?;
-    store.image("busybox:1.37.0-1", &[&base], json!({"Cmd": ["sh"]}))?;
-    store.image("nonroot:1.4", &[&base], json!({"Cmd": ["sh"], "User": "1234"}))?;
-    store.image("jessie-dnsutils:1.7", &[&base, &tools], json!({"Cmd": ["bash"]}))?;
+    write(store, &BUSYBOX_NAMES, &[&base], &json!({"Cmd": ["sh"]}))?;
+    write(store, &NONROOT_NAMES, &[&base], &json!({"Cmd": ["sh"], "User": "1234"}))?;
+    write(store, &DNS_NAMES, &[&base, &tools], &json!({"Cmd": ["bash"]}))?;
     write_agnhost_images(store, programs, [&base, &tools])?;
 
     let pause = store.layer(pause)?;
-    store.image("pause:3.10.1", &[&pause], json!({"Entrypoint": ["/pause"], "User": "65535:65535"}))?;
+    write(store, &PAUSE_NAMES, &[&pause], &json!({"Entrypoint": ["/pause"], "User": "65535:65535"}))?;
 
     let setuid = store.layer(|tree| tree.compile(EUID_C, "/usr/local/bin/nnp", 0o4755))?;
-    store.image("nonewprivs:1.3", &[&base, &setuid], json!({"Cmd": ["/usr/local/bin/nnp"]}))?;
+    write(store, &SETUID_NAMES, &[&base, &setuid], &json!({"Cmd": ["/usr/local/bin/nnp"]}))?;
+
+    let proxy = store.layer(|tree| tree.program(&programs.join("socket-proxy"), "/hostpathplugin"))?;
+    store.image("hostpathplugin:v1.17.1", &[&base, &proxy], json!({"Entrypoint": ["/hostpathplugin"]}))?;
 
     let nginx = store.layer(|tree| {
         tree.program(&installed("nginx")?, "/usr/sbin/nginx")?;
         tree.file("/etc/nginx/nginx.conf", NGINX_CONF)?;
         tree.file("/usr/share/nginx/html/index.html", "Welcome to nginx!\n")
     })?;
-    for reference in ["nginx:1.14-4", "nginx:1.15-4"] {
-        store.image(reference, &[&base, &nginx], json!({"Cmd": ["nginx", "-g", "daemon off;"]}))?;
-    }
+    write(store, &NGINX_NAMES, &[&base, &nginx], &json!({"Cmd": ["nginx", "-g", "daemon off;"]}))?;
 
     let etcd = store.layer(|tree| tree.program(&installed("etcd")?, "/usr/local/bin/etcd"))?;
-    store.image("etcd:3.6.6-0", &[&base, &etcd], json!({"Cmd": ["etcd"]}))?;
+    write(store, &ETCD_NAMES, &[&base, &etcd], &json!({"Cmd": ["etcd"]}))?;
 
     let sample = store.layer(|tree| tree.program(&programs.join("sample-apiserver"), "/sample-apiserver"))?;
     store.image("sample-apiserver:1.29.2", &[&base, &sample], json!({"Entrypoint": ["/sample-apiserver"]}))
@@ -116,16 +127,18 @@ fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 
         // A test key, which containers must read as any user.
         tree.set_mode("/localhost.key", 0o644)
     })?;
-    for reference in ["agnhost:2.55", "agnhost:2.59"] {
-        store.image(reference, &[base, tools, &agnhost], json!({"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}))?;
-    }
+    write(store, &AGNHOST_NAMES, &[base, tools, &agnhost], &json!({"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}))?;
 
     for name in ["kitten", "nautilus"] {
         let page = store.layer(|tree| tree.file("/data.json", &json!({"image": format!("{name}.jpg")}).to_string()))?;
         let config = json!({"Entrypoint": ["/agnhost"], "Cmd": ["test-webserver"]});
-        store.image(&format!("{name}:1.7"), &[base, tools, &agnhost, &page], config)?;
+        write(store, &[&format!("{name}:1.7"), &format!("{name}:1.8")], &[base, tools, &agnhost, &page], &config)?;
     }
     Ok(())
+}
+
+fn write(store: &Store, names: &[&str], layers: &[&Layer], config: &Value) -> Result<()> {
+    names.iter().try_for_each(|name| store.image(name, layers, config.clone()))
 }
 
 /// The layer of a sandbox image.

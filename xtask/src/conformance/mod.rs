@@ -7,6 +7,7 @@ pub mod operator;
 pub mod programs;
 pub mod registry;
 pub mod stock;
+pub mod suite;
 mod tally;
 
 use std::{
@@ -31,6 +32,12 @@ const REPORT: &str = "report.json";
 /// Flags of `cargo xtask conformance`.
 #[derive(Args)]
 pub struct Flags {
+    /// The release of the specs and of the cluster: 1.35 or 1.37
+    #[arg(long, value_name = "VERSION", default_value = "1.37", value_parser = parse_minor)]
+    kubernetes_version: u32,
+    /// The xebec binary to test [default: a release build]
+    #[arg(long, value_name = "PATH")]
+    binary: Option<PathBuf>,
     /// Run only the specs whose name matches this regular expression; repeatable
     #[arg(long, value_name = "REGEX")]
     focus: Vec<String>,
@@ -46,17 +53,17 @@ pub struct Flags {
     /// Time limit of the whole run, such as 30m
     #[arg(long, default_value = "100m")]
     timeout: String,
-    /// Directory for the log and the report [default: $XEBEC_CACHE/conformance/out]
+    /// Directory for the log and the report [default: $XEBEC_CACHE/conformance/vVERSION/out]
     #[arg(long)]
     out: Option<PathBuf>,
-    /// kubectl for the specs that run it [default: installed from conda-forge]
+    /// kubectl for the specs that run it [default: one that fits the release]
     #[arg(long, value_name = "PATH")]
     kubectl: Option<PathBuf>,
     /// Leave the cluster running; the next run uses it
     #[arg(long)]
     keep: bool,
     /// Remove the cluster that --keep or an interrupted run left, and run nothing
-    #[arg(long, exclusive = true)]
+    #[arg(long, conflicts_with_all = ["focus", "skip", "keep"])]
     down: bool,
     /// Further flags for Ginkgo
     #[arg(last = true)]
@@ -67,20 +74,30 @@ pub struct Flags {
 pub fn run(flags: &Flags) -> Result<()> {
     ensure!(preflight::is_root(), "the conformance specs run real containers, which needs root");
     build::install_missing(Need::Cluster)?;
+    let xebec = match &flags.binary {
+        Some(path) => std::path::absolute(path)?,
+        None => build::xebec(Profile::Release)?,
+    };
+    let cluster = IsolatedCluster::new(xebec);
     if flags.down {
-        return IsolatedCluster::new(build::xebec(Profile::Release)?).down();
+        return cluster.down();
     }
     IsolatedCluster::check_no_other()?;
 
-    let dir = std::path::absolute(build::cache_dir().join("conformance"))?;
-    let kubectl = flags.kubectl.as_ref().map_or_else(programs::kubectl, |path| Ok(std::path::absolute(path)?))?;
-    programs::ensure_suite(&dir)?;
+    let minor = flags.kubernetes_version;
+    let dir = suite::ensure(minor)?;
+    let containerd = suite::containerd()?;
+    // kubectl may differ from its server by one minor version.
+    let kubectl = match &flags.kubectl {
+        Some(path) => std::path::absolute(path)?,
+        None if minor == suite::NEWEST => stock::programs()?.join("kubectl"),
+        None => programs::kubectl()?,
+    };
     let images = images::ensure(&dir)?;
     let out = std::path::absolute(flags.out.clone().unwrap_or_else(|| dir.join("out")))?;
     fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
 
-    let cluster = IsolatedCluster::new(build::xebec(Profile::Release)?);
-    let result = cluster.up().and_then(|()| {
+    let result = cluster.up_at(minor, &containerd).and_then(|()| {
         let _registries = cluster.start_registries(&images, &out)?;
         run_specs(flags, &dir, &kubectl, &out)
     });
@@ -91,6 +108,10 @@ pub fn run(flags: &Flags) -> Result<()> {
     }
     let removed = cluster.down();
     result.and(removed)
+}
+
+fn parse_minor(version: &str) -> Result<u32> {
+    version.strip_prefix("1.").and_then(|minor| minor.parse().ok()).context("expected a version such as 1.37")
 }
 
 fn run_specs(flags: &Flags, dir: &Path, kubectl: &Path, out: &Path) -> Result<()> {

@@ -1,7 +1,6 @@
-//! The programs of a conformance run: the specs, Ginkgo, the servers in the images, and kubectl.
+//! Other projects' programs, from conda-forge or built with Go.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -11,36 +10,13 @@ use xebec_machine::shell;
 
 use crate::build;
 
-/// The Go module that links the specs into one test binary, relative to the checkout.
-const MODULE: &str = "xtask/conformance-suite";
-/// The binaries of the module's `tool` directives.
-const TOOLS: [&str; 3] = ["ginkgo", "agnhost", "sample-apiserver"];
 /// Without debug information the build needs much less time and memory.
 pub(super) const NO_DWARF: &str = "-gcflags=all=-dwarf=false";
-const STRIPPED: [&str; 2] = ["-ldflags=-s -w", NO_DWARF];
+pub(super) const STRIPPED: [&str; 2] = ["-ldflags=-s -w", NO_DWARF];
 /// The conda-forge package of kubectl; a client may be one minor version behind its server.
 const KUBECTL_PACKAGE: &str = "kubernetes-client=1.34.3";
 /// The conda-forge package of the control plane that kubeadm installs.
 const SERVER_PACKAGE: &str = "kubernetes-server=1.34.3";
-
-/// Builds `suite.test` and the [`TOOLS`] in `dir`, unless they are there.
-pub fn ensure_suite(dir: &Path) -> Result<()> {
-    fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
-
-    if !dir.join("suite.test").exists() {
-        eprintln!("building the conformance specs; this is done once, and takes long");
-        succeed(
-            go(MODULE)?.args(["test", "-c", "-vet=off"]).args(STRIPPED).arg("-o").arg(dir.join("suite.test")).arg("."),
-        )?;
-    }
-
-    if !TOOLS.iter().all(|tool| dir.join(tool).exists()) {
-        eprintln!("building {}", TOOLS.join(", "));
-        // With the trailing slash, `-o` names a directory.
-        succeed(go(MODULE)?.arg("build").args(STRIPPED).arg("-o").arg(dir.join("")).arg("tool"))?;
-    }
-    Ok(())
-}
 
 /// A recent kubectl; Debian's is too old for the specs.
 pub fn kubectl() -> Result<PathBuf> {

@@ -28,7 +28,7 @@ pub fn programs() -> Result<PathBuf> {
     if !binary.exists() {
         eprintln!("building Kubernetes {}; this is done once, and takes long", version());
         fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
-        succeed(go(MODULE)?.args(["build", NO_DWARF, &linker_flags(), "-o"]).arg(&binary).arg("."))?;
+        succeed(go(MODULE)?.args(["build", NO_DWARF, &linker_flags(MINOR, PATCH), "-o"]).arg(&binary).arg("."))?;
 
         // Here and not in `tidy`, since it needs the packages that were just compiled.
         go_vet(MODULE)?;
@@ -41,11 +41,11 @@ pub fn programs() -> Result<PathBuf> {
 }
 
 /// The programs learn their version from the linker, and derive from it which ones they can emulate.
-fn linker_flags() -> String {
+pub(super) fn linker_flags(minor: u32, patch: u32) -> String {
     let mut flags = "-ldflags=-s -w".to_owned();
     for package in ["k8s.io/component-base/version", "k8s.io/client-go/pkg/version"] {
-        flags +=
-            &format!(" -X {package}.gitVersion={} -X {package}.gitMajor=1 -X {package}.gitMinor={MINOR}", version());
+        flags += &format!(" -X {package}.gitVersion=v1.{minor}.{patch}");
+        flags += &format!(" -X {package}.gitMajor=1 -X {package}.gitMinor={minor}");
     }
     flags
 }
