@@ -129,7 +129,7 @@ func parse(doc *ast.CommentGroup) map[string]string {
 			}
 			name, value, _ := strings.Cut(mark, "=")
 			name = strings.TrimSpace(name)
-			if previous, repeated := marks[name]; repeated && previous != "" && name == "listMapKey" {
+			if previous, repeated := marks[name]; repeated && previous != "" && (name == "listMapKey" || name == "featureGate") {
 				value = previous + "," + value
 			}
 			marks[name] = value

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 )
@@ -37,13 +36,14 @@ func identity(line string) string {
 }
 
 // merge adds what a later release has. No type or field is removed, since stored objects must stay readable and the earlier
-// releases are still served.
-func (known facts) merge(later facts, minor int) {
-	for key, line := range later.lines {
+// releases are still served. It returns the later release's P and E lines that differ from the kept ones.
+func (known facts) merge(later facts, minor int) (unmerged []string) {
+	for _, key := range sortedKeys(later.lines) {
+		line := later.lines[key]
 		if old, found := known.lines[key]; !found {
 			known.lines[key] = line
 		} else if old != line {
-			fmt.Fprintf(os.Stderr, "kept, although this release has: %s\n", line)
+			unmerged = append(unmerged, line)
 		}
 	}
 
@@ -66,6 +66,7 @@ func (known facts) merge(later facts, minor int) {
 			}
 		}
 	}
+	return unmerged
 }
 
 func withField(typeName string, lines []string, field string, minor int) []string {
