@@ -16,6 +16,7 @@ mod exported;
 mod failpoints;
 mod first_build;
 mod fuzz;
+mod kubernetes_release;
 mod lifecycle;
 mod parity;
 mod profile;
@@ -87,6 +88,12 @@ enum Command {
     ReleaseCheck(release_check::Flags),
     /// Write docs/flags.md from the command line's definition
     Flags,
+    /// Merge the newest Kubernetes release into the schema, and name each gate, field, resource and spec without a decision
+    KubernetesRelease {
+        /// Change no file, and also fail if the schema is out of date
+        #[arg(long)]
+        check: bool,
+    },
     /// Serve the stand-in images; `conformance` starts this on each node
     #[command(hide = true)]
     ConformanceRegistry(conformance::registry::Flags),
@@ -208,6 +215,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Scenario(scenario) => scenario.run(),
         Command::ReleaseCheck(flags) => release_check::run(&flags),
         Command::Flags => dist::write_flag_reference(),
+        Command::KubernetesRelease { check } => kubernetes_release::run(check),
         Command::Operator => conformance::operator::run(),
         Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),
         Command::Vm(flags) => vm::run(&flags),

@@ -3,11 +3,13 @@
 use std::{fs, io::Write as _, path::PathBuf, process::Command, time::Instant};
 
 use anyhow::{Context as _, Error, Result, ensure};
-use xebec_machine::{kubectl, preflight, skip};
+use xebec_machine::{kubectl, preflight, shell, skip};
 
 use crate::{
     build::{self, Need, Profile, cargo, run_visibly},
+    conformance::programs,
     dashboard, failpoints,
+    kubernetes_release::GENERATOR,
 };
 
 /// `cargo test`, without backtraces for returned errors: they would push the message out of sight.
@@ -64,6 +66,16 @@ fn compare_with_newest_etcd() -> Result<()> {
     run_visibly(&mut command)
 }
 
+/// The Go tests of `cargo xtask kubernetes-release`. Their package needs only Go's standard library.
+fn test_release_review() -> Result<()> {
+    let go = shell::find_program("go").map(drop).context("Go is not installed");
+    if can_run("the tests of the schema generator", go)? {
+        let status = programs::go_test(GENERATOR, &["./review"])?.status().context("failed to run go")?;
+        ensure!(status.success(), "the tests of {GENERATOR} failed");
+    }
+    Ok(())
+}
+
 /// Runs the tests, then lists those that were skipped.
 pub fn run(quick: bool) -> Result<()> {
     let log = skip_log();
@@ -109,6 +121,7 @@ fn run_all(quick: bool) -> Result<()> {
         command.arg("--skip=containerd::");
     }
     run_visibly(&mut command)?;
+    test_release_review()?;
 
     announce(3, "the store beside etcd's newest release");
     compare_with_newest_etcd()?;

@@ -10,7 +10,7 @@ use crate::build;
 /// Relative to the checkout.
 const MODULE: &str = "xtask/stock-kubernetes";
 /// The release that the module requires.
-const MINOR: u32 = 37;
+pub const MINOR: u32 = 37;
 const PATCH: u32 = 3;
 /// The names under which the one binary is a program.
 const PROGRAMS: [&str; 7] =

@@ -7,6 +7,7 @@ use super::sources::files_with_extension;
 use crate::{
     build, clients,
     conformance::{operator, programs},
+    kubernetes_release,
 };
 
 pub fn check() -> Result<Vec<String>> {
@@ -27,7 +28,7 @@ pub fn check() -> Result<Vec<String>> {
 
     // Not the conformance suite, whose one file only imports Kubernetes' specs, nor the stock programs, which are vetted when
     // they are built. Each takes a quarter of an hour to compile.
-    for module in [operator::MODULE, clients::GO_MODULE, crate::robustness::GO_MODULE] {
+    for module in [operator::MODULE, clients::GO_MODULE, crate::robustness::GO_MODULE, kubernetes_release::GENERATOR] {
         violations.extend(programs::go_vet(module).err().map(|error| format!("{error:#}")));
     }
     Ok(violations)
