@@ -48,14 +48,26 @@ pub fn check() -> Result<Vec<String>> {
     Ok(violations)
 }
 
-/// Exported items name this crate's types, which differ in its other releases and with its other features (ADR 122).
+/// Exported items name the types of these two crates, which differ in their other releases and with other features (ADR 122).
 fn changes_exported_types(package: &str, dependency: &serde_json::Value) -> Option<String> {
     let features = dependency["features"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
     let versions: Vec<&str> = features.filter(|feature| feature.starts_with("v1_") || *feature == "latest").collect();
 
-    let is_released = dependency["req"] == "^0.29" && versions == ["v1_35"];
-    (dependency["name"] == "k8s-openapi" && !is_released)
-        .then(|| format!("{package} must depend on k8s-openapi 0.29 with the feature v1_35, as the released items do"))
+    let requirement = dependency["req"].as_str().unwrap_or_default();
+    let (is_released, released) = match dependency["name"].as_str()? {
+        "k8s-openapi" => {
+            (stays_within(requirement, "0.29") && versions == ["v1_35"], "k8s-openapi 0.29 with the feature v1_35")
+        }
+        "kube" => (stays_within(requirement, "5"), "kube 5"),
+        _ => return None,
+    };
+    (!is_released).then(|| format!("{package} must depend on {released}, as the released items do"))
+}
+
+/// Whether a requirement such as `^5.1` admits only releases that are compatible with `series`.
+fn stays_within(requirement: &str, series: &str) -> bool {
+    let rest = requirement.strip_prefix('^').and_then(|version| version.strip_prefix(series));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 fn violation(package: &str, dependency: &str) -> Option<String> {
@@ -97,6 +109,14 @@ mod tests {
         {
             let dependency = serde_json::json!({"name": "k8s-openapi", "req": req, "features": ["std", feature]});
             assert_eq!(changes_exported_types("xebec-api", &dependency).is_some(), is_found, "{req} {feature}");
+        }
+    }
+
+    #[test]
+    fn another_major_release_of_kube_is_found() {
+        for (req, is_found) in [("^5", false), ("^5.3", false), ("^6", true), ("^50", true), (">=5", true)] {
+            let dependency = serde_json::json!({"name": "kube", "req": req, "features": ["client"]});
+            assert_eq!(changes_exported_types("xebec-client", &dependency).is_some(), is_found, "{req}");
         }
     }
 

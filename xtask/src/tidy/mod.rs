@@ -7,6 +7,7 @@ mod deprecations;
 mod field_names;
 mod go;
 mod java;
+mod missing_gates;
 mod sizes;
 mod sources;
 mod tokens;
@@ -31,6 +32,7 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(deprecations::check()?);
     violations.extend(cycles::check()?);
     violations.extend(field_names::check()?);
+    violations.extend(missing_gates::check()?);
     if !quick {
         violations.extend(go::check()?);
         violations.extend(java::check());
