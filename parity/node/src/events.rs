@@ -15,6 +15,9 @@ use crate::{
     node::{Node, SANDBOX},
 };
 
+/// More than any node has.
+const INFEASIBLE_CPUS: &str = "500";
+
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Create,
@@ -120,7 +123,14 @@ impl Event {
                 api.patch(&pod, &container_patch(container, "image", &json!(PAUSE_IMAGE))).await
             }
             Self::Resize { container, resources } => {
-                api.patch(&format!("{pod}/resize"), &container_patch(container, "resources", resources)).await
+                let patch = container_patch(container, "resources", resources);
+                match api.patch(&format!("{pod}/resize"), &patch).await {
+                    // The admission plugin PodResizeValidator keeps such a resize from both nodes.
+                    Err(error) if resources["requests"]["cpu"] == INFEASIBLE_CPUS && api::is_forbidden(&error) => {
+                        Ok(())
+                    }
+                    result => result,
+                }
             }
             Self::AddEphemeralContainer { target } => {
                 // SIGTERM races with the SIGKILL that the target's exit causes, so both give one code.
@@ -137,11 +147,11 @@ impl Event {
     }
 }
 
-/// New resources that keep the pod's QoS class. No node has 500 CPUs.
+/// New resources that keep the pod's QoS class.
 fn resizes(pod: &Value, container: &Value) -> Vec<Value> {
     let resources = &container["resources"];
     if pod["status"]["qosClass"] == "Guaranteed" {
-        let sizes = [json!({"cpu": "60m", "memory": "96Mi"}), json!({"cpu": "500"})];
+        let sizes = [json!({"cpu": "60m", "memory": "96Mi"}), json!({"cpu": INFEASIBLE_CPUS})];
         sizes.map(|size| json!({"requests": size, "limits": size})).into()
     } else if resources["limits"]["cpu"].is_string() {
         vec![
@@ -150,7 +160,7 @@ fn resizes(pod: &Value, container: &Value) -> Vec<Value> {
             json!({"limits": {"memory": "48Mi"}}),
         ]
     } else if resources["requests"].is_object() {
-        vec![json!({"requests": {"cpu": "9m"}}), json!({"requests": {"cpu": "500"}})]
+        vec![json!({"requests": {"cpu": "9m"}}), json!({"requests": {"cpu": INFEASIBLE_CPUS}})]
     } else {
         Vec::new()
     }

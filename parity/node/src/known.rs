@@ -34,10 +34,9 @@ const KNOWN: &[Known] = &[
         },
     },
     Known {
-        row: "A container keeps its `lastState` and `restartCount`",
+        row: "An init container's `restartCount` counts its runs",
         matches: |path, ours, stock| {
-            let is_init_count = path.starts_with("status.initContainerStatuses") && path.ends_with(".restartCount");
-            (path.contains("].lastState.terminated.") && stock.is_empty()) || (is_init_count && stock < ours)
+            path.starts_with("status.initContainerStatuses") && path.ends_with(".restartCount") && stock < ours
         },
     },
     Known {

@@ -61,23 +61,24 @@ async fn main() -> Result<()> {
         workers: 2,
         hollow: None,
     });
+    let api = Api::connect(&cluster).await?;
+    stock::check_release(&api, &flags.kubelet).await?;
     let nodes = [Node::ours(&cluster), Node::stock(&cluster, &flags.kubelet)?];
 
     let mut report = Report::new(&flags.logs)?;
-    let compared = compare(&flags, &cluster, &nodes, &mut report).await;
+    let compared = compare(&flags, &api, &cluster, &nodes, &mut report).await;
     for node in &nodes {
         node.save_log(&flags.logs)?;
     }
     compared.and(report.finish())
 }
 
-async fn compare(flags: &Flags, cluster: &Cluster, nodes: &[Node; 2], report: &mut Report) -> Result<()> {
-    let api = Api::connect(cluster).await?;
-    dns::compare(&api, cluster, &flags.coredns, flags.seed, report).await?;
+async fn compare(flags: &Flags, api: &Api, cluster: &Cluster, nodes: &[Node; 2], report: &mut Report) -> Result<()> {
+    dns::compare(api, cluster, &flags.coredns, flags.seed, report).await?;
 
     let seeds: Vec<u64> = (flags.seed..flags.seed.saturating_add(flags.pods)).collect();
     for seeds in seeds.chunks(flags.batch.into()) {
-        Batch::new(&api, nodes, seeds).run(report).await?;
+        Batch::new(api, nodes, seeds).run(report).await?;
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! A stock kubelet in place of a host's node agent, with that agent's certificate and CNI configuration.
 //!
 //! It shares a mount namespace with its containerd. There its fixed paths lead into the host's directory, and the kernel
-//! settings that it would change for the whole machine are plain files.
+//! settings that it would change for the whole machine are plain files. The machine's own containerd is out of its reach.
 
 use std::{fs, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use xebec_cluster::{Cluster, Host};
 use xebec_machine::{
@@ -13,7 +13,11 @@ use xebec_machine::{
     shell,
 };
 
+use crate::api::{Api, text};
+
 const START_MAX: Duration = Duration::from_secs(120);
+/// Where the kubelet's cAdvisor looks for containerd. No setting changes that, and no comparison needs its statistics.
+const MACHINE_SOCKET: &str = "/run/containerd/containerd.sock";
 /// The values that the kubelet wants below `/proc/sys`.
 const KERNEL_SETTINGS: [(&str, u32); 6] = [
     ("vm/overcommit_memory", 1),
@@ -23,6 +27,24 @@ const KERNEL_SETTINGS: [(&str, u32); 6] = [
     ("kernel/keys/root_maxkeys", 1_000_000),
     ("kernel/keys/root_maxbytes", 25_000_000),
 ];
+
+/// Fails unless the cluster serves the kubelet's release. An older API server drops fields of the kubelet's status, and a
+/// kubelet emulates no other release.
+pub(crate) async fn check_release(api: &Api, kubelet: &Path) -> Result<()> {
+    let printed = shell::run(&kubelet.to_string_lossy(), &["--version"])?;
+    let stock = release(&printed).with_context(|| format!("the kubelet's version is malformed: {printed}"))?;
+
+    let version = api.get("/version").await?;
+    let served = text(&version["gitVersion"]);
+    ensure!(release(served) == Some(stock), "the kubelet is of Kubernetes {stock}, but the cluster serves {served}");
+    Ok(())
+}
+
+/// `1.37` of `Kubernetes v1.37.3`.
+fn release(version: &str) -> Option<&str> {
+    let (_, numbers) = version.split_once('v')?;
+    numbers.rsplit_once('.').map(|(release, _)| release)
+}
 
 /// Replaces the host's agent, and returns how to start the kubelet again.
 pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path) -> Result<Launch> {
@@ -53,7 +75,6 @@ pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path) -> Result<La
         &format!("--config={dir}/kubelet.json"),
         &format!("--kubeconfig={dir}/kubeconfig"),
         &format!("--root-dir={dir}/kubelet"),
-        &format!("--containerd={socket}"),
         &format!("--hostname-override={}", host.name),
         &format!("--node-ip={}", host.address),
     ];
@@ -75,6 +96,7 @@ fn runtime_script(host: &Host) -> String {
     for (index, (name, value)) in KERNEL_SETTINGS.iter().enumerate() {
         script += &format!("echo {value} >sysctl/{index}\nmount --bind sysctl/{index} /proc/sys/{name}\n");
     }
+    script += &format!("[ ! -S {MACHINE_SOCKET} ] || mount --bind /dev/null {MACHINE_SOCKET}\n");
     script
         + "mount --bind log /var/log\nmount --bind kubelet /var/lib/kubelet\nmount --make-rshared /\nexec containerd --config containerd.toml"
 }
@@ -103,12 +125,11 @@ fn configuration(host: &Host, cgroup_root: &str) -> Value {
         "clusterDomain": "cluster.local",
         "nodeLeaseDurationSeconds": 8,
         "syncFrequency": "10s",
-        // On by default in 1.35.
-        "featureGates": {"ContainerRestartRules": true, "EnvFiles": true, "HostnameOverride": true},
         // The machine is not the kubelet's own.
         "protectKernelDefaults": true,
         "makeIPTablesUtilChains": false,
         "failSwapOn": false,
+        "failCgroupV1": false,
         "oomScoreAdj": 0,
         "imageGCHighThresholdPercent": 100,
         "evictionHard": {"nodefs.available": "1Gi", "memory.available": "100Mi"},
@@ -126,4 +147,16 @@ fn kubeconfig(cluster: &Cluster) -> Value {
         "contexts": [{"name": "own", "context": {"cluster": "own", "user": "own"}}],
         "current-context": "own",
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::release;
+
+    #[test]
+    fn the_kubelet_and_the_api_server_name_a_release_alike() {
+        assert_eq!(release("Kubernetes v1.37.3\n"), Some("1.37"));
+        assert_eq!(release("v1.37.0+xebec"), Some("1.37"));
+        assert_eq!(release(""), None);
+    }
 }

@@ -7,7 +7,7 @@ use xebec_machine::preflight;
 
 use crate::{
     build::{self, Need, Profile},
-    conformance::{cluster::IsolatedCluster, programs},
+    conformance::{cluster::IsolatedCluster, programs, stock},
 };
 
 /// `cargo xtask parity node`.
@@ -24,7 +24,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
     build::run_visibly(&mut build::cargo(&["build", "--package=xebec-parity-node"])?)?;
     let mut command = IsolatedCluster::command(&build::target_dir().join("debug/xebec-parity-node"));
     command.arg("--xebec").arg(&xebec).arg("--logs").arg(logs);
-    command.arg("--kubelet").arg(programs::kubelet()?).arg("--coredns").arg(programs::coredns()?);
+    command.arg("--kubelet").arg(stock::programs()?.join("kubelet")).arg("--coredns").arg(programs::coredns()?);
 
     IsolatedCluster::check_no_other()?;
     let cluster = IsolatedCluster::new(xebec);
