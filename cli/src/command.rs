@@ -37,7 +37,7 @@ enum Command {
     Envtest {
         /// The directory; it is created if it is missing
         dir: PathBuf,
-        /// Kubernetes version that the API server serves, from 1.35 to 1.37
+        /// Kubernetes version that the API server serves, from 1.35 to 1.37 [default: the newest]
         #[arg(long, value_name = "VERSION")]
         emulated_version: Option<xebec_api::internal::Release>,
     },

@@ -11,7 +11,7 @@ const DEBUG_VERBOSITY: u32 = 4;
 
 /// A component's own flags, and those of all.
 #[derive(Args, Debug)]
-pub(crate) struct Component<F: Args, V: Args = VersionFlags> {
+pub(crate) struct Component<F: Args, V: Args = VersionFlags<NoFlags>> {
     #[command(flatten)]
     pub(crate) own: F,
     /// Log verbosity: 4 and above add debug lines. XEBEC_LOG takes precedence
@@ -22,7 +22,7 @@ pub(crate) struct Component<F: Args, V: Args = VersionFlags> {
     _version: V,
 }
 
-/// The API server has the version's flags among its own.
+/// The API server has the version's flags among its own, and no other component has those of a new store.
 #[derive(Args, Debug)]
 pub(crate) struct NoFlags {}
 

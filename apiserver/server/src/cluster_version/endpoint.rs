@@ -1,6 +1,7 @@
 //! `/xebec.io/v1/kubernetes`: GET shows the cluster's version, and PUT changes it or rehearses the change
 //! (docs/kubernetes-versions.md).
 
+use super::imported_objects;
 use super::rehearsal::rehearse;
 use crate::app::App;
 use crate::http::{Reply, json_reply};
@@ -70,6 +71,9 @@ async fn change(app: &App, query: &str) -> Result<Value, Status> {
             if !blockers.is_empty() {
                 blockers.truncate(BLOCKERS_SHOWN_MAX);
                 return Err(Status::failure(409, "Conflict", blockers.join("; ")));
+            }
+            if target < stored.release {
+                imported_objects::convert_for(app, target).await?;
             }
             if target != stored.release {
                 super::replace(app, stored, target).await?;

@@ -4,9 +4,9 @@ use xebec_api::internal::{GateSettings, Release};
 
 use crate::Error;
 
-/// `--feature-gates`, `--emulated-version` and `--min-compatibility-version`.
+/// `--feature-gates`, `--emulated-version` and `--min-compatibility-version`, and `F`, which only the API server has.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct VersionFlags {
+pub struct VersionFlags<F: clap::Args = FirstVersionFlags> {
     /// Kubernetes feature gates, as Name=true,Other=false. Each is accepted only with a value that describes Xebec in one of its Kubernetes versions
     #[arg(long, value_name = "NAME=BOOL", value_parser = GateSettings::parse)]
     feature_gates: Vec<GateSettings>,
@@ -16,6 +16,19 @@ pub struct VersionFlags {
     /// Oldest Kubernetes version that must be able to read what is stored. Every value from 1.34 on holds
     #[arg(long, value_name = "VERSION", value_parser = min_compatibility)]
     min_compatibility_version: Option<u32>,
+    #[command(flatten)]
+    first: F,
+}
+
+/// What is recorded in a store that has no version.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct FirstVersionFlags {
+    /// Kubernetes version of a new cluster, from 1.35 to 1.37. An existing cluster keeps its own [default: the emulated version, or the newest]
+    #[arg(long, value_name = "VERSION", env = "XEBEC_INITIAL_KUBERNETES_VERSION")]
+    initial_kubernetes_version: Option<Release>,
+    /// Kubernetes version of the kube-apiserver whose data the store has. It becomes the cluster's, unless the store has one [default: 1.35]
+    #[arg(long, value_name = "VERSION")]
+    imported_kubernetes_version: Option<Release>,
 }
 
 /// Upstream's flags take a version for each of a program's components, of which there is one.
@@ -36,6 +49,16 @@ fn min_compatibility(text: &str) -> Result<u32, String> {
 impl VersionFlags {
     pub(crate) fn gates(&self) -> GateSettings {
         self.feature_gates.iter().copied().fold(GateSettings::default(), GateSettings::then)
+    }
+
+    /// The version of a new cluster.
+    pub(super) fn initial(&self) -> Release {
+        self.first.initial_kubernetes_version.or(self.emulated_version).unwrap_or(Release::NEWEST)
+    }
+
+    /// The version of data that has none recorded, if the operator knows it.
+    pub(super) fn imported(&self) -> Option<Release> {
+        self.first.imported_kubernetes_version
     }
 
     /// `Y` of the `1.Y` that `/version` reports beside this release.

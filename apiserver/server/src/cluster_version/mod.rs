@@ -1,13 +1,15 @@
 //! The cluster's Kubernetes version: one value in the store, which every API server follows without a restart (ADR 122).
 //!
-//! A store without the value is at the oldest release. A server reads it before it serves its first object, and again with each
-//! renewal of its lease. For those few seconds masters may differ, which is safe: all releases store the same versions, and a
-//! write keeps the fields that its stored object uses. A value that this binary does not know fails every request for an object,
-//! since serving an older release would drop fields.
+//! A new store gets the value [first]; data without it is at the oldest release. A server reads it before it serves its first
+//! object, and again with each renewal of its lease. For those few seconds masters may differ, which is safe: all releases store the
+//! same versions, and a write keeps the fields that its stored object uses. A value that this binary does not know fails every
+//! request for an object, since serving an older release would drop fields.
 
 mod deprecated_use;
 mod endpoint;
+mod first;
 mod flags;
+mod imported_objects;
 mod rehearsal;
 
 pub use deprecated_use::DeprecatedUse;
@@ -30,16 +32,18 @@ struct StoredVersion {
     mod_revision: i64,
 }
 
-/// Reads the cluster's version, and serves it from now on.
+/// Reads the cluster's version, and serves it from now on. It precedes a server's first write of an object.
 pub async fn refresh(app: &App) -> Result<(), Status> {
     if app.settings.version.emulated_version.is_none() {
         read(app).await?;
+    } else if !app.bootstrapped() {
+        first::get_or_record(app, &app.objects.path(KEY)).await?;
     }
     Ok(())
 }
 
 async fn read(app: &App) -> Result<StoredVersion, Status> {
-    let (found, revision) = app.objects.store.get(&app.objects.path(KEY)).await?;
+    let (found, revision) = first::get_or_record(app, &app.objects.path(KEY)).await?;
     let release = found.as_ref().map_or(Ok(Release::OLDEST), |kv| String::from_utf8_lossy(&kv.value).parse());
     let release = release.map_err(|error| {
         Status::service_unavailable(format!(
