@@ -140,6 +140,9 @@ fn master_flags(machine: &Machine, encryption_config: &Path) -> Result<master::F
     if machine.virtual_ip().is_some_and(|address| address.is_ipv6()) {
         add_unless_given(&mut flags.apiserver_arg, "bind-address", "::");
     }
+    if let Some((flag, version)) = machine.first_version_flag() {
+        add_unless_given(&mut flags.apiserver_arg, flag, version);
+    }
 
     add_unless_given(&mut flags.controllers_arg, "cluster-dns", cluster.dns_service_ip()?);
     add_unless_given(&mut flags.controllers_arg, "local-volumes", true);

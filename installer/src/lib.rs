@@ -19,3 +19,9 @@ mod testing;
 mod wait;
 
 pub use role::Role;
+
+/// What only Xebec's own crates use. It may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use xebec_api::internal::Release;
+}

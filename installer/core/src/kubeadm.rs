@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use crate::args;
 
-/// Flags that connect the components to each other, or that the `cluster` section holds. A master sets its own.
+/// Flags that connect the components to each other, or that the `cluster` section or the store holds. A master sets its own.
 const WIRING: &str = "advertise-address kubeconfig authentication-kubeconfig authorization-kubeconfig etcd-servers \
     etcd-cafile etcd-certfile etcd-keyfile kubelet-client-certificate kubelet-client-key service-cluster-ip-range \
-    cluster-cidr leader-elect";
+    cluster-cidr leader-elect emulated-version";
 const ETCD_WIRING: &str = "name data-dir wal-dir advertise-client-urls listen-client-urls listen-peer-urls \
     initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token force-new-cluster cert-file \
     key-file trusted-ca-file client-cert-auth peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth";
@@ -140,9 +140,11 @@ impl StaticPod {
         args::value(&self.args, flag)
     }
 
-    /// The 34 of an image with the tag `v1.34.3`.
+    /// The 34 of `--emulated-version=1.34`, or else of an image with the tag `v1.34.3`.
     pub fn minor_version(&self) -> Option<u32> {
-        self.image.split_once(":v1.")?.1.split('.').next()?.parse().ok()
+        let emulated = self.value("emulated-version").map(|version| version.trim_start_matches("kube="));
+        let version = emulated.or_else(|| Some(self.image.split_once(":v")?.1))?;
+        version.trim_start_matches('v').strip_prefix("1.")?.split('.').next()?.parse().ok()
     }
 
     pub fn host_path(&self, in_container: &Path) -> PathBuf {
@@ -197,6 +199,15 @@ mod tests {
         let on_host = ["/in/a", "/in/policy", "/inner"].map(|path| read.host_path(path.as_ref()).into_os_string());
         assert_eq!(on_host, ["/out/a", "/p", "/inner"]);
         assert!(pod(Component::ApiServer, "sh -c kube-apiserver").is_none());
+    }
+
+    #[test]
+    fn an_emulated_version_is_the_clusters_and_is_not_kept_as_a_flag() {
+        for flag in ["--emulated-version=1.33", "--emulated-version=kube=1.33"] {
+            let read = pod(Component::ApiServer, &format!("kube-apiserver {flag}")).unwrap();
+            assert_eq!(read.minor_version(), Some(33));
+            assert_eq!(read.treatment("emulated-version", "/pki"), Treatment::Replace);
+        }
     }
 
     #[test]

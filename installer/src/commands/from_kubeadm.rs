@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use jiff::Timestamp;
+use xebec_api::internal::Release;
 use xebec_installer_core::{
     plan::{Plan, Refusal},
     plans::from_kubeadm::{self, Observation, Step},
@@ -37,6 +38,7 @@ use crate::{
     machine::{
         Machine, encryption, interface,
         keys::Keys,
+        kubernetes_version::IMPORTED_FLAG,
         preflight,
         service::{ENVIRONMENT_FILE, Service},
         store_dir,
@@ -73,7 +75,7 @@ pub(super) async fn resume(flags: &Init, dir: &Path, snapshot: &Path) -> Result<
 }
 
 fn read_snapshot(source: &Source, path: &Path) -> Result<Snapshot> {
-    Ok(Snapshot::read(path, source.api_server.value("etcd-prefix").unwrap_or("/registry"))?)
+    Ok(Snapshot::read(path, source.api_server.value("etcd-prefix").unwrap_or("/registry"), source.release())?)
 }
 
 /// What tells whether the old cluster has served since the snapshot.
@@ -184,7 +186,7 @@ async fn prepare<'a>(
 
     let seen = Observation {
         minor_version: source.api_server.minor_version(),
-        own_minor_version: xebec_api::version::minor(),
+        own_minor_version: Release::NEWEST.minor(),
         unsupported_flags: verdicts.unsupported.len(),
         ..observe_pause(source, &snapshot, &machine).await?
     };
@@ -193,6 +195,7 @@ async fn prepare<'a>(
         plan.require(require_newest(source, &snapshot), flags.plan.force)?;
     }
     plan.warnings.extend(warnings(source, &snapshot, &machine)?);
+    println!("The cluster will be at Kubernetes {}.", source.release());
 
     // In a dry run, the old control plane may hold the ports.
     match preflight::check(&machine.with_config(trial.config_file()), true, flags.machine.with_node).await {
@@ -303,6 +306,7 @@ impl Import<'_> {
         files::write_json(&self.machine.kubeadm_dir().join(CHECKSUM_FILE), &self.checksum)?;
 
         self.machine = configure(self.source, &self.kept, &self.machine)?;
+        self.machine.set_first_version(IMPORTED_FLAG, self.source.release());
         self.keys.install(&self.machine)?;
         self.machine.save()?;
         move_store_in(&self.machine)

@@ -5,12 +5,16 @@ use std::{net::IpAddr, path::PathBuf};
 use anyhow::{Result, ensure};
 use clap::Args;
 use ipnet::IpNet;
-use xebec_installer_core::plans::init::{self, Installed, Options, Step};
+use xebec_api::internal::Release;
+use xebec_installer_core::{
+    args,
+    plans::init::{self, Installed, Options, Step},
+};
 
 use super::{
     CheckArgs, from_kubeadm,
     install::{self, MachineFlags},
-    join_node,
+    join_node, kubernetes_version,
     output::{PlanFlags, carry_out},
     token::{self, JoinRole},
 };
@@ -18,8 +22,8 @@ use crate::{
     endpoint::Endpoint,
     files, kubeadm,
     machine::{
-        Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys, latency,
-        named_files::NamedFiles, preflight,
+        Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys,
+        kubernetes_version::INITIAL_FLAG, latency, named_files::NamedFiles, preflight,
     },
     manifests::ingress,
 };
@@ -49,6 +53,9 @@ pub struct Init {
     /// Unused addresses on the nodes' subnet for LoadBalancer Services: FIRST-LAST or a CIDR. Repeatable [default: the nodes' own addresses]
     #[arg(long, value_name = "RANGE", value_delimiter = ',')]
     load_balancer_addresses: Vec<String>,
+    /// Kubernetes version at which the cluster starts, from 1.35 to 1.37 [default: the newest]
+    #[arg(long, value_name = "VERSION", conflicts_with = "from_kubeadm")]
+    kubernetes_version: Option<Release>,
     /// Install Traefik as the default controller of Ingresses and Gateways, behind a LoadBalancer Service
     #[arg(long)]
     ingress: bool,
@@ -100,6 +107,12 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
     }
 
     let plan = init::plan(installed, holder, flags.options())?;
+    if let Some(release) = flags.kubernetes_version
+        && installed == Installed::FirstMaster
+        && machine.check_ready().await.is_ok()
+    {
+        kubernetes_version::require(&machine, release).await?;
+    }
     if installed == Installed::Nothing && !flags.plan.dry_run {
         latency::report(&machine, None).await;
     }
@@ -119,10 +132,21 @@ impl Init {
                 machine.save()
             }
             Step::WriteIngress => ingress::manifests(&self.ingress_image).install(machine),
-            Step::StartMaster => install::start_master(machine).await,
+            Step::StartMaster => self.start_master(machine).await,
             Step::StartNode => join_node::beside_master(machine).await,
             Step::CreateTokens => print_join_commands(machine, self.server.as_ref()).await,
         }
+    }
+
+    async fn start_master(&self, machine: &mut Machine) -> Result<()> {
+        let Some(release) = self.kubernetes_version else { return install::start_master(machine).await };
+
+        machine.set_first_version(INITIAL_FLAG, release);
+        machine.save_installation()?;
+        install::start_master(machine).await?;
+
+        // The store may have a version from an earlier run.
+        kubernetes_version::require(machine, release).await
     }
 
     /// The machine's configuration with the flags applied.
@@ -142,6 +166,15 @@ impl Init {
         if !self.load_balancer_addresses.is_empty() {
             cluster.cloud_provider = Some(CloudProvider::Metal);
             cluster.load_balancer_addresses.clone_from(&self.load_balancer_addresses);
+        }
+
+        if let Some(release) = self.kubernetes_version
+            && let Some(stated) = args::value(&file.config.args.apiserver, INITIAL_FLAG)
+        {
+            ensure!(
+                stated.parse::<Release>() == Ok(release),
+                "--kubernetes-version differs from {INITIAL_FLAG} in config.yaml"
+            );
         }
 
         let is_consistent = ConfigFile::load(&machine.dir)?.is_none_or(|written| written == file);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use xebec_api::internal::Release;
 use xebec_installer_core::{
     args::{self, ENCRYPTION_FLAG, Move},
     plan::Refusal,
@@ -92,6 +93,7 @@ impl Joining {
             token_secret: self.target.token.secret.clone(),
             name: self.machine.installation.name.clone(),
             join_id: self.machine.installation.join_id.clone(),
+            newest_kubernetes_version: Some(Release::NEWEST.to_string()),
         }
     }
 

@@ -3,24 +3,28 @@
 //! The API server judges the objects, the masters and the nodes, and stores the version. This command adds what no single server
 //! knows: that no master is down, who uses deprecated APIs through any of them, and that all have followed.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use futures::future::join_all;
 use http::{Method, Request};
 use kube::Client;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
 use xebec_api::internal::Release;
 use xebec_client::{ConnectOptions, Connection};
+use xebec_installer_core::survey::Member;
 
 use super::output::PlanFlags;
 use crate::{
     backup,
     machine::{Machine, survey},
-    wait::retry,
+    wait::{retry, within},
 };
 
 const PATH: &str = "/xebec.io/v1/kubernetes";
+/// Above the API server's own limit of 60 s, so that its error is the one reported.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 
 pub(super) struct Cluster {
     /// One for each master that is known; never empty.
@@ -44,6 +48,11 @@ struct DeprecatedRequest {
     user_agent: String,
     last_request: String,
 }
+
+/// A master of release 0.3 does not have the path.
+#[derive(Debug, thiserror::Error)]
+#[error("refused: a master serves only Kubernetes {}; run `xebec upgrade` with the new package first", Release::OLDEST)]
+struct OldMaster;
 
 /// One response of a rehearsal. Only the first has blockers and changes.
 #[derive(Default, Deserialize)]
@@ -75,9 +84,13 @@ impl Cluster {
             survey.require_all_healthy()?;
         }
 
+        // This master comes first and makes the change, since another may have an old package.
+        let mut members = survey.members().to_vec();
+        members.sort_by_key(|member| member.address != machine.installation.address);
+
         let mut servers = Vec::new();
-        for member in survey.members() {
-            match machine.get(member.address, "/readyz").await {
+        for member in members {
+            match within(REQUEST_TIMEOUT, machine.get(member.address, "/readyz")).await {
                 Ok(_) => servers.push(machine.connection_to(member.address).await?.client()?),
                 Err(error) if force => {
                     eprintln!("warning: {} is not ready, and is not checked: {error:#}", member.name)
@@ -96,6 +109,8 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
 
     let rehearsal = rehearse(server, &url).await?;
     if rehearsal.from == target.to_string() && rehearsal.blockers.is_empty() {
+        // An earlier run may have been interrupted.
+        wait_until_followed(cluster, target, limit).await?;
         println!("the cluster is at Kubernetes {target}");
         return Ok(());
     }
@@ -108,8 +123,10 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
     ensure!(rehearsal.blockers.is_empty(), "refused: see the blockers above (--force overlooks those of nodes)");
 
     // The lease of a slow master may have expired, and then it is no blocker. An old one does not serve this path.
-    for server in &cluster.servers {
-        call::<State>(server, Method::GET, PATH).await?;
+    if target > Release::OLDEST {
+        for server in &cluster.servers {
+            call::<State>(server, Method::GET, PATH).await?;
+        }
     }
 
     if plan.dry_run {
@@ -120,18 +137,58 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
     if let Some(machine) = &cluster.machine {
         backup::take_now(machine).await.context("failed to take a backup, so the version is unchanged")?;
     }
-    call::<Rehearsal>(server, Method::PUT, &url).await?;
+    let changed = call::<Rehearsal>(server, Method::PUT, &url).await;
+    changed.context("failed to change the version; run the command again")?;
 
+    wait_until_followed(cluster, target, limit).await?;
+    println!("the cluster is at Kubernetes {target}; the way back is `xebec upgrade --kubernetes {}`", rehearsal.from);
+    Ok(())
+}
+
+async fn wait_until_followed(cluster: &Cluster, target: Release, limit: Duration) -> Result<()> {
     for server in &cluster.servers {
         let followed = retry(limit, async || {
-            let state: State = call(server, Method::GET, PATH).await?;
-            ensure!(state.version == target.to_string(), "it serves {}", state.version);
+            let version = match call::<State>(server, Method::GET, PATH).await {
+                Err(error) if error.is::<OldMaster>() => Release::OLDEST.to_string(),
+                state => state?.version,
+            };
+            ensure!(version == target.to_string(), "it serves {version}");
             Ok(())
         });
         followed.await.context("the version is stored, but a master has not followed; see `xebec status`")?;
     }
-    println!("the cluster is at Kubernetes {target}; the way back is `xebec upgrade --kubernetes {}`", rehearsal.from);
     Ok(())
+}
+
+/// For `xebec init`: fails unless this master serves `release`.
+pub(super) async fn require(machine: &Machine, release: Release) -> Result<()> {
+    let version = version_at(machine, machine.installation.address).await?;
+    ensure!(
+        version == release.to_string(),
+        "the cluster is at Kubernetes {version}; change that with `xebec upgrade --kubernetes {release}`"
+    );
+    Ok(())
+}
+
+/// For `xebec status`: advice for each master of release 0.3 that runs beside others at a later version.
+pub(super) async fn outdated_masters(machine: &Machine, members: &[&Member]) -> Vec<String> {
+    let versions = join_all(members.iter().map(|member| version_at(machine, member.address))).await;
+    let oldest = Release::OLDEST.to_string();
+    let Some(raised) = versions.iter().flatten().find(|version| **version != oldest) else { return Vec::new() };
+
+    let mut advice = Vec::new();
+    for (member, version) in members.iter().zip(&versions) {
+        if version.as_ref().is_err_and(|error| error.is::<OldMaster>()) {
+            let remedy = "install the other masters' package there, and restart it";
+            advice.push(format!("{} serves Kubernetes {oldest} in a cluster at {raised}: {remedy}.", member.name));
+        }
+    }
+    advice
+}
+
+async fn version_at(machine: &Machine, address: IpAddr) -> Result<String> {
+    let server = machine.connection_to(address).await?.client()?;
+    Ok(call::<State>(&server, Method::GET, PATH).await?.version)
 }
 
 async fn rehearse(server: &Client, url: &str) -> Result<Rehearsal> {
@@ -174,15 +231,13 @@ fn print_section(title: &str, lines: &[String]) {
 }
 
 async fn call<T: DeserializeOwned>(server: &Client, method: Method, url: &str) -> Result<T> {
-    match server.request(Request::builder().method(method).uri(url).body(Vec::new())?).await {
-        Ok(response) => Ok(response),
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => {
-            bail!(
-                "refused: a master serves only Kubernetes {}; run `xebec upgrade` with the new package first",
-                Release::OLDEST
-            )
-        }
-        Err(kube::Error::Api(status)) => bail!("{}", status.message),
-        Err(error) => Err(error.into()),
-    }
+    let request = Request::builder().method(method).uri(url).body(Vec::new())?;
+    let response = async {
+        server.request(request).await.map_err(|error| match error {
+            kube::Error::Api(status) if matches!(status.code, 404 | 405) => anyhow::Error::new(OldMaster),
+            kube::Error::Api(status) => anyhow!("{}", status.message),
+            error => anyhow::Error::new(error),
+        })
+    };
+    within(REQUEST_TIMEOUT, response).await
 }

@@ -17,7 +17,7 @@ use xebec_machine::supervision;
 use super::{
     CheckArgs, config,
     control_plane::{ControlPlane, check_reconciling},
-    member,
+    kubernetes_version, member,
     output::{one_line, table},
 };
 use crate::{
@@ -72,7 +72,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         now: Timestamp::now(),
         ..Observation::default()
     };
-    let Probed { control_plane, reconcile_error } = probe_cluster(machine, &survey, &mut seen).await;
+    let Probed { control_plane, reconcile_error, outdated_masters } = probe_cluster(machine, &survey, &mut seen).await;
 
     let own = seen.reports.entry(seen.name.clone()).or_default();
     if let Err(error) = config_check::check_files(&machine.dir, check_args).and_then(|machine| machine.check_address())
@@ -94,6 +94,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     advice
         .failures
         .extend(reconcile_error.map(|error| format!("Nothing reconciles ({error}): read the masters' logs.")));
+    advice.failures.extend(outdated_masters);
     advice.warnings.extend(control_plane.slowness());
     if survey.serving().is_some() {
         advice.warnings.extend(config::shared_differences(machine).await);
@@ -138,6 +139,7 @@ fn failure<T>(result: Result<T>) -> Option<String> {
 struct Probed {
     control_plane: ControlPlane,
     reconcile_error: Option<String>,
+    outdated_masters: Vec<String>,
 }
 
 /// Completes `seen` if the store has a quorum.
@@ -177,14 +179,17 @@ async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observatio
         }
     }
 
+    healthy.retain(|member| !seen.api_errors.contains_key(&member.label()));
+    let outdated = tokio::time::timeout(PROBE_TIMEOUT, kubernetes_version::outdated_masters(machine, &healthy));
+    let outdated_masters = Box::pin(outdated).await.unwrap_or_default();
+
     let mut reconcile_error = None;
-    let ready = healthy.iter().filter(|member| !seen.api_errors.contains_key(&member.label()));
-    let ready: Vec<_> = ready.map(|member| member.address).collect();
+    let ready: Vec<_> = healthy.iter().map(|member| member.address).collect();
     if !ready.is_empty() {
         let reconciling = retry(FAILOVER_MAX, async || check_reconciling(machine, &ready).await);
         reconcile_error = failure(within(PROBE_TIMEOUT, reconciling).await);
     }
-    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error }
+    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error, outdated_masters }
 }
 
 struct ReadyServer {

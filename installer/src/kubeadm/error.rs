@@ -33,6 +33,10 @@ pub enum InputError {
         "the snapshot has the records of earlier Xebec masters; run `etcdctl del --prefix /xebec/`, and take another"
     )]
     EarlierMasters,
+    #[error(
+        "the snapshot has another Kubernetes version from earlier Xebec masters; run `etcdctl del {0}`, and take another"
+    )]
+    EarlierVersion(String),
     #[error("{key} is encrypted as `{prefix}`, which the API server's encryption-provider-config lacks")]
     MissingKey { key: String, prefix: String },
 }

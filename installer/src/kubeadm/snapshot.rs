@@ -9,14 +9,16 @@ use jiff::Timestamp;
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::ConfigMap};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use xebec_api::internal::Release;
 use xebec_installer_core::encryption;
 use xebec_store_snapshot::{Database, SnapshotFile, read_versions};
 
 use super::{InputError, source::contains_pem};
-use crate::machine::records::KEYRING_KEY;
+use crate::machine::{kubernetes_version::VERSION_KEY, records::KEYRING_KEY};
 
 /// The keys whose values are kept in memory.
-const EXAMINED: [&str; 6] = [
+const EXAMINED: [&str; 7] = [
+    VERSION_KEY,
     "pods/",
     "persistentvolumes/",
     "leases/kube-",
@@ -52,7 +54,8 @@ pub fn last_put(database: &Path) -> Result<i64, InputError> {
 }
 
 impl Snapshot {
-    pub fn read(path: &Path, etcd_prefix: &str) -> Result<Self, InputError> {
+    /// `release` is the version that the cluster is to have. One that is in the store would take precedence.
+    pub fn read(path: &Path, etcd_prefix: &str, release: Release) -> Result<Self, InputError> {
         let prefix = format!("/{}/", etcd_prefix.trim_matches('/'));
         let mut snapshot = Self::default();
         let mut has_keyring = false;
@@ -72,6 +75,9 @@ impl Snapshot {
 
         if has_keyring {
             return Err(InputError::EarlierMasters);
+        }
+        if snapshot.values.get(VERSION_KEY).is_some_and(|recorded| *recorded != release.to_string().into_bytes()) {
+            return Err(InputError::EarlierVersion(prefix + VERSION_KEY));
         }
         if !snapshot.values.keys().chain(snapshot.encrypted.keys()).any(|key| key == "namespaces/kube-system") {
             return Err(InputError::NoCluster(prefix));

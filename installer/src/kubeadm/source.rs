@@ -7,6 +7,7 @@ use std::{
 };
 
 use jiff::Timestamp;
+use xebec_api::internal::Release;
 use xebec_installer_core::kubeadm::{Component, StaticPod};
 use xebec_pki::{CertificateSummary, Keyring};
 
@@ -63,6 +64,12 @@ impl Source {
             etcd: path(Component::Etcd).exists().then(|| pod(Component::Etcd)).transpose()?,
             pki_dir,
         })
+    }
+
+    /// The Kubernetes version at which the cluster goes on: the nearest to its own that can be served.
+    pub fn release(&self) -> Release {
+        let minor = self.api_server.minor_version().unwrap_or_default();
+        Release::of_minor(minor.min(Release::NEWEST.minor())).unwrap_or(Release::OLDEST)
     }
 
     pub fn pods(&self) -> impl Iterator<Item = &StaticPod> {

@@ -5,12 +5,12 @@ use std::{net::IpAddr, path::Path};
 use anyhow::{Result, bail, ensure};
 use xebec_installer_core::{args, settings::Settings};
 
-use super::{API_PORT, Machine, SETTINGS_FILE, config::Config, named_files::NamedFiles, preflight};
+use super::{API_PORT, Machine, SETTINGS_FILE, config::Config, kubernetes_version, named_files::NamedFiles, preflight};
 use crate::{commands::CheckArgs, files};
 
-/// The machine's copy of the cluster's settings. A node's is from its join.
+/// The machine's copy of the cluster's settings. A node's is from its join. Fails if this binary cannot serve the cluster.
 pub fn cluster_settings(machine: &Machine) -> Result<Option<Settings>> {
-    files::read_json(&machine.dir.join(SETTINGS_FILE))
+    files::read_json(&machine.dir.join(SETTINGS_FILE))?.map(kubernetes_version::without_note).transpose()
 }
 
 impl Machine {

@@ -6,6 +6,7 @@ pub(crate) mod config_file;
 pub(crate) mod encryption;
 pub(crate) mod interface;
 pub(crate) mod keys;
+pub(crate) mod kubernetes_version;
 pub(crate) mod latency;
 pub(crate) mod named_files;
 pub(crate) mod pod_network;
@@ -33,6 +34,7 @@ use xebec_pki::{MasterCertificates, MasterNames};
 use crate::files::{self, read_json, write_json};
 use config::Config;
 use config_file::ConfigFile;
+use kubernetes_version::FirstVersion;
 pub(crate) use named_files::read_document;
 pub use service::packaged_units;
 
@@ -69,6 +71,9 @@ pub struct Installation {
     /// The fingerprint of the cluster that a node joined, which outlasts rotations and restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_fingerprint: Option<String>,
+    /// The Kubernetes version that `init` chose for the first master's store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first_version: Option<FirstVersion>,
     /// Part of the [`ConfigFile`], held here because the released [`Machine`] can gain no field.
     #[serde(skip)]
     pub(crate) virtual_ipv6: Option<Ipv6Addr>,
@@ -78,7 +83,16 @@ impl Installation {
     /// A machine without a role.
     pub(crate) fn new(name: String, address: IpAddr) -> Result<Self> {
         let join_id = xebec_pki::random_key()?;
-        Ok(Self { name, address, join_id, master: None, node: None, cluster_fingerprint: None, virtual_ipv6: None })
+        Ok(Self {
+            name,
+            address,
+            join_id,
+            master: None,
+            node: None,
+            cluster_fingerprint: None,
+            first_version: None,
+            virtual_ipv6: None,
+        })
     }
 }
 

@@ -22,6 +22,7 @@ use crate::{
         JOIN_PORT, Machine,
         config_file::ConfigFile,
         keys::{Keys, hash},
+        kubernetes_version,
         named_files::NamedFiles,
         ports,
         records::{MASTER_TOKENS_PREFIX, MasterToken},
@@ -48,6 +49,9 @@ pub struct Request {
     pub token_secret: String,
     pub name: String,
     pub join_id: String,
+    /// Release 0.3 names none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_kubernetes_version: Option<String>,
 }
 
 /// A master of release 0.2 closes the connection on a preview, and so does not use the token up.
@@ -180,6 +184,9 @@ async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Res
     let found = store.get(&key).await?.context(INVALID_TOKEN)?;
     let token = redeem(serde_json::from_slice(&found.value)?, request, Timestamp::now())?;
 
+    let raised_version = kubernetes_version::raised_version(machine, store).await?;
+    kubernetes_version::require_served(request.newest_kubernetes_version.as_deref(), raised_version.as_deref())?;
+
     let keys = Keys::load(machine)?;
     let is_rotating_ca = keys.shared.rotation.as_ref().is_some_and(|rotation| rotation.kinds.contains(&KeyKind::Ca));
     ensure!(!is_rotating_ca, "a rotation of the CAs is in progress; finish it with `xebec certs rotate` on a master");
@@ -244,7 +251,13 @@ mod tests {
     use super::*;
 
     fn request(secret: &str, name: &str, join_id: &str) -> Request {
-        Request { token_id: "id".into(), token_secret: secret.into(), name: name.into(), join_id: join_id.into() }
+        Request {
+            token_id: "id".into(),
+            token_secret: secret.into(),
+            name: name.into(),
+            join_id: join_id.into(),
+            newest_kubernetes_version: None,
+        }
     }
 
     #[test]

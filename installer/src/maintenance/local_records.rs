@@ -8,7 +8,7 @@ use super::State;
 use crate::{
     commands::token,
     files,
-    machine::{INSTALLATION_FILE, Installation, LAST_GOOD_FILE, MEMBERS_FILE, SETTINGS_FILE},
+    machine::{INSTALLATION_FILE, Installation, LAST_GOOD_FILE, MEMBERS_FILE, SETTINGS_FILE, kubernetes_version},
 };
 
 /// Pause between two checks that the API server is ready.
@@ -48,8 +48,9 @@ fn write(state: &State) -> Result<()> {
     if cluster.members.is_empty() {
         return Ok(());
     }
-    if let Some(settings) = &cluster.settings {
-        files::write_json(&dir.join(SETTINGS_FILE), settings)?;
+    if let Some(settings) = cluster.settings {
+        let noted = kubernetes_version::with_note(settings, cluster.raised_version.as_deref());
+        files::write_json(&dir.join(SETTINGS_FILE), &noted)?;
     }
     files::write_json(&dir.join(MEMBERS_FILE), &cluster.members)?;
 

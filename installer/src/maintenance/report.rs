@@ -13,6 +13,7 @@ use xebec_metrics::Gauge;
 
 use super::{State, tasks::ClusterView};
 use crate::machine::{
+    kubernetes_version,
     records::{MASTERS_PREFIX, SETTINGS_KEY},
     store_client::StoreClient,
 };
@@ -70,6 +71,7 @@ async fn exchange(state: &State, store: &StoreClient, report: Report) -> Result<
         settings = Some(own);
     }
 
-    state.cluster.send_replace(ClusterView { settings, members });
+    let raised_version = kubernetes_version::raised_version(&state.machine, store).await?;
+    state.cluster.send_replace(ClusterView { settings, members, raised_version });
     Ok(())
 }

@@ -58,6 +58,8 @@ pub(super) struct State {
 pub(super) struct ClusterView {
     pub settings: Option<Settings>,
     pub members: Vec<Member>,
+    /// The Kubernetes version, unless it is the oldest.
+    pub raised_version: Option<String>,
 }
 
 impl State {
@@ -106,6 +108,7 @@ impl Maintenance {
             cluster: watch::Sender::new(ClusterView {
                 settings: config_check::cluster_settings(machine)?,
                 members: Vec::new(),
+                raised_version: None,
             }),
             report: Mutex::new(report),
         };

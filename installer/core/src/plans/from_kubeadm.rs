@@ -18,7 +18,7 @@ const HOLDER_REMEDY: &str = "stop keepalived or kube-vip";
 
 #[derive(Debug, Default)]
 pub struct Observation {
-    /// Kubernetes' minor version in the old cluster, and in Xebec.
+    /// Kubernetes' minor version in the old cluster, and the newest that Xebec serves.
     pub minor_version: Option<u32>,
     pub own_minor_version: u32,
     pub unsupported_flags: usize,
@@ -120,7 +120,7 @@ mod tests {
     };
 
     fn seen() -> Observation {
-        Observation { minor_version: Some(34), own_minor_version: 35, ..Observation::default() }
+        Observation { minor_version: Some(34), own_minor_version: 37, ..Observation::default() }
     }
 
     #[test]
@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn what_xebec_cannot_run_needs_force() {
         for (seen, expected) in [
-            (Observation { minor_version: Some(32), ..seen() }, "from 1.33 to 1.35"),
-            (Observation { minor_version: Some(36), ..seen() }, "runs Kubernetes 1.36"),
+            (Observation { minor_version: Some(32), ..seen() }, "from 1.33 to 1.37"),
+            (Observation { minor_version: Some(38), ..seen() }, "runs Kubernetes 1.38"),
             (Observation { unsupported_flags: 2, ..seen() }, "2 of the flags"),
         ] {
             assert_refused(plan(&seen, Options::default(), true), expected);
