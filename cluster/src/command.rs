@@ -9,11 +9,12 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use nix::fcntl::{Flock, FlockArg};
+use xebec_installer::internal::Release;
 use xebec_machine::{entrance, kubectl, preflight};
 
 use crate::{
-    Cluster, ClusterSpec, Host, Placement, Role, State, create_token, example, kill_worker_host, progress::Progress,
-    start_host,
+    Cluster, ClusterSpec, Host, Placement, Role, State, create_token, example, kill_worker_host, kubernetes_version,
+    progress::Progress, start_host,
 };
 
 /// The command line of `xebec cluster`.
@@ -33,6 +34,9 @@ struct UpOptions {
     /// With `up`: give hosts, pods and Services IPv6 addresses too
     #[arg(long, global = true)]
     dual_stack: bool,
+    /// With `up`: Kubernetes version at which a new cluster starts, from 1.35 to 1.37 [default: the newest]
+    #[arg(long, global = true, value_name = "VERSION")]
+    kubernetes_version: Option<Release>,
 }
 
 impl CommandLine {
@@ -45,6 +49,8 @@ impl CommandLine {
             Command::Up { hollow: None } => up(None, &self.options),
             _ if self.options.dual_stack => bail!("--dual-stack is for `up` without --hollow"),
             _ if self.options.example => bail!("--example is for `up` without --hollow"),
+            Command::Up { hollow } => up(hollow, &self.options),
+            _ if self.options.kubernetes_version.is_some() => bail!("--kubernetes-version is for `up`"),
             command => command.run(),
         }
     }
@@ -168,11 +174,18 @@ fn up(hollow_nodes: Option<u8>, options: &UpOptions) -> Result<()> {
     if options.dual_stack {
         spec.enable_dual_stack()?;
     }
+    if let Some(release) = options.kubernetes_version {
+        kubernetes_version::set_initial_version(&spec, release)?;
+    }
 
     let cluster = Cluster::new(spec);
     let started = Instant::now();
     crate::install(&cluster)?;
     crate::up(&cluster)?;
+    if let Some(release) = options.kubernetes_version {
+        kubernetes_version::require_version(&cluster, release)?;
+    }
+
     let guestbook =
         if options.example { Some(Progress::new(1).step("the guestbook", |_| example::run(&cluster))?) } else { None };
 

@@ -18,6 +18,7 @@ mod installed;
 #[doc(hidden)]
 pub mod internal;
 pub mod kubectl;
+mod kubernetes_version;
 mod leaders;
 mod master;
 pub mod network;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use xebec_pki::{ClusterAuthorities, MasterNames};
 
-use crate::{Cluster, Host, process::Launch};
+use crate::{Cluster, Host, kubernetes_version, process::Launch};
 
 /// Time without a heartbeat after which a node is marked not ready; upstream's default is 50 s.
 pub(crate) const NODE_MONITOR_GRACE_PERIOD: &str = "8s";
@@ -34,7 +34,10 @@ impl Cluster {
             Some(dir) => vec!["run".into(), "master".into(), format!("--config-dir={}", dir.display())],
             None => self.master_args(host),
         });
-        Launch { argv, network_namespace: host.network_namespace.clone(), env: self.spec.clock_environment(host) }
+
+        let mut env = self.spec.clock_environment(host);
+        env.extend(kubernetes_version::variable(&self.spec));
+        Launch { argv, network_namespace: host.network_namespace.clone(), env }
     }
 
     pub(crate) fn initial_cluster(&self) -> String {

@@ -10,6 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use nix::sched::{CloneFlags, unshare};
 use tokio_util::sync::CancellationToken;
+use xebec_api::internal::Release;
 use xebec_chaos_disk::{Disk, Names};
 use xebec_machine::process;
 
@@ -61,7 +62,9 @@ impl Cluster {
         let names = if flags.disk == DiskNames::Journal { Names::Journal } else { Names::Strict };
         let binary = flags.program()?;
         let host = |number: u8| {
-            let host = Host::create(format!("m{number}"), number, folder, scratch, names)?;
+            let mut host = Host::create(format!("m{number}"), number, folder, scratch, names)?;
+            // Either binary may be the earlier release.
+            host.initial_version = flags.upgrade_to.is_some().then_some(Release::OLDEST);
             host.install_package(&binary)?;
             anyhow::Ok(host)
         };

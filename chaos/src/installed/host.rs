@@ -21,8 +21,10 @@ use nix::{
     sys::signal::Signal,
 };
 use serde_json::{Value, json};
+use xebec_api::internal::Release;
 use xebec_chaos_clock::Clock;
 use xebec_chaos_disk::{Conditions, Disk, Names};
+use xebec_cluster::internal::INITIAL_VERSION_VARIABLE;
 use xebec_machine::{
     files,
     process::{self, Launch, Slot},
@@ -49,6 +51,8 @@ pub struct Host {
     is_connected: AtomicBool,
     commands: AtomicU32,
     pub namespace: String,
+    /// The Kubernetes version of a cluster that begins here, if it is not the newest.
+    pub initial_version: Option<Release>,
     /// If its CPU time can be limited: the cgroup of its commands, and of the master that they start.
     cpu_group: OnceLock<CpuGroup>,
     /// The run's folder, which outlasts it, and its directory for everything else.
@@ -106,6 +110,7 @@ impl Host {
             commands: 0.into(),
             cpu_group: OnceLock::new(),
             namespace: format!("{NAMESPACE_PREFIX}{}-{name}", std::process::id()),
+            initial_version: None,
             folder: folder.to_owned(),
             scratch: scratch.to_owned(),
             name,
@@ -173,6 +178,9 @@ impl Host {
 
     fn environment(&self) -> Vec<(String, String)> {
         let mut environment = vec![("XEBEC_NO_SYSTEMD".to_owned(), "1".to_owned())];
+        if let Some(release) = self.initial_version {
+            environment.push((INITIAL_VERSION_VARIABLE.to_owned(), release.to_string()));
+        }
         if xebec_chaos_clock::is_possible() {
             environment.extend(self.clock.environment(&self.scratch.join("clock.so")));
         }

@@ -9,10 +9,11 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use xebec_api::internal::Release;
 use xebec_chaos_disk::Disk;
 use xebec_cluster::{
     Cluster, ClusterSpec, Host, Placement, images,
-    internal::{start_or_resume, with_cleanup},
+    internal::{set_initial_version, start_or_resume, with_cleanup},
 };
 
 use crate::{
@@ -132,6 +133,10 @@ impl Target {
         xebec_chaos_disk::sweep().context("cannot look for disks of dead runs")?;
         blocking(&cluster, xebec_cluster::down).await?;
 
+        // Either binary may be the earlier release.
+        if options.upgrade_to.is_some() {
+            set_initial_version(&cluster.spec, Release::OLDEST)?;
+        }
         if options.clocks {
             make_clocks(&cluster)?;
         }
