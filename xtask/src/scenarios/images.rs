@@ -19,6 +19,10 @@ use crate::{
 pub const KUBERNETES_VERSION: &str = "v1.34.3";
 const TRAEFIK: &str = "traefik:v3.7.1";
 
+pub fn busybox() -> Result<PathBuf> {
+    cached("busybox", |_, _| Ok(()))
+}
+
 pub fn applications() -> Result<PathBuf> {
     cached(TRAEFIK, |store, base| {
         let traefik = store.layer(|tree| tree.program(&programs::traefik()?, "/usr/bin/traefik"))?;

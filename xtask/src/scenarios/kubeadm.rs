@@ -138,7 +138,7 @@ impl Migration {
             master.script(&restore).map(drop)
         })?;
 
-        master.script(&format!("{ETCDCTL} del --prefix /xebec/; xebec reset --yes; pidof kube-apiserver"))?;
+        master.script(&format!("{ETCDCTL} del --prefix /xebec/; {ETCDCTL} del /registry/clusterversion; xebec reset --yes; pidof kube-apiserver"))?;
         testbed.report(&format!("moved back; the API paused for {:.1?}", writes.longest_gap));
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Scenarios that follow the manual on machines made of namespaces (`docs/testing/scenarios.md`).
 
+mod faults;
 mod images;
 mod ingress;
 mod kubeadm;
@@ -8,12 +9,14 @@ mod stock_cluster;
 mod testbed;
 mod tutorial;
 mod upgrade;
+mod writer;
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
 
+use faults::FaultFlags;
 use testbed::{Flags, Testbed};
 
 #[derive(Subcommand)]
@@ -24,11 +27,13 @@ pub enum Scenario {
     Kubeadm(Flags),
     /// Run the commands of docs/tutorial.md, and compare their output with the page
     Tutorial(Flags),
-    /// Install the last release, and upgrade its masters and its node under a running application
+    /// Install the last release, and take it to this build and the newest Kubernetes version and back, under faults
     Upgrade {
         /// The last release's `xebec`
         #[arg(long, value_name = "BINARY")]
         previous: PathBuf,
+        #[command(flatten)]
+        faults: FaultFlags,
         #[command(flatten)]
         flags: Flags,
     },
@@ -40,8 +45,8 @@ impl Scenario {
             Self::Ingress(flags) => Testbed::run("ingress", flags, &images::applications()?, ingress::run),
             Self::Kubeadm(flags) => Testbed::run("kubeadm", flags, &images::kubernetes()?, kubeadm::run),
             Self::Tutorial(flags) => Testbed::run("tutorial", flags, &images::applications()?, tutorial::run),
-            Self::Upgrade { previous, flags } => {
-                Testbed::run("upgrade", flags, &images::applications()?, |testbed| upgrade::run(testbed, previous))
+            Self::Upgrade { previous, faults, flags } => {
+                Testbed::run("upgrade", flags, &images::busybox()?, |testbed| upgrade::run(testbed, previous, faults))
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::{
     wait,
 };
 
-const STEP_MAX: Duration = Duration::from_secs(180);
+pub const STEP_MAX: Duration = Duration::from_secs(180);
 /// The hosts share the machine's cgroup tree; each has a part of this.
 pub const CGROUP: &str = "/xebec-scenario";
 /// Pulls go to the host's own registry, with no fallback.
@@ -45,6 +45,9 @@ pub struct Flags {
     /// At the end, print how to enter each machine, and wait for Enter before removing them
     #[arg(long)]
     pause: bool,
+    /// The `xebec` to test [default: a release build of this checkout]
+    #[arg(long, value_name = "BINARY")]
+    binary: Option<PathBuf>,
 }
 
 pub struct Testbed {
@@ -62,7 +65,8 @@ impl Testbed {
     pub fn run(name: &str, flags: &Flags, images: &Path, scenario: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         ensure!(preflight::is_root(), "the hosts are namespaces, which need root");
         build::install_missing(Need::Cluster)?;
-        let xebec = build::xebec(Profile::Release)?.canonicalize()?;
+        let xebec = flags.binary.clone().map_or_else(|| build::xebec(Profile::Release), Ok)?;
+        let xebec = xebec.canonicalize().with_context(|| format!("failed to find {}", xebec.display()))?;
 
         let network = Network::create()?;
         let dir = std::path::absolute(build::cache_dir().join("scenarios").join(name))?;
@@ -167,10 +171,28 @@ impl Host {
 
     /// What `systemctl stop xebec-SERVICE` does on a machine with systemd.
     pub fn stop_service(&self, service: &str) -> Result<()> {
-        let stop = format!(
-            "pid=$(grep -Po 'pid.:\\K[0-9]+' /var/lib/xebec/{service}.pid); kill $pid; timeout 60 tail -s 0.05 --pid=$pid -f /dev/null"
+        self.end_service(service, "kill $pid")
+    }
+
+    /// Kills the service's process group.
+    pub fn kill_service(&self, service: &str) -> Result<()> {
+        self.end_service(service, "kill -KILL -$pid")
+    }
+
+    fn end_service(&self, service: &str, kill: &str) -> Result<()> {
+        let end = format!(
+            "pid=$(grep -Po 'pid.:\\K[0-9]+' /var/lib/xebec/{service}.pid); {kill}; timeout 60 tail -s 0.05 --pid=$pid -f /dev/null"
         );
-        self.script(&stop).map(drop)
+        self.script(&end).map(drop)
+    }
+
+    /// Starts a stopped service from the installed program, with the PID file that the installer would write.
+    pub fn start_service(&self, service: &str) -> Result<()> {
+        let start = format!(
+            r#"setsid xebec run {service} </dev/null >>/var/lib/xebec/{service}.log 2>&1 &
+               printf '{{"pid":%s,"start_ticks":%s}}' $! $(cut -d' ' -f22 /proc/$!/stat) >/var/lib/xebec/{service}.pid"#
+        );
+        self.script(&start).map(drop)
     }
 
     /// The IDs and restart counts of the containers on a node, as this host's kubectl sees them.
