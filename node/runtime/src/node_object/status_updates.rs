@@ -1,0 +1,149 @@
+//! When the Node's status is written: after a change, after another writer has contradicted it, and every few minutes.
+
+use std::{sync::Arc, time::Duration};
+
+use k8s_openapi::api::core::v1::{NodeCondition, NodeStatus};
+use kube::api::{GetParams, Patch, PatchParams};
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
+use xebec_client::{ObjectKey, failure, jitter};
+
+use super::{CHECK_PERIOD, JITTER, NodeUpdater};
+
+/// An unchanged status is written this often all the same (upstream's `nodeStatusReportFrequency`).
+pub(super) const STATUS_REPORT_PERIOD: Duration = Duration::from_secs(300);
+/// Time between two checks of a Node that is not ready.
+const CHECK_PERIOD_UNREADY: Duration = Duration::from_millis(500);
+
+impl NodeUpdater {
+    pub(super) async fn keep_status(&self) {
+        let mut written = match self.api.get(&self.config.name).await {
+            Ok(node) => node.status.unwrap_or_default(),
+            Err(_) => NodeStatus::default(),
+        };
+        let mut reported = None;
+        let marked_unknown = self.marked_unknown();
+        let mut state = self.config.state.clone();
+        let key = ObjectKey::cluster(self.config.name.clone());
+        let mut is_settled = false;
+
+        loop {
+            // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. While all is well the
+            // watch shows that, and an idle node sends nothing but its heartbeat.
+            let (stored, is_answered) = match self.nodes.get(&key).filter(|_| is_settled) {
+                Some(watched) => (watched.status.clone(), true),
+                None => {
+                    let answer = self.api.get_with(&self.config.name, &GetParams::any()).await;
+                    let is_answered = answer.is_ok();
+                    (answer.ok().and_then(|node| node.status), is_answered)
+                }
+            };
+            if let Some(stored) = stored.filter(|stored| contradicts(stored, &written)) {
+                written = stored;
+            }
+
+            let status = self.status(&written).await;
+            let ready = status
+                .conditions
+                .iter()
+                .flatten()
+                .any(|found| NodeConditionType::Ready.is(&found.type_) && ConditionStatus::True.is(&found.status));
+            let due = reported.is_none_or(|at: tokio::time::Instant| at.elapsed() >= STATUS_REPORT_PERIOD);
+            let must_write = due || without_heartbeats(&status) != without_heartbeats(&written);
+            // The watch may lag behind a write, or have failed with it.
+            is_settled = ready && is_answered && !must_write;
+            if must_write {
+                let mut patch = json!({"status": status});
+                if self.config.external_cloud {
+                    patch["status"].as_object_mut().map(|status| status.remove("addresses"));
+                } else if let Some(addresses) = patch["status"]["addresses"].as_array_mut() {
+                    // The list's merge key is the type, which a dual-stack node has twice.
+                    addresses.push(json!({"$patch": "replace"}));
+                }
+                for name in self.withdrawn() {
+                    patch["status"]["allocatable"][name] = Value::Null;
+                }
+
+                match self.api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Strategic(patch)).await
+                {
+                    Ok(_) => {
+                        written = status;
+                        reported = Some(tokio::time::Instant::now());
+                    }
+                    // Registering again would undo the deletion, and lose the Node's cordon.
+                    Err(error) if failure::is_not_found(&error) => {
+                        tracing::error!("the Node was deleted; restart the agent to register it again");
+                        tokio::time::sleep(CHECK_PERIOD).await;
+                    }
+                    Err(error) => tracing::warn!(%error, "failed to update node status; retrying"),
+                }
+            }
+
+            let pause = if ready && is_answered { CHECK_PERIOD } else { CHECK_PERIOD_UNREADY };
+            tokio::select! {
+                () = tokio::time::sleep(jitter(pause, JITTER)) => {}
+                () = marked_unknown.notified() => {}
+                Ok(()) = state.changed() => {}
+            }
+        }
+    }
+
+    /// Notified when the node lifecycle controller sets this node's conditions to Unknown.
+    fn marked_unknown(&self) -> Arc<Notify> {
+        let marked = Arc::new(Notify::new());
+        let wake = Arc::clone(&marked);
+        let name = self.config.name.clone();
+        self.nodes.on_change(move |change| {
+            if change.key.name != name {
+                return;
+            }
+
+            let status = change.new.as_ref().and_then(|node| node.status.as_ref());
+            if status.is_some_and(|status| {
+                status.conditions.iter().flatten().any(|found| ConditionStatus::Unknown.is(&found.status))
+            }) {
+                wake.notify_one();
+            }
+        });
+        marked
+    }
+}
+
+/// Whether the Node's conditions differ from those that this agent wrote.
+fn contradicts(stored: &NodeStatus, written: &NodeStatus) -> bool {
+    let stored = |type_: &str| stored.conditions.iter().flatten().find(|condition| condition.type_ == type_);
+    let is_other = |ours: &NodeCondition| stored(&ours.type_).is_some_and(|theirs| theirs.status != ours.status);
+    written.conditions.iter().flatten().any(is_other)
+}
+
+/// The status for comparison: without heartbeat times and other writers' fields.
+fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
+    let mut status = NodeStatus {
+        volumes_attached: None,
+        volumes_in_use: None,
+        config: None,
+        declared_features: None,
+        ..status.clone()
+    };
+    for condition in status.conditions.iter_mut().flatten() {
+        condition.last_heartbeat_time = None;
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_notices_that_it_was_called_silent() {
+        let status = |ready: &str| {
+            let ready = NodeCondition { type_: "Ready".into(), status: ready.into(), ..Default::default() };
+            NodeStatus { conditions: Some(vec![ready]), ..Default::default() }
+        };
+        assert!(contradicts(&status("Unknown"), &status("True")));
+        assert!(!contradicts(&status("True"), &status("True")));
+        assert!(!contradicts(&NodeStatus::default(), &status("True")));
+    }
+}

@@ -1,0 +1,59 @@
+use serde_json::json;
+use xebec_api::internal::NEWEST_RELEASE_ANNOTATION;
+use xebec_node_core::cgroup::Limits;
+
+use super::{status_updates::STATUS_REPORT_PERIOD, version::VERSION_PERIOD, *};
+use crate::{fake_api::FakeApi, hollow::HollowRuntime, machine::Resources};
+
+fn config() -> NodeConfig {
+    NodeConfig {
+        name: "n".into(),
+        ip: IpAddr::from([127, 0, 0, 1]),
+        secondary_ip: None,
+        labels: Vec::new(),
+        taints: Vec::new(),
+        machine: Machine { capacity: Resources::new(), allocatable: Resources::new(), all_pods: Limits::weighted(0) },
+        port: 0,
+        lease_seconds: 40,
+        state: watch::channel(NodeState::default()).1,
+        provider_id: None,
+        external_cloud: false,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_follows_the_clusters_version_and_restores_its_annotation() {
+    let (api, client) = FakeApi::start();
+    let bare = json!({"metadata": {"name": "n"}});
+    api.lock().objects.insert("/api/v1/nodes".into(), bare.clone());
+    api.lock().objects.insert("/api/v1/nodes/n".into(), bare.clone());
+    let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(bare).unwrap()]);
+    let runtime = Arc::new(HollowRuntime::default());
+    let mut running = Box::pin(run(config(), client, nodes, runtime, CancellationToken::new()));
+    let last_patched =
+        |pointer: &str| api.lock().patches.iter().rev().find_map(|patch| patch.pointer(pointer).cloned());
+
+    for release in [Release::OLDEST, Release::NEWEST] {
+        api.lock().objects.insert("/version".into(), json!({"minor": release.minor().to_string()}));
+        assert!(tokio::time::timeout(VERSION_PERIOD * 2, &mut running).await.is_err());
+        assert_eq!(last_patched("/status/nodeInfo/kubeletVersion"), Some(json!(release.version())));
+    }
+
+    let newest = json!(Release::NEWEST.to_string());
+    assert_eq!(api.lock().writes[0]["metadata"]["annotations"][NEWEST_RELEASE_ANNOTATION], newest);
+    assert_eq!(last_patched("/metadata/annotations").unwrap()[NEWEST_RELEASE_ANNOTATION], newest);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_node_is_not_registered_again() {
+    // The creation succeeds, and every later request finds no Node.
+    let (api, client) = FakeApi::start();
+    api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
+
+    let nodes = Cache::fixed(Vec::<Node>::new());
+    let running = run(config(), client, nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
+    assert!(tokio::time::timeout(STATUS_REPORT_PERIOD * 2, running).await.is_err());
+
+    assert!(api.lock().patches.iter().any(|patch| patch["status"].is_object()));
+    assert_eq!(api.lock().writes.len(), 1);
+}

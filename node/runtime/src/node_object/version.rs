@@ -1,0 +1,63 @@
+//! The Node's Kubernetes versions.
+//!
+//! An annotation names the newest Kubernetes release that this agent supports. `kubeletVersion` follows the cluster's version, which
+//! may be older and may change, since a kubelet must not be newer than its API server.
+
+use std::time::Duration;
+
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+use xebec_api::internal::{NEWEST_RELEASE_ANNOTATION, Release};
+use xebec_client::{ObjectKey, jitter};
+
+use super::{CHECK_PERIOD, JITTER, NodeUpdater};
+use crate::machine;
+
+/// Time between two reads of the cluster's version, and after a read that failed.
+pub(super) const VERSION_PERIOD: Duration = Duration::from_secs(600);
+const VERSION_RETRY: Duration = Duration::from_secs(30);
+
+impl NodeUpdater {
+    /// Restores the annotation if the watch shows the Node without it, or with another value.
+    pub(super) async fn keep_newest_release(&self) {
+        let key = ObjectKey::cluster(self.config.name.clone());
+        let newest = Release::NEWEST.to_string();
+        loop {
+            tokio::time::sleep(jitter(CHECK_PERIOD, JITTER)).await;
+            let Some(node) = self.nodes.get(&key) else { continue };
+            let stored = node.metadata.annotations.as_ref().and_then(|all| all.get(NEWEST_RELEASE_ANNOTATION));
+            if stored == Some(&newest) {
+                continue;
+            }
+
+            let patch = json!({"metadata": {"annotations": {NEWEST_RELEASE_ANNOTATION: newest}}});
+            if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+                tracing::warn!(%error, "failed to update node annotations; retrying");
+            }
+        }
+    }
+
+    /// Runs beside the registration, so that it cannot delay it. A failed read keeps the release that was last read.
+    pub(super) async fn follow_cluster_release(&self, client: &kube::Client) {
+        loop {
+            let pause = match client.apiserver_version().await {
+                Ok(version) => {
+                    // Distributions report a minor version such as "36+".
+                    let minor = version.minor.trim_end_matches('+').parse::<u32>().ok();
+                    *self.cluster_release.lock() = minor.and_then(Release::of_minor);
+                    VERSION_PERIOD
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the cluster's version; retrying");
+                    VERSION_RETRY
+                }
+            };
+            tokio::time::sleep(jitter(pause, JITTER)).await;
+        }
+    }
+
+    pub(super) fn kubelet_version(&self) -> String {
+        let release = *self.cluster_release.lock();
+        release.map_or_else(|| machine::KUBELET_VERSION.to_owned(), |release| release.version())
+    }
+}
