@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, Volume};
+use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, ContainerStatus, Pod, PodSpec, Volume};
 use xebec_api::typed::enums::PodPhase;
 
 #[allow(deprecated)]
 pub use crate::deprecated::debugged;
+use crate::internal::restart_all;
 
 /// The priority of `system-cluster-critical`.
 const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;
@@ -105,10 +106,17 @@ pub fn container_restart_policy(pod: &Pod, container: &Container) -> RestartPoli
 
 /// Whether a container that exited with this code starts again, by its `restartPolicyRules` or else its policy.
 pub fn restarts(pod: &Pod, container: &Container, exit_code: i32) -> bool {
-    let rules = container.restart_policy_rules.iter().flatten().filter(|rule| rule.action == "Restart");
-    let mut conditions = rules.filter_map(|rule| rule.exit_codes.as_ref());
-    conditions.any(|codes| codes.values.iter().flatten().any(|code| *code == exit_code) == (codes.operator == "In"))
+    restart_rule(container, exit_code)
+        .is_some_and(|rule| rule.action == "Restart" || rule.action == restart_all::ACTION)
         || container_restart_policy(pod, container).restarts(exit_code)
+}
+
+/// The first of a container's `restartPolicyRules` that matches this exit code.
+pub(crate) fn restart_rule(container: &Container, exit_code: i32) -> Option<&ContainerRestartRule> {
+    container.restart_policy_rules.iter().flatten().find(|rule| {
+        let Some(codes) = &rule.exit_codes else { return false };
+        codes.values.iter().flatten().any(|code| *code == exit_code) == (codes.operator == "In")
+    })
 }
 
 /// Whether the agent has evicted the pod.

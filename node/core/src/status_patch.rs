@@ -6,11 +6,12 @@ use serde_json::{Map, Value, json};
 use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
 use crate::internal::{
+    restart_all,
     status::{RESIZE_IN_PROGRESS, RESIZE_PENDING},
     termination::DISRUPTION_REASON,
 };
 
-const OWN_CONDITIONS: [&str; 7] = [
+const OWN_CONDITIONS: [&str; 8] = [
     PodConditionType::PodReadyToStartContainers.as_str(),
     PodConditionType::Initialized.as_str(),
     PodConditionType::Ready.as_str(),
@@ -18,6 +19,7 @@ const OWN_CONDITIONS: [&str; 7] = [
     PodConditionType::PodScheduled.as_str(),
     RESIZE_PENDING,
     RESIZE_IN_PROGRESS,
+    restart_all::CONDITION,
 ];
 /// The fields that the scheduler and controllers write.
 const FOREIGN_FIELDS: [&str; 3] = ["nominatedNodeName", "resourceClaimStatuses", "extendedResourceClaimStatus"];

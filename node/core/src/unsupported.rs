@@ -16,11 +16,10 @@ const POD_FIELDS: [&str; 4] = [
     "volumes.projected.sources.podCertificate.keyType=RSA4096",
 ];
 /// Likewise, below a container of any kind.
-const CONTAINER_FIELDS: [&str; 5] = [
+const CONTAINER_FIELDS: [&str; 4] = [
     "lifecycle.postStart.tcpSocket",
     "lifecycle.preStop.tcpSocket",
     "lifecycle.stopSignal",
-    "restartPolicyRules.action=RestartAllContainers",
     "securityContext.windowsOptions.hostProcess=true",
 ];
 

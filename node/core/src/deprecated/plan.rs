@@ -64,7 +64,7 @@ impl WorkerState {
 
     pub(super) fn complete(&self, history: History) -> internal::WorkerState {
         let Self { backoff, waiting, verdicts, resized, resize_refused } = self.clone();
-        internal::WorkerState { backoff, waiting, verdicts, resized, resize_refused, history }
+        internal::WorkerState { backoff, waiting, verdicts, resized, resize_refused, history, ..Default::default() }
     }
 }
 

@@ -10,6 +10,7 @@ pub mod pod_addresses;
 pub mod pod_certificate;
 pub mod resize;
 pub mod resolv;
+pub mod restart_all;
 pub mod security;
 pub mod status;
 pub mod termination;

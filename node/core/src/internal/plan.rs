@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Container as Spec, Pod};
 use crate::{
     actual::{Actual, Container, Sandbox, State},
     backoff::Backoff,
-    internal::{resize, termination},
+    internal::{resize, restart_all, termination},
     labels::container_hash,
     pod::{self, RestartPolicy},
     probe::Kind,
@@ -69,6 +69,8 @@ pub struct WorkerState {
     pub resize_refused: Option<resize::Refusal>,
     /// What the agent has done to the pod.
     pub history: History,
+    /// The IDs of the containers from before the last [`restart_all`]. The shell restores them after a restart.
+    pub superseded: BTreeSet<String>,
 }
 
 impl WorkerState {
@@ -86,6 +88,24 @@ impl WorkerState {
     pub fn is_outdated(&self, spec: &Spec, found: &Container) -> bool {
         (!found.hash.is_empty() && found.hash != container_hash(spec))
             || resize::step(spec, found, self) != resize::Step::Keep
+    }
+
+    pub(crate) fn is_superseded(&self, found: &Container) -> bool {
+        self.superseded.contains(&found.id)
+    }
+
+    /// Whether a container that has exited starts again in its sandbox.
+    pub(crate) fn restarts(&self, pod: &Pod, spec: &Spec, exited: &Container) -> bool {
+        let has_completed = exited.exit_code == 0 && pod::runs_to_completion(pod, spec);
+        self.is_superseded(exited)
+            || self.history.restarts_due.contains(&exited.id)
+            || (!has_completed && pod::restarts(pod, spec, exited.exit_code))
+    }
+
+    /// Whether the next start of a container that has exited is subject to its back-off.
+    pub(crate) fn backs_off(&self, spec: &Spec, exited: &Container) -> bool {
+        let has_failed = !self.is_superseded(exited) || restart_all::is_asked_by(spec, exited.exit_code);
+        has_failed && !self.is_outdated(spec, exited)
     }
 
     fn verdict(&self, id: &str, kind: Kind) -> Option<bool> {
@@ -114,12 +134,6 @@ impl History {
         self.stopped_sandboxes.retain(|id| actual.sandboxes.iter().any(|sandbox| sandbox.id == *id));
     }
 
-    /// Whether a container that has exited starts again in its sandbox.
-    pub(crate) fn restarts(&self, pod: &Pod, spec: &Spec, exited: &Container) -> bool {
-        let has_completed = exited.exit_code == 0 && pod::runs_to_completion(pod, spec);
-        self.restarts_due.contains(&exited.id) || (!has_completed && pod::restarts(pod, spec, exited.exit_code))
-    }
-
     fn stops(&self, sandboxes: &[Sandbox]) -> Vec<Action> {
         let unstopped =
             sandboxes.iter().filter(|sandbox| sandbox.ready || !self.stopped_sandboxes.contains(&sandbox.id));
@@ -132,7 +146,7 @@ impl History {
 pub enum KillReason {
     /// The pod ends.
     PodEnds,
-    /// Its sandbox is gone or stale.
+    /// Its sandbox is gone or stale, or is initialized again.
     SandboxGone,
     /// A probe failed.
     Probe(Kind),
@@ -239,7 +253,7 @@ pub fn intent(pod: &Pod, actual: &Actual, worker_state: &WorkerState, now: Times
     if deadline(pod).is_some_and(|deadline| now >= deadline) {
         return Intent::Terminate { cause: Cause::Deadline, grace_seconds: grace };
     }
-    if is_finished(&worker_state.history, pod, actual) || has_lost_its_only_sandbox(pod, actual) {
+    if is_finished(worker_state, pod, actual) || has_lost_its_only_sandbox(pod, actual) {
         return Intent::Terminate { cause: Cause::Finished, grace_seconds: grace };
     }
     Intent::Run
@@ -253,10 +267,10 @@ pub fn deadline(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// Whether every container has ended for good, or an init container has failed for good.
-fn is_finished(history: &History, pod: &Pod, actual: &Actual) -> bool {
+fn is_finished(worker_state: &WorkerState, pod: &Pod, actual: &Actual) -> bool {
     let final_code = |spec: &Spec| {
         let found = actual.newest(&spec.name)?;
-        (found.state == State::Exited && !history.restarts(pod, spec, found)).then_some(found.exit_code)
+        (found.state == State::Exited && !worker_state.restarts(pod, spec, found)).then_some(found.exit_code)
     };
     let regular = &pod::spec(pod).containers;
     pod::init_containers(pod).iter().filter_map(final_code).any(|code| code != 0)
@@ -351,6 +365,12 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn plan(mut self) -> Vec<Action> {
+        let superseded = self.actual.alive().filter(|found| self.worker_state.is_superseded(found));
+        let kills: Vec<Action> = superseded.map(|found| kill(found, 0, KillReason::SandboxGone)).collect();
+        if !kills.is_empty() {
+            return kills;
+        }
+
         let pod = self.desired.pod;
         let spec = pod::spec(pod);
         // A main container in this sandbox means that initialization was over, whatever was collected since.
@@ -389,7 +409,7 @@ impl Run<'_> {
     }
 
     fn current(&self, name: &str) -> Option<&Container> {
-        self.actual.newest_in(name, &self.sandbox.id)
+        self.actual.newest_in(name, &self.sandbox.id).filter(|found| !self.worker_state.is_superseded(found))
     }
 
     fn init(&mut self, spec: &Spec) -> Gate {
@@ -445,11 +465,9 @@ impl Run<'_> {
             State::Exited => {
                 let pod = self.desired.pod;
                 // A new sandbox is initialized again.
-                if self.worker_state.history.restarts(pod, spec, newest)
-                    || (!here && pod::runs_to_completion(pod, spec))
-                {
+                if self.worker_state.restarts(pod, spec, newest) || (!here && pod::runs_to_completion(pod, spec)) {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
-                    let backs_off = !self.worker_state.is_outdated(spec, newest);
+                    let backs_off = self.worker_state.backs_off(spec, newest);
                     self.start(spec, newest.restart_count.saturating_add(1), backs_off.then_some(ended_at));
                 }
             }

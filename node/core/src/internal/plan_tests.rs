@@ -291,3 +291,79 @@ fn a_lost_sandbox_forces_a_restart_only_without_init_containers() {
         assert_eq!(KillReason::SandboxGone.restarts(&pod, &Spec::default()), expected);
     }
 }
+
+/// `m` restarts all containers unless it exits with 0.
+fn restarting_all() -> Pod {
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "NotIn", "values": [0]}}]);
+    pod(json!({
+        "restartPolicy": "Never",
+        "initContainers": [{"name": "i", "image": "i"}, {"name": "s", "image": "i", "restartPolicy": "Always"}],
+        "containers": [
+            {"name": "m", "image": "i", "restartPolicy": "Never", "restartPolicyRules": rules},
+            {"name": "n", "image": "i"}],
+    }))
+}
+
+/// The first run of [`restarting_all`], after `m` has failed; `others` is the state of `s` and `n`.
+fn first_run(others: State) -> Vec<Container> {
+    vec![
+        container("i", 0, 0, State::Exited, 0),
+        container("s", 0, 0, others, 0),
+        container("m", 0, 0, State::Exited, 42),
+        container("n", 0, 0, others, 0),
+    ]
+}
+
+fn begin_restart<'a>(pod: &'a Pod, found: &[Container], worker_state: &mut WorkerState) -> Option<&'a str> {
+    restart_all::begin(pod, &Actual::new(vec![sandbox(0, true)], found.to_vec()), worker_state)
+}
+
+#[test]
+fn a_restart_of_all_containers_kills_at_once_and_initializes_the_same_sandbox_again() {
+    let pod = restarting_all();
+    let boxes = [sandbox(0, true)];
+    let mut worker_state = WorkerState::default();
+
+    let running = first_run(State::Running);
+    assert_eq!(begin_restart(&pod, &running, &mut worker_state), Some("m"));
+    check_knowing(&pod, &boxes, &running, &worker_state, &["kill s0 0s SandboxGone", "kill n0 0s SandboxGone"]);
+
+    let mut found = first_run(State::Exited);
+    check_knowing(&pod, &boxes, &found, &worker_state, &["start i1"]);
+    found.push(container("i", 0, 1, State::Exited, 0));
+    check_knowing(&pod, &boxes, &found, &worker_state, &["start s1"]);
+    found.push(container("s", 0, 1, State::Running, 0));
+    check_knowing(&pod, &boxes, &found, &worker_state, &["start m1 again", "start n1"]);
+    assert_eq!(begin_restart(&pod, &found, &mut worker_state), None, "one exit is one restart");
+
+    found.push(container("m", 0, 1, State::Exited, 42));
+    assert_eq!(begin_restart(&pod, &found, &mut worker_state), Some("m"));
+}
+
+#[test]
+fn only_the_container_that_restarts_all_backs_off() {
+    let pod = restarting_all();
+    let mut worker_state = WorkerState::default();
+    for name in ["m", "n"] {
+        worker_state.backoff.next_after(name, at(NOW - 5), at(NOW - 5));
+    }
+    let mut found = first_run(State::Exited);
+    begin_restart(&pod, &found, &mut worker_state);
+
+    found.extend([container("i", 0, 1, State::Exited, 0), container("s", 0, 1, State::Running, 0)]);
+    check_knowing(&pod, &[sandbox(0, true)], &found, &worker_state, &["wake 1009", "start n1"]);
+}
+
+#[test]
+fn an_earlier_rule_or_a_kill_for_its_own_restart_keeps_the_other_containers_running() {
+    let found = first_run(State::Running);
+    let mut killed = WorkerState::default();
+    killed.history.restarts_due.insert("m0".into());
+    assert_eq!(begin_restart(&restarting_all(), &found, &mut killed), None);
+
+    let mut pod = restarting_all();
+    let alone = json!({"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}});
+    let rules = pod.spec.as_mut().unwrap().containers[0].restart_policy_rules.as_mut().unwrap();
+    rules.insert(0, serde_json::from_value(alone).unwrap());
+    assert_eq!(begin_restart(&pod, &found, &mut WorkerState::default()), None);
+}

@@ -27,6 +27,7 @@ mod pull;
 mod relist;
 mod report;
 mod resize;
+mod restart_all;
 mod shared_watch;
 mod start;
 mod static_pods;

@@ -128,11 +128,13 @@ impl Worker {
         self.begin_pre_stop(step, name, id, *deadline, message)
     }
 
-    /// Records the Event and starts the hook, once for each container.
+    /// Records the Event and starts the hook, once for each container. A restart of all containers runs no hooks (KEP-5532).
     fn begin_pre_stop(&self, step: &Step, name: &str, id: &str, deadline: Instant, message: String) -> RunningHook {
+        let is_superseded = self.state.lock().superseded.contains(id);
         let begin = || {
             self.kubelet.event(&step.pod, Some(name), EventType::Normal, "Killing", message);
-            let Some(hook) = Hook::pre_stop(&self.kubelet, step, name, id) else { return async {}.boxed().shared() };
+            let hook = if is_superseded { None } else { Hook::pre_stop(&self.kubelet, step, name, id) };
+            let Some(hook) = hook else { return async {}.boxed().shared() };
             // The hook reports its own failure, and the container is stopped all the same.
             let task = tokio::spawn(async move { hook.run(whole_seconds_until(deadline)).await.ok() });
             AbortOnDropHandle::new(task).map(drop).boxed().shared()

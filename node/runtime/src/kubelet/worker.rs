@@ -316,6 +316,7 @@ impl Worker {
             self.features = self.kubelet.settings.runtime.features().await?;
             turn.wait().await;
             self.admit(&mut pod, &actual).await?;
+            self.load_superseded(&pod);
             // Only now: a panic in admission must not admit the pod.
             self.admission = None;
         }
@@ -326,6 +327,9 @@ impl Worker {
         if let (Intent::Terminate { cause, grace_seconds }, Some(ordered)) = (&mut intent, ordered) {
             let limit = if *cause == Cause::Deleted { *grace_seconds } else { i64::MAX };
             *grace_seconds = ordered.grace_seconds(&pod).min(limit);
+        }
+        if intent == Intent::Run {
+            self.begin_restart_all(&pod, &actual);
         }
         Ok(Step { pod: Arc::new(self.allocate(pod, intent)?), actual, intent, now })
     }

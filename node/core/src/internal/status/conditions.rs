@@ -6,15 +6,17 @@ use k8s_openapi::{
 };
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
 
-use super::Inputs;
-use crate::{internal::resize, pod};
+use super::{Inputs, RESIZE_IN_PROGRESS, RESIZE_PENDING};
+use crate::{
+    internal::{resize, restart_all},
+    pod,
+};
 
-const RESIZE_CONDITIONS: [PodConditionType; 2] =
-    [PodConditionType::PodResizePending, PodConditionType::PodResizeInProgress];
+const RESIZE_CONDITIONS: [&str; 2] = [RESIZE_PENDING, RESIZE_IN_PROGRESS];
 
 #[derive(Clone)]
 struct Condition {
-    name: PodConditionType,
+    name: &'static str,
     holds: bool,
     reason: Option<&'static str>,
     message: Option<String>,
@@ -22,11 +24,11 @@ struct Condition {
 
 impl Condition {
     fn plain(name: PodConditionType, holds: bool) -> Self {
-        Self { name, holds, reason: None, message: None }
+        Self { name: name.as_str(), holds, reason: None, message: None }
     }
 
     fn unmet(name: PodConditionType, reason: &'static str, message: Option<String>) -> Self {
-        Self { name, holds: false, reason: Some(reason), message }
+        Self { name: name.as_str(), holds: false, reason: Some(reason), message }
     }
 }
 
@@ -47,6 +49,9 @@ pub(super) fn all(
         containers,
         Condition::plain(PodConditionType::PodScheduled, true),
     ]);
+    if restart_all::is_possible(inputs.pod) {
+        wanted.push(all_restarting(inputs, phase));
+    }
     merge(&wanted, old, inputs)
 }
 
@@ -54,24 +59,30 @@ pub(super) fn all(
 fn resizes(inputs: &Inputs<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
     if let Some(resize::Refusal { reason, message }) = inputs.details.resize_pending.clone() {
-        conditions.push(Condition {
-            name: PodConditionType::PodResizePending,
-            holds: true,
-            reason: Some(reason),
-            message: Some(message),
-        });
+        conditions.push(Condition { name: RESIZE_PENDING, holds: true, reason: Some(reason), message: Some(message) });
     }
 
     if inputs.worker_state.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.worker_state) {
         let message = inputs.details.resize_error.clone();
         conditions.push(Condition {
-            name: PodConditionType::PodResizeInProgress,
+            name: RESIZE_IN_PROGRESS,
             holds: true,
             reason: message.is_some().then_some("Error"),
             message,
         });
     }
     conditions
+}
+
+fn all_restarting(inputs: &Inputs<'_>, phase: PodPhase) -> Condition {
+    let holds = !phase.is_terminal() && restart_all::is_in_progress(inputs.pod, inputs.actual, inputs.worker_state);
+    let reason = match phase {
+        PodPhase::Succeeded => Some("PodCompleted"),
+        PodPhase::Failed => Some("PodFailed"),
+        _ => holds.then_some("RestartAllContainersStarted"),
+    };
+    let message = holds.then(|| "container exited with restart policy rule".to_owned());
+    Condition { name: restart_all::CONDITION, holds, reason, message }
 }
 
 fn initialized(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
@@ -83,9 +94,10 @@ fn initialized(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[C
         .map(|(spec, _)| spec.name.as_str())
         .collect();
 
+    let stays = restart_all::is_possible(pod) && NAME.find_true(pod).is_some();
     if phase == PodPhase::Succeeded {
         Condition { reason: Some("PodCompleted"), ..Condition::plain(NAME, true) }
-    } else if incomplete.is_empty() || mains.iter().any(|status| status.container_id.is_some()) {
+    } else if incomplete.is_empty() || stays || mains.iter().any(|status| status.container_id.is_some()) {
         Condition::plain(NAME, true)
     } else {
         Condition::unmet(
@@ -131,7 +143,7 @@ fn pod_ready(pod: &Pod, old: &PodStatus, containers: &Condition) -> Condition {
     if containers.holds && !objections.is_empty() {
         return Condition::unmet(PodConditionType::Ready, "ReadinessGatesNotReady", Some(objections.join(", ")));
     }
-    Condition { name: PodConditionType::Ready, ..containers.clone() }
+    Condition { name: PodConditionType::Ready.as_str(), ..containers.clone() }
 }
 
 fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodCondition> {
@@ -139,30 +151,30 @@ fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodC
     let mut merged: Vec<PodCondition> = wanted
         .iter()
         .map(|condition| {
-            let before = old.iter().find(|found| condition.name.is(&found.type_));
+            let before = old.iter().find(|found| found.type_ == condition.name);
             let status = ConditionStatus::from(condition.holds);
             let since =
                 before.filter(|found| status.is(&found.status)).and_then(|found| found.last_transition_time.clone());
             let since = since.unwrap_or(Time(inputs.now));
-            let asked_in = if condition.name == PodConditionType::PodResizePending {
-                inputs.details.resize_generation
-            } else {
-                None
+            let observed_generation = match condition.name {
+                RESIZE_PENDING => inputs.details.resize_generation.or(inputs.pod.metadata.generation),
+                restart_all::CONDITION => None,
+                _ => inputs.pod.metadata.generation,
             };
 
             PodCondition {
-                type_: condition.name.to_string(),
+                type_: condition.name.to_owned(),
                 status: status.to_string(),
                 reason: condition.reason.map(str::to_owned),
                 message: condition.message.clone(),
                 last_probe_time: RESIZE_CONDITIONS.contains(&condition.name).then(|| since.clone()),
                 last_transition_time: Some(since),
-                observed_generation: asked_in.or(inputs.pod.metadata.generation),
+                observed_generation,
             }
         })
         .collect();
 
     let computed: Vec<_> = wanted.iter().map(|own| own.name).chain(RESIZE_CONDITIONS).collect();
-    merged.extend(old.iter().filter(|found| !computed.iter().any(|name| name.is(&found.type_))).cloned());
+    merged.extend(old.iter().filter(|found| !computed.contains(&found.type_.as_str())).cloned());
     merged
 }

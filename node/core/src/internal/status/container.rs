@@ -44,21 +44,23 @@ pub(super) fn status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
     status.last_state = previous.map(|previous| terminated(inputs, previous));
 
     let runs_to_completion = pod::runs_to_completion(inputs.pod, spec);
+    let is_superseded = inputs.worker_state.is_superseded(found);
     match found.state {
         State::Running => {
             let has_sandbox = inputs.actual.sandbox().is_some_and(|sandbox| sandbox.id == found.sandbox_id);
             status.started = Some(inputs.worker_state.started(spec, &found.id));
-            status.ready = has_sandbox && !runs_to_completion && inputs.worker_state.ready(spec, &found.id);
+            status.ready =
+                has_sandbox && !is_superseded && !runs_to_completion && inputs.worker_state.ready(spec, &found.id);
             status.resources = resize::current(found, inputs.worker_state);
             let running = Some(ContainerStateRunning { started_at: found.started_at.map(Time) });
             status.state = Some(ContainerState { running, ..Default::default() });
         }
         State::Created | State::Unknown => status.state = Some(not_started(inputs, spec)),
         State::Exited => {
-            status.ready = runs_to_completion && found.exit_code == 0;
+            status.ready = runs_to_completion && !is_superseded && found.exit_code == 0;
             status.state = Some(terminated(inputs, found));
             if inputs.intent == Intent::Run
-                && inputs.worker_state.history.restarts(inputs.pod, spec, found)
+                && inputs.worker_state.restarts(inputs.pod, spec, found)
                 && let Some(waits) = waits_to_restart(inputs, spec, found)
             {
                 status.last_state = status.state.replace(waits);
@@ -108,12 +110,14 @@ fn not_started(inputs: &Inputs<'_>, spec: &Spec) -> ContainerState {
 fn waits_to_restart(inputs: &Inputs<'_>, spec: &Spec, found: &Container) -> Option<ContainerState> {
     let ended_at = found.finished_at.unwrap_or(found.created_at);
     if let Some((_, delay)) = inputs.worker_state.backoff.wait(&spec.name, ended_at, inputs.now)
-        && !inputs.worker_state.is_outdated(spec, found)
+        && inputs.worker_state.backs_off(spec, found)
     {
         return Some(waiting("CrashLoopBackOff", Some(back_off_message(inputs.pod, &spec.name, delay))));
     }
-    let (reason, message) = inputs.worker_state.waiting.get(&spec.name)?;
-    Some(waiting(reason, Some(message.clone())))
+    match inputs.worker_state.waiting.get(&spec.name) {
+        Some((reason, message)) => Some(waiting(reason, Some(message.clone()))),
+        None => inputs.worker_state.is_superseded(found).then(|| waiting("RestartingAllContainers", None)),
+    }
 }
 
 /// Whether every init container has succeeded, or a regular container has been created.

@@ -17,7 +17,7 @@ use crate::{
     actual::Actual,
     internal::{
         plan::{Cause, Intent, WorkerState},
-        resize, termination,
+        resize, restart_all, termination,
     },
     pod,
     runtime_features::HandlerFeatures,
@@ -170,7 +170,9 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
     if let Intent::Terminate { cause, .. } = inputs.intent
         && inputs.actual.is_stopped()
     {
+        let mut newest = mains.iter().filter_map(|status| inputs.actual.newest(&status.name));
         let has_succeeded = cause != Cause::Deadline
+            && !newest.any(|found| inputs.worker_state.is_superseded(found))
             && inputs.pod.status.as_ref().and_then(|status| status.reason.as_deref()) != Some(DEADLINE_EXCEEDED)
             && !termination::is_recorded(inputs.pod)
             && succeeded == mains.len()
@@ -180,7 +182,9 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
 
     let specs = pod::init_containers(inputs.pod);
     let initializing = specs.iter().zip(inits).filter(|(spec, _)| !pod::is_sidecar(spec)).any(|(_, s)| !s.ready);
-    if (initializing && running == 0 && ended == 0) || running + ended < mains.len() {
+    let initializes_again = restart_all::is_possible(inputs.pod)
+        && specs.iter().zip(inits).any(|(spec, status)| !pod::is_sidecar(spec) && is_running(status));
+    if (initializing && running == 0 && ended == 0) || initializes_again || running + ended < mains.len() {
         return PodPhase::Pending;
     }
     PodPhase::Running

@@ -175,3 +175,38 @@ fn a_pod_that_is_deleted_during_its_initialization_shows_how_far_it_got() {
     assert_eq!(json!(status)["initContainerStatuses"][0]["state"]["terminated"]["exitCode"], 137);
     assert_eq!(json!(status)["conditions"][2]["reason"], "ContainersNotReady");
 }
+
+/// A pod with the init container `first`, whose container `a` has restarted all by exiting with 0.
+fn restarted_all() -> (Pod, Vec<Container>, WorkerState) {
+    let mut pod = test_pod("Never", json!({}));
+    let spec = pod.spec.as_mut().unwrap();
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [0]}}]);
+    spec.containers[0].restart_policy_rules = serde_json::from_value(rules).unwrap();
+    spec.init_containers = serde_json::from_value(json!([{"name": "first"}])).unwrap();
+
+    let init = Container { name: "first".into(), ..found("i", 0, State::Exited, 0, "") };
+    let worker_state = WorkerState { superseded: ["i".into(), "c".into()].into(), ..WorkerState::default() };
+    (pod, vec![init, found("c", 0, State::Exited, 0, "")], worker_state)
+}
+
+#[test]
+fn a_pod_shows_the_restart_of_all_containers_until_the_first_is_created() {
+    let (pod, mut containers, worker_state) = restarted_all();
+    let up = "PodReadyToStartContainers,Initialized,PodScheduled";
+
+    let status = compute(&pod, true, containers.clone(), &worker_state);
+    assert_eq!(summary(&status), format!("Running RestartingAllContainers x0 {up},AllContainersRestarting"));
+    assert_eq!(json!(status)["initContainerStatuses"][0]["lastState"]["terminated"]["reason"], "Completed");
+
+    containers.push(Container { name: "first".into(), ..found("j", 1, State::Running, 0, "") });
+    let status = compute(&pod, true, containers, &worker_state);
+    assert_eq!(summary(&status), format!("Pending RestartingAllContainers x0 {up}"));
+}
+
+#[test]
+fn a_pod_whose_second_initialization_fails_has_failed() {
+    let (pod, mut containers, worker_state) = restarted_all();
+    containers.push(Container { name: "first".into(), ..found("j", 1, State::Exited, 1, "") });
+
+    assert_eq!(compute(&pod, false, containers, &worker_state).phase.unwrap(), "Failed");
+}

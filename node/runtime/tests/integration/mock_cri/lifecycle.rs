@@ -236,3 +236,39 @@ async fn a_missing_log_is_reopened() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_restart_of_all_containers_outlasts_a_restart_of_the_agent() {
+    let machine = Machine::new();
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+    let source = json!({"name": "a", "restartPolicy": "Never", "restartPolicyRules": rules});
+    let other = json!({"name": "b", "lifecycle": {"preStop": exec("drain")}});
+    let init = json!({"name": "i", "image": "app:1"});
+    let pod = pod("p", json!({"restartPolicy": "Never", "initContainers": [init], "containers": [source, other]}));
+
+    let first = machine.start();
+    first.send(&pod);
+    first.expect("p", "/initContainerStatuses/0/started", true).await;
+    machine.exit("c1");
+    first.expect("p", "/phase", "Running").await;
+
+    machine.state.lock().containers.get_mut("c2").unwrap().2 = 42;
+    machine.exit("c2");
+    first.expect("p", "/initContainerStatuses/0/restartCount", 1).await;
+    let stored = first.kubelet.pod("d", "p").unwrap();
+    drop(first);
+
+    let second = machine.start();
+    second.send(&stored);
+    machine.exit("c4");
+    for index in [0, 1] {
+        second.expect("p", &format!("/containerStatuses/{index}/restartCount"), 1).await;
+    }
+
+    assert_eq!(second.status("p", "/initContainerStatuses/0/restartCount"), 1);
+    assert_eq!(second.status("p", "/containerStatuses/0/lastState/terminated/exitCode"), 42);
+    let state = machine.state.lock();
+    assert_eq!(state.stops, [("b".into(), 2)]);
+    assert_eq!(state.sent::<cri::RunPodSandboxRequest>("RunPodSandbox").len(), 1);
+    assert!(state.execs.is_empty());
+}
