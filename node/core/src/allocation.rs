@@ -12,6 +12,7 @@ use crate::{
     actual::Actual,
     cpu_policy::{NotEnoughCpus, StaticPolicy},
     cpu_set::CpuSet,
+    internal::pod_level,
     pod,
     user_namespace::IdPool,
 };
@@ -21,6 +22,9 @@ use crate::{
 struct Allocation {
     /// By container name.
     resources: BTreeMap<String, ResourceRequirements>,
+    /// The allocated and the applied [`pod_level`] resources. Xebec 0.3 has saved neither.
+    pod_resources: Option<ResourceRequirements>,
+    applied_pod_resources: Option<ResourceRequirements>,
     /// By container name.
     cpus: BTreeMap<String, CpuSet>,
     first_host_id: Option<u32>,
@@ -64,16 +68,25 @@ impl Allocations {
             let current = || reported().or_else(annotated).unwrap_or_else(|| requested(container));
             own.resources.entry(container.name.clone()).or_insert_with(current);
         }
+
+        let annotated = actual.containers.iter().find_map(|found| pod_level::in_record(&found.resources));
+        let current = own.pod_resources.get_or_insert_with(|| annotated.unwrap_or_else(|| pod_level::of(pod)));
+        own.applied_pod_resources.get_or_insert_with(|| current.clone());
     }
 
     /// The pod with its allocated resources; `None` if its spec has just those.
     pub fn allocated(&self, pod: &Pod) -> Option<Pod> {
-        let own = &self.pods.get(pod::uid(pod))?.resources;
-        let other =
-            |container: &Container| own.get(&container.name).filter(|granted| **granted != requested(container));
-        pod::containers(pod).find_map(other)?;
+        let own = self.pods.get(pod::uid(pod))?;
+        let other = |container: &Container| {
+            own.resources.get(&container.name).filter(|granted| **granted != requested(container))
+        };
+        let other_of_pod = own.pod_resources.as_ref().filter(|granted| **granted != pod_level::of(pod));
+        other_of_pod.or_else(|| pod::containers(pod).find_map(other))?;
 
         let mut allocated = pod.clone();
+        if let Some(granted) = other_of_pod {
+            pod_level::set(&mut allocated, granted);
+        }
         let spec = allocated.spec.as_mut()?;
         for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
             if let Some(granted) = other(container) {
@@ -87,7 +100,20 @@ impl Allocations {
     pub fn set_resources(&mut self, pod: &Pod) {
         let own = self.entry(pod::uid(pod));
         own.resources = pod::containers(pod).map(|container| (container.name.clone(), requested(container))).collect();
+        own.pod_resources = Some(pod_level::of(pod));
         own.has_been_resized = true;
+    }
+
+    /// The pod-level resources that a pod's cgroup has.
+    #[doc(hidden)]
+    pub fn applied_pod_resources(&self, uid: &str) -> Option<ResourceRequirements> {
+        self.pods.get(uid)?.applied_pod_resources.clone()
+    }
+
+    /// Records that the pod's cgroup has the pod-level resources of this spec.
+    #[doc(hidden)]
+    pub fn set_applied_pod_resources(&mut self, pod: &Pod) {
+        self.entry(pod::uid(pod)).applied_pod_resources = Some(pod_level::of(pod));
     }
 
     /// What [`Self::set_resized`] has recorded.
@@ -188,5 +214,34 @@ mod tests {
 
         all.release("a");
         assert_eq!(all.checkpoint().assign_host_ids("c", IdPool::default()), Some(65_536));
+    }
+
+    fn limited(memory: &str) -> Pod {
+        let mut pod = pod("1");
+        pod_level::set(&mut pod, &serde_json::from_value(json!({"limits": {"memory": memory}})).unwrap());
+        pod
+    }
+
+    #[test]
+    fn pod_level_resources_count_only_once_they_are_granted() {
+        let mut all = Allocations::default();
+        all.restore(&pod("1"), &Actual::default());
+        assert_eq!(all.allocated(&limited("1Gi")), Some(pod("1")));
+
+        all.set_resources(&limited("1Gi"));
+        let mut loaded: Allocations = serde_json::from_value(json!(all.checkpoint())).unwrap();
+        loaded.restore(&limited("9Gi"), &Actual::default());
+        assert_eq!(loaded.allocated(&limited("9Gi")), Some(limited("1Gi")));
+        assert_eq!(loaded.applied_pod_resources("u"), Some(ResourceRequirements::default()));
+    }
+
+    #[test]
+    fn a_checkpoint_without_pod_level_resources_takes_those_of_the_spec() {
+        let saved = json!({"resources": {"c": {"requests": {"cpu": "1"}}}, "hasBeenResized": true});
+        let mut loaded: Allocations = serde_json::from_value(json!({"pods": {"u": saved}})).unwrap();
+        assert_eq!(loaded.allocated(&limited("1Gi")), None);
+
+        loaded.restore(&limited("1Gi"), &Actual::default());
+        assert_eq!(loaded.allocated(&limited("2Gi")), Some(limited("1Gi")));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, ContainerStatus, Pod, PodSpec, Volume};
-use xebec_api::typed::enums::PodPhase;
+use xebec_api::typed::enums::{PodPhase, QosClass};
 
 #[allow(deprecated)]
 pub use crate::deprecated::debugged;
@@ -145,9 +145,14 @@ pub fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
     spec.containers.iter().chain(init_containers(pod)).find(|container| container.name == name)
 }
 
-/// The pod's QoS class.
+/// The pod's QoS class: the one in its status, or else the one of its resources. Kubernetes' rules differ between releases, and the
+/// class is part of the path of the pod's cgroup.
 pub fn qos_class(pod: &Pod) -> &'static str {
-    xebec_api::pod_resources::qos_class(&crate::resources::resource_fields(pod))
+    let stored = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
+    match stored.and_then(QosClass::parse) {
+        Some(class) => class.as_str(),
+        None => xebec_api::pod_resources::qos_class(&crate::resources::resource_fields(pod)),
+    }
 }
 
 /// Whether the pod comes from a manifest file, not from the API server.

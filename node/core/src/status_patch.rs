@@ -73,10 +73,14 @@ pub fn between(stored: &PodStatus, wanted: &PodStatus) -> Option<Value> {
     (!patch.is_empty()).then(|| patch.into())
 }
 
-/// The fields of `new` that differ, with null for those that only `old` has.
+/// The fields of `new` that differ, with null for those that only `old` has. A patch merges maps, so they are compared likewise.
 fn changed_fields(old: &Value, new: &Value) -> Map<String, Value> {
     let fields = [old, new].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
-    fields.filter(|field| old[field] != new[field]).map(|field| (field.clone(), new[field].clone())).collect()
+    let change = |field: &String| match (&old[field], &new[field]) {
+        (old @ Value::Object(_), new @ Value::Object(_)) => Value::Object(changed_fields(old, new)),
+        (_, new) => new.clone(),
+    };
+    fields.filter(|field| old[field] != new[field]).map(|field| (field.clone(), change(field))).collect()
 }
 
 fn changed_conditions(old: &[PodCondition], new: &[PodCondition]) -> Vec<Value> {
@@ -128,5 +132,12 @@ mod tests {
             patch(stored, json!({"phase": "Running", "conditions": [{"type": "gate", "status": "False"}]})),
             None
         );
+    }
+
+    #[test]
+    fn an_amount_that_the_pod_no_longer_has_is_removed() {
+        let stored = json!({"resources": {"limits": {"cpu": "1", "memory": "1"}, "requests": {"cpu": "1"}}});
+        let wanted = json!({"resources": {"limits": {"memory": "2"}, "requests": {"cpu": "1"}}});
+        assert_eq!(patch(stored, wanted), Some(json!({"resources": {"limits": {"cpu": null, "memory": "2"}}})));
     }
 }

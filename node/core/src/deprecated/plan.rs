@@ -59,7 +59,7 @@ impl WorkerState {
 
     /// Whether the spec has another image or other resources than the container had. That ends its back-off.
     pub fn is_outdated(&self, spec: &Spec, found: &Container) -> bool {
-        self.complete(History::default()).is_outdated(spec, found)
+        self.complete(History::default()).is_outdated(&Pod::default(), spec, found)
     }
 
     pub(super) fn complete(&self, history: History) -> internal::WorkerState {

@@ -18,7 +18,7 @@ pub fn current(found: &Container, worker_state: &WorkerState) -> Option<Resource
 /// The step for one container.
 #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
 pub fn step(spec: &Spec, found: &Container, worker_state: &WorkerState) -> Step {
-    internal::step(spec, found, &worker_state.complete(History::default()))
+    internal::step(&Pod::default(), spec, found, &worker_state.complete(History::default()))
 }
 
 /// Whether any running container of a pod is to get other resources.

@@ -8,6 +8,7 @@ pub mod pem;
 pub mod plan;
 pub mod pod_addresses;
 pub mod pod_certificate;
+pub mod pod_level;
 pub mod resize;
 pub mod resolv;
 pub mod restart_all;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container as Spec, Pod};
+use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
 
 use crate::{
     actual::{Actual, Container, Sandbox, State},
@@ -65,6 +65,8 @@ pub struct WorkerState {
     pub verdicts: BTreeMap<(String, Kind), bool>,
     /// Resources of containers that were changed while they ran, by their id; see [`resize::text`].
     pub resized: BTreeMap<String, String>,
+    /// The [applied](crate::internal::pod_level) pod-level resources; `None` until the pod is admitted.
+    pub pod_resources: Option<ResourceRequirements>,
     /// Why the pod's resize is pending.
     pub resize_refused: Option<resize::Refusal>,
     /// What the agent has done to the pod.
@@ -85,9 +87,9 @@ impl WorkerState {
     }
 
     /// Whether the spec has another image or other resources than the container had. That ends its back-off.
-    pub fn is_outdated(&self, spec: &Spec, found: &Container) -> bool {
+    pub fn is_outdated(&self, pod: &Pod, spec: &Spec, found: &Container) -> bool {
         (!found.hash.is_empty() && found.hash != container_hash(spec))
-            || resize::step(spec, found, self) != resize::Step::Keep
+            || resize::step(pod, spec, found, self) != resize::Step::Keep
     }
 
     pub(crate) fn is_superseded(&self, found: &Container) -> bool {
@@ -103,9 +105,9 @@ impl WorkerState {
     }
 
     /// Whether the next start of a container that has exited is subject to its back-off.
-    pub(crate) fn backs_off(&self, spec: &Spec, exited: &Container) -> bool {
+    pub(crate) fn backs_off(&self, pod: &Pod, spec: &Spec, exited: &Container) -> bool {
         let has_failed = !self.is_superseded(exited) || restart_all::is_asked_by(spec, exited.exit_code);
-        has_failed && !self.is_outdated(spec, exited)
+        has_failed && !self.is_outdated(pod, spec, exited)
     }
 
     fn verdict(&self, id: &str, kind: Kind) -> Option<bool> {
@@ -413,10 +415,16 @@ impl Run<'_> {
     }
 
     fn init(&mut self, spec: &Spec) -> Gate {
-        match self.current(&spec.name).map(|found| (found.state, found.exit_code)) {
-            Some((State::Exited, 0)) => Gate::Open,
-            // It may finish even if its image has changed: an exit with 0 on the signal would count as success.
-            Some((State::Running, _)) => Gate::Closed,
+        match self.current(&spec.name) {
+            Some(found) if found.state == State::Exited && found.exit_code == 0 => Gate::Open,
+            // It is never killed, even if its image has changed: an exit with 0 on the signal would count as success.
+            Some(found) if found.state == State::Running => {
+                if resize::step(self.desired.pod, spec, found, self.worker_state) == resize::Step::Update {
+                    let action = Action::ResizeContainer { id: found.id.clone(), name: found.name.clone() };
+                    self.actions.push(action);
+                }
+                Gate::Closed
+            }
             _ => {
                 self.keep_running(spec);
                 Gate::Closed
@@ -467,7 +475,7 @@ impl Run<'_> {
                 // A new sandbox is initialized again.
                 if self.worker_state.restarts(pod, spec, newest) || (!here && pod::runs_to_completion(pod, spec)) {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
-                    let backs_off = self.worker_state.backs_off(spec, newest);
+                    let backs_off = self.worker_state.backs_off(pod, spec, newest);
                     self.start(spec, newest.restart_count.saturating_add(1), backs_off.then_some(ended_at));
                 }
             }
@@ -482,7 +490,7 @@ impl Run<'_> {
         } else if !found.hash.is_empty() && found.hash != container_hash(spec) {
             self.actions.push(kill(found, pod::grace_seconds(pod), KillReason::SpecChanged));
         } else if self.worker_state.resize_refused.is_none() {
-            match resize::step(spec, found, self.worker_state) {
+            match resize::step(pod, spec, found, self.worker_state) {
                 resize::Step::Keep => {}
                 resize::Step::Update => {
                     self.actions.push(Action::ResizeContainer { id: found.id.clone(), name: found.name.clone() });

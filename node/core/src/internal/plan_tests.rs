@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::internal::pod_level;
 
 const NOW: i64 = 1_000;
 
@@ -366,4 +367,40 @@ fn an_earlier_rule_or_a_kill_for_its_own_restart_keeps_the_other_containers_runn
     let rules = pod.spec.as_mut().unwrap().containers[0].restart_policy_rules.as_mut().unwrap();
     rules.insert(0, serde_json::from_value(alone).unwrap());
     assert_eq!(begin_restart(&pod, &found, &mut WorkerState::default()), None);
+}
+
+#[test]
+fn a_running_init_container_is_resized_in_place() {
+    let init = json!({"name": "i", "image": "i", "resources": {"limits": {"memory": "1Gi"}}});
+    let pod = pod(json!({"initContainers": [init], "containers": [{"name": "m", "image": "i"}]}));
+    let running = Container { resources: "{}".into(), ..container("i", 0, 0, State::Running, 0) };
+    check(&pod, &[sandbox(0, true)], &[running], &["resize i0"]);
+}
+
+#[test]
+fn a_new_pod_level_limit_resizes_the_containers_that_inherit_it() {
+    let limited = |memory: &str| {
+        let restarts = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
+        pod(json!({"resources": {"limits": {"memory": memory}}, "containers": [
+            {"name": "a", "image": "i"},
+            {"name": "b", "image": "i", "resources": {"limits": {"memory": "1Mi"}}},
+            {"name": "c", "image": "i", "resizePolicy": restarts}]}))
+    };
+    let made_for = |pod: &Pod| -> Vec<Container> {
+        let made = |spec: &Spec| Container {
+            resources: pod_level::container_record(pod, spec),
+            ..container(&spec.name, 0, 0, State::Running, 0)
+        };
+        pod::containers(pod).map(made).collect()
+    };
+    let [old, new] = ["1Gi", "2Gi"].map(limited);
+    let boxes = [sandbox(0, true)];
+    let worker_state = WorkerState { pod_resources: Some(pod_level::of(&old)), ..WorkerState::default() };
+
+    check_knowing(&new, &boxes, &made_for(&old), &worker_state, &["resize a0", "kill c0 30s Resized"]);
+    check_knowing(&new, &boxes, &made_for(&new), &worker_state, &[]);
+
+    let of_earlier_release = [Container { resources: "{}".into(), ..container("a", 0, 0, State::Running, 0) }];
+    check_knowing(&old, &boxes, &of_earlier_release, &worker_state, &["start b0", "start c0"]);
+    check_knowing(&new, &boxes, &of_earlier_release, &worker_state, &["resize a0", "start b0", "start c0"]);
 }

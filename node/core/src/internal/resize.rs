@@ -4,12 +4,12 @@
 use std::cmp::Reverse;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container as Spec, Pod, PodStatus, ResourceRequirements};
 use xebec_api::typed::enums::QosClass;
 
 use crate::{
     actual::{Actual, Container, State},
-    internal::{plan::WorkerState, status::RESIZE_PENDING},
+    internal::{plan::WorkerState, pod_level, status::RESIZE_PENDING},
     pod, resources,
 };
 
@@ -37,15 +37,17 @@ pub enum Step {
 }
 
 /// The step for one container.
-pub fn step(spec: &Spec, found: &Container, worker_state: &WorkerState) -> Step {
+pub fn step(pod: &Pod, spec: &Spec, found: &Container, worker_state: &WorkerState) -> Step {
     let Some(has) = current(found, worker_state) else { return Step::Keep };
     let wanted = spec.resources.clone().unwrap_or_default();
 
     let amounts = |resources: &ResourceRequirements, name: &str| {
         [&resources.requests, &resources.limits].map(|list| list.as_ref().and_then(|list| list.get(name)).cloned())
     };
-    let changed: Vec<&str> =
-        ["cpu", "memory"].into_iter().filter(|name| amounts(&has, name) != amounts(&wanted, name)).collect();
+    let is_changed = |name: &&str| {
+        amounts(&has, name) != amounts(&wanted, name) || pod_level::changes_limit(pod, spec, found, worker_state, name)
+    };
+    let changed: Vec<&str> = ["cpu", "memory"].into_iter().filter(is_changed).collect();
 
     let restarts = |name: &&str| {
         let mut policies = spec.resize_policy.iter().flatten();
@@ -58,14 +60,18 @@ pub fn step(spec: &Spec, found: &Container, worker_state: &WorkerState) -> Step 
     }
 }
 
-/// Whether any running container of a pod is to get other resources.
+/// Whether a pod's cgroup or any of its running containers is to get other resources.
 pub fn is_due(pod: &Pod, actual: &Actual, worker_state: &WorkerState) -> bool {
-    let specs = pod::long_running_containers(pod);
-    let mut running = specs.filter_map(|spec| Some((spec, actual.newest(&spec.name)?)));
-    running.any(|(spec, found)| found.state == State::Running && step(spec, found, worker_state) != Step::Keep)
+    pod_level::is_due(pod, worker_state) || is_due_for_containers(pod, actual, worker_state)
 }
 
-/// The pod with the resources that its running containers have now, where its spec may ask for others.
+/// Whether any running container of a pod is to get other resources.
+pub fn is_due_for_containers(pod: &Pod, actual: &Actual, worker_state: &WorkerState) -> bool {
+    let mut running = pod::containers(pod).filter_map(|spec| Some((spec, actual.newest(&spec.name)?)));
+    running.any(|(spec, found)| found.state == State::Running && step(pod, spec, found, worker_state) != Step::Keep)
+}
+
+/// The pod with the resources that its cgroup and its running containers have now, where its spec may ask for others.
 pub fn as_running(pod: &Pod, actual: &Actual, worker_state: &WorkerState) -> Pod {
     let mut spec = pod::spec(pod).clone();
     for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
@@ -74,7 +80,14 @@ pub fn as_running(pod: &Pod, actual: &Actual, worker_state: &WorkerState) -> Pod
             container.resources = Some(resources);
         }
     }
-    Pod { spec: Some(spec), ..Pod::default() }
+
+    let qos_class = pod.status.as_ref().and_then(|status| status.qos_class.clone());
+    let status = qos_class.map(|class| PodStatus { qos_class: Some(class), ..PodStatus::default() });
+    let mut running = Pod { spec: Some(spec), status, ..Pod::default() };
+    if let Some(applied) = &worker_state.pod_resources {
+        pod_level::set(&mut running, applied);
+    }
+    running
 }
 
 /// Why resources are not changed for now.
@@ -196,15 +209,19 @@ mod tests {
         let careful = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
         let mut worker_state = WorkerState::default();
         let check = |cpu: &str, memory: &str, expected: Step| {
-            assert_eq!(step(&spec(cpu, memory, careful.clone()), &made, &worker_state), expected, "{cpu} {memory}");
+            assert_eq!(
+                step(&Pod::default(), &spec(cpu, memory, careful.clone()), &made, &worker_state),
+                expected,
+                "{cpu} {memory}"
+            );
         };
         check("1", "1Gi", Step::Keep);
         check("2", "1Gi", Step::Update);
         check("2", "2Gi", Step::Restart);
         worker_state.resized.insert("1".into(), text(&spec("2", "1Gi", json!([]))));
-        assert_eq!(step(&spec("2", "1Gi", json!([])), &made, &worker_state), Step::Keep);
+        assert_eq!(step(&Pod::default(), &spec("2", "1Gi", json!([])), &made, &worker_state), Step::Keep);
         let unknown = Container { id: "2".into(), resources: String::new(), ..made };
-        assert_eq!(step(&spec("2", "1Gi", json!([])), &unknown, &worker_state), Step::Keep);
+        assert_eq!(step(&Pod::default(), &spec("2", "1Gi", json!([])), &unknown, &worker_state), Step::Keep);
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod options;
 mod orphans;
 mod pod_files;
 mod pod_key;
+mod pod_resize;
 mod pod_status;
 mod pod_volumes;
 mod pressure;

@@ -46,7 +46,7 @@ impl Worker {
         let exists = |id: &String| actual.containers.iter().any(|container| container.id == *id);
         self.state.lock().verdicts.retain(|(id, _), _| exists(id));
         self.state.lock().resized.retain(|id, _| exists(id));
-        self.state.lock().superseded.retain(|id| exists(id));
+        self.state.lock().superseded.retain(exists);
         self.state.lock().history.prune(actual);
 
         let details = self.details.get_mut();

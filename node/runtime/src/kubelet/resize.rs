@@ -14,6 +14,7 @@ use xebec_node_core::{
     huge_pages::PageSize,
     internal::{
         plan::Intent,
+        pod_level,
         resize::{self, Refusal},
     },
     pod, resources,
@@ -105,7 +106,9 @@ impl Worker {
             Some((id.to_owned(), json!(status.resources.as_ref()?).to_string()))
         });
         let saved = store.read().resized(&self.uid);
+        let applied = store.read().applied_pod_resources(&self.uid);
         self.state.lock().resized = reported.chain(saved).collect();
+        self.state.lock().pod_resources = applied;
         Ok(())
     }
 
@@ -132,7 +135,8 @@ impl Worker {
             return Ok(desired);
         };
 
-        let wanted: String = pod::containers(&desired).map(resize::text).collect();
+        let wanted: String =
+            pod::containers(&desired).map(|spec| pod_level::container_record(&desired, spec)).collect();
         if previous.as_ref() != Some(&refusal) || wanted != self.resources.refused {
             self.resources.refused = wanted;
             self.details.lock().resize_generation = desired.metadata.generation;
@@ -143,10 +147,12 @@ impl Worker {
     }
 
     pub(super) fn resize_event(&self, pod: &Pod, stage: &str, error: Option<&str>) {
-        let containers: Value = pod::long_running_containers(pod)
-            .map(|each| json!({"name": each.name, "resources": each.resources}))
-            .collect();
+        let containers: Value =
+            pod::containers(pod).map(|each| json!({"name": each.name, "resources": each.resources})).collect();
         let mut summary = json!({"containers": containers, "generation": pod.metadata.generation});
+        if let Some(resources) = &pod::spec(pod).resources {
+            summary["resources"] = json!(resources);
+        }
         if let Some(error) = error {
             summary["error"] = error.into();
         }
@@ -159,7 +165,7 @@ impl Worker {
     pub(super) async fn enforce_allocation(&mut self, step: &Step) -> Result<(), RuntimeError> {
         let assigned = self.assign_cpus(&step.pod);
         self.pin_containers(step).await?;
-        self.limit_pod(step).await.and(assigned).map_err(|error| RuntimeError::Failed(error.to_string()))
+        self.resize_pod(step).await.and(assigned).map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 
     fn assign_cpus(&self, pod: &Pod) -> io::Result<()> {
@@ -187,7 +193,7 @@ impl Worker {
     }
 
     /// The pod's cgroup grows before its containers do, and shrinks after them.
-    async fn limit_pod(&self, Step { pod, actual, .. }: &Step) -> io::Result<()> {
+    pub(super) async fn limit_pod(&self, Step { pod, actual, .. }: &Step) -> io::Result<()> {
         let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
         let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
         let mut limits = of(&resize::as_running(pod, actual, &self.state.lock())).widened(of(pod));
@@ -207,18 +213,22 @@ impl Worker {
     /// Gives a running container its allocated resources, and returns whether it took them.
     pub(super) async fn resize_container(&self, step: &Step, spec: &Container, id: String) -> io::Result<bool> {
         if let Err(error) = self.update_container(step, spec, &id).await {
-            let error = error.to_string();
-            if self.details.lock().resize_error.replace(error.clone()).is_none() {
-                self.resize_event(&step.pod, "Error", Some(&error));
-                self.wake.notify_one();
-            }
+            self.report_resize_error(&step.pod, &error.to_string());
             return Ok(false);
         }
 
-        self.state.lock().resized.insert(id, resize::text(spec));
+        self.state.lock().resized.insert(id, pod_level::container_record(&step.pod, spec));
         let resized = self.state.lock().resized.clone();
         self.kubelet.settings.allocations.update(|all| all.set_resized(&self.uid, resized))?;
         Ok(true)
+    }
+
+    /// Shows the error in the pod's condition. The first one of a resize is also an Event.
+    pub(super) fn report_resize_error(&self, pod: &Pod, error: &str) {
+        if self.details.lock().resize_error.replace(error.to_owned()).is_none() {
+            self.resize_event(pod, "Error", Some(error));
+            self.wake.notify_one();
+        }
     }
 
     async fn update_container(&self, step: &Step, spec: &Container, id: &str) -> Result<(), RuntimeError> {

@@ -77,7 +77,7 @@ impl Worker {
 
         let previous = step.actual.newest(name);
         let mut state = self.state.lock();
-        if previous.is_some_and(|previous| state.is_outdated(&spec, previous)) {
+        if previous.is_some_and(|previous| state.is_outdated(&step.pod, &spec, previous)) {
             state.backoff.reset(name);
         }
         if reason == Some(RUN_ERROR) || (after_failure && matches!(reason, None | Some(HOOK_ERROR))) {

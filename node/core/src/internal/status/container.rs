@@ -110,7 +110,7 @@ fn not_started(inputs: &Inputs<'_>, spec: &Spec) -> ContainerState {
 fn waits_to_restart(inputs: &Inputs<'_>, spec: &Spec, found: &Container) -> Option<ContainerState> {
     let ended_at = found.finished_at.unwrap_or(found.created_at);
     if let Some((_, delay)) = inputs.worker_state.backoff.wait(&spec.name, ended_at, inputs.now)
-        && inputs.worker_state.backs_off(spec, found)
+        && inputs.worker_state.backs_off(inputs.pod, spec, found)
     {
         return Some(waiting("CrashLoopBackOff", Some(back_off_message(inputs.pod, &spec.name, delay))));
     }

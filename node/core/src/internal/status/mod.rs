@@ -17,7 +17,7 @@ use crate::{
     actual::Actual,
     internal::{
         plan::{Cause, Intent, WorkerState},
-        resize, restart_all, termination,
+        pod_level, resize, restart_all, termination,
     },
     pod,
     runtime_features::HandlerFeatures,
@@ -102,6 +102,8 @@ pub fn pod_status(inputs: &Inputs<'_>) -> PodStatus {
         init_container_statuses: (!inits.is_empty()).then_some(inits),
         ephemeral_container_statuses: (!ephemeral.is_empty()).then_some(ephemeral),
         qos_class: old.qos_class.or_else(|| Some(pod::qos_class(pod).to_owned())),
+        allocated_resources: pod_level::allocated(pod),
+        resources: Some(pod_level::actual(inputs, phase == PodPhase::Running)),
         start_time: old.start_time.or(Some(Time(inputs.now))),
         observed_generation: pod.metadata.generation,
         host_ip: Some(inputs.host.ip.clone()),

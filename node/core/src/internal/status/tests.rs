@@ -210,3 +210,23 @@ fn a_pod_whose_second_initialization_fails_has_failed() {
 
     assert_eq!(compute(&pod, false, containers, &worker_state).phase.unwrap(), "Failed");
 }
+
+#[test]
+fn a_pod_shows_its_applied_resources_until_its_cgroup_has_the_allocated_ones() {
+    let sized = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": cpu}});
+    let mut pod = test_pod("Always", json!({}));
+    let spec = pod.spec.as_mut().unwrap();
+    spec.resources = serde_json::from_value(sized("2")).unwrap();
+    spec.containers[0].resources = serde_json::from_value(json!({"requests": {"memory": "1Mi"}})).unwrap();
+
+    for (applied, is_resizing) in [("1", true), ("2", false)] {
+        let pod_resources = serde_json::from_value(sized(applied)).unwrap();
+        let worker_state = WorkerState { pod_resources, ..WorkerState::default() };
+        let status = compute(&pod, true, vec![found("c", 0, State::Running, 0, "")], &worker_state);
+
+        let shown = json!({"requests": {"cpu": applied, "memory": "1Mi"}, "limits": {"cpu": applied}});
+        assert_eq!(json!(status.resources), shown);
+        assert_eq!(json!(status.allocated_resources), json!({"cpu": "2", "memory": "1Mi"}));
+        assert_eq!(summary(&status).contains(RESIZE_IN_PROGRESS), is_resizing);
+    }
+}

@@ -8,7 +8,7 @@ use std::{
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::json;
 use xebec_node_core::{
-    internal::{env::expand_command, resize},
+    internal::{env::expand_command, pod_level},
     labels, pod,
     runtime_features::{HandlerFeatures, RuntimeFeatures},
     validate::path_component,
@@ -87,7 +87,7 @@ fn annotations(inputs: &ContainerInputs) -> HashMap<String, String> {
     let ContainerInputs { kubelet, pod, spec, .. } = inputs;
     let mut all = vec![
         (labels::CONTAINER_HASH, labels::container_hash(spec)),
-        (labels::RESOURCES, resize::text(spec)),
+        (labels::RESOURCES, pod_level::container_record(pod, spec)),
         (labels::RESTART_COUNT, inputs.restart_count.to_string()),
         (labels::TERMINATION_MESSAGE_PATH, message_path(spec).to_owned()),
         (labels::TERMINATION_MESSAGE_POLICY, spec.termination_message_policy.as_deref().unwrap_or("File").to_owned()),

@@ -202,7 +202,10 @@ impl Bench {
                 )
             ),
             format!("{:?}", plan::plan(&Desired { pod, intent: Intent::Run, now }, &actual, &knowledge).first()),
-            format!("{:?}", actual.newest(&container.name).map(|found| resize::step(container, found, &knowledge))),
+            format!(
+                "{:?}",
+                actual.newest(&container.name).map(|found| resize::step(pod, container, found, &knowledge))
+            ),
             format!("{:?}", probe::KINDS.map(|kind| kind.of(container).map(|own| probe::Machine::new(kind, own, now)))),
             format!("{:?}", admit::misfit(pod, &Default::default(), &[])),
             format!("{:?}", resolv::for_pod(pod, &[[192, 0, 2, 53].into()], "domain", &Default::default())),

@@ -1,9 +1,11 @@
 //! Resizes, exclusive CPUs, huge pages and swap.
 
+use std::fs;
+
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
-use xebec_node::internal::Settings;
-use xebec_node_core::{cpu_policy::StaticPolicy, huge_pages::PageSize};
+use xebec_node::{cgroups::CgroupOptions, internal::Settings};
+use xebec_node_core::{cgroup::Limits, cpu_policy::StaticPolicy, huge_pages::PageSize};
 use xebec_proto::internal::cri;
 
 use crate::{
@@ -142,4 +144,67 @@ async fn of_the_pods_that_arrive_together_the_oldest_is_admitted() {
 
     agent.expect("b", "/phase", "Running").await;
     agent.expect("a", "/reason", "OutOfmemory").await;
+}
+
+/// A pod whose container inherits its memory limit.
+fn sized_as_a_whole(memory: &str) -> Pod {
+    pod("p", json!({"resources": {"requests": {"memory": memory}, "limits": {"memory": memory}}}))
+}
+
+fn with_cgroups(machine: &Machine) -> Settings {
+    fs::write(machine.path("cgroup.controllers"), "").unwrap();
+    let cgroups = CgroupOptions {
+        mount: machine.path(""),
+        systemd_root: None,
+        driver: None,
+        all_pods: Limits::weighted(1000),
+        pod_pids: None,
+        systemctl: "true".into(),
+    };
+    Settings { cgroups: Some(cgroups), ..machine.settings() }
+}
+
+#[tokio::test]
+async fn a_pods_cgroup_grows_before_its_containers_and_shrinks_after_them_and_its_usage() {
+    const POD_MEMORY: &str = "/resources/limits/memory";
+    let machine = Machine::new();
+    let file = |name: &str| machine.path("n/burstable/podp").join(name);
+    let pod_limit = || fs::read_to_string(file("memory.max")).unwrap().parse::<i64>().unwrap();
+    let container_limit = || {
+        let updates = machine.state.lock().sent::<cri::UpdateContainerResourcesRequest>("UpdateContainerResources");
+        updates.last().unwrap().linux.as_ref().unwrap().memory_limit_in_bytes
+    };
+    let first = machine.start_with(with_cgroups(&machine));
+    first.run(&sized_as_a_whole("2Gi")).await;
+
+    machine.state.lock().stalled.push("UpdateContainerResources");
+    first.send(&sized_as_a_whole("3Gi"));
+    machine.stalls_in("UpdateContainerResources").await;
+    assert_eq!(pod_limit(), 3 << 30);
+    machine.state.lock().stalled.clear();
+    first.expect("p", POD_MEMORY, "3Gi").await;
+
+    fs::write(file("memory.current"), (2_i64 << 30).to_string()).unwrap();
+    first.send(&sized_as_a_whole("1Gi"));
+    first.expect("p", "/conditions/0/reason", "Error").await;
+    assert_eq!((container_limit(), pod_limit()), (1 << 30, 3 << 30));
+    assert_eq!(first.status("p", "/allocatedResources/memory"), "1Gi");
+    drop(first);
+
+    fs::write(file("memory.current"), "0").unwrap();
+    let second = machine.start_with(with_cgroups(&machine));
+    second.send(&sized_as_a_whole("1Gi"));
+    second.expect("p", POD_MEMORY, "1Gi").await;
+    assert_eq!((pod_limit(), machine.state.lock().created), (1 << 30, 1));
+}
+
+#[tokio::test]
+async fn pod_level_resources_that_changed_while_the_agent_was_away_are_admitted_like_any_resize() {
+    let machine = Machine::new();
+    machine.start().run(&sized_as_a_whole("1Gi")).await;
+
+    let agent = machine.start();
+    agent.send(&sized_as_a_whole("9000Gi"));
+    agent.expect("p", "/conditions/0/reason", "Infeasible").await;
+    assert_eq!(agent.status("p", "/allocatedResources/memory"), "1Gi");
 }
