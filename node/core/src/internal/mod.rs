@@ -2,6 +2,7 @@
 //! (docs/compatibility.md).
 
 pub mod certificate_files;
+pub mod declared_features;
 pub mod env;
 pub mod files;
 pub mod pem;

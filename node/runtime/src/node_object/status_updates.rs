@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_client::{ObjectKey, failure, jitter};
+use xebec_node_core::internal::declared_features::Declaration;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
 
@@ -27,6 +28,7 @@ impl NodeUpdater {
         let mut state = self.config.state.clone();
         let key = ObjectKey::cluster(self.config.name.clone());
         let mut is_settled = false;
+        let mut declaration = Declaration::default();
 
         loop {
             // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. While all is well the
@@ -39,6 +41,10 @@ impl NodeUpdater {
                     (answer.ok().and_then(|node| node.status), is_answered)
                 }
             };
+            let lacks_features = stored.as_ref().is_some_and(|stored| {
+                let release = *self.cluster_release.lock();
+                declaration.take_write(release, stored.declared_features.as_deref().unwrap_or_default())
+            });
             if let Some(stored) = stored.filter(|stored| contradicts(stored, &written)) {
                 written = stored;
             }
@@ -50,21 +56,11 @@ impl NodeUpdater {
                 .flatten()
                 .any(|found| NodeConditionType::Ready.is(&found.type_) && ConditionStatus::True.is(&found.status));
             let due = reported.is_none_or(|at: tokio::time::Instant| at.elapsed() >= STATUS_REPORT_PERIOD);
-            let must_write = due || without_heartbeats(&status) != without_heartbeats(&written);
+            let must_write = due || lacks_features || without_heartbeats(&status) != without_heartbeats(&written);
             // The watch may lag behind a write, or have failed with it.
             is_settled = ready && is_answered && !must_write;
             if must_write {
-                let mut patch = json!({"status": status});
-                if self.config.external_cloud {
-                    patch["status"].as_object_mut().map(|status| status.remove("addresses"));
-                } else if let Some(addresses) = patch["status"]["addresses"].as_array_mut() {
-                    // The list's merge key is the type, which a dual-stack node has twice.
-                    addresses.push(json!({"$patch": "replace"}));
-                }
-                for name in self.withdrawn() {
-                    patch["status"]["allocatable"][name] = Value::Null;
-                }
-
+                let patch = self.status_patch(&status);
                 match self.api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Strategic(patch)).await
                 {
                     Ok(_) => {
@@ -87,6 +83,21 @@ impl NodeUpdater {
                 Ok(()) = state.changed() => {}
             }
         }
+    }
+
+    fn status_patch(&self, status: &NodeStatus) -> Value {
+        let mut patch = json!({"status": status});
+        if self.config.external_cloud {
+            patch["status"].as_object_mut().map(|status| status.remove("addresses"));
+        } else if let Some(addresses) = patch["status"]["addresses"].as_array_mut() {
+            // The list's merge key is the type, which a dual-stack node has twice.
+            addresses.push(json!({"$patch": "replace"}));
+        }
+        for name in self.withdrawn() {
+            patch["status"]["allocatable"][name] = Value::Null;
+        }
+
+        patch
     }
 
     /// Notified when the node lifecycle controller sets this node's conditions to Unknown.
@@ -117,7 +128,7 @@ fn contradicts(stored: &NodeStatus, written: &NodeStatus) -> bool {
     written.conditions.iter().flatten().any(is_other)
 }
 
-/// The status for comparison: without heartbeat times and other writers' fields.
+/// The status for comparison: without heartbeat times, other writers' fields, and the one that may be dropped.
 fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
     let mut status = NodeStatus {
         volumes_attached: None,

@@ -1,8 +1,12 @@
 use serde_json::json;
 use xebec_api::internal::NEWEST_RELEASE_ANNOTATION;
-use xebec_node_core::cgroup::Limits;
+use xebec_node_core::{cgroup::Limits, internal::declared_features::FEATURES};
 
-use super::{status_updates::STATUS_REPORT_PERIOD, version::VERSION_PERIOD, *};
+use super::{
+    status_updates::STATUS_REPORT_PERIOD,
+    version::{VERSION_PERIOD, VERSION_RETRY},
+    *,
+};
 use crate::{fake_api::FakeApi, hollow::HollowRuntime, machine::Resources};
 
 fn config() -> NodeConfig {
@@ -56,4 +60,33 @@ async fn a_deleted_node_is_not_registered_again() {
 
     assert!(api.lock().patches.iter().any(|patch| patch["status"].is_object()));
     assert_eq!(api.lock().writes.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn features_that_are_dropped_are_written_again_only_when_the_version_is_raised() {
+    // No patch is applied, as if the features were always dropped.
+    let (api, client) = FakeApi::start();
+    let node = json!({"metadata": {"name": "n"}, "status": {}});
+    let serve = |release: Release| {
+        api.lock().objects.insert("/version".into(), json!({"minor": release.minor().to_string()}));
+    };
+    api.lock().objects.insert("/api/v1/nodes".into(), node.clone());
+    api.lock().objects.insert("/api/v1/nodes/n".into(), node.clone());
+    serve(Release::OLDEST);
+
+    let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(node).unwrap()]);
+    let runtime = Arc::new(HollowRuntime::default());
+    let mut running = Box::pin(run(config(), client, nodes, runtime, CancellationToken::new()));
+    let mut declarations_within = async |time: Duration| {
+        assert!(tokio::time::timeout(time, &mut running).await.is_err());
+        let patches = std::mem::take(&mut api.lock().patches);
+        patches.iter().filter(|patch| patch["status"]["declaredFeatures"] == json!(FEATURES)).count()
+    };
+
+    assert!(declarations_within(VERSION_RETRY).await > 0);
+    assert_eq!(declarations_within(VERSION_RETRY * 4).await, 0);
+
+    serve(Release::NEWEST);
+    assert_eq!(declarations_within(VERSION_RETRY * 3).await, 3);
+    assert_eq!(declarations_within(VERSION_RETRY * 4).await, 0);
 }

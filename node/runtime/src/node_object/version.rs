@@ -9,13 +9,15 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use xebec_api::internal::{NEWEST_RELEASE_ANNOTATION, Release};
 use xebec_client::{ObjectKey, jitter};
+use xebec_node_core::internal::declared_features;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
 use crate::machine;
 
-/// Time between two reads of the cluster's version, and after a read that failed.
+/// Time between two reads of the cluster's version.
 pub(super) const VERSION_PERIOD: Duration = Duration::from_secs(600);
-const VERSION_RETRY: Duration = Duration::from_secs(30);
+/// The same after a read that failed, and while the version drops the declared features: once it is raised, pods wait for those.
+pub(super) const VERSION_RETRY: Duration = Duration::from_secs(30);
 
 impl NodeUpdater {
     /// Restores the annotation if the watch shows the Node without it, or with another value.
@@ -44,8 +46,9 @@ impl NodeUpdater {
                 Ok(version) => {
                     // Distributions report a minor version such as "36+".
                     let minor = version.minor.trim_end_matches('+').parse::<u32>().ok();
-                    *self.cluster_release.lock() = minor.and_then(Release::of_minor);
-                    VERSION_PERIOD
+                    let release = minor.and_then(Release::of_minor);
+                    *self.cluster_release.lock() = release;
+                    if release.is_some_and(declared_features::are_dropped_in) { VERSION_RETRY } else { VERSION_PERIOD }
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to read the cluster's version; retrying");
