@@ -7,7 +7,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_api::typed::enums::TaintEffect;
 use xebec_api::typed::{selector, taint};
 
-use crate::{internal::security::Rejection, pod, resources};
+use crate::{
+    internal::{extended_resources, security::Rejection},
+    pod, resources,
+};
 
 /// Why a pod is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +55,11 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>) -> Opti
 /// The first resource of which the node has too little for a pod beside `others`, and a message with the amounts.
 pub fn short_resource(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<(String, String)> {
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref()).map(resources::amounts);
-    let requests = |pod: &Pod| resources::pod_requests(pod).into_iter().chain([("pods".to_owned(), 1)]);
+    let requests = |pod: &Pod| {
+        let mut amounts = resources::pod_requests(pod);
+        amounts.retain(|name, _| !extended_resources::is_claimed(pod, name));
+        amounts.into_iter().chain([("pods".to_owned(), 1)])
+    };
 
     let mut used = resources::Amounts::new();
     for (name, amount) in others.iter().flat_map(|other| requests(other)) {
@@ -148,5 +155,20 @@ mod tests {
         assert_eq!(reason(pod("0", "b", "k"), 3), Some("OutOfpods"));
         assert_eq!(reason(pod("0", "x", "k"), 0), Some("NodeAffinity"));
         assert_eq!(reason(pod("0", "b", "x"), 0), Some("TaintToleration"));
+    }
+
+    #[test]
+    fn a_resource_that_a_claim_provides_needs_none_of_the_nodes() {
+        const GPU: &str = "example.com/gpu";
+        let node: Node = serde_json::from_value(json!({"status": {"allocatable": {"cpu": "0", GPU: "0"}}})).unwrap();
+        let is_short = |requested: &str, claimed: &str| {
+            let spec = json!({"containers": [{"name": "c", "resources": {"requests": {requested: "1"}}}]});
+            let status = json!({"extendedResourceClaimStatus": {"requestMappings": [{"resourceName": claimed}]}});
+            let pod: Pod = serde_json::from_value(json!({"spec": spec, "status": status})).unwrap();
+            short_resource(&pod, &node, &[]).is_some()
+        };
+
+        assert!(!is_short(GPU, GPU));
+        assert!(is_short(GPU, "example.com/other") && is_short("cpu", "cpu"));
     }
 }

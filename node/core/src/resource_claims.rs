@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::{
     core::v1::{Container, Pod},
-    resource::v1::ResourceClaim,
+    resource::v1::{DeviceRequestAllocationResult, ResourceClaim},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::pod;
+use crate::{internal::extended_resources, pod};
 
 /// Why a pod cannot have a claim's devices, or not yet.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,16 +26,29 @@ pub enum ClaimError {
     /// The API has freed a device that this node has not, as after a forced deletion.
     #[error("the device {0} is still prepared for another claim")]
     InUse(String),
+    /// The claim was deleted and created again, and a pod of the old one is still stopping. Upstream's tests match this text.
+    #[doc(hidden)]
+    #[error("old ResourceClaim with same name {name} and different UID {uid} still exists")]
+    Replaced { name: String, uid: String },
 }
 
-/// An entry of a pod's `resourceClaims`, resolved.
+/// An entry of a pod's `resourceClaims`, resolved, or the claim of its extended resources.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reference<'a> {
     /// The ResourceClaim's name.
     pub name: &'a str,
-    /// The name by which containers refer to it.
-    entry: &'a str,
+    /// The name by which containers refer to it; `None` for the claim of the extended resources.
+    entry: Option<&'a str>,
     is_generated: bool,
+}
+
+impl Reference<'_> {
+    /// The claim's requests that a container uses. An empty one stands for the whole claim.
+    fn requests<'a>(&self, pod: &'a Pod, container: &'a Container) -> Vec<&'a str> {
+        let Some(entry) = self.entry else { return extended_resources::requests(pod, &container.name) };
+        let uses = container.resources.iter().flat_map(|resources| resources.claims.iter().flatten());
+        uses.filter(|each| each.name == entry).map(|each| each.request.as_deref().unwrap_or_default()).collect()
+    }
 }
 
 /// The claims that a pod needs, whether or not a container names them.
@@ -52,8 +65,15 @@ pub fn references(pod: &Pod) -> Result<Vec<Reference<'_>>, ClaimError> {
         };
 
         // A status without a name says that no claim was needed.
-        references.extend(name.as_deref().map(|name| Reference { name, entry: &entry.name, is_generated }));
+        references.extend(name.as_deref().map(|name| Reference {
+            name,
+            entry: Some(entry.name.as_str()),
+            is_generated,
+        }));
     }
+
+    let extended = extended_resources::claim_name(pod);
+    references.extend(extended.map(|name| Reference { name, entry: None, is_generated: false }));
     Ok(references)
 }
 
@@ -71,6 +91,10 @@ pub struct Device {
     pub requests: Vec<String>,
     /// What the container runtime is asked to inject, as `vendor/class=name`.
     pub cdi_ids: Vec<String>,
+    /// Which share it is of a device that several claims can have.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_id: Option<String>,
 }
 
 /// A claim that drivers may have prepared.
@@ -86,7 +110,7 @@ pub struct Claim {
     pub drivers: BTreeSet<String>,
     /// The UIDs of the pods that use it.
     pods: BTreeSet<String>,
-    /// The devices that are allocated without admin access, as `driver/pool/device`.
+    /// The devices that are allocated without admin access, as `driver/pool/device`, and `/shareID` for a share of one.
     exclusive: BTreeSet<String>,
     /// `None` until all drivers have responded.
     devices: Option<Vec<Device>>,
@@ -118,10 +142,18 @@ impl Claim {
             uid: object.metadata.uid.clone().unwrap_or_default(),
             drivers: results.iter().map(|result| result.driver.clone()).collect(),
             pods: BTreeSet::new(),
-            exclusive: exclusive.map(|result| format!("{}/{}/{}", result.driver, result.pool, result.device)).collect(),
+            exclusive: exclusive.map(device_or_share).collect(),
             devices: None,
             is_prepared: false,
         })
+    }
+}
+
+fn device_or_share(result: &DeviceRequestAllocationResult) -> String {
+    let device = format!("{}/{}/{}", result.driver, result.pool, result.device);
+    match &result.share_id {
+        Some(share) => format!("{device}/{share}"),
+        None => device,
     }
 }
 
@@ -134,6 +166,15 @@ pub struct Claims {
 impl Claims {
     /// Records that a pod uses a claim.
     pub fn add_user(&mut self, claim: &Claim, pod_uid: &str) -> Result<(), ClaimError> {
+        let is_predecessor =
+            |other: &&Claim| other.uid != claim.uid && other.namespace == claim.namespace && other.name == claim.name;
+        // Xebec 0.3 may have recorded both.
+        if !self.claims.contains_key(&claim.uid)
+            && let Some(old) = self.claims.values().find(is_predecessor)
+        {
+            return Err(ClaimError::Replaced { name: old.name.clone(), uid: old.uid.clone() });
+        }
+
         for other in self.claims.values() {
             // A claim may have been deallocated and allocated again while its last pod was stopping.
             let held = if other.uid == claim.uid {
@@ -188,11 +229,9 @@ impl Claims {
 
     /// A container's devices by the name of their ResourceClaim; `None` if one of those has not been prepared.
     pub fn devices(&self, pod: &Pod, container: &Container) -> Option<BTreeMap<String, Vec<Device>>> {
-        let wanted = container.resources.as_ref().and_then(|resources| resources.claims.as_deref()).unwrap_or_default();
         let mut by_claim = BTreeMap::<String, Vec<Device>>::new();
         for reference in references(pod).ok()? {
-            let uses = wanted.iter().filter(|each| each.name == reference.entry);
-            let requests: Vec<&str> = uses.map(|each| each.request.as_deref().unwrap_or_default()).collect();
+            let requests = reference.requests(pod, container);
             if requests.is_empty() {
                 continue;
             }
@@ -252,7 +291,10 @@ mod tests {
 
     #[test]
     fn a_device_serves_one_claim_at_a_time_except_for_admin_access() {
-        let claim = |uid, device, is_admin| claim(&direct("p"), uid, device, is_admin).unwrap();
+        let claim = |uid: &str, device, is_admin| Claim {
+            name: uid.to_owned(),
+            ..claim(&direct("p"), uid, device, is_admin).unwrap()
+        };
         let mut claims = Claims::default();
         claims.add_user(&claim("1", "a", false), "p").unwrap();
 
@@ -285,5 +327,48 @@ mod tests {
         assert_eq!(names(&claims, json!([])).unwrap(), "");
         assert_eq!(names(&claims, json!([{"name": "gpu"}])).unwrap(), "abc");
         assert_eq!(names(&claims, json!([{"name": "gpu", "request": "one"}])).unwrap(), "ac");
+    }
+
+    #[test]
+    fn a_claim_waits_for_an_older_one_of_its_name() {
+        let pod = direct("p");
+        let mut claims = Claims::default();
+        claims.add_user(&claim(&pod, "1", "a", false).unwrap(), "p").unwrap();
+
+        let refused = claims.add_user(&claim(&pod, "2", "b", false).unwrap(), "q");
+        assert_eq!(refused, Err(ClaimError::Replaced { name: "c".into(), uid: "1".into() }));
+    }
+
+    #[test]
+    fn claims_have_different_shares_of_a_device_at_the_same_time() {
+        let pod = direct("p");
+        let shared = |uid: &str, share: &str| {
+            let result = json!({"driver": "d", "pool": "n", "device": "a", "shareID": share});
+            let status = json!({"allocation": {"devices": {"results": [result]}}, "reservedFor": [{"uid": "p"}]});
+            let object: ResourceClaim = from_value(json!({"metadata": {"uid": uid}, "status": status})).unwrap();
+            Claim { name: uid.to_owned(), ..Claim::of(&object, &pod, &references(&pod).unwrap()[0]).unwrap() }
+        };
+        let mut claims = Claims::default();
+
+        assert_eq!(claims.add_user(&shared("1", "x"), "p"), Ok(()));
+        assert_eq!(claims.add_user(&shared("2", "y"), "q"), Ok(()));
+    }
+
+    #[test]
+    fn a_container_gets_the_devices_that_its_extended_resources_are_mapped_to() {
+        let mappings = [("x", "one"), ("y", "two")].map(|(container, request)| {
+            json!({"containerName": container, "resourceName": "example.com/gpu", "requestName": request})
+        });
+        let status = json!({"extendedResourceClaimStatus": {"resourceClaimName": "c", "requestMappings": mappings}});
+        let pod: Pod = from_value(json!({"metadata": {"uid": "p"}, "status": status})).unwrap();
+        let device = |name: &str| Device { name: name.into(), requests: vec![name.into()], ..Device::default() };
+
+        let mut claims = Claims::default();
+        claims.add_user(&claim(&pod, "1", "a", false).unwrap(), "p").unwrap();
+        claims.set_devices("1", Some(vec![device("one"), device("two")]));
+
+        let of = |name: &str| claims.devices(&pod, &Container { name: name.into(), ..Container::default() }).unwrap();
+        assert_eq!(of("y")["c"], [device("two")]);
+        assert!(of("z").is_empty());
     }
 }

@@ -31,8 +31,11 @@ pub fn is_own(condition: &PodCondition) -> bool {
     OWN_CONDITIONS.contains(&condition.type_.as_str()) || condition.reason.as_deref() == Some(DISRUPTION_REASON)
 }
 
-/// The kubelet's `own` status, with what others have written: their conditions, and a terminal phase.
+/// The kubelet's `own` status, with what others have written: their conditions, the pod's claims, and a terminal phase.
 pub fn with_foreign_parts(mut own: PodStatus, stored: &PodStatus) -> PodStatus {
+    own.resource_claim_statuses.clone_from(&stored.resource_claim_statuses);
+    own.extended_resource_claim_status.clone_from(&stored.extended_resource_claim_status);
+
     let conditions = own.conditions.get_or_insert_default();
     conditions.retain(is_own);
     let own_types: Vec<String> = conditions.iter().map(|condition| condition.type_.clone()).collect();
@@ -139,5 +142,12 @@ mod tests {
         let stored = json!({"resources": {"limits": {"cpu": "1", "memory": "1"}, "requests": {"cpu": "1"}}});
         let wanted = json!({"resources": {"limits": {"memory": "2"}, "requests": {"cpu": "1"}}});
         assert_eq!(patch(stored, wanted), Some(json!({"resources": {"limits": {"cpu": null, "memory": "2"}}})));
+    }
+
+    #[test]
+    fn claims_that_are_recorded_later_reach_the_kubelets_own_status() {
+        let claims = json!({"resourceClaimStatuses": [{"name": "a"}], "extendedResourceClaimStatus": {}});
+        let merged = with_foreign_parts(PodStatus::default(), &serde_json::from_value(claims).unwrap());
+        assert!(merged.resource_claim_statuses.is_some() && merged.extended_resource_claim_status.is_some());
     }
 }

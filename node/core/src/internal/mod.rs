@@ -4,6 +4,7 @@
 pub mod certificate_files;
 pub mod declared_features;
 pub mod env;
+pub mod extended_resources;
 pub mod files;
 pub mod pem;
 pub mod plan;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
-use xebec_node_core::{devices::Choice, pod};
+use xebec_node_core::{devices::Choice, internal::extended_resources, pod};
 use xebec_proto::{
     internal::cri,
     v1beta1::{
@@ -44,7 +44,8 @@ impl DevicePlugins {
         spec: &Container,
         config: &mut cri::ContainerConfig,
     ) -> Result<(), AllocateError> {
-        let requests = self.inventory.lock().requests(spec);
+        let mut requests = self.inventory.lock().requests(spec);
+        requests.retain(|(resource, _)| !extended_resources::is_claimed(pod, resource));
         for (resource, count) in requests {
             let plugin = self.plugins.lock().get(&resource).cloned();
             let mut plugin = plugin.ok_or_else(|| AllocateError::NotRegistered(resource.clone()))?;

@@ -114,6 +114,7 @@ impl Instance {
         device.name = prepared.device_name;
         device.requests = prepared.request_names;
         device.cdi_ids = prepared.cdi_device_ids;
+        device.share_id = prepared.share_id;
         device
     }
 

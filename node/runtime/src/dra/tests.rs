@@ -191,3 +191,18 @@ async fn slices_are_deleted_once_after_their_driver_has_stayed_away() {
     assert_eq!(deleted_after(2.0).await, DRIVER);
     assert_eq!(deleted_after(9.0).await, "");
 }
+
+#[tokio::test]
+async fn the_claim_of_a_pods_extended_resources_is_prepared_like_any_other() {
+    let bench = Bench::new();
+    let mapping = json!({"containerName": "c", "resourceName": "gpu.test/gpu", "requestName": "r"});
+    let status = json!({"extendedResourceClaimStatus": {"resourceClaimName": "c", "requestMappings": [mapping]}});
+    let spec = json!({"containers": [{"name": "c"}]});
+    let pod: Pod =
+        from_value(json!({"metadata": {"namespace": "ns", "uid": "a"}, "spec": spec, "status": status})).unwrap();
+
+    let agent = bench.agent_with_driver();
+    assert_eq!(agent.cdi_ids(&pod, &pod::spec(&pod).containers[0]).await.unwrap(), ["gpu.test/gpu=0"]);
+    agent.unprepare("a").await.unwrap();
+    assert_eq!(bench.take_calls(), [PREPARE, UNPREPARE]);
+}

@@ -124,3 +124,15 @@ async fn a_device_has_one_container_even_across_a_restart_of_the_agent() {
     agent.expect("third", "/phase", "Running").await;
     assert_eq!(device("c3"), "/dev/a");
 }
+
+#[tokio::test]
+async fn a_resource_that_a_claim_provides_is_not_asked_of_its_plugin() {
+    let machine = Machine::new();
+    let mut pod = pod("p", json!({"containers": [{"resources": {"limits": {RESOURCE: "3"}}}]}));
+    let mapping = json!({"containerName": "c", "resourceName": RESOURCE, "requestName": "r"});
+    let status = json!({"extendedResourceClaimStatus": {"resourceClaimName": "c", "requestMappings": [mapping]}});
+    pod.status = serde_json::from_value(status).unwrap();
+
+    start(&machine).await.run(&pod).await;
+    assert!(machine.container("p").devices.is_empty());
+}
