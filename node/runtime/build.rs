@@ -3,7 +3,7 @@
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
-    let descriptors = protox::compile(["dra.proto", "pod_resources.proto"], ["proto"])?;
+    let descriptors = protox::compile(["dra.proto", "dra_health.proto", "pod_resources.proto"], ["proto"])?;
     tonic_prost_build::configure().include_file("packages.rs").compile_fds(descriptors)?;
     Ok(())
 }

@@ -93,6 +93,12 @@ impl Inventory {
         own.map(|each| (each.resource.clone(), each.device_ids.clone())).collect()
     }
 
+    /// The UIDs of the pods that have devices of a resource.
+    #[doc(hidden)]
+    pub fn users(&self, resource: &str) -> BTreeSet<String> {
+        self.assignments.iter().filter(|each| each.resource == resource).map(|each| each.pod_uid.clone()).collect()
+    }
+
     /// The plugin resources that a container asks for, with their counts. Other extended resources are only accounted for.
     pub fn requests(&self, container: &Container) -> Vec<(String, usize)> {
         let count = |resource: &String| {

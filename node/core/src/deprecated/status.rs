@@ -88,6 +88,7 @@ pub fn pod_status_with(inputs: &Inputs<'_>, details: &Details) -> PodStatus {
         resize_error,
         secondary_host_ip,
         is_hollow,
+        ..Default::default()
     };
     internal::pod_status(&internal::Inputs { pod, intent, actual, worker_state, details, host, now })
 }

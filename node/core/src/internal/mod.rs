@@ -3,9 +3,11 @@
 
 pub mod certificate_files;
 pub mod declared_features;
+pub mod device_health;
 pub mod env;
 pub mod extended_resources;
 pub mod files;
+pub mod health_reports;
 pub mod pem;
 pub mod plan;
 pub mod pod_addresses;

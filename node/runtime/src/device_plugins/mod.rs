@@ -12,7 +12,10 @@ use std::{
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 use xebec_machine::files::write_atomically;
-use xebec_node_core::devices::Inventory;
+use xebec_node_core::{
+    devices::Inventory,
+    internal::device_health::{self, ContainerHealth},
+};
 use xebec_proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
 
 pub(crate) use registration::{add_discovered, serve};
@@ -66,6 +69,10 @@ impl DevicePlugins {
 
     pub(crate) fn inventory(&self) -> Inventory {
         self.inventory.lock().clone()
+    }
+
+    pub(crate) fn health(&self, pod_uid: &str, container: &str) -> ContainerHealth {
+        device_health::of_plugins(&self.inventory.lock(), pod_uid, container)
     }
 
     /// Frees the devices of the pods whose UID `is_gone`.

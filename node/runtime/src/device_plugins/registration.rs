@@ -1,6 +1,6 @@
 //! The `Registration` service, and the stream of devices from each plugin.
 
-use std::{fs, io, os::unix::fs::FileTypeExt, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fs, io, os::unix::fs::FileTypeExt, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::net::UnixListener;
 use tonic::{Request, Response, Status, service::Routes};
@@ -106,7 +106,7 @@ impl Registry {
             return;
         };
         tracing::warn!(resource, error = result.err().as_ref().map(Status::message), "device plugin disconnected");
-        self.publish(|inventory| inventory.disconnect(&resource));
+        self.change_health(&resource, |inventory| inventory.disconnect(&resource));
     }
 
     async fn list_and_watch(&self, resource: &str, plugin: &Plugin) -> Result<(), Status> {
@@ -126,7 +126,7 @@ impl Registry {
         while let Some(list) = lists.message().await? {
             let devices: Vec<_> =
                 list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-            self.publish(|inventory| {
+            self.change_health(resource, |inventory| {
                 inventory.update(resource, &devices);
                 if let Err(error) = self.devices.save(inventory) {
                     tracing::warn!(%error, "failed to save the device list");
@@ -134,6 +134,22 @@ impl Registry {
             });
         }
         Ok(())
+    }
+
+    /// Also wakes the pods whose status may show the change.
+    fn change_health(&self, resource: &str, change: impl FnOnce(&mut Inventory)) {
+        let mut users = BTreeSet::new();
+        self.publish(|inventory| {
+            let before = inventory.allocatable().get(resource).cloned();
+            change(inventory);
+            if inventory.allocatable().get(resource) != before.as_ref() {
+                users = inventory.users(resource);
+            }
+        });
+
+        for uid in users {
+            self.kubelet.wake(&uid);
+        }
     }
 
     fn publish(&self, change: impl FnOnce(&mut Inventory)) {

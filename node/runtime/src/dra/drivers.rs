@@ -1,20 +1,24 @@
-//! The registered DRA drivers, and their two RPCs.
+//! The registered DRA drivers, their two RPCs, and what they report.
 
 use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use tokio::net::UnixStream;
+use tokio::{net::UnixStream, sync::watch};
 use tonic::{Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
-use xebec_node_core::resource_claims::{Claim, Device};
+use xebec_node_core::{
+    internal::device_health::DeviceHealth,
+    resource_claims::{Claim, Device},
+};
 use xebec_proto::pluginregistration::PluginInfo;
 
-use super::DraError;
+use super::{DraError, health::HealthWatch};
 use crate::{cri::unix_channel, proto::dra as api};
 
 /// The services that the agent speaks, the preferred one first.
@@ -35,11 +39,15 @@ pub(super) struct Instance {
     endpoint: PathBuf,
     service: &'static str,
     channel: Channel,
+    health: Option<Arc<HealthWatch>>,
 }
 
-/// All instances, the oldest first.
 #[derive(Default)]
-pub(crate) struct Drivers(Mutex<Vec<Instance>>);
+pub(crate) struct Drivers {
+    /// The oldest first.
+    instances: Mutex<Vec<Instance>>,
+    health_changed: watch::Sender<()>,
+}
 
 impl Drivers {
     /// The error goes to the driver.
@@ -51,19 +59,21 @@ impl Drivers {
             return Err(io::Error::other(format!("invalid driver name {:?}: {problem}", info.name)));
         }
 
-        let mut instances = self.0.lock();
+        let mut instances = self.instances.lock();
         instances.retain(|old| old.registration != registration && old.registration.exists());
         if instances.len() >= INSTANCES_MAX {
             return Err(io::Error::other(format!("a node has at most {INSTANCES_MAX} DRA drivers")));
         }
 
         let channel = unix_channel(endpoint.clone());
+        let health = HealthWatch::start(info, channel.clone(), self.health_changed.clone()).map(Arc::new);
         instances.push(Instance {
             driver: info.name.clone(),
             registration: registration.into(),
             endpoint,
             service,
             channel,
+            health,
         });
         tracing::info!(driver = info.name, service, "DRA driver registered");
         Ok(())
@@ -71,15 +81,28 @@ impl Drivers {
 
     /// The drivers that are registered, or were at the last call.
     pub(super) fn names(&self) -> BTreeSet<String> {
-        let mut instances = self.0.lock();
+        let mut instances = self.instances.lock();
         let names = instances.iter().map(|instance| instance.driver.clone()).collect();
         instances.retain(|instance| instance.registration.exists());
         names
     }
 
+    /// What the newest instance of its driver that reports on a device says of it.
+    pub(super) fn health(&self, device: &Device) -> DeviceHealth {
+        let instances = self.instances.lock();
+        let mut of_driver = instances.iter().rev().filter(|each| each.driver == device.driver);
+        of_driver.find_map(|instance| instance.health.as_ref()?.get(device)).unwrap_or_default()
+    }
+
+    /// Signals that the health of some device has changed.
+    pub(crate) fn health_changes(&self) -> watch::Receiver<()> {
+        self.health_changed.subscribe()
+    }
+
     /// A driver's newest instance that listens. One that was killed leaves its sockets behind.
     pub(super) async fn find(&self, driver: &str) -> Result<Instance, DraError> {
-        let candidates: Vec<_> = self.0.lock().iter().rev().filter(|each| each.driver == driver).cloned().collect();
+        let candidates: Vec<_> =
+            self.instances.lock().iter().rev().filter(|each| each.driver == driver).cloned().collect();
         for instance in candidates {
             if instance.registration.exists() && UnixStream::connect(&instance.endpoint).await.is_ok() {
                 return Ok(instance);

@@ -1,6 +1,7 @@
 //! Dynamic resource allocation: drivers prepare a pod's claims before its sandbox starts, and unprepare them after the last pod.
 
 mod drivers;
+mod health;
 mod prepare;
 mod slices;
 #[cfg(test)]

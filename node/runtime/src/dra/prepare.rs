@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
+    internal::device_health::{self, ContainerHealth},
     pod,
     resource_claims::{self, Claim, Claims, Device, Reference},
 };
@@ -104,6 +105,10 @@ impl DynamicResources {
     /// See [`Claims::devices`].
     pub(crate) fn devices(&self, pod: &Pod, container: &Container) -> Option<BTreeMap<String, Vec<Device>>> {
         self.claims.lock().devices(pod, container)
+    }
+
+    pub(crate) fn health(&self, pod: &Pod, container: &Container) -> ContainerHealth {
+        device_health::of_claims(&self.claims.lock(), pod, container, |device| self.drivers.health(device))
     }
 
     /// The UIDs of the pods that have claims to unprepare.

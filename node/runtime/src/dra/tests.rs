@@ -1,19 +1,28 @@
 use std::{fs, mem, sync::Arc};
 
+use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use serde_json::{from_value, json};
 use tokio::{net::UnixListener, time::Instant};
+use tokio_util::sync::CancellationToken;
 use tonic::server::Grpc;
 use tonic_prost::ProstCodec;
-use xebec_node_core::pod;
+use xebec_node_core::{
+    internal::device_health::{DeviceHealth, Health},
+    pod,
+};
 use xebec_proto::pluginregistration::PluginInfo;
 
 use super::{
     DraError, DynamicResources,
     slices::{ABSENCE_MAX, Wiper},
 };
-use crate::{fake_api::FakeApi, grpc_socket, proto::dra as api};
+use crate::{
+    fake_api::FakeApi,
+    grpc_socket,
+    proto::{dra as api, dra_health},
+};
 
 const DRIVER: &str = "gpu.test";
 const PREPARE: &str = "v1.DRAPlugin/NodePrepareResources";
@@ -23,6 +32,8 @@ const UNPREPARE: &str = "v1.DRAPlugin/NodeUnprepareResources";
 struct Driver {
     calls: Vec<String>,
     error: String,
+    /// Ends the health stream.
+    exit: CancellationToken,
 }
 
 async fn respond<R>(request: axum::extract::Request, response: R) -> http::Response<tonic::body::Body>
@@ -39,8 +50,28 @@ where
     Grpc::new(ProstCodec::default()).unary(service, request).await
 }
 
+/// Reports the prepared device, whose names are empty, as unhealthy.
+async fn report_health(request: axum::extract::Request, exit: CancellationToken) -> http::Response<tonic::body::Body> {
+    let service = tower::service_fn(move |_: tonic::Request<dra_health::Request>| {
+        let health = dra_health::HealthStatus::Unhealthy.into();
+        let device = dra_health::DeviceHealth { health, message: "too hot".into(), ..Default::default() };
+        let first = Ok::<_, tonic::Status>(dra_health::Response { devices: vec![device] });
+        let responses = futures::stream::iter([first]).chain(futures::stream::pending());
+        let responses = responses.take_until(exit.clone().cancelled_owned()).boxed();
+        std::future::ready(Ok::<_, tonic::Status>(tonic::Response::new(responses)))
+    });
+    Grpc::new(ProstCodec::<dra_health::Response, dra_health::Request>::default())
+        .server_streaming(service, request)
+        .await
+}
+
 async fn handle(driver: Arc<Mutex<Driver>>, request: axum::extract::Request) -> http::Response<tonic::body::Body> {
     let rpc = request.uri().path().trim_start_matches("/k8s.io.kubelet.pkg.apis.dra.").to_owned();
+    if rpc == "/v1alpha1.DRAResourceHealth/NodeWatchResources" {
+        let exit = driver.lock().exit.clone();
+        return report_health(request, exit).await;
+    }
+
     let error = driver.lock().error.clone();
     driver.lock().calls.push(rpc.clone());
 
@@ -205,4 +236,26 @@ async fn the_claim_of_a_pods_extended_resources_is_prepared_like_any_other() {
     assert_eq!(agent.cdi_ids(&pod, &pod::spec(&pod).containers[0]).await.unwrap(), ["gpu.test/gpu=0"]);
     agent.unprepare("a").await.unwrap();
     assert_eq!(bench.take_calls(), [PREPARE, UNPREPARE]);
+}
+
+#[tokio::test]
+async fn a_device_has_the_health_that_its_driver_streams_and_none_when_the_stream_ends() {
+    let bench = Bench::new();
+    let agent = bench.agent();
+    let mut changes = agent.drivers.health_changes();
+    let supported_versions = vec!["v1.DRAPlugin".into(), "v1alpha1.DRAResourceHealth".into()];
+    let info = PluginInfo { name: DRIVER.into(), supported_versions, ..Default::default() };
+    let socket = bench.dir.path().join("dra.sock");
+    agent.drivers.register(&info, &socket, socket.clone()).unwrap();
+
+    let pod = user("a");
+    agent.prepare(&pod).await.unwrap();
+    let health = || agent.health(&pod, &pod::spec(&pod).containers[0])["claim:gpu"]["gpu.test/gpu=0"].clone();
+
+    changes.changed().await.unwrap();
+    assert_eq!(health(), DeviceHealth { health: Health::Unhealthy, message: "too hot".into() });
+
+    bench.driver.lock().exit.cancel();
+    changes.changed().await.unwrap();
+    assert_eq!(health(), DeviceHealth::default());
 }

@@ -9,7 +9,10 @@ use tokio_util::sync::DropGuard;
 use xebec_client::{Cache, ObjectKey, failure};
 use xebec_node_core::{pod, static_pod};
 
-use super::{Kubelet, report::Reporter};
+use super::{
+    Kubelet,
+    report::{Extras, Reporter},
+};
 
 /// Time between two comparisons of static pods and their mirrors.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -39,7 +42,11 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, client: kube::Client, pods: Cache
             } else if let Some(status) = kubelet.pods().into_iter().find(is_source).and_then(|pod| pod.status.clone()) {
                 let stop = kubelet.stop.child_token();
                 let spawn = || (Reporter::spawn(Some(client.clone()), mirror, stop.clone()), stop.clone().drop_guard());
-                reporters.entry(pod::uid(mirror).to_owned()).or_insert_with(spawn).0.send(status, mirror);
+                reporters.entry(pod::uid(mirror).to_owned()).or_insert_with(spawn).0.send(
+                    status,
+                    Extras::default(),
+                    mirror,
+                );
             }
 
             // Even a stale mirror holds the name, so its successor is created in a later round.

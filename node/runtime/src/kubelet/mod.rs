@@ -5,6 +5,7 @@ mod admit;
 mod allocation_store;
 mod archives;
 mod config;
+mod device_health;
 mod environment;
 mod handle;
 mod hooks;
@@ -209,6 +210,8 @@ impl Kubelet {
             let served = crate::device_plugins::serve(self.clone(), devices);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve device plugins")));
         }
+
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(self.clone().follow_claims_health()));
 
         if let Some(dir) = self.settings.kubelet_dir.clone() {
             let served = crate::pod_resources::serve(self.clone(), dir);

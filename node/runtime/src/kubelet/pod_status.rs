@@ -18,7 +18,10 @@ use xebec_node_core::{
     labels, pod, status_patch,
 };
 
-use super::worker::{Step, Worker};
+use super::{
+    report::Extras,
+    worker::{Step, Worker},
+};
 
 impl Worker {
     /// The newest object, with the newest status of our own and the annotations that a pod has only on its node.
@@ -51,6 +54,7 @@ impl Worker {
 
         let details = self.details.get_mut();
         details.handler = handler;
+        details.devices = self.kubelet.device_health(pod);
         details.is_hollow = !runtime.is_real();
         details.secondary_host_ip = self.kubelet.settings.secondary_ip.map(|ip| ip.to_string());
 
@@ -90,7 +94,12 @@ impl Worker {
     pub(super) fn publish(&self, status: PodStatus) {
         let update = self.updates.borrow().clone();
         if !update.gone {
-            self.reporter.send(status.clone(), &update.pod);
+            let version = self
+                .kubelet
+                .node()
+                .and_then(|node| Some(node.status.as_ref()?.node_info.as_ref()?.kubelet_version.clone()));
+            let extras = Extras { devices: self.details.lock().devices.clone(), version };
+            self.reporter.send(status.clone(), extras, &update.pod);
         }
         self.published.store(Some(Arc::new(status)));
     }

@@ -1,4 +1,6 @@
 //! The status manager: it holds a pod's status until a master accepts it, so that a pod's worker never blocks.
+//!
+//! A status is written when it differs from the last one written, not from the stored one: the API server may drop fields.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::failure;
 use xebec_client::panics;
 use xebec_node_core::{
+    internal::device_health::{self, PodHealth},
     pod,
     status_patch::{self, is_own},
 };
@@ -25,9 +28,19 @@ const OVERRULED_PAUSE: Duration = Duration::from_millis(500);
 /// How long a shutdown waits for the last statuses to be written.
 pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 
+/// What a write depends on besides the typed status.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Extras {
+    /// For their messages.
+    pub(super) devices: PodHealth,
+    /// The cluster's Kubernetes version. After a change, the API server may keep what it has dropped before.
+    pub(super) version: Option<String>,
+}
+
 #[derive(Clone, Default)]
 struct Wanted {
     status: Option<PodStatus>,
+    extras: Extras,
     /// The pod as last seen in the API server.
     observed: Arc<Pod>,
     delete: bool,
@@ -51,6 +64,7 @@ impl Reporter {
                 name: pod::name(pod).to_owned(),
                 uid: pod::uid(pod).to_owned(),
                 written: pod.status.clone().unwrap_or_default(),
+                written_extras: Extras::default(),
                 stored: Some(Stored::of(pod)),
             };
             tokio::spawn(async move {
@@ -65,10 +79,13 @@ impl Reporter {
     }
 
     /// Queues this status in place of any pending one, unless the API server has it already.
-    pub(super) fn send(&self, status: PodStatus, observed: &Arc<Pod>) {
+    pub(super) fn send(&self, status: PodStatus, extras: Extras, observed: &Arc<Pod>) {
         self.wanted.send_if_modified(|wanted| {
-            let changed = wanted.status.as_ref() != Some(&status) || version(&wanted.observed) != version(observed);
+            let changed = wanted.status.as_ref() != Some(&status)
+                || wanted.extras != extras
+                || version(&wanted.observed) != version(observed);
             wanted.status = Some(status);
+            wanted.extras = extras;
             wanted.observed = Arc::clone(observed);
             if changed && !self.wanted.is_closed() {
                 self.is_idle.send_replace(false);
@@ -96,6 +113,7 @@ struct Writer {
     name: String,
     uid: String,
     written: PodStatus,
+    written_extras: Extras,
     /// What patches are made against; `None` after a write whose outcome is unknown.
     stored: Option<Stored>,
 }
@@ -149,7 +167,7 @@ impl Writer {
     }
 
     /// Returns whether the pod still exists.
-    async fn patch(&mut self, status: &PodStatus, observed: &Pod) -> Result<bool, kube::Error> {
+    async fn patch(&mut self, status: &PodStatus, extras: &Extras, observed: &Pod) -> Result<bool, kube::Error> {
         let is_retry = self.stored.is_none();
         let mut stored = match self.stored.take() {
             Some(stored) if stored.version >= version(observed) => stored,
@@ -165,21 +183,30 @@ impl Writer {
         if is_overruled {
             tokio::time::sleep(OVERRULED_PAUSE).await;
         }
-        if (is_retry || is_overruled || *status != self.written)
-            && let Some(changes) = status_patch::between(&stored.status, status)
+
+        let has_changed = *status != self.written || *extras != self.written_extras;
+        let messages_may_differ = is_retry || *extras != self.written_extras;
+        if (is_retry || is_overruled || has_changed)
+            && let Some(changes) = device_health::with_messages(
+                status_patch::between(&stored.status, status),
+                status,
+                &extras.devices,
+                messages_may_differ,
+            )
         {
             let patch = Patch::Strategic(json!({"metadata": {"uid": self.uid}, "status": changes}));
             stored = Stored::of(&self.api.patch_status(&self.name, &PatchParams::default(), &patch).await?);
         }
 
         self.written = status.clone();
+        self.written_extras = extras.clone();
         self.stored = Some(stored);
         Ok(true)
     }
 
     async fn write(&mut self, wanted: &Wanted) -> Outcome {
         if let Some(status) = &wanted.status {
-            match self.patch(status, &wanted.observed).await {
+            match self.patch(status, &wanted.extras, &wanted.observed).await {
                 Ok(true) => {}
                 Ok(false) => return Outcome::Gone,
                 // The retry reads the pod, and so learns whether another one has its name.
@@ -207,6 +234,7 @@ fn classify(error: kube::Error) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fake_api::FakeApi;
 
     #[test]
     fn a_pod_that_others_called_not_ready_is_noticed() {
@@ -218,5 +246,25 @@ mod tests {
         assert!(!contradicts(&pod("Ready", "True"), &written));
         assert!(!contradicts(&pod("example.com/gate", "False"), &written), "a condition of others");
         assert!(!contradicts(&PodStatus::default(), &written));
+    }
+
+    #[tokio::test]
+    async fn a_field_that_is_dropped_is_written_again_only_after_a_change_of_the_version() {
+        let (api, client) = FakeApi::start();
+        let stored = json!({"metadata": {"namespace": "d", "name": "p"}, "status": {"conditions": []}});
+        api.lock().objects.insert("/api/v1/namespaces/d/pods/p".into(), stored.clone());
+        let pod: Arc<Pod> = Arc::new(serde_json::from_value(stored).unwrap());
+        let status: PodStatus = serde_json::from_value(json!({"allocatedResources": {"cpu": "1"}})).unwrap();
+        let reporter = Reporter::spawn(Some(client), &pod, CancellationToken::new());
+
+        for (revision, version, patches) in [("1", "v1.35.0", 1), ("2", "v1.35.0", 1), ("3", "v1.37.0", 2)] {
+            let mut observed = Pod::clone(&pod);
+            observed.metadata.resource_version = Some(revision.into());
+            let extras = Extras { version: Some(version.into()), ..Extras::default() };
+
+            reporter.send(status.clone(), extras, &Arc::new(observed));
+            reporter.is_idle.subscribe().wait_for(|is_idle| *is_idle).await.unwrap();
+            assert_eq!(api.lock().patches.len(), patches, "at revision {revision}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use k8s_openapi::{
 use super::{Details, Inputs, back_off_message};
 use crate::{
     actual::{Container, State},
-    internal::{plan::Intent, resize},
+    internal::{device_health, plan::Intent, resize},
     lost_containers, pod,
 };
 
@@ -24,6 +24,7 @@ pub(super) fn status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
         name: spec.name.clone(),
         image: spec.image.clone().unwrap_or_default(),
         started: Some(false),
+        allocated_resources_status: inputs.details.devices.get(&spec.name).map(device_health::resource_statuses),
         volume_mounts: (!mounts.is_empty()).then_some(mounts),
         ..Default::default()
     };

@@ -16,6 +16,7 @@ use xebec_api::typed::enums::{PodConditionType, PodPhase};
 use crate::{
     actual::Actual,
     internal::{
+        device_health::PodHealth,
         plan::{Cause, Intent, WorkerState},
         pod_level, resize, restart_all, termination,
     },
@@ -75,6 +76,8 @@ pub struct Details {
     pub secondary_host_ip: Option<String>,
     /// A hollow node's own address is no valid endpoint, so its host-network pods show their sandbox's.
     pub is_hollow: bool,
+    /// The health of the containers' devices.
+    pub devices: PodHealth,
 }
 
 /// Computes the status. Invariant: times of conditions change only with the conditions, so that an unchanged pod has an

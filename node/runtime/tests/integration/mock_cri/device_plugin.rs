@@ -136,3 +136,13 @@ async fn a_resource_that_a_claim_provides_is_not_asked_of_its_plugin() {
     start(&machine).await.run(&pod).await;
     assert!(machine.container("p").devices.is_empty());
 }
+
+#[tokio::test]
+async fn a_containers_status_has_the_health_of_its_devices() {
+    let machine = Machine::new();
+    let agent = start(&machine).await;
+    agent.run(&pod("p", json!({"containers": [{"resources": {"limits": {RESOURCE: "1"}}}]}))).await;
+
+    let expected = json!([{"name": RESOURCE, "resources": [{"resourceID": "b", "health": "Healthy"}]}]);
+    assert_eq!(agent.status("p", "/containerStatuses/0/allocatedResourcesStatus"), expected);
+}
