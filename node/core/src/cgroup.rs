@@ -234,12 +234,4 @@ mod tests {
             ["CPUWeight=39", "CPUQuota=11%", "MemoryMax=infinity", "TasksMax=7"]
         );
     }
-
-    #[test]
-    fn the_class_in_a_pods_status_wins_over_its_resources() {
-        let spec = json!({"resources": {}, "containers": [container("1", "1Mi")]});
-        let class =
-            |status: Value| pod::qos_class(&serde_json::from_value(json!({"spec": spec, "status": status})).unwrap());
-        assert_eq!([class(json!({})), class(json!({"qosClass": "BestEffort"}))], ["Guaranteed", "BestEffort"]);
-    }
 }

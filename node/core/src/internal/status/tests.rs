@@ -230,3 +230,9 @@ fn a_pod_shows_its_applied_resources_until_its_cgroup_has_the_allocated_ones() {
         assert_eq!(summary(&status).contains(RESIZE_IN_PROGRESS), is_resizing);
     }
 }
+
+#[test]
+fn the_qos_class_in_a_pods_status_wins_over_its_resources() {
+    let class = |status| pod::qos_class(&test_pod("Always", status));
+    assert_eq!([class(json!({})), class(json!({"qosClass": "Burstable"}))], ["BestEffort", "Burstable"]);
+}
