@@ -10,6 +10,8 @@ const DEFAULT_MILLI_CPU: i64 = 100;
 /// Memory likewise, in bytes (upstream `DefaultMemoryRequest`).
 const DEFAULT_MEMORY_BYTES: i64 = 200 * 1024 * 1024;
 
+type ResourceList = BTreeMap<String, Quantity>;
+
 /// An amount of each resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
@@ -97,22 +99,77 @@ impl Resources {
 /// What a pod occupies: the larger of its running containers and its greediest initialization, plus overhead
 /// (upstream `k8s.io/component-helpers/resource.PodRequests`; sidecars as in KEP-753).
 pub(crate) fn pod_requests(spec: &PodSpec) -> Resources {
-    with_pod_level(spec, effective(spec, container_requests))
+    held_requests(spec, &PodStatus::default())
 }
 
 /// The same for a pod that may be resizing: the larger of what it holds and what it asks for, unless it can never get that.
 pub(crate) fn held_requests(spec: &PodSpec, status: &PodStatus) -> Resources {
-    with_pod_level(spec, effective(spec, held_by_container(status)))
+    held(spec, status, |_, requests| requests)
 }
 
-fn held_by_container(status: &PodStatus) -> impl Fn(&Container) -> Resources {
+/// CPU and memory as scoring counts them: an absent request counts as a small one, an explicit 0 as 0.
+pub(crate) fn scored_requests(spec: &PodSpec, status: &PodStatus) -> (i64, i64) {
+    let total = held(spec, status, |container, mut requests| {
+        let list = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+        let is_absent = |name: &str| list.is_none_or(|list| !list.contains_key(name));
+        if requests.milli_cpu == 0 && is_absent("cpu") {
+            requests.milli_cpu = DEFAULT_MILLI_CPU;
+        }
+        if requests.memory == 0 && is_absent("memory") {
+            requests.memory = DEFAULT_MEMORY_BYTES;
+        }
+        requests
+    });
+    (total.milli_cpu, total.memory)
+}
+
+/// As [`held_requests`], with each container's amounts passed through `adjust`.
+fn held(spec: &PodSpec, status: &PodStatus, adjust: impl Fn(&Container, Resources) -> Resources) -> Resources {
     let is_infeasible = status.conditions.iter().flatten().any(|condition| {
         PodConditionType::PodResizePending.is(&condition.type_) && condition.reason.as_deref() == Some("Infeasible")
     });
+    let actuated = status.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    let allocated = status.allocated_resources.as_ref();
+
+    let mut total = if let (Some(actuated), Some(allocated)) = (actuated, allocated) {
+        // The node reports the whole pod's amounts (KEP-5419), which include its containers'.
+        let mut total = largest(&[actuated, allocated]);
+        if !is_infeasible {
+            total.raise_to(&effective(spec, |container| adjust(container, container_requests(container))));
+        }
+        total
+    } else {
+        let of_container = held_by_container(status, is_infeasible);
+        effective(spec, |container| adjust(container, of_container(container)))
+    };
+
+    let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    if let Some(wanted) = pod_level.filter(|wanted| !wanted.is_empty()) {
+        let mut lists = vec![wanted];
+        if status.resources.is_some() {
+            if is_infeasible {
+                lists.clear();
+            }
+            lists.extend(actuated.into_iter().chain(allocated));
+        }
+        set_pod_level(&mut total, &lists);
+    }
+
+    if let Some(overhead) = &spec.overhead {
+        total.add(&Resources::from_list(overhead));
+    }
+    total.pods = 0;
+    total
+}
+
+fn held_by_container(status: &PodStatus, is_infeasible: bool) -> impl Fn(&Container) -> Resources {
+    // A container that does not run, such as an init container before its turn, has only its allocation.
     let statuses = [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
     let statuses: BTreeMap<&str, _> = statuses
-        .filter_map(|status| {
-            Some((status.name.as_str(), [&status.resources.as_ref()?.requests, &status.allocated_resources]))
+        .filter(|status| status.resources.is_some() || status.allocated_resources.is_some())
+        .map(|status| {
+            let actuated = status.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+            (status.name.as_str(), [actuated, status.allocated_resources.as_ref()])
         })
         .collect();
 
@@ -126,40 +183,26 @@ fn held_by_container(status: &PodStatus) -> impl Fn(&Container) -> Resources {
     }
 }
 
-fn with_pod_level(spec: &PodSpec, mut total: Resources) -> Resources {
-    if let Some(list) = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()) {
-        // Pod-level requests (KEP-2837) stand in place of the containers' sums.
-        let level = Resources::from_list(list);
-        total.milli_cpu = if list.contains_key("cpu") { level.milli_cpu } else { total.milli_cpu };
-        total.memory = if list.contains_key("memory") { level.memory } else { total.memory };
-        total.scalar.extend(level.scalar);
+fn largest(lists: &[&ResourceList]) -> Resources {
+    let mut largest = Resources::default();
+    for list in lists {
+        largest.raise_to(&Resources::from_list(list));
     }
-
-    if let Some(overhead) = &spec.overhead {
-        total.add(&Resources::from_list(overhead));
-    }
-    total.pods = 0;
-    total
+    largest
 }
 
-/// CPU and memory as scoring counts them: an absent request counts as a small one, an explicit 0 as 0.
-pub(crate) fn scored_requests(spec: &PodSpec, status: &PodStatus) -> (i64, i64) {
-    let held = held_by_container(status);
-    let of_container = |container: &Container| {
-        let list = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-        let is_absent = |name: &str| list.is_none_or(|list| !list.contains_key(name));
-        let mut requests = held(container);
-        if requests.milli_cpu == 0 && is_absent("cpu") {
-            requests.milli_cpu = DEFAULT_MILLI_CPU;
-        }
-        if requests.memory == 0 && is_absent("memory") {
-            requests.memory = DEFAULT_MEMORY_BYTES;
-        }
-        requests
-    };
+/// Pod-level requests (KEP-2837) stand in place of the containers' sums.
+fn set_pod_level(total: &mut Resources, lists: &[&ResourceList]) {
+    let level = largest(lists);
+    let is_set = |name: &str| lists.iter().any(|list| list.contains_key(name));
 
-    let total = with_pod_level(spec, effective(spec, of_container));
-    (total.milli_cpu, total.memory)
+    if is_set("cpu") {
+        total.milli_cpu = level.milli_cpu;
+    }
+    if is_set("memory") {
+        total.memory = level.memory;
+    }
+    total.scalar.extend(level.scalar.into_iter().filter(|(name, _)| name.starts_with("hugepages-")));
 }
 
 fn effective(spec: &PodSpec, requests: impl Fn(&Container) -> Resources) -> Resources {

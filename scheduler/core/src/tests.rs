@@ -458,3 +458,26 @@ fn a_resizing_pod_occupies_what_it_holds_or_can_get() {
         assert_eq!(crate::occupied(&pod("p", fields)).milli_cpu, millicores);
     }
 }
+
+#[test]
+fn a_resized_init_container_occupies_its_allocation_before_it_runs() {
+    let init = json!([{"name": "i", "resources": {"requests": {"cpu": "100"}}}]);
+    let status = json!({"conditions": [{"type": "PodResizePending", "reason": "Infeasible"}],
+        "initContainerStatuses": [{"name": "i", "allocatedResources": {"cpu": "2"}}]});
+
+    let pod = pod("p", json!({"spec": {"initContainers": init}, "status": status}));
+
+    assert_eq!(crate::occupied(&pod).milli_cpu, 2000);
+}
+
+#[test]
+fn a_pod_whose_own_resources_are_resized_occupies_what_it_holds_or_can_get() {
+    for (actuated, allocated, wants, reason, millicores) in
+        [("3", "1", "1", "", 3000), ("1", "1", "3", "Deferred", 3000), ("1", "2", "100", "Infeasible", 2000)]
+    {
+        let status = json!({"conditions": [{"type": "PodResizePending", "reason": reason}],
+            "resources": {"requests": {"cpu": actuated}}, "allocatedResources": {"cpu": allocated}});
+        let pod = pod("p", json!({"spec": {"resources": {"requests": {"cpu": wants}}}, "status": status}));
+        assert_eq!(crate::occupied(&pod).milli_cpu, millicores);
+    }
+}
