@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use crate::affinity::Required;
 use crate::devices::PodClaims;
+use crate::features::{self, FEATURES_MISSING};
 use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals};
 use crate::pod::PodInfo;
-use crate::profile::{NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
+use crate::profile::{DECLARED_FEATURES, NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
 use crate::score::scores;
 use crate::snapshot::{NodeInfo, Snapshot};
 use crate::spread::HardSpread;
@@ -88,7 +89,7 @@ pub(crate) fn summary(nodes: usize, reasons: impl IntoIterator<Item = String>) -
 impl Profile {
     /// Decides where `pod` goes. The same snapshot and pod always give the same decision.
     pub fn schedule(&self, snapshot: &Snapshot, pod: &Pod) -> Decision {
-        let pod = &PodInfo::new(pod);
+        let pod = &self.pending(snapshot, pod);
         let filters = Filters::new(self, snapshot, pod);
         let first_choice = snapshot.nominated_node(&pod.uid).or_else(|| filters.pinned_node());
         if let Some(node) = first_choice.and_then(|name| snapshot.node(name))
@@ -147,6 +148,7 @@ pub(crate) struct Filters<'a> {
     plain: Pass<'a>,
     claims: Option<Result<PodClaims<'a>, Reason>>,
     named_nodes: Option<BTreeSet<&'a str>>,
+    features: Vec<&'static str>,
     /// By node, the nominated pods that this one yields to.
     nominees: BTreeMap<&'a str, Vec<&'a Arc<PodInfo>>>,
 }
@@ -158,9 +160,11 @@ impl<'a> Filters<'a> {
     }
 
     pub(crate) fn without_claims(profile: &'a Profile, snapshot: &'a Snapshot, pod: &'a PodInfo) -> Self {
+        let checks_features = profile.filters.contains(DECLARED_FEATURES);
         Self {
             snapshot,
             claims: None,
+            features: if checks_features { features::required(snapshot, &pod.spec) } else { Vec::new() },
             plain: Pass::new(profile, snapshot, pod),
             named_nodes: if profile.filters.contains(NODE_AFFINITY) { named_nodes(&pod.spec) } else { None },
             nominees: snapshot.nominees_ahead_of(pod),
@@ -186,7 +190,15 @@ impl<'a> Filters<'a> {
         // A node has to pass twice: a nominated pod takes room, but cannot be relied on to satisfy an affinity.
         let reasons = self.refusals_with_nominees(&node.name);
         let reasons = if reasons.is_empty() { self.plain.refusals(node) } else { reasons };
-        if reasons.is_empty() { self.device_refusal(node).into_iter().collect() } else { reasons }
+        if !reasons.is_empty() {
+            return reasons;
+        }
+        self.device_refusal(node).or_else(|| self.feature_refusal(node)).into_iter().collect()
+    }
+
+    fn feature_refusal(&self, node: &NodeInfo) -> Option<Reason> {
+        let is_declared = |feature: &&str| node.features.iter().any(|declared| declared == feature);
+        (!self.features.iter().all(is_declared)).then(|| Reason::Claim(FEATURES_MISSING.to_owned()))
     }
 
     pub(crate) fn device_refusal(&self, node: &NodeInfo) -> Option<Reason> {

@@ -6,10 +6,11 @@ use std::fmt;
 use xebec_api::typed::{enums::TaintEffect, selector, taint::is_tolerated};
 
 use crate::devices::{is_device_error, is_device_reason};
+use crate::features::FEATURES_MISSING;
 use crate::pod::PodInfo;
 use crate::profile::{
-    DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY, Profile, RESOURCES_FIT,
-    TAINT_TOLERATION, TOPOLOGY_SPREAD,
+    DECLARED_FEATURES, DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY,
+    Profile, RESOURCES_FIT, TAINT_TOLERATION, TOPOLOGY_SPREAD,
 };
 use crate::snapshot::NodeInfo;
 
@@ -69,6 +70,7 @@ impl Reason {
             Self::PortTaken => NODE_PORTS,
             Self::Resource(_) => RESOURCES_FIT,
             Self::Claim(what) if what == NOT_NAMED => NODE_AFFINITY,
+            Self::Claim(what) if what == FEATURES_MISSING => DECLARED_FEATURES,
             Self::Claim(what) if is_device_reason(what) => DYNAMIC_RESOURCES,
             Self::Claim(_) | Self::ClaimUnbound | Self::VolumeElsewhere | Self::NoVolume => "VolumeBinding",
             Self::Spread | Self::SpreadLabelMissing => TOPOLOGY_SPREAD,
@@ -95,7 +97,10 @@ impl Reason {
         match self {
             Self::PortTaken | Self::Spread | Self::AntiAffinity | Self::ExistingAntiAffinity => true,
             Self::Resource(_) => true,
-            Self::Claim(what) => [crate::volumes::CLAIM_IN_USE, crate::volumes::ATTACH_LIMIT].contains(&what.as_str()),
+            Self::Claim(what) => {
+                [crate::volumes::CLAIM_IN_USE, crate::volumes::ATTACH_LIMIT].contains(&what.as_str())
+                    || what.ends_with(crate::volumes::DRIVER_MISSING)
+            }
             Self::Unschedulable
             | Self::OtherNodeRequested
             | Self::Tainted { .. }
@@ -164,7 +169,7 @@ pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec
     if !runs(RESOURCES_FIT) {
         return Vec::new();
     }
-    node.allocatable.shortages(&node.used, &pod.requests).into_iter().map(Reason::Resource).collect()
+    node.allocatable.shortages(&node.used, &pod.requests_on(node)).into_iter().map(Reason::Resource).collect()
 }
 
 /// The only nodes that a pod's required affinity can allow, if each term names its nodes, as a daemon pod's does.

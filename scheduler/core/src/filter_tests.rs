@@ -1,7 +1,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::tests::{pod, put_with, three};
+use crate::tests::{node, pod, put_with, three};
 use crate::{Profile, Snapshot};
 
 fn parse<T: DeserializeOwned>(value: Value) -> T {
@@ -64,4 +64,41 @@ fn a_nominated_pod_counts_only_on_its_own_node() {
     let term = json!({"topologyKey": "topology.kubernetes.io/zone", "labelSelector": {}});
     let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
     assert_eq!(outcome(&snapshot, json!({"affinity": {"podAntiAffinity": required}})), "n2");
+}
+
+#[test]
+fn a_pod_needs_a_node_that_declares_its_features_once_any_node_declares_some() {
+    let declaring = |features: Value| node("n2", "a", json!({"status": {"declaredFeatures": features}}));
+    let rules = json!([{"action": "RestartAllContainers"}]);
+    let spec = json!({"containers": [{"name": "c", "restartPolicyRules": rules}]});
+    let mut snapshot = three();
+    assert!(outcome(&snapshot, spec.clone()).starts_with('n'));
+
+    snapshot.set_node(&declaring(json!(["Other"])));
+    assert_eq!(
+        outcome(&snapshot, spec.clone()),
+        "0/3 nodes are available: 3 node(s) didn't match Pod's required features."
+    );
+    assert!(outcome(&snapshot, json!({"hostUsers": false})).starts_with('n'));
+
+    snapshot.set_node(&declaring(json!(["RestartAllContainersOnContainerExits"])));
+    assert_eq!(outcome(&snapshot, spec.clone()), "n2");
+
+    snapshot.remove_node("n2");
+    assert!(outcome(&snapshot, spec).starts_with('n'));
+}
+
+#[test]
+fn a_driver_can_keep_its_pods_from_nodes_on_which_it_is_not_registered() {
+    let spec = json!({"volumes": [{"persistentVolumeClaim": {"claimName": "small"}}]});
+    let mut snapshot = with_storage();
+    snapshot.require_csi_driver("d", true);
+    assert_eq!(
+        outcome(&snapshot, spec.clone()),
+        "0/3 nodes are available: 3 d CSI driver is not installed on the node."
+    );
+    assert!(outcome(&snapshot, json!({})).starts_with('n'));
+
+    snapshot.set_csi_node("n2", parse(json!({"spec": {"drivers": [{"name": "d", "nodeID": "2"}]}})));
+    assert_eq!(outcome(&snapshot, spec), "n2");
 }

@@ -16,25 +16,30 @@ use crate::{
 
 /// An unschedulable pod that depends on no other pod's labels or place, on no volume and on no device.
 #[derive(Debug)]
-pub struct QueueingHint(PodInfo);
+pub struct QueueingHint {
+    pod: PodInfo,
+    allocates_devices: bool,
+}
 
 impl QueueingHint {
     /// `None` if the pod depends on more. A nominated pod must have none either: it may have to preempt elsewhere.
-    pub fn of(profile: &Profile, pod: &Pod) -> Option<Self> {
-        let pod = PodInfo::new(pod);
+    pub fn of(profile: &Profile, snapshot: &Snapshot, pod: &Pod) -> Option<Self> {
+        let pod = profile.pending(snapshot, pod);
         let spec = &pod.spec;
 
         let has_filters =
             [NODE_AFFINITY, TAINT_TOLERATION, RESOURCES_FIT].iter().all(|name| profile.filters.contains(*name));
         let mut volumes = spec.volumes.iter().flatten();
         let has_claims = volumes.any(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some())
-            || spec.resource_claims.iter().flatten().next().is_some();
+            || spec.resource_claims.iter().flatten().next().is_some()
+            || !pod.device_resources.is_empty();
         let mut spread = spec.topology_spread_constraints.iter().chain(&profile.default_spread).flatten();
         let has_peers = !pod.affinity.is_empty()
             || !pod.anti_affinity.is_empty()
             || spread.any(|constraint| constraint.when_unsatisfiable == "DoNotSchedule");
 
-        (has_filters && !has_claims && !has_peers).then_some(Self(pod))
+        (has_filters && !has_claims && !has_peers)
+            .then_some(Self { pod, allocates_devices: profile.allocates_devices() })
     }
 }
 
@@ -43,8 +48,10 @@ impl QueueingHint {
 pub enum ClusterEvent<'a> {
     /// One that may help every pod.
     Any,
-    /// One that makes no room: of volumes or devices, or a pod's arrival.
+    /// One that makes no room: of volumes, or a pod's arrival.
     NoRoom,
+    /// One of devices, which this snapshot shows already. A class may now provide an extended resource.
+    Devices(&'a Snapshot),
     /// A pod has left this node, or takes less of it.
     Room(NodeRoom<'a>),
 }
@@ -75,7 +82,10 @@ impl<'a> ClusterEvent<'a> {
         match self {
             Self::Any => true,
             Self::NoRoom => false,
-            Self::Room(room) => room.may_fit(&hint.0),
+            Self::Devices(snapshot) => {
+                hint.allocates_devices && !snapshot.devices.class_resources(&hint.pod).is_empty()
+            }
+            Self::Room(room) => room.may_fit(&hint.pod),
         }
     }
 }
@@ -118,7 +128,7 @@ mod tests {
         snapshot.set_pod(&asking("staying", "1", json!({"nodeName": "n1", "priority": 5})));
 
         let event = ClusterEvent::of_freed_pod(&snapshot, left, Some("n1"));
-        QueueingHint::of(&Profile::default(), waiting).is_none_or(|hint| event.may_help(&hint))
+        QueueingHint::of(&Profile::default(), &snapshot, waiting).is_none_or(|hint| event.may_help(&hint))
     }
 
     #[test]

@@ -39,6 +39,7 @@ mod config;
 mod decide;
 mod deprecated;
 mod devices;
+mod features;
 mod filter;
 mod hints;
 mod nomination;
@@ -70,6 +71,7 @@ pub use volumes::VolumeStep;
 /// For Xebec's own crates; it may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::devices::{ClaimPlan, DeviceBinding, ExtendedResources, OwnClaim, Preparation, unreserve};
     pub use crate::hints::{ClusterEvent, NodeRoom, QueueingHint};
 }
 

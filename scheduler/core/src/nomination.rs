@@ -12,7 +12,7 @@ use crate::snapshot::Snapshot;
 impl Snapshot {
     /// Reserves room for a pending pod on `node`, until the pod is placed or [`Self::clear_nomination`] is called.
     pub fn nominate(&mut self, pod: &Pod, node: &str) {
-        let pod = Arc::new(PodInfo::new(pod));
+        let pod = Arc::new(self.pending(pod));
         self.nominated.insert(pod.uid.clone(), (pod, node.into()));
     }
 

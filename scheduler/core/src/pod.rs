@@ -2,12 +2,14 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus, Volume};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType, is_sidecar};
 
 use crate::resources::{Resources, held_requests, pod_requests, scored_requests};
 use crate::selector::{Labels, Selector};
+use crate::snapshot::NodeInfo;
 
 /// The scheduler's name in `spec.schedulerName` if none is given.
 pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
@@ -110,6 +112,8 @@ pub struct PodInfo {
     pub(crate) preferred: Vec<Arc<Term>>,
     /// By entry of `spec.resourceClaims`, the claim that was created from its template.
     pub(crate) generated_claims: BTreeMap<String, Option<String>>,
+    /// Of a pending pod, the extended resources that a DeviceClass provides.
+    pub(crate) device_resources: Vec<String>,
     pub(crate) spec: Arc<PodSpec>,
 }
 
@@ -147,8 +151,18 @@ impl PodInfo {
             affinity,
             anti_affinity,
             preferred,
+            device_resources: Vec::new(),
             spec: claims_only(spec),
         }
+    }
+
+    /// What it needs of a node's allocatable resources: its requests, less those that it gets from classes there.
+    pub(crate) fn requests_on(&self, node: &NodeInfo) -> Cow<'_, Resources> {
+        let mut requests = Cow::Borrowed(&self.requests);
+        for name in self.device_resources.iter().filter(|name| node.lacks(name)) {
+            requests.to_mut().scalar.remove(name);
+        }
+        requests
     }
 }
 

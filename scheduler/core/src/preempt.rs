@@ -48,7 +48,7 @@ impl Profile {
             return PostFilter { message: unfit.to_string(), ..PostFilter::default() };
         }
 
-        let pod = PodInfo::new(pod);
+        let pod = self.pending(snapshot, pod);
         let nominated = snapshot.nominated_node(&pod.uid).map(str::to_owned);
         // Upstream's DynamicResources plugin runs first, and adds these texts to the message of every pod.
         if unfit.reason_of_pod().is_some() {
@@ -123,7 +123,7 @@ impl Profile {
 /// Whether evictions could remove the reasons for which a node was rejected.
 pub(crate) fn may_help(pod: &PodInfo, node: &NodeInfo, reasons: &[Reason]) -> bool {
     reasons.iter().all(|reason| match reason {
-        Reason::Resource(_) => node.allocatable.shortages(&Resources::default(), &pod.requests).is_empty(),
+        Reason::Resource(_) => node.allocatable.shortages(&Resources::default(), &pod.requests_on(node)).is_empty(),
         other => other.preemption_may_help(),
     })
 }

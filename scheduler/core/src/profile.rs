@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::pod::DEFAULT_SCHEDULER;
 
@@ -16,10 +17,11 @@ pub(crate) const POD_AFFINITY: &str = "InterPodAffinity";
 pub(crate) const BALANCED_ALLOCATION: &str = "NodeResourcesBalancedAllocation";
 pub(crate) const IMAGE_LOCALITY: &str = "ImageLocality";
 pub(crate) const DYNAMIC_RESOURCES: &str = "DynamicResources";
+pub(crate) const DECLARED_FEATURES: &str = "NodeDeclaredFeatures";
 pub(crate) const PREEMPTION: &str = "DefaultPreemption";
 
 /// The filter plugins that a profile may disable.
-pub(crate) const FILTERS: [&str; 9] = [
+pub(crate) const FILTERS: [&str; 10] = [
     NODE_UNSCHEDULABLE,
     NODE_NAME,
     TAINT_TOLERATION,
@@ -29,6 +31,7 @@ pub(crate) const FILTERS: [&str; 9] = [
     TOPOLOGY_SPREAD,
     POD_AFFINITY,
     DYNAMIC_RESOURCES,
+    DECLARED_FEATURES,
 ];
 /// The score plugins, with upstream's default weights.
 pub(crate) const SCORES: [(&str, i64); 8] = [
@@ -43,6 +46,9 @@ pub(crate) const SCORES: [(&str, i64); 8] = [
 ];
 /// Up to this many nodes, all are filtered (upstream `minFeasibleNodesToFind`).
 const FEASIBLE_NODES_MIN: usize = 100;
+/// Upstream's defaults of the `DynamicResources` plugin's `filterTimeout` and `bindingTimeout`.
+const FILTER_TIMEOUT: Duration = Duration::from_secs(10);
+const BINDING_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How `NodeResourcesFit` scores a resource's utilization.
 #[derive(Clone, Debug, PartialEq)]
@@ -70,6 +76,8 @@ pub struct Profile {
     pub(crate) default_spread: Option<Vec<TopologySpreadConstraint>>,
     /// Weight of another pod's required affinity towards the pod that is being scheduled.
     pub(crate) hard_affinity_weight: i64,
+    pub(crate) filter_timeout: Option<Duration>,
+    pub(crate) binding_timeout: Duration,
 }
 
 impl Default for Profile {
@@ -91,6 +99,8 @@ impl Profile {
             scored_resources: vec![("cpu".to_owned(), 1), ("memory".to_owned(), 1)],
             default_spread: None,
             hard_affinity_weight: 1,
+            filter_timeout: Some(FILTER_TIMEOUT),
+            binding_timeout: BINDING_TIMEOUT,
         }
     }
 
@@ -102,6 +112,18 @@ impl Profile {
     /// Whether the `DynamicResources` plugin runs. Without it, pods are bound whatever their claims.
     pub fn allocates_devices(&self) -> bool {
         self.filters.contains(DYNAMIC_RESOURCES)
+    }
+
+    /// The time for one pod's search for devices, on all nodes together. With `None`, only its steps are bounded.
+    #[doc(hidden)]
+    pub fn filter_timeout(&self) -> Option<Duration> {
+        self.filter_timeout
+    }
+
+    /// The time from a device's allocation until its binding conditions must be true.
+    #[doc(hidden)]
+    pub fn binding_timeout(&self) -> Duration {
+        self.binding_timeout
     }
 
     /// After how many feasible nodes the search stops, in a cluster of `nodes` (upstream `numFeasibleNodesToFind`).

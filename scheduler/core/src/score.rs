@@ -33,8 +33,9 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
     };
     let each = |score: &dyn Fn(&NodeInfo) -> i64| -> Vec<i64> { nodes.iter().map(|node| score(node)).collect() };
     let node_count = if snapshot.image_nodes.is_empty() { 0 } else { snapshot.node_count() };
+    let claims = PodClaims::new(snapshot, pod).ok();
 
-    add(RESOURCES_FIT, &|| each(&|node| allocation(profile, pod, node)));
+    add(RESOURCES_FIT, &|| each(&|node| allocation(profile, pod, claims.as_ref(), node)));
     add(BALANCED_ALLOCATION, &|| each(&|node| balanced(pod, node)));
     add(IMAGE_LOCALITY, &|| each(&|node| image_locality(snapshot, node_count, pod, node)));
     add(TAINT_TOLERATION, &|| reversed(each(&|node| untolerated(pod, node))));
@@ -42,13 +43,13 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
     add(POD_AFFINITY, &|| preferences(profile, snapshot, pod, nodes).map(ranged).unwrap_or_default());
     add(TOPOLOGY_SPREAD, &|| soft_costs(profile, snapshot, pod, nodes).map(cheapest).unwrap_or_default());
     add(DYNAMIC_RESOURCES, &|| {
-        PodClaims::new(snapshot, pod).map(|claims| proportional(claims.preferences(nodes))).unwrap_or_default()
+        claims.as_ref().map(|claims| proportional(claims.preferences(nodes))).unwrap_or_default()
     });
     total
 }
 
 /// `NodeResourcesFit`: the weighted mean of each resource's score at its utilization with the pod on the node.
-fn allocation(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
+fn allocation(profile: &Profile, pod: &PodInfo, claims: Option<&PodClaims<'_>>, node: &NodeInfo) -> i64 {
     let is_ratio = matches!(profile.strategy, Strategy::Ratio(_));
     let mut sum: i64 = 0;
     let mut weights: i64 = 0;
@@ -62,8 +63,11 @@ fn allocation(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
             _ => {
                 // An extended resource counts only for a pod that requests it.
                 let Some(wanted) = pod.requests.scalar.get(name).filter(|wanted| **wanted > 0) else { continue };
-                let [used, allocatable] =
-                    [&node.used, &node.allocatable].map(|all| all.scalar.get(name).copied().unwrap_or(0));
+                let (used, allocatable) = if node.lacks(name) {
+                    claims.and_then(|claims| claims.utilization(name, node)).unwrap_or_default()
+                } else {
+                    (node.used.scalar.get(name).copied().unwrap_or(0), node.allocatable.scalar[name])
+                };
                 (used, *wanted, allocatable)
             }
         };

@@ -55,6 +55,8 @@ pub struct NodeInfo {
     pub(crate) labels: Arc<Labels>,
     pub(crate) taints: Arc<[Taint]>,
     pub(crate) unschedulable: bool,
+    /// `status.declaredFeatures`.
+    pub(crate) features: Arc<[String]>,
     /// Bytes of each image present, by name.
     pub(crate) images: Arc<BTreeMap<String, i64>>,
     pub(crate) ports: OrdMap<HostPort, u32>,
@@ -96,10 +98,16 @@ impl NodeInfo {
             labels: Arc::default(),
             taints: Arc::from([]),
             unschedulable: false,
+            features: Arc::from([]),
             images: Arc::default(),
             ports: OrdMap::new(),
             pods: OrdMap::new(),
         }
+    }
+
+    /// Whether no device plugin provides an extended resource here. One that has gone leaves the amount 0.
+    pub(crate) fn lacks(&self, resource: &str) -> bool {
+        self.allocatable.scalar.get(resource).is_none_or(|amount| *amount <= 0)
     }
 
     /// The pods on it, by uid.
@@ -129,6 +137,8 @@ pub struct Snapshot {
     pub(crate) image_nodes: OrdMap<String, u32>,
     /// By label key, how many nodes have each value.
     pub(crate) domains: OrdMap<String, OrdMap<String, u32>>,
+    /// How many nodes declare a feature.
+    pub(crate) declaring_nodes: usize,
 }
 
 impl Snapshot {
@@ -178,6 +188,7 @@ impl Snapshot {
             image.names.iter().flatten().map(move |name| (name.clone(), bytes))
         });
         self.set_images(&mut info, sized.collect());
+        self.set_features(&mut info, status.and_then(|status| status.declared_features.as_deref()).unwrap_or_default());
 
         self.nodes.insert(name, Arc::new(info));
     }
@@ -211,11 +222,20 @@ impl Snapshot {
         }
     }
 
+    fn set_features(&mut self, node: &mut NodeInfo, features: &[String]) {
+        if *node.features != *features {
+            self.declaring_nodes -= usize::from(!node.features.is_empty());
+            self.declaring_nodes += usize::from(!features.is_empty());
+            node.features = features.into();
+        }
+    }
+
     /// Removes a node. Pods on it stay counted against it until they are gone too.
     pub fn remove_node(&mut self, name: &str) {
         let Some(mut info) = self.nodes.get(name).map(|info| (**info).clone()) else { return };
         self.set_images(&mut info, BTreeMap::new());
         self.set_labels(&mut info, Labels::new());
+        self.set_features(&mut info, &[]);
         if info.pods.is_empty() {
             self.nodes.remove(name);
         } else {

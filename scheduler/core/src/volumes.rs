@@ -1,6 +1,6 @@
 //! The volumes that a pod claims: where they are, and which free ones it could have (upstream plugin `volumebinding`).
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use std::collections::BTreeSet;
@@ -15,6 +15,8 @@ use crate::snapshot::{NodeInfo, Snapshot};
 pub(crate) const CLAIM_IN_USE: &str =
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
 pub(crate) const ATTACH_LIMIT: &str = "node(s) exceed max volume count";
+/// Follows the name of the driver.
+pub(crate) const DRIVER_MISSING: &str = " CSI driver is not installed on the node";
 const NO_CAPACITY: &str = "node(s) did not have enough free storage";
 /// How the reasons begin that reject a pod for its claims, whichever the node.
 pub(crate) const CLAIM_PROBLEMS: [&str; 3] = ["persistentvolumeclaim ", "PVC ", "waiting for ephemeral volume "];
@@ -30,6 +32,8 @@ pub(crate) struct Storage {
     classes: OrdMap<String, Arc<StorageClass>>,
     csi_nodes: OrdMap<String, Arc<CSINode>>,
     drivers: OrdMap<String, Arc<CSIDriver>>,
+    /// The drivers with `preventPodSchedulingIfMissing`.
+    required_drivers: OrdSet<String>,
     capacities: OrdMap<(String, String), Arc<CSIStorageCapacity>>,
 }
 
@@ -126,6 +130,11 @@ impl Storage {
             let class = self.classes.get(volume::class_of(claim))?;
             (class.provisioner == driver).then(|| format!("{}/{name}", pod.namespace))
         })
+    }
+
+    fn is_installed(&self, driver: &str, node: &NodeInfo) -> bool {
+        let csi_node = self.csi_nodes.get(&*node.name);
+        csi_node.is_some_and(|csi_node| csi_node.spec.drivers.iter().any(|installed| installed.name == driver))
     }
 
     /// Whether a pod would take a node beyond a limit in its CSINode (upstream plugin `nodevolumelimits`).
@@ -238,6 +247,16 @@ impl Snapshot {
         put(&mut self.storage.drivers, name.to_owned(), driver);
     }
 
+    /// Sets a CSIDriver's `spec.preventPodSchedulingIfMissing`, which its type lacks.
+    #[doc(hidden)]
+    pub fn require_csi_driver(&mut self, name: &str, is_required: bool) {
+        if is_required {
+            self.storage.required_drivers.insert(name.to_owned());
+        } else {
+            self.storage.required_drivers.remove(name);
+        }
+    }
+
     /// Adds, updates or removes a CSIStorageCapacity.
     pub fn set_capacity(&mut self, namespace: &str, name: &str, capacity: Option<Arc<CSIStorageCapacity>>) {
         put(&mut self.storage.capacities, (namespace.to_owned(), name.to_owned()), capacity);
@@ -269,18 +288,22 @@ pub(crate) struct PodVolumes {
     open: Vec<Claim>,
     /// Volumes that have another claim's data, whatever their `claimRef` says.
     held: BTreeSet<String>,
+    /// The drivers of its volumes that a node must have registered.
+    required_drivers: Vec<String>,
     storage: Storage,
 }
 
 impl PodVolumes {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
         let storage = &snapshot.storage;
+        let is_used = |driver: &&String| storage.csi_volumes(pod, driver).next().is_some();
         let mut claimed = Self {
             problem: None,
             is_taken: false,
             bound: Vec::new(),
             open: Vec::new(),
             held: BTreeSet::new(),
+            required_drivers: storage.required_drivers.iter().filter(is_used).cloned().collect(),
             storage: storage.clone(),
         };
         match storage.claims_of(pod) {
@@ -317,6 +340,9 @@ impl PodVolumes {
     pub(crate) fn refusals(&self, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
         if self.is_taken {
             return vec![Reason::Claim(CLAIM_IN_USE.to_owned())];
+        }
+        if let Some(driver) = self.required_drivers.iter().find(|driver| !self.storage.is_installed(driver, node)) {
+            return vec![Reason::Claim(format!("{driver}{DRIVER_MISSING}"))];
         }
         if self.storage.exceeds_attach_limit(pod, node) {
             return vec![Reason::Claim(ATTACH_LIMIT.to_owned())];

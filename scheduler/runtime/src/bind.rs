@@ -30,7 +30,14 @@ pub(crate) enum BindError {
     ProvisioningFailed(String),
     #[error("the volume of PVC {0:?} was not provisioned within {PROVISIONING_MAX:?}")]
     ProvisioningTimeout(String),
-    #[error("the pod or its node was deleted while its volumes were provisioned")]
+    /// A device's binding failure condition is true, or its binding conditions were not in time.
+    #[error("{0}")]
+    DeviceBinding(String),
+    #[error("the API server does not keep status.extendedResourceClaimStatus")]
+    ClaimStatusDropped,
+    #[error("ResourceClaim {0:?} was created, but the watch has not shown it")]
+    ClaimNotWatched(String),
+    #[error("the pod or its node was deleted while it waited for volumes or devices")]
     Deleted,
 }
 
@@ -41,8 +48,8 @@ impl BindError {
             Self::Binding(error) | Self::Claim(error) => {
                 matches!(xebec_client::failure::status(error), Some((400 | 403 | 422 | 500, _)))
             }
-            Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(_) => true,
-            Self::Deleted => false,
+            Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(_) | Self::DeviceBinding(_) => true,
+            Self::ClaimStatusDropped | Self::ClaimNotWatched(_) | Self::Deleted => false,
         }
     }
 }

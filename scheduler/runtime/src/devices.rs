@@ -1,24 +1,40 @@
 //! The watches and writes of dynamic resource allocation.
 
+mod binding;
+mod extended;
+mod taint_rules;
+
 use std::{sync::Arc, time::Duration};
 
-use k8s_openapi::api::{
-    core::v1::Pod,
-    resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice},
+use jiff::Timestamp;
+use k8s_openapi::{
+    api::{
+        core::v1::Pod,
+        resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice},
+    },
+    apimachinery::pkg::apis::meta::v1::Time,
 };
 use kube::{
     Api, Client,
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{
     ObjectKey,
     cache::{Cache, Cached, Change},
     failure,
 };
-use xebec_scheduler_core::{ClaimStep, DeviceInventory};
+use xebec_scheduler_core::{
+    ClaimStep, DeviceInventory,
+    internal::{ClaimPlan, ExtendedResources},
+};
 
+pub(crate) use self::binding::binding_cutoff;
 use crate::{bind::BindError, state::State};
 
 /// Keeps an allocated claim until the claim controller has deallocated it.
@@ -28,18 +44,46 @@ const RESERVE_ATTEMPTS_MAX: usize = 8;
 /// First and longest pause before a write of unknown outcome is repeated.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Time that a term's first allocation waits for the DeviceTaintRules, if the API server does not respond about them.
+const TAINT_RULES_WAIT_MAX: Duration = Duration::from_secs(10);
+/// First and longest pause between two looks at the inventory, for a pod that waits to be bound.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_secs(1);
 
 /// One term's access to the devices.
 #[derive(Clone)]
 pub(crate) struct Devices {
-    pub(crate) state: Arc<State>,
-    pub(crate) client: Client,
-    pub(crate) term: CancellationToken,
+    state: Arc<State>,
+    client: Client,
+    term: CancellationToken,
+    probes: watch::Sender<extended::Probe>,
+}
+
+/// Calls `look` until it returns a value. `None` after `timeout`.
+async fn wait_for<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + timeout;
+    let mut pause = POLL_MIN;
+    loop {
+        if let Some(value) = look() {
+            return Some(value);
+        }
+        if Instant::now() >= deadline {
+            return None;
+        }
+
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(POLL_MAX);
+    }
 }
 
 impl Devices {
-    fn update(&self, change: impl FnOnce(&mut DeviceInventory)) {
-        self.state.update_devices(|inventory| {
+    pub(crate) fn new(state: Arc<State>, client: Client, term: CancellationToken) -> Self {
+        Self { state, client, term, probes: watch::Sender::new(None) }
+    }
+
+    /// Makes a change that can help no waiting pod.
+    fn restrict(&self, change: impl FnOnce(&mut DeviceInventory)) {
+        self.state.with_devices(|inventory| {
             // A late event of an earlier term must not reach the next one's inventory.
             if !self.term.is_cancelled() {
                 change(inventory);
@@ -47,8 +91,16 @@ impl Devices {
         });
     }
 
+    fn update(&self, change: impl FnOnce(&mut DeviceInventory)) {
+        self.restrict(change);
+        self.state.devices_changed();
+    }
+
     /// Each term lists the claims again: a standby's cache may lack the last allocations of the previous leader.
     pub(crate) async fn watch(self) {
+        let probes = self.probes.subscribe();
+        self.set_support(ExtendedResources::Unknown);
+
         let classes =
             self.follow::<DeviceClass>(|inventory, change| inventory.set_class(&change.key.name, change.new.clone()));
         let slices =
@@ -57,9 +109,18 @@ impl Devices {
             inventory.set_claim(&change.key.namespace, &change.key.name, change.new.clone());
         });
 
-        tokio::join!(classes.synced(), slices.synced(), claims.synced());
-        self.update(DeviceInventory::mark_synced);
-        self.term.cancelled().await;
+        let rules_known = Arc::new(Notify::new());
+        let synced = async {
+            if tokio::time::timeout(TAINT_RULES_WAIT_MAX, rules_known.notified()).await.is_err() {
+                tracing::warn!("failed to list DeviceTaintRules in time; allocating devices without them until then");
+            }
+            tokio::join!(classes.synced(), slices.synced(), claims.synced());
+            self.update(DeviceInventory::mark_synced);
+        };
+
+        let all =
+            futures::future::join3(synced, self.follow_taint_rules(rules_known.clone()), self.answer_probes(probes));
+        self.term.run_until_cancelled(all).await;
     }
 
     fn follow<K: Cached>(&self, set: fn(&mut DeviceInventory, &Change<K>)) -> Cache<K> {
@@ -69,29 +130,37 @@ impl Devices {
         cache
     }
 
-    /// Takes the devices at once, before the next pod is tried. The future writes the claims.
+    /// Takes the devices at once, before the next pod is tried. The future writes the claims, and returns a step for each.
     pub(crate) fn reserve(
         &self,
         pod: Arc<Pod>,
-        steps: Vec<ClaimStep>,
-    ) -> impl Future<Output = Result<(), BindError>> + use<> {
-        for step in steps.iter().filter(|step| step.allocation.is_some()) {
-            self.update(|inventory| inventory.assume(&step.claim, step.allocation.clone()));
+        mut plan: ClaimPlan,
+    ) -> impl Future<Output = Result<Vec<ClaimStep>, BindError>> + use<> {
+        for step in plan.steps.iter_mut().chain(plan.own_claim.as_mut().map(|own| &mut own.step)) {
+            if let Some(allocation) = &mut step.allocation {
+                allocation.allocation_timestamp = Some(Time(Timestamp::now()));
+                self.restrict(|inventory| inventory.assume(&step.claim, Some(allocation.clone())));
+            }
         }
 
         let devices = self.clone();
         async move {
+            let created = devices.create_own_claim(&pod, &plan).await;
+            let mut steps = plan.steps;
+            let mut result = created.map(|own| steps.extend(own));
+
             let consumers = json!([{"resource": "pods", "name": pod.metadata.name, "uid": pod.metadata.uid}]);
-            let mut result = Ok(());
             for ClaimStep { claim, allocation, .. } in &steps {
-                match (allocation, &result) {
-                    (Some(allocation), Ok(())) => result = devices.allocate(claim, allocation, &consumers).await,
-                    (None, Ok(())) => result = devices.share(claim, &consumers).await,
-                    (Some(_), Err(_)) => devices.update(|inventory| inventory.forget(claim)),
-                    (None, Err(_)) => {}
+                match (allocation, result.is_ok()) {
+                    (Some(allocation), true) => {
+                        result = devices.allocate(claim, allocation, &consumers).await.map_err(BindError::Claim);
+                    }
+                    (None, true) => result = devices.share(claim, &consumers).await.map_err(BindError::Claim),
+                    (Some(_), false) => devices.update(|inventory| inventory.forget(claim)),
+                    (None, false) => {}
                 }
             }
-            result.map_err(BindError::Claim)
+            result.map(|()| steps)
         }
     }
 
@@ -140,15 +209,20 @@ impl Devices {
 
         let devices = self.clone();
         async move {
-            // The cache may not show yet that the pod is bound, and runs on these devices.
-            let pod = Api::<Pod>::namespaced(devices.client.clone(), &pod.namespace).get(&pod.name).await;
-            if !pod.as_ref().is_ok_and(|pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none())) {
+            let is_unbound = devices.is_unbound(&pod).await;
+            if !matches!(is_unbound, Ok(true)) {
                 devices.update(|inventory| inventory.forget(&claim));
-                return pod.map(drop);
+                return is_unbound.map(drop);
             }
 
             devices.write_assumed(&claim, &json!({"allocation": null, "reservedFor": null, "devices": null})).await
         }
+    }
+
+    /// The cache may not show yet that a pod is bound, and runs on its devices.
+    async fn is_unbound(&self, pod: &ObjectKey) -> kube::Result<bool> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace);
+        Ok(pods.get(&pod.name).await?.spec.is_some_and(|spec| spec.node_name.is_none()))
     }
 
     /// Repeats a write until its outcome is certain or the term ends. Until then its devices can go to no other claim.

@@ -155,7 +155,7 @@ impl Scheduler {
             metrics.leading.set(1);
             let term = term.child_token();
             let _ends_watches = term.clone().drop_guard();
-            let devices = Devices { state: state.clone(), client: client.clone(), term: term.clone() };
+            let devices = Devices::new(state.clone(), client.clone(), term.clone());
             Term { state: state.clone(), pods: self.pods.clone(), devices, client, profiles, metrics: metrics.clone() }
                 .run(term)
                 .await;

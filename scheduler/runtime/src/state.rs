@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use parking_lot::Mutex;
+use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -193,8 +194,14 @@ impl State {
         self.follow_storage(&informers.classes, |snapshot, change| {
             snapshot.set_class(&change.key.name, change.new.clone());
         });
-        self.follow_storage(&informers.csi_drivers, |snapshot, change| {
+        let drivers = informers.csi_drivers.clone();
+        self.follow_storage(&informers.csi_drivers, move |snapshot, change| {
             snapshot.set_csi_driver(&change.key.name, change.new.clone());
+
+            // k8s-openapi lacks this field.
+            let driver = drivers.json(&change.key).and_then(|json| serde_json::from_str::<Value>(&json).ok());
+            let is_required = driver.is_some_and(|driver| driver["spec"]["preventPodSchedulingIfMissing"] == true);
+            snapshot.require_csi_driver(&change.key.name, is_required);
         });
         self.follow_storage(&informers.capacities, |snapshot, change| {
             snapshot.set_capacity(&change.key.namespace, &change.key.name, change.new.clone());
@@ -205,7 +212,11 @@ impl State {
     }
 
     /// A volume, a claim or a class may be what a pod waits for.
-    fn follow_storage<K: Cached>(self: &Arc<Self>, cache: &Cache<K>, set: fn(&mut Snapshot, &Change<K>)) {
+    fn follow_storage<K: Cached>(
+        self: &Arc<Self>,
+        cache: &Cache<K>,
+        set: impl Fn(&mut Snapshot, &Change<K>) + Send + Sync + 'static,
+    ) {
         let state = self.clone();
         cache.on_change(move |change| {
             let now = state.now();
@@ -217,16 +228,21 @@ impl State {
         });
     }
 
-    /// Changes the inventory of devices, and retries the pods that may wait for that.
-    pub(crate) fn update_devices(&self, change: impl FnOnce(&mut DeviceInventory)) {
+    /// Reads or changes the inventory of devices, and wakes no pod.
+    pub(crate) fn with_devices<T>(&self, work: impl FnOnce(&mut DeviceInventory) -> T) -> T {
+        work(self.inner.lock().snapshot.devices_mut())
+    }
+
+    /// Retries the pods that a change of the inventory may help.
+    pub(crate) fn devices_changed(&self) {
         let mut inner = self.inner.lock();
-        change(inner.snapshot.devices_mut());
-        inner.queue.observe(&ClusterEvent::NoRoom, self.now());
+        let Inner { queue, snapshot, .. } = &mut *inner;
+        queue.observe(&ClusterEvent::Devices(snapshot), self.now());
         drop(inner);
         self.wake.notify_one();
     }
 
-    /// Whether a pod that waits for its volumes, and its node, both still exist.
+    /// Whether a pod that waits for its volumes or devices, and its node, both still exist.
     pub(crate) fn can_bind(&self, pod: &Pod, node: &str) -> bool {
         let inner = self.inner.lock();
         inner.snapshot.node(node).is_some()
@@ -519,11 +535,14 @@ impl Inner {
 /// Whether a change of the pod may change the decision. Most of its status does not.
 fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
     let claims = |pod: &Pod| pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone());
+    let has_own_claim =
+        |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
     old.is_none_or(|old| {
         old.spec != new.spec
             || old.metadata.labels != new.metadata.labels
             || occupied(old) != occupied(new)
             || claims(old) != claims(new)
+            || (has_own_claim(old) && !has_own_claim(new))
     })
 }
 
@@ -536,12 +555,14 @@ fn affects_preemption(old: &Pod, new: &Pod) -> bool {
 /// Whether a change of the node may make room (upstream's `NodeAdd`, `NodeUpdate*` cluster events). Heartbeats do not.
 fn may_fit_more(old: &Node, new: &Node) -> bool {
     let allocatable = |node: &Node| node.status.as_ref().and_then(|status| status.allocatable.clone());
+    let features = |node: &Node| node.status.as_ref().and_then(|status| status.declared_features.clone());
     let placement = |node: &Node| {
         let spec = node.spec.as_ref();
         (spec.and_then(|spec| spec.taints.clone()), spec.and_then(|spec| spec.unschedulable))
     };
     old.metadata.labels != new.metadata.labels
         || allocatable(old) != allocatable(new)
+        || features(old) != features(new)
         || placement(old) != placement(new)
 }
 
@@ -573,8 +594,9 @@ mod tests {
         state.node_changed(&Change { key: ObjectKey::new("", "a"), old: None, new: Some(node) });
 
         let (_, large) = add_pod(&state, "large", "100");
-        assert_eq!(state.next().unwrap().0, "n/large");
-        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), &large).map(Box::new)));
+        let (key, snapshot) = state.next().unwrap();
+        assert_eq!(key, "n/large");
+        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), &snapshot, &large).map(Box::new)));
 
         let (key, refused) = add_pod(&state, "refused", "1");
         for seconds in [1, 2, 4, 8, 10] {

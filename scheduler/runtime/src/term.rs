@@ -11,21 +11,20 @@ use tracing::Instrument as _;
 use xebec_client::cache::Cache;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_scheduler_core::internal::QueueingHint;
+use xebec_scheduler_core::internal::{ClaimPlan, Preparation, QueueingHint};
 use xebec_scheduler_core::{
-    ClaimProblem, Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name,
+    ClaimProblem, ClaimStep, Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep,
+    scheduler_name,
 };
 
 use crate::bind::{self, BindError};
-use crate::devices::Devices;
+use crate::devices::{Devices, binding_cutoff};
 use crate::metrics::Metrics;
 use crate::state::{Retry, State};
 
 const COMPONENT: &str = "scheduler";
 /// Bindings and status writes in flight at a time.
 const WRITES_MAX: usize = 64;
-/// The time for one pod's search for devices, as upstream's filter timeout. Other pods wait meanwhile.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -56,7 +55,7 @@ impl Term {
     /// Schedules until `cancel`. Writes in flight are dropped with it.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         self.state.restart(&self.pods);
-        // A pod that waits for its volumes must not hold up others. Their number is bounded by the room on the nodes.
+        // A pod that waits for its volumes or devices must not hold up others. Their number is bounded by the room on the nodes.
         let mut waits = JoinSet::new();
         let mut writes = JoinSet::new();
         waits.spawn(self.devices.clone().watch());
@@ -89,7 +88,7 @@ impl Term {
         }
     }
 
-    /// Decides about one pod, and returns the writes that are left to do, and whether they wait for volumes.
+    /// Decides about one pod, and returns the writes that are left to do, and whether they wait for volumes or devices.
     fn attempt(
         &self,
         name: &str,
@@ -136,6 +135,9 @@ impl Attempt {
         xebec_failpoints::crash::at_object(&self.key.name, || true);
 
         let allocates = self.profile.0.allocates_devices();
+        if allocates && let Some(preparation) = snapshot.preparation(&self.pod) {
+            return self.prepare(name, preparation).map(|writes| (writes, false));
+        }
         if allocates && let Some(problem) = snapshot.claim_problem(&self.pod) {
             if problem != ClaimProblem::NotReady {
                 self.event(&self.pod, EventType::Warning, "FailedScheduling", problem.to_string());
@@ -144,11 +146,13 @@ impl Attempt {
             return None;
         }
 
-        // Not for `claim_steps`, which repeats a search that has succeeded.
-        let deadline = self.started + SEARCH_TIME_MAX;
+        // Not for `claim_plan`, which repeats a search that has succeeded. Other pods wait during a search.
+        let deadline = self.profile.0.filter_timeout().map(|timeout| self.started + timeout);
         let cancel = cancel.clone();
+        let is_over = move || deadline.is_some_and(|deadline| Instant::now() > deadline) || cancel.is_cancelled();
         let mut timed = snapshot.clone();
-        timed.devices_mut().end_searches_when(move || Instant::now() > deadline || cancel.is_cancelled());
+        timed.devices_mut().end_searches_when(is_over);
+        timed.devices_mut().end_bindings_before(binding_cutoff(self.profile.0.binding_timeout()));
 
         let decision = self.profile.0.schedule(&timed, &self.pod);
         self.term.metrics.algorithm_duration.observe(self.started.elapsed().as_secs_f64());
@@ -156,16 +160,16 @@ impl Attempt {
         match decision {
             Decision::Bind { node } => {
                 let volumes = snapshot.volume_steps(&self.pod, &node);
-                let claims = if allocates { snapshot.claim_steps(&self.pod, &node) } else { Some(Vec::new()) };
+                let claims = if allocates { snapshot.claim_plan(&self.pod, &node) } else { Some(ClaimPlan::default()) };
                 let claims = claims.expect("the filter has found devices on this node in the same snapshot");
-                let is_slow = !volumes.is_empty() || !claims.is_empty();
+                let is_slow = !volumes.is_empty() || !claims.steps.is_empty() || claims.own_claim.is_some();
 
                 let history = self.term.state.assume(&self.key, &self.pod, &node)?;
                 let reserved = self.term.devices.reserve(self.pod.clone(), claims);
                 Some((self.bind(node, reserved, volumes, history).boxed(), is_slow))
             }
             Decision::Unfit(unfit) => {
-                let Some(claim) = snapshot.claim_to_deallocate(&self.pod, &unfit) else {
+                let Some(claim) = timed.claim_to_deallocate(&self.pod, &unfit) else {
                     return Some((self.unschedulable(name, &timed, &unfit), false));
                 };
 
@@ -177,6 +181,28 @@ impl Attempt {
                 Some((logged.boxed(), true))
             }
         }
+    }
+
+    /// Leaves the pod waiting for the outcome, and returns the writes that are left to do.
+    fn prepare(self, name: &str, preparation: Preparation) -> Option<BoxFuture<'static, ()>> {
+        self.term.state.failed(name, Retry::Event(None));
+        let claim = match preparation {
+            Preparation::Wait => return None,
+            Preparation::Probe(status) => {
+                self.term.devices.probe(self.key.clone(), status);
+                return None;
+            }
+            Preparation::CleanUp(claim) => claim,
+        };
+
+        let cleaned = async move {
+            let Err(error) = self.term.devices.clean_up(&self.pod, claim.as_deref()).await else { return };
+            if !failure::is_conflict(&error) && !failure::is_not_found(&error) {
+                tracing::warn!(%error, "failed to delete the ResourceClaim of an earlier attempt");
+            }
+            self.term.state.failed(&self.key.to_string(), Retry::Backoff);
+        };
+        Some(cleaned.boxed())
     }
 
     /// Retries the pod with back-off, whether it is still queued or already assumed.
@@ -199,13 +225,20 @@ impl Attempt {
     async fn bind(
         self,
         node: String,
-        reserved: impl Future<Output = Result<(), BindError>>,
+        reserved: impl Future<Output = Result<Vec<ClaimStep>, BindError>>,
         volumes: Vec<VolumeStep>,
         (attempts, first_tried): (u32, Instant),
     ) {
         let Self { term, key, pod, .. } = &self;
         let bound = async {
-            reserved.await?;
+            let claims = reserved.await?;
+            // Before the volumes, which would tie the pod to this node.
+            if claims.iter().any(ClaimStep::has_binding_conditions) {
+                let message = format!("waiting for binding conditions for device on node {node}");
+                self.event(pod, EventType::Normal, "BindingConditionsPending", message);
+                term.devices.await_bindings(pod, &node, &claims, self.profile.0.binding_timeout()).await?;
+            }
+
             bind::volumes(&term.client, &volumes, &node).await.map_err(BindError::Claim)?;
             bind::provisioned(&term.client, &volumes, &node, || term.state.can_bind(pod, &node)).await?;
             bind::bind(&term.client, key, pod, &node).await.map_err(BindError::Binding)
@@ -252,7 +285,7 @@ impl Attempt {
         } else if nominated.is_some() {
             Retry::Event(None)
         } else {
-            Retry::Event(QueueingHint::of(&self.profile.0, &self.pod).map(Box::new))
+            Retry::Event(QueueingHint::of(&self.profile.0, snapshot, &self.pod).map(Box::new))
         };
         term.state.failed(name, retry);
 

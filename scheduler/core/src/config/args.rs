@@ -3,9 +3,10 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use std::time::Duration;
 
 use super::{ConfigError, decode, invalid, require};
-use crate::profile::{POD_AFFINITY, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD};
+use crate::profile::{DYNAMIC_RESOURCES, POD_AFFINITY, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,6 +89,13 @@ struct PodAffinityArgs {
     hard_pod_affinity_weight: Option<u8>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct DynamicResourcesArgs {
+    filter_timeout: Option<String>,
+    binding_timeout: Option<String>,
+}
+
 pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
     for (index, config) in configs.iter().enumerate() {
         let field = &format!("{field}[{index}]");
@@ -101,6 +109,7 @@ pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str
         match config.name.as_str() {
             RESOURCES_FIT => resources_fit(decode(&args, at)?, profile, field)?,
             TOPOLOGY_SPREAD => spread(decode(&args, at)?, profile, field)?,
+            DYNAMIC_RESOURCES => dynamic_resources(decode(&args, at)?, profile, at)?,
             POD_AFFINITY => {
                 let weight = decode::<PodAffinityArgs>(&args, at)?.hard_pod_affinity_weight.unwrap_or(1);
                 require(weight <= 100, field, "hardPodAffinityWeight must be between 0 and 100")?;
@@ -140,6 +149,25 @@ fn resources_fit(args: ResourcesFitArgs, profile: &mut Profile, field: &str) -> 
         _ => return Err(invalid(field, "requestedToCapacityRatio must be set exactly for the type of that name")),
     }
     Ok(())
+}
+
+fn dynamic_resources(args: DynamicResourcesArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+    if let Some(text) = &args.filter_timeout {
+        let timeout = duration(text, &format!("{field}.filterTimeout"))?;
+        profile.filter_timeout = (!timeout.is_zero()).then_some(timeout);
+    }
+
+    if let Some(text) = &args.binding_timeout {
+        let field = &format!("{field}.bindingTimeout");
+        profile.binding_timeout = duration(text, field)?;
+        require(profile.binding_timeout >= Duration::from_secs(1), field, "must be at least 1 second")?;
+    }
+    Ok(())
+}
+
+fn duration(text: &str, field: &str) -> Result<Duration, ConfigError> {
+    let nanos = xebec_api::time::parse_duration(text).map_err(|error| invalid(field, error))?;
+    u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| invalid(field, "must not be negative"))
 }
 
 fn spread(args: SpreadArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 use super::{ConfigError, invalid, require};
-use crate::profile::{DYNAMIC_RESOURCES, FILTERS, PREEMPTION, Profile, SCORES};
+use crate::profile::{DECLARED_FEATURES, DYNAMIC_RESOURCES, FILTERS, PREEMPTION, Profile, SCORES};
 
 /// Filter plugins that always run.
 const FIXED_FILTERS: [&str; 3] = ["VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding"];
@@ -89,9 +89,11 @@ impl Plugins {
             [(&self.pre_filter, &filters, &mut filter, "preFilter"), (&self.pre_score, &scores, &mut score, "preScore")]
         {
             let first = set.resolve(known, second, &at(point))?;
-            // Files that were written before this plugin existed here must stay valid.
-            if !first.contains_key(DYNAMIC_RESOURCES) {
-                second.remove(DYNAMIC_RESOURCES);
+            // Files that were written before these plugins existed here must stay valid.
+            for name in [DYNAMIC_RESOURCES, DECLARED_FEATURES] {
+                if !first.contains_key(name) {
+                    second.remove(name);
+                }
             }
             if let Some(name) = second.keys().find(|name| !first.contains_key(*name)) {
                 return Err(invalid(

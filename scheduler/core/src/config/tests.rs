@@ -121,3 +121,23 @@ fn a_large_cluster_is_sampled_and_its_only_feasible_node_is_still_found() {
     let picky = pod("p", json!({"spec": {"nodeSelector": {"kubernetes.io/hostname": "n217"}}}));
     assert_eq!(put_with(&Profile::default(), &mut cluster(&nodes), picky), "n217");
 }
+
+#[test]
+fn the_timeouts_of_device_allocation_are_read_and_checked() {
+    let timeouts = |args: Value| {
+        let config = config(json!({"profiles": [with_args("DynamicResources", args)]}))?;
+        Ok::<_, String>((config.profiles[0].filter_timeout(), config.profiles[0].binding_timeout()))
+    };
+    let seconds = Duration::from_secs;
+
+    assert_eq!(timeouts(json!({})), Ok((Some(seconds(10)), seconds(600))));
+    assert_eq!(timeouts(json!({"filterTimeout": "0s", "bindingTimeout": "1m"})), Ok((None, seconds(60))));
+    for (args, expected) in [
+        (json!({"filterTimeout": "-1s"}), "args.filterTimeout: must not be negative"),
+        (json!({"filterTimeout": "soon"}), "args.filterTimeout: time: invalid duration"),
+        (json!({"bindingTimeout": "500ms"}), "args.bindingTimeout: must be at least 1 second"),
+    ] {
+        let error = timeouts(args).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -1,28 +1,68 @@
 //! A claim's `status.allocation`, from the devices that were picked for it.
 
-use k8s_openapi::api::{
-    core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm},
-    resource::v1::{
-        AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceClass,
-        DeviceRequestAllocationResult, ResourceClaim,
+use std::collections::BTreeMap;
+
+use k8s_openapi::{
+    api::{
+        core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm},
+        resource::v1::{
+            AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceClass,
+            DeviceRequestAllocationResult, ResourceClaim,
+        },
     },
+    apimachinery::pkg::api::resource::Quantity,
 };
 
 use super::search::Pick;
 
-/// `picks` are those of all the pod's claims.
-pub(super) fn allocation(claim: &ResourceClaim, picks: &[Pick<'_>]) -> AllocationResult {
+/// `picks` are those of all the pod's claims on `node`.
+pub(super) fn allocation(claim: &ResourceClaim, picks: &[Pick<'_>], node: &str) -> AllocationResult {
     let picks: Vec<_> = picks.iter().copied().filter(|pick| pick.request.is_of(claim)).collect();
-    let results = picks.iter().map(|pick| {
-        let (driver, pool, device) = pick.device.id();
-        let request = pick.alternative().name.clone();
-        let admin_access = pick.alternative().admin_access.then_some(true);
-        DeviceRequestAllocationResult { request, driver, pool, device, admin_access, ..Default::default() }
-    });
+    let results = picks.iter().enumerate().map(|(position, pick)| result(pick, position));
 
     let devices =
         DeviceAllocationResult { results: Some(results.collect()), config: Some(configuration(claim, &picks)) };
-    AllocationResult { devices: Some(devices), node_selector: node_selector(&picks), ..AllocationResult::default() }
+    AllocationResult { devices: Some(devices), node_selector: node_selector(&picks, node), allocation_timestamp: None }
+}
+
+fn result(pick: &Pick<'_>, position: usize) -> DeviceRequestAllocationResult {
+    let alternative = pick.alternative();
+    let (driver, pool, device) = pick.device.id();
+    let is_shared = pick.device.is_shared();
+
+    let amounts = if is_shared { pick.consumption().unwrap_or_default() } else { Vec::new() };
+    let consumed: BTreeMap<_, _> =
+        amounts.into_iter().map(|(name, amount)| (name.to_owned(), Quantity(amount.to_string()))).collect();
+
+    DeviceRequestAllocationResult {
+        request: alternative.name.clone(),
+        driver,
+        pool,
+        device,
+        admin_access: alternative.admin_access.then_some(true),
+        tolerations: (!alternative.tolerations.is_empty()).then(|| alternative.tolerations.to_vec()),
+        share_id: is_shared.then(|| share_id(&pick.request.claim, position)),
+        consumed_capacity: (!consumed.is_empty()).then_some(consumed),
+        binding_conditions: pick.device.device.binding_conditions.clone(),
+        binding_failure_conditions: pick.device.device.binding_failure_conditions.clone(),
+    }
+}
+
+/// A UUID of version 8 (RFC 9562). It needs no randomness: one version of a claim is allocated at most once.
+fn share_id(claim: &ResourceClaim, position: usize) -> String {
+    let uid = claim.metadata.uid.as_deref().unwrap_or_default();
+    let version = claim.metadata.resource_version.as_deref().unwrap_or_default();
+    let hex = format!("{:032x}", fingerprint(&[position.to_string().as_str(), version, uid]));
+    format!("{}-{}-8{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
+}
+
+/// FNV-1a with 128 bits. It must never change: the names of stored claims follow from it.
+pub(super) fn fingerprint(parts: &[&str]) -> u128 {
+    const OFFSET: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
+
+    let bytes = parts.iter().flat_map(|part| part.bytes().chain([0]));
+    bytes.fold(OFFSET, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME))
 }
 
 /// The classes' configuration is copied, so that a later change of a class does not reach a running pod.
@@ -68,20 +108,18 @@ fn configuration(claim: &ResourceClaim, picks: &[Pick<'_>]) -> Vec<DeviceAllocat
 }
 
 /// The nodes that reach all the devices. `None` stands for every node.
-fn node_selector(picks: &[Pick<'_>]) -> Option<NodeSelector> {
+fn node_selector(picks: &[Pick<'_>], node: &str) -> Option<NodeSelector> {
     let mut term = NodeSelectorTerm::default();
-    if let Some(node) = picks.iter().find_map(|pick| pick.device.slice.node_name.clone()) {
+    if picks.iter().any(|pick| pick.device.nodes().name.is_some() || pick.device.device.binds_to_node == Some(true)) {
         let by_name = NodeSelectorRequirement {
             key: "metadata.name".to_owned(),
             operator: "In".to_owned(),
-            values: Some(vec![node]),
+            values: Some(vec![node.to_owned()]),
         };
         term.match_fields = Some(vec![by_name]);
     } else {
-        // Validation allows a slice one term, so the intersection is one term too.
-        for other in
-            picks.iter().filter_map(|pick| pick.device.slice.node_selector.as_ref()?.node_selector_terms.first())
-        {
+        // Validation allows a slice or a device one term, so the intersection is one term too.
+        for other in picks.iter().filter_map(|pick| pick.device.nodes().selector?.node_selector_terms.first()) {
             add_missing(&mut term.match_fields, other.match_fields.as_ref());
             add_missing(&mut term.match_expressions, other.match_expressions.as_ref());
         }

@@ -1,12 +1,18 @@
 //! Device classes, published devices, and the claims that hold them.
 
-use std::{fmt, panic::RefUnwindSafe, sync::Arc};
+use std::{cmp::Reverse, fmt, panic::RefUnwindSafe, sync::Arc};
 
-use imbl::OrdMap;
-use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
+use imbl::{OrdMap, OrdSet};
+use jiff::Timestamp;
+use k8s_openapi::api::resource::{
+    v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice},
+    v1alpha3::DeviceTaintRuleSpec,
+};
 
-use super::pools::{DeviceId, Slices};
-use crate::snapshot::tally;
+use super::{ExtendedResources, pools::Slices, taints::TaintRules, usage::Usage};
+
+/// Before a class's name, the extended resource that every class provides.
+const IMPLICIT_RESOURCE: &str = "deviceclass.resource.kubernetes.io/";
 
 /// A namespace and a name.
 type ClaimKey = (String, String);
@@ -19,13 +25,17 @@ type ClaimKey = (String, String);
 pub struct DeviceInventory {
     pub(super) is_synced: bool,
     pub(super) classes: OrdMap<String, Arc<DeviceClass>>,
+    /// Pairs of an `extendedResourceName` and the name of a class that has it.
+    resource_classes: OrdSet<(String, String)>,
+    pub(super) extended_resources: ExtendedResources,
     pub(super) slices: Slices,
+    pub(super) taint_rules: TaintRules,
     pub(super) claims: OrdMap<ClaimKey, Arc<ResourceClaim>>,
-    /// How many allocations have each device; an assumed one and its watched result count as two.
-    pub(super) taken: OrdMap<DeviceId, u32>,
+    pub(super) usage: Usage,
     /// By the UID of the claim.
     assumed: OrdMap<String, Assumed>,
     deadline: Option<Deadline>,
+    pub(super) binding_cutoff: Option<Timestamp>,
 }
 
 /// Tells whether searches must end. The caller has the clock.
@@ -48,6 +58,14 @@ struct Assumed {
 
 pub(super) fn allocation_of(claim: &ResourceClaim) -> Option<&AllocationResult> {
     claim.status.as_ref()?.allocation.as_ref()
+}
+
+pub(super) fn is_controlled_by(claim: &ResourceClaim, uid: &str) -> bool {
+    claim.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true) && owner.uid == uid)
+}
+
+fn key_of(claim: &ResourceClaim) -> ClaimKey {
+    (claim.metadata.namespace.clone().unwrap_or_default(), claim.metadata.name.clone().unwrap_or_default())
 }
 
 fn uid_of(claim: &ResourceClaim) -> &str {
@@ -76,10 +94,39 @@ impl DeviceInventory {
 
     /// Adds, changes or removes a DeviceClass.
     pub fn set_class(&mut self, name: &str, class: Option<Arc<DeviceClass>>) {
-        match class {
-            Some(class) => self.classes.insert(name.to_owned(), class),
-            None => self.classes.remove(name),
-        };
+        if let Some(resource) = self.classes.remove(name).and_then(|old| old.spec.extended_resource_name.clone()) {
+            self.resource_classes.remove(&(resource, name.to_owned()));
+        }
+
+        let Some(class) = class else { return };
+        if let Some(resource) = &class.spec.extended_resource_name {
+            self.resource_classes.insert((resource.clone(), name.to_owned()));
+        }
+        self.classes.insert(name.to_owned(), class);
+    }
+
+    /// The name of the class that provides an extended resource. Of several, the newest counts, and then the first by name.
+    pub(super) fn class_of_resource(&self, resource: &str) -> Option<&str> {
+        if let Some(name) = resource.strip_prefix(IMPLICIT_RESOURCE) {
+            return self.classes.get_key_value(name).map(|(name, _)| name.as_str());
+        }
+
+        let created = |name: &str| Some(self.classes.get(name)?.metadata.creation_timestamp.as_ref()?.0);
+        let pairs = self.resource_classes.range((resource.to_owned(), String::new())..);
+        let names = pairs.take_while(|(other, _)| other == resource).map(|(_, name)| name.as_str());
+        names.min_by_key(|&name| Reverse(created(name)))
+    }
+
+    /// Adds, changes or removes a DeviceTaintRule. Its spec is the same in all API versions.
+    #[doc(hidden)]
+    pub fn set_taint_rule(&mut self, name: &str, rule: Option<&DeviceTaintRuleSpec>) {
+        self.taint_rules.set(name, rule);
+    }
+
+    /// Removes all DeviceTaintRules.
+    #[doc(hidden)]
+    pub fn clear_taint_rules(&mut self) {
+        self.taint_rules = TaintRules::default();
     }
 
     /// Adds, changes or removes a ResourceSlice.
@@ -89,7 +136,7 @@ impl DeviceInventory {
 
     /// Adds, changes or removes a ResourceClaim.
     pub fn set_claim(&mut self, namespace: &str, name: &str, claim: Option<Arc<ResourceClaim>>) {
-        self.count(claim.as_deref().and_then(allocation_of), true);
+        self.usage.count(claim.as_deref().and_then(allocation_of), true);
 
         let key = (namespace.to_owned(), name.to_owned());
         let old = match claim {
@@ -97,15 +144,22 @@ impl DeviceInventory {
             None => self.claims.remove(&key),
         };
         if let Some(old) = old {
-            self.count(allocation_of(&old), false);
+            self.usage.count(allocation_of(&old), false);
             self.forget_if_observed(&old);
         }
+    }
+
+    /// The watch's version of a claim. A claim that was just created must have one before its allocation is written, or it would
+    /// count as deleted.
+    #[doc(hidden)]
+    pub fn watched(&self, claim: &ResourceClaim) -> Option<&ResourceClaim> {
+        self.claims.get(&key_of(claim)).map(|watched| &**watched).filter(|watched| uid_of(watched) == uid_of(claim))
     }
 
     /// Notes that a claim's allocation is about to be written, or removed. Pods that use the claim wait for the outcome.
     pub fn assume(&mut self, claim: &ResourceClaim, allocation: Option<AllocationResult>) {
         self.forget(claim);
-        self.count(allocation.as_ref(), true);
+        self.usage.count(allocation.as_ref(), true);
         self.assumed.insert(uid_of(claim).to_owned(), Assumed { allocation, written_at: None });
     }
 
@@ -120,7 +174,7 @@ impl DeviceInventory {
     /// The assumed write was not applied, and never will be.
     pub fn forget(&mut self, claim: &ResourceClaim) {
         if let Some(assumed) = self.assumed.remove(uid_of(claim)) {
-            self.count(assumed.allocation.as_ref(), false);
+            self.usage.count(assumed.allocation.as_ref(), false);
         }
     }
 
@@ -131,17 +185,8 @@ impl DeviceInventory {
     fn forget_if_observed(&mut self, claim: &ResourceClaim) {
         let Some(written_at) = self.assumed.get(uid_of(claim)).and_then(|assumed| assumed.written_at) else { return };
 
-        let metadata = &claim.metadata;
-        let key = (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
-        if self.claims.get(&key).is_none_or(|watched| version_of(watched) > written_at) {
+        if self.claims.get(&key_of(claim)).is_none_or(|watched| version_of(watched) > written_at) {
             self.forget(claim);
-        }
-    }
-
-    fn count(&mut self, allocation: Option<&AllocationResult>, add: bool) {
-        let results = allocation.and_then(|allocation| allocation.devices.as_ref()?.results.as_ref());
-        for result in results.into_iter().flatten().filter(|result| result.admin_access != Some(true)) {
-            tally(&mut self.taken, &(result.driver.clone(), result.pool.clone(), result.device.clone()), add);
         }
     }
 }

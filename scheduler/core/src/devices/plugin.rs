@@ -3,17 +3,20 @@
 use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
 use k8s_openapi::api::{
-    core::v1::Pod,
+    core::v1::{Pod, PodExtendedResourceClaimStatus},
     resource::v1::{AllocationResult, ResourceClaim, ResourceClaimConsumerReference},
 };
 
 use super::{
-    DeviceInventory,
+    DeviceBinding, DeviceInventory,
     allocation::allocation,
-    inventory::allocation_of,
+    binding,
+    extended::{self, OwnRequest},
+    inventory::{allocation_of, is_controlled_by},
     pools::selects,
-    requests::{self, AllocationError, Request},
-    search::{self, Pick, STEPS_PER_ATTEMPT_MAX},
+    requests::{AllocationError, Request, Resolver},
+    search::{self, Pick},
+    steps::STEPS_PER_ATTEMPT_MAX,
 };
 use crate::{NodeInfo, PodInfo, Reason, Snapshot, Unfit};
 
@@ -26,7 +29,8 @@ const NOT_AVAILABLE: &str = "resourceclaim not available on the node";
 const IN_USE: &str = "resourceclaim in use";
 const FILTER_ERROR: &str = "running \"DynamicResources\"";
 /// How this plugin's reasons begin. `Reason` is released, and so cannot have variants for them.
-const REASONS: [&str; 5] = ["resourceclaim ", "request ", "cannot allocate", "timed out", FILTER_ERROR];
+const REASONS: [&str; 6] =
+    ["resourceclaim ", "request ", "cannot allocate", "invalid resource pools", "timed out", FILTER_ERROR];
 
 pub(crate) fn is_device_reason(text: &str) -> bool {
     REASONS.iter().any(|start| text.starts_with(start))
@@ -64,7 +68,31 @@ pub struct ClaimStep {
     pub allocation: Option<AllocationResult>,
 }
 
+/// The writes that give a pod its devices on one node.
+#[derive(Clone, Debug, Default)]
+pub struct ClaimPlan {
+    /// Of the claims that the pod names.
+    pub steps: Vec<ClaimStep>,
+    /// Whether classes provide some of the pod's extended resources, on this node or on others.
+    pub has_device_resources: bool,
+    /// For those that this node's device plugins lack.
+    pub own_claim: Option<OwnClaim>,
+}
+
+/// The claim that the scheduler creates for a pod's extended resources.
+#[derive(Clone, Debug)]
+pub struct OwnClaim {
+    /// Its claim does not exist yet, and has a placeholder for a UID.
+    pub step: ClaimStep,
+    /// For the pod's status.
+    pub status: PodExtendedResourceClaimStatus,
+}
+
 fn claims_of<'a>(inventory: &'a DeviceInventory, pod: &PodInfo) -> Result<Vec<&'a Arc<ResourceClaim>>, ClaimProblem> {
+    if !inventory.is_synced && !pod.device_resources.is_empty() {
+        return Err(ClaimProblem::NotReady);
+    }
+
     let mut claims = Vec::new();
     let mut names = BTreeSet::new();
     for entry in pod.spec.resource_claims.iter().flatten() {
@@ -85,8 +113,7 @@ fn claims_of<'a>(inventory: &'a DeviceInventory, pod: &PodInfo) -> Result<Vec<&'
         if claim.metadata.deletion_timestamp.is_some() {
             return Err(ClaimProblem::Deleting(name.clone()));
         }
-        let mut owners = claim.metadata.owner_references.iter().flatten();
-        if is_generated && !owners.any(|owner| owner.controller == Some(true) && owner.uid == pod.uid) {
+        if is_generated && !is_controlled_by(claim, &pod.uid) {
             return Err(ClaimProblem::Foreign(name.clone()));
         }
 
@@ -105,17 +132,21 @@ fn other_consumers<'a>(
     consumers.filter(|consumer| consumer.uid != pod.uid)
 }
 
-fn is_available(claim: &ResourceClaim, node: &NodeInfo) -> bool {
-    allocation_of(claim)
-        .and_then(|allocation| allocation.node_selector.as_ref())
-        .is_none_or(|nodes| selects(nodes, node))
+/// Whether a claim's allocation, if it has one, allows a further pod on the node.
+fn is_available(inventory: &DeviceInventory, claim: &ResourceClaim, node: &NodeInfo) -> bool {
+    let Some(allocation) = allocation_of(claim) else { return true };
+    allocation.node_selector.as_ref().is_none_or(|nodes| selects(nodes, node))
+        && !matches!(binding::state(claim, allocation, inventory.binding_cutoff), DeviceBinding::Failed(_))
 }
 
 /// One pod's claims, for one pass over the nodes.
 pub(crate) struct PodClaims<'a> {
     inventory: &'a DeviceInventory,
     claims: Vec<&'a Arc<ResourceClaim>>,
+    /// Those of its unallocated claims, and then one for each of `own_requests`.
     requests: Vec<Request<'a>>,
+    /// For a node without device plugins.
+    own_requests: Vec<OwnRequest>,
     steps_left: Cell<u64>,
 }
 
@@ -128,19 +159,31 @@ impl<'a> PodClaims<'a> {
             return Err(Reason::Claim(IN_USE.to_owned()));
         }
 
-        let unallocated = claims.iter().map(|&claim| &**claim).filter(|claim| allocation_of(claim).is_none());
-        let requests = requests::resolve(inventory, unallocated).map_err(|error| Reason::Claim(error.to_string()))?;
-        Ok(Self { inventory, claims, requests, steps_left: Cell::new(STEPS_PER_ATTEMPT_MAX) })
+        let reason = |error: AllocationError| Reason::Claim(error.to_string());
+        let mut resolver = Resolver::new(inventory);
+        let unallocated = claims.iter().copied().filter(|claim| allocation_of(claim).is_none());
+        let mut requests = resolver.requests(unallocated).map_err(reason)?;
+
+        let own_requests = extended::own_requests(inventory, pod);
+        if !own_requests.is_empty() {
+            let claim = Arc::new(extended::own_claim(pod, &[]));
+            for own in &own_requests {
+                requests.push(resolver.own_request(&claim, own).map_err(reason)?);
+            }
+        }
+        Ok(Self { inventory, claims, requests, own_requests, steps_left: Cell::new(STEPS_PER_ATTEMPT_MAX) })
     }
 
     fn allocate(&self, node: &NodeInfo) -> Result<Vec<Pick<'_>>, AllocationError> {
-        search::allocate(self.inventory, &self.requests, node, &self.steps_left)
+        let needed =
+            self.requests.iter().filter(|request| request.resource.as_ref().is_none_or(|name| node.lacks(name)));
+        search::allocate(self.inventory, needed.collect(), node, &self.steps_left)
     }
 
     pub(crate) fn refusal(&self, node: &NodeInfo) -> Option<Reason> {
         match self.allocate(node) {
             Err(error) => Some(Reason::Claim(error.to_string())),
-            Ok(_) if self.claims.iter().all(|claim| is_available(claim, node)) => None,
+            Ok(_) if self.claims.iter().all(|claim| is_available(self.inventory, claim, node)) => None,
             Ok(_) => Some(Reason::Claim(NOT_AVAILABLE.to_owned())),
         }
     }
@@ -159,11 +202,21 @@ impl<'a> PodClaims<'a> {
         };
         nodes.iter().map(preference).collect()
     }
-}
 
-fn with_claims(pod: &Pod) -> Option<PodInfo> {
-    pod.spec.as_ref()?.resource_claims.as_ref()?.first()?;
-    Some(PodInfo::new(pod))
+    /// Of the devices that provide one of the pod's extended resources on a node: how many are allocated, and how many there are.
+    pub(crate) fn utilization(&self, resource: &str, node: &NodeInfo) -> Option<(i64, i64)> {
+        let request = self.requests.iter().find(|request| request.resource.as_deref() == Some(resource))?;
+        search::count(self.inventory, request, node, &self.steps_left).ok()
+    }
+
+    fn own_claim(&self, pod: &PodInfo, picks: &[Pick<'_>], node: &NodeInfo) -> Option<OwnClaim> {
+        let pick = picks.iter().find(|pick| pick.request.resource.is_some())?;
+        let allocation = allocation(&pick.request.claim, picks, &node.name);
+
+        let requests: Vec<_> = self.own_requests.iter().filter(|request| node.lacks(&request.resource)).collect();
+        let step = ClaimStep { claim: Arc::new(extended::own_claim(pod, &requests)), allocation: Some(allocation) };
+        Some(OwnClaim { step, status: extended::claim_status(pod, &requests) })
+    }
 }
 
 impl Snapshot {
@@ -172,27 +225,45 @@ impl Snapshot {
         &mut self.devices
     }
 
+    /// `None` for a pod that needs no devices.
+    fn with_claims(&self, pod: &Pod) -> Option<PodInfo> {
+        let spec = pod.spec.as_ref()?;
+        let has_claims = spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty());
+        (has_claims || extended::has_extended_resources(spec)).then(|| self.pending(pod))
+    }
+
     /// What the pod has to wait for before it is tried.
     pub fn claim_problem(&self, pod: &Pod) -> Option<ClaimProblem> {
-        claims_of(&self.devices, &with_claims(pod)?).err()
+        claims_of(&self.devices, &self.with_claims(pod)?).err()
     }
 
     /// The writes that give a pod its devices on `node`. `None` if it cannot have them there.
     pub fn claim_steps(&self, pod: &Pod, node: &str) -> Option<Vec<ClaimStep>> {
-        let Some(pod) = with_claims(pod) else { return Some(Vec::new()) };
+        self.claim_plan(pod, node).map(|plan| plan.steps)
+    }
+
+    /// As [`Self::claim_steps`], with the writes for extended resources.
+    #[doc(hidden)]
+    pub fn claim_plan(&self, pod: &Pod, node: &str) -> Option<ClaimPlan> {
+        let Some(pod) = self.with_claims(pod) else { return Some(ClaimPlan::default()) };
+        let node = self.node(node)?;
         let claims = PodClaims::new(self, &pod).ok()?;
-        let picks = claims.allocate(self.node(node)?).ok()?;
+        let picks = claims.allocate(node).ok()?;
 
         let step = |&claim: &&Arc<ResourceClaim>| ClaimStep {
             claim: Arc::clone(claim),
-            allocation: allocation_of(claim).is_none().then(|| allocation(claim, &picks)),
+            allocation: allocation_of(claim).is_none().then(|| allocation(claim, &picks, &node.name)),
         };
-        Some(claims.claims.iter().map(step).collect())
+        Some(ClaimPlan {
+            steps: claims.claims.iter().map(step).collect(),
+            has_device_resources: !pod.device_resources.is_empty(),
+            own_claim: claims.own_claim(&pod, &picks, node),
+        })
     }
 
     /// A claim that no other pod uses, and whose devices keep this pod from a node on which it would fit.
     pub fn claim_to_deallocate(&self, pod: &Pod, unfit: &Unfit) -> Option<Arc<ResourceClaim>> {
-        let pod = with_claims(pod)?;
+        let pod = self.with_claims(pod)?;
         let only_reason = [Reason::Claim(NOT_AVAILABLE.to_owned())];
         let refused = unfit.refused.iter().filter(|(_, reasons)| **reasons == only_reason);
         let nodes: Vec<_> = refused.filter_map(|(name, _)| self.node(name)).collect();
@@ -201,6 +272,6 @@ impl Snapshot {
             .ok()?
             .into_iter()
             .filter(|claim| other_consumers(claim, &pod).next().is_none());
-        unshared.find(|claim| nodes.iter().any(|node| !is_available(claim, node))).cloned()
+        unshared.find(|claim| nodes.iter().any(|node| !is_available(&self.devices, claim, node))).cloned()
     }
 }

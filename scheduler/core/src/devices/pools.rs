@@ -31,14 +31,44 @@ pub(super) struct Slices {
 pub(super) struct PoolDevice<'a> {
     pub(super) slice: &'a ResourceSliceSpec,
     pub(super) device: &'a Device,
+    /// The position of its pool in [`Reachable::pools`].
+    pub(super) pool: usize,
 }
 
-/// What a node can reach, ordered by pool and slice.
+/// What a node can reach.
 #[derive(Default)]
 pub(super) struct Reachable<'a> {
+    /// Ordered by pool and slice. Pools with binding conditions come last, since a pod has to wait for their devices.
     pub(super) devices: Vec<PoolDevice<'a>>,
-    /// A pool that is left out, since slices are missing or two devices have one name.
+    /// All slices of each usable pool, also those that the node does not reach.
+    pub(super) pools: Vec<Vec<&'a ResourceSliceSpec>>,
+    /// A pool that is left out, since slices are missing or it is invalid.
     pub(super) unusable_pool: Option<String>,
+    pub(super) has_invalid_pool: bool,
+}
+
+/// The nodes that reach a slice or a device. One of the fields is set.
+#[derive(Clone, Copy)]
+pub(super) struct NodeSelection<'a> {
+    pub(super) name: Option<&'a str>,
+    pub(super) selector: Option<&'a NodeSelector>,
+    is_all: bool,
+}
+
+impl<'a> NodeSelection<'a> {
+    fn of_slice(slice: &'a ResourceSliceSpec) -> Self {
+        let is_all = slice.all_nodes == Some(true);
+        Self { name: slice.node_name.as_deref(), selector: slice.node_selector.as_ref(), is_all }
+    }
+
+    fn of_device(device: &'a Device) -> Self {
+        let is_all = device.all_nodes == Some(true);
+        Self { name: device.node_name.as_deref(), selector: device.node_selector.as_ref(), is_all }
+    }
+
+    fn includes(self, node: &NodeInfo) -> bool {
+        self.is_all || self.name == Some(&*node.name) || self.selector.is_some_and(|selector| selects(selector, node))
+    }
 }
 
 pub(super) fn selects(selector: &NodeSelector, node: &NodeInfo) -> bool {
@@ -50,15 +80,32 @@ fn pool_of(slice: &ResourceSliceSpec) -> PoolId {
 }
 
 fn reaches(node: &NodeInfo, slice: &ResourceSliceSpec) -> bool {
-    slice.node_name.as_deref() == Some(&node.name)
-        || slice.all_nodes == Some(true)
-        || slice.node_selector.as_ref().is_some_and(|selector| selects(selector, node))
+    if slice.per_device_node_selection == Some(true) {
+        return slice.devices.iter().flatten().any(|device| NodeSelection::of_device(device).includes(node));
+    }
+    NodeSelection::of_slice(slice).includes(node)
 }
 
-/// Fields of alpha features restrict a device in ways that are not checked here.
-fn is_allocatable(device: &Device) -> bool {
-    device.consumes_counters.as_ref().is_none_or(Vec::is_empty)
-        && device.binding_conditions.as_ref().is_none_or(Vec::is_empty)
+fn has_unique_names(slices: &[&ResourceSliceSpec]) -> bool {
+    let mut names = BTreeSet::new();
+    slices.iter().flat_map(|&slice| slice.devices.iter().flatten()).all(|device| names.insert(&device.name))
+}
+
+/// Whether each counter set has its own name, and has the counters that devices consume of it. The API server cannot check
+/// that, because they are in different slices.
+fn has_valid_counters(slices: &[&ResourceSliceSpec]) -> bool {
+    let mut sets = BTreeMap::new();
+    for set in slices.iter().flat_map(|&slice| slice.shared_counters.iter().flatten()) {
+        if sets.insert(set.name.as_str(), &set.counters).is_some() {
+            return false;
+        }
+    }
+
+    let devices = slices.iter().flat_map(|&slice| slice.devices.iter().flatten());
+    devices.flat_map(|device| device.consumes_counters.iter().flatten()).all(|consumption| {
+        let counters = sets.get(consumption.counter_set.as_str());
+        counters.is_some_and(|counters| consumption.counters.keys().all(|name| counters.contains_key(name)))
+    })
 }
 
 /// A driver replaces a pool's slices one by one, and only the newest generation counts. Returns whether that is complete.
@@ -96,31 +143,60 @@ impl Slices {
         }
 
         let mut reachable = Reachable::default();
-        for (pool, mut slices) in pools {
+        let mut with_conditions = Vec::new();
+        for (pool, mut near) in pools {
             // Other nodes' slices are read only to complete a pool, or any node could hide another's devices (upstream's
             // `GatherPools`).
-            let mut is_complete = keep_newest(&mut slices);
+            let mut is_complete = keep_newest(&mut near);
+            let mut all = near.clone();
             if !is_complete {
-                slices = self.indexed(&self.by_pool, pool.clone());
-                is_complete = keep_newest(&mut slices);
-                slices.retain(|slice| reaches(node, slice));
+                all = self.indexed(&self.by_pool, pool.clone());
+                is_complete = keep_newest(&mut all);
+                near = all.iter().copied().filter(|slice| reaches(node, slice)).collect();
+            }
+            if near.is_empty() {
+                continue;
             }
 
-            let devices = slices
-                .iter()
-                .flat_map(|&slice| slice.devices.iter().flatten().map(move |device| PoolDevice { slice, device }));
-            let mut names = BTreeSet::new();
-            if is_complete && devices.clone().all(|each| names.insert(&each.device.name)) {
-                reachable.devices.extend(devices.filter(|each| is_allocatable(each.device)));
-            } else if !slices.is_empty() {
+            let is_usable = is_complete && has_unique_names(&near) && has_valid_counters(&all);
+            if !is_usable {
                 reachable.unusable_pool = Some(format!("{}/{}", pool.0, pool.1));
+                reachable.has_invalid_pool |= is_complete;
+                continue;
             }
+
+            let position = reachable.pools.len();
+            reachable.pools.push(all);
+            let mut devices: Vec<_> = near.into_iter().flat_map(|slice| PoolDevice::all_of(slice, position)).collect();
+            let has_conditions = devices.iter().any(|each| each.device.binding_conditions.is_some());
+            devices.retain(|each| each.slice.per_device_node_selection != Some(true) || each.nodes().includes(node));
+
+            let list = if has_conditions { &mut with_conditions } else { &mut reachable.devices };
+            list.append(&mut devices);
         }
+
+        reachable.devices.append(&mut with_conditions);
         reachable
     }
 }
 
 impl<'a> PoolDevice<'a> {
+    pub(super) fn all_of(slice: &'a ResourceSliceSpec, pool: usize) -> impl Iterator<Item = Self> {
+        slice.devices.iter().flatten().map(move |device| Self { slice, device, pool })
+    }
+
+    pub(super) fn is_shared(self) -> bool {
+        self.device.allow_multiple_allocations == Some(true)
+    }
+
+    pub(super) fn nodes(self) -> NodeSelection<'a> {
+        if self.slice.per_device_node_selection == Some(true) {
+            NodeSelection::of_device(self.device)
+        } else {
+            NodeSelection::of_slice(self.slice)
+        }
+    }
+
     pub(super) fn id(self) -> DeviceId {
         (self.slice.driver.clone(), self.slice.pool.name.clone(), self.device.name.clone())
     }

@@ -4,12 +4,15 @@ use std::{
     cell::{OnceCell, RefCell},
     collections::BTreeMap,
     rc::Rc,
+    sync::Arc,
 };
 
-use k8s_openapi::api::resource::v1::{Device, DeviceClass, DeviceRequest, DeviceSelector, ResourceClaim};
+use k8s_openapi::api::resource::v1::{
+    Device, DeviceClass, DeviceRequest, DeviceSelector, DeviceToleration, ResourceClaim,
+};
 use serde_json::Value;
 
-use super::{DeviceInventory, pools::PoolDevice};
+use super::{DeviceInventory, capacity::CapacityRequests, extended::OwnRequest, pools::PoolDevice};
 
 /// Devices in one claim's allocation, as the API allows.
 pub(super) const DEVICES_PER_CLAIM_MAX: usize = 32;
@@ -23,6 +26,9 @@ pub(super) enum AllocationError {
     MissingClass { request: String, class: String },
     #[error("cannot allocate all claims")]
     NoDevices,
+    /// As `NoDevices`, where the devices of an invalid pool might have helped.
+    #[error("invalid resource pools were encountered")]
+    InvalidPools,
     #[error("timed out trying to allocate devices")]
     SearchTooLong,
     /// Stops the pod's scheduling on every node, so that a mistake in a claim does not go unnoticed.
@@ -32,8 +38,10 @@ pub(super) enum AllocationError {
 
 /// One entry of a claim's `spec.devices.requests`.
 pub(super) struct Request<'a> {
-    pub(super) claim: &'a ResourceClaim,
-    pub(super) name: &'a str,
+    pub(super) claim: Arc<ResourceClaim>,
+    pub(super) name: String,
+    /// For a request of the scheduler's own claim, its extended resource.
+    pub(super) resource: Option<String>,
     /// Its `exactly`, or its `firstAvailable` in the order of preference.
     pub(super) alternatives: Vec<Alternative<'a>>,
 }
@@ -45,6 +53,8 @@ pub(super) struct Alternative<'a> {
     /// `None` asks for all devices that match.
     pub(super) count: Option<usize>,
     pub(super) admin_access: bool,
+    pub(super) tolerations: &'a [DeviceToleration],
+    pub(super) capacity: Option<&'a CapacityRequests>,
     /// The class's, then its own.
     pub(super) selectors: Vec<Rc<Selector<'a>>>,
 }
@@ -59,13 +69,13 @@ pub(super) struct Selector<'a> {
 
 impl Request<'_> {
     pub(super) fn is_of(&self, claim: &ResourceClaim) -> bool {
-        self.claim.metadata.name == claim.metadata.name
+        std::ptr::eq(&*self.claim, claim)
     }
 
     /// Whether a constraint or a configuration with this list of `requests` applies to an alternative.
     pub(super) fn is_listed(&self, alternative: &Alternative<'_>, listed: Option<&Vec<String>>) -> bool {
         listed.is_none_or(|names| {
-            names.is_empty() || names.iter().any(|name| name == self.name || *name == alternative.name)
+            names.is_empty() || names.iter().any(|name| *name == self.name || *name == alternative.name)
         })
     }
 
@@ -106,54 +116,77 @@ impl Request<'_> {
     }
 }
 
-/// The requests of these claims, in order.
-pub(super) fn resolve<'a>(
-    inventory: &'a DeviceInventory,
-    claims: impl Iterator<Item = &'a ResourceClaim>,
-) -> Result<Vec<Request<'a>>, AllocationError> {
-    let mut resolver = Resolver { inventory, selectors: BTreeMap::new() };
-    let mut requests = Vec::new();
-    let mut of_pod = 0_usize;
-
-    for claim in claims {
-        let mut of_claim = 0_usize;
-        for entry in claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten()) {
-            let request = Request { claim, name: &entry.name, alternatives: resolver.alternatives(entry)? };
-            of_claim = of_claim.saturating_add(request.devices_min());
-            of_pod = of_pod.saturating_add(request.devices_min());
-            if of_claim > DEVICES_PER_CLAIM_MAX || of_pod > DEVICES_PER_POD_MAX {
-                let limits = format!(
-                    "the limit is {DEVICES_PER_CLAIM_MAX} devices for a claim and {DEVICES_PER_POD_MAX} for a pod"
-                );
-                return Err(request.invalid(&limits));
-            }
-            requests.push(request);
-        }
-    }
-    Ok(requests)
-}
-
-struct Resolver<'a> {
+/// Looks up the classes of one pod's requests.
+pub(super) struct Resolver<'a> {
     inventory: &'a DeviceInventory,
     /// By expression, so that a class's selector is compiled once.
     selectors: BTreeMap<&'a str, Rc<Selector<'a>>>,
 }
 
 impl<'a> Resolver<'a> {
+    pub(super) fn new(inventory: &'a DeviceInventory) -> Self {
+        Self { inventory, selectors: BTreeMap::new() }
+    }
+
+    /// The requests of these claims, in order.
+    pub(super) fn requests(
+        &mut self,
+        claims: impl Iterator<Item = &'a Arc<ResourceClaim>>,
+    ) -> Result<Vec<Request<'a>>, AllocationError> {
+        let mut requests = Vec::new();
+        let mut of_pod = 0_usize;
+
+        for claim in claims {
+            let mut of_claim = 0_usize;
+            for entry in claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten()) {
+                let alternatives = self.alternatives(entry)?;
+                let request =
+                    Request { claim: Arc::clone(claim), name: entry.name.clone(), resource: None, alternatives };
+                of_claim = of_claim.saturating_add(request.devices_min());
+                of_pod = of_pod.saturating_add(request.devices_min());
+                if of_claim > DEVICES_PER_CLAIM_MAX || of_pod > DEVICES_PER_POD_MAX {
+                    let limits = format!(
+                        "the limit is {DEVICES_PER_CLAIM_MAX} devices for a claim and {DEVICES_PER_POD_MAX} for a pod"
+                    );
+                    return Err(request.invalid(&limits));
+                }
+                requests.push(request);
+            }
+        }
+        Ok(requests)
+    }
+
+    /// A request of the scheduler's own claim. Too large a count is no error: a device plugin may have as many.
+    pub(super) fn own_request(
+        &mut self,
+        claim: &Arc<ResourceClaim>,
+        own: &OwnRequest,
+    ) -> Result<Request<'a>, AllocationError> {
+        let only = self.alternative(own.name.clone(), &own.class, None, count(None, Some(own.count))?)?;
+        let resource = Some(own.resource.clone());
+        Ok(Request { claim: Arc::clone(claim), name: own.name.clone(), resource, alternatives: vec![only] })
+    }
+
     fn alternatives(&mut self, entry: &'a DeviceRequest) -> Result<Vec<Alternative<'a>>, AllocationError> {
         if let Some(exact) = &entry.exactly {
             let count = count(exact.allocation_mode.as_deref(), exact.count)?;
-            let mut only =
-                self.alternative(entry.name.clone(), &exact.device_class_name, exact.selectors.as_ref(), count)?;
-            only.admin_access = exact.admin_access == Some(true);
-            return Ok(vec![only]);
+            return Ok(vec![Alternative {
+                admin_access: exact.admin_access == Some(true),
+                tolerations: exact.tolerations.as_deref().unwrap_or_default(),
+                capacity: exact.capacity.as_ref().and_then(|capacity| capacity.requests.as_ref()),
+                ..self.alternative(entry.name.clone(), &exact.device_class_name, exact.selectors.as_ref(), count)?
+            }]);
         }
 
         let mut alternatives = Vec::new();
         for option in entry.first_available.iter().flatten() {
             let name = format!("{}/{}", entry.name, option.name);
             let count = count(option.allocation_mode.as_deref(), option.count)?;
-            alternatives.push(self.alternative(name, &option.device_class_name, option.selectors.as_ref(), count)?);
+            alternatives.push(Alternative {
+                tolerations: option.tolerations.as_deref().unwrap_or_default(),
+                capacity: option.capacity.as_ref().and_then(|capacity| capacity.requests.as_ref()),
+                ..self.alternative(name, &option.device_class_name, option.selectors.as_ref(), count)?
+            });
         }
         Ok(alternatives)
     }
@@ -178,7 +211,7 @@ impl<'a> Resolver<'a> {
             });
             selectors.push(Rc::clone(shared));
         }
-        Ok(Alternative { name, class, count, admin_access: false, selectors })
+        Ok(Alternative { name, class, count, admin_access: false, tolerations: &[], capacity: None, selectors })
     }
 }
 

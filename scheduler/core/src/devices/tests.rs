@@ -9,9 +9,9 @@ use crate::{
     tests::{pod, schedule, three},
 };
 
-const DRIVER: &str = "gpu.example.com";
+pub(super) const DRIVER: &str = "gpu.example.com";
 
-fn parse<K: DeserializeOwned>(value: Value) -> Option<Arc<K>> {
+pub(super) fn parse<K: DeserializeOwned>(value: Value) -> Option<Arc<K>> {
     Some(Arc::new(serde_json::from_value(value).unwrap()))
 }
 
@@ -34,7 +34,7 @@ fn publish(
     );
 }
 
-fn cluster(devices: u32) -> Snapshot {
+pub(super) fn cluster(devices: u32) -> Snapshot {
     let mut snapshot = three();
     let spec = json!({
         "selectors": [{"cel": {"expression": format!("device.driver == '{DRIVER}'")}}],
@@ -61,11 +61,11 @@ fn any(count: u64) -> Value {
     json!({"requests": [exactly("a", count, "index >= 0")]})
 }
 
-fn user_of(claim: &str) -> Pod {
+pub(super) fn user_of(claim: &str) -> Pod {
     pod("p", json!({"spec": {"resourceClaims": [{"name": "gpu", "resourceClaimName": claim}]}}))
 }
 
-fn claim(snapshot: &mut Snapshot, name: &str, devices: Value) -> Result<ClaimStep, String> {
+pub(super) fn claim(snapshot: &mut Snapshot, name: &str, devices: Value) -> Result<ClaimStep, String> {
     let metadata = json!({"namespace": "default", "name": name, "uid": name, "resourceVersion": "1"});
     snapshot.devices.set_claim("default", name, parse(json!({"metadata": metadata, "spec": {"devices": devices}})));
     match schedule(snapshot, &user_of(name)) {
@@ -74,7 +74,7 @@ fn claim(snapshot: &mut Snapshot, name: &str, devices: Value) -> Result<ClaimSte
     }
 }
 
-fn outcome(snapshot: &mut Snapshot, devices: Value) -> String {
+pub(super) fn outcome(snapshot: &mut Snapshot, devices: Value) -> String {
     claim(snapshot, "c", devices).map_or_else(
         |message| message,
         |step| {
@@ -84,7 +84,7 @@ fn outcome(snapshot: &mut Snapshot, devices: Value) -> String {
     )
 }
 
-fn watch(snapshot: &mut Snapshot, step: &ClaimStep, version: &str, status: Value) -> Arc<ResourceClaim> {
+pub(super) fn watch(snapshot: &mut Snapshot, step: &ClaimStep, version: &str, status: Value) -> Arc<ResourceClaim> {
     let mut claim = json!(*step.claim);
     claim["metadata"]["resourceVersion"] = json!(version);
     claim["status"] = status;
@@ -92,7 +92,7 @@ fn watch(snapshot: &mut Snapshot, step: &ClaimStep, version: &str, status: Value
     parse(claim).unwrap()
 }
 
-const NONE_FREE: &str = "0/3 nodes are available: 3 cannot allocate all claims.";
+pub(super) const NONE_FREE: &str = "0/3 nodes are available: 3 cannot allocate all claims.";
 
 #[test]
 fn the_first_solution_in_the_order_of_requests_and_devices_is_allocated() {
@@ -160,7 +160,7 @@ fn only_the_complete_newest_generation_of_a_pool_counts() {
     publish(snapshot, "t", "n1", 1..2, 2, 2);
     assert_eq!(outcome(snapshot, any(1)), NONE_FREE);
     publish(snapshot, "u", "n1", 1..2, 2, 2);
-    assert_eq!(outcome(snapshot, any(1)), NONE_FREE);
+    assert!(outcome(snapshot, any(1)).contains("1 invalid resource pools were encountered"));
     publish(snapshot, "u", "n1", 2..3, 2, 2);
     assert_eq!(outcome(snapshot, any(0)), "a=d1 a=d2");
 }

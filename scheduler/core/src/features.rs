@@ -1,0 +1,26 @@
+//! The features that a pod needs its node to declare (upstream plugin `nodedeclaredfeatures`, KEP-5328).
+
+use k8s_openapi::api::core::v1::PodSpec;
+
+use crate::snapshot::Snapshot;
+
+pub(crate) const FEATURES_MISSING: &str = "node(s) didn't match Pod's required features";
+
+/// Empty while no node declares any feature: an API server that drops `status.declaredFeatures` would make every node seem to
+/// lack them.
+pub(crate) fn required(snapshot: &Snapshot, spec: &PodSpec) -> Vec<&'static str> {
+    let mut features = Vec::new();
+    if snapshot.declaring_nodes == 0 {
+        return features;
+    }
+
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
+    if rules.any(|rule| rule.action == "RestartAllContainers") {
+        features.push("RestartAllContainersOnContainerExits");
+    }
+    if spec.host_network == Some(true) && spec.host_users == Some(false) {
+        features.push("UserNamespacesHostNetworkSupport");
+    }
+    features
+}

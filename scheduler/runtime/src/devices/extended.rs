@@ -1,0 +1,159 @@
+//! The writes for extended resources that a DeviceClass provides.
+//!
+//! A node runs such a pod only with its `status.extendedResourceClaimStatus`, which the API server drops below Kubernetes 1.36. So
+//! the first pod that could use a class waits for a dry run of that write. If the field is dropped, classes provide nothing for a
+//! while, and then the question is open again.
+//!
+//! The pod's status is written before its claim is created, so that no claim exists without it. Both writes of the status are
+//! conditional on the pod's version, so that they never reach a pod that is bound.
+
+use std::{sync::Arc, time::Duration};
+
+use k8s_openapi::api::{
+    core::v1::{Pod, PodExtendedResourceClaimStatus},
+    resource::v1::ResourceClaim,
+};
+use kube::{
+    Api,
+    api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions},
+};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use xebec_client::{ObjectKey, failure};
+use xebec_scheduler_core::{
+    ClaimStep,
+    internal::{ClaimPlan, ExtendedResources, OwnClaim},
+};
+
+use super::{Devices, FINALIZER, wait_for};
+use crate::bind::BindError;
+
+/// Time until the next dry run, after one whose field was dropped, and after one that failed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Time for the watch to show a claim that was just created.
+const WATCH_LAG_MAX: Duration = Duration::from_secs(30);
+
+/// The last pod that has asked for a dry run, with a status that is valid for it.
+pub(super) type Probe = Option<(ObjectKey, PodExtendedResourceClaimStatus)>;
+
+fn has_status(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some())
+}
+
+impl Devices {
+    /// Asks for a dry run. Its outcome wakes the pod.
+    pub(crate) fn probe(&self, pod: ObjectKey, status: PodExtendedResourceClaimStatus) {
+        self.probes.send_replace(Some((pod, status)));
+    }
+
+    /// Makes one dry run at a time, for ever.
+    pub(super) async fn answer_probes(&self, mut probes: watch::Receiver<Probe>) {
+        let params = PatchParams::default().dry_run();
+        while probes.changed().await.is_ok() {
+            let probe = probes.borrow_and_update().clone();
+            let Some((pod, status)) = probe else { continue };
+
+            let patch = json!({"status": {"extendedResourceClaimStatus": status}});
+            let pause = match self.patch_pod_status(&pod, &params, patch).await {
+                Ok(written) if has_status(&written) => {
+                    probes.mark_unchanged();
+                    self.set_support(ExtendedResources::On);
+                    continue;
+                }
+                Ok(_) => PROBE_INTERVAL,
+                Err(error) if failure::is_not_found(&error) => {
+                    self.set_support(ExtendedResources::Unknown);
+                    continue;
+                }
+                Err(error) => {
+                    tracing::warn!(%pod, %error, "failed to find out whether DeviceClasses provide extended resources");
+                    RETRY_PAUSE
+                }
+            };
+
+            self.set_support(ExtendedResources::Off);
+            tokio::time::sleep(pause).await;
+            probes.mark_unchanged();
+            self.set_support(ExtendedResources::Unknown);
+        }
+    }
+
+    pub(super) fn set_support(&self, support: ExtendedResources) {
+        self.update(|inventory| inventory.set_extended_resources(support));
+    }
+
+    /// Returns the step that allocates the new claim, if the plan has one. The devices that were assumed for its placeholder pass to
+    /// it, or are freed.
+    pub(super) async fn create_own_claim(&self, pod: &Pod, plan: &ClaimPlan) -> Result<Option<ClaimStep>, BindError> {
+        let Some(own) = &plan.own_claim else {
+            // The cache may not show yet the status of an attempt for another node.
+            if plan.has_device_resources {
+                self.write_claim_status(pod, None).await.map_err(BindError::Claim)?;
+            }
+            return Ok(None);
+        };
+
+        let created = self.create(pod, own).await;
+        self.update(|inventory| {
+            if let Ok(claim) = &created {
+                inventory.assume(claim, own.step.allocation.clone());
+            }
+            inventory.forget(&own.step.claim);
+        });
+
+        let mut step = own.step.clone();
+        step.claim = Arc::new(created?);
+        Ok(Some(step))
+    }
+
+    async fn create(&self, pod: &Pod, own: &OwnClaim) -> Result<ResourceClaim, BindError> {
+        let written = self.write_claim_status(pod, Some(&own.status)).await.map_err(BindError::Claim)?;
+        if !has_status(&written) {
+            self.set_support(ExtendedResources::Unknown);
+            return Err(BindError::ClaimStatusDropped);
+        }
+
+        let mut claim = ResourceClaim::clone(&own.step.claim);
+        claim.metadata.uid = None;
+        let (claims, name) = self.api(&claim);
+        let created = claims.create(&PostParams::default(), &claim).await.map_err(BindError::Claim)?;
+
+        let is_watched = || self.state.with_devices(|inventory| inventory.watched(&created).map(|_| ()));
+        wait_for(WATCH_LAG_MAX, is_watched).await.ok_or(BindError::ClaimNotWatched(name))?;
+        Ok(created)
+    }
+
+    /// Removes the status and the claim of an attempt that did not bind the pod.
+    pub(crate) async fn clean_up(&self, pod: &Pod, claim: Option<&ResourceClaim>) -> kube::Result<()> {
+        self.write_claim_status(pod, None).await?;
+        let Some(claim) = claim else { return Ok(()) };
+        let (claims, name) = self.api(claim);
+
+        // The claim controller would keep it for the pod, which is still pending.
+        let others: Vec<_> = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER).collect();
+        let patch = json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": others}});
+        claims.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+
+        let preconditions = Preconditions { uid: claim.metadata.uid.clone(), resource_version: None };
+        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
+        claims.delete(&name, &params).await.map(drop)
+    }
+
+    async fn write_claim_status(
+        &self,
+        pod: &Pod,
+        status: Option<&PodExtendedResourceClaimStatus>,
+    ) -> kube::Result<Pod> {
+        let patch = json!({
+            "metadata": {"resourceVersion": pod.metadata.resource_version},
+            "status": {"extendedResourceClaimStatus": status},
+        });
+        self.patch_pod_status(&ObjectKey::of(pod), &PatchParams::default(), patch).await
+    }
+
+    async fn patch_pod_status(&self, pod: &ObjectKey, params: &PatchParams, patch: Value) -> kube::Result<Pod> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace);
+        pods.patch_status(&pod.name, params, &Patch::Merge(patch)).await
+    }
+}
