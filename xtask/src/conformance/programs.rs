@@ -31,7 +31,7 @@ pub fn kubeadm_control_plane() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The stock kubelet.
+/// The kubelet that goes with [`kubeadm`].
 pub fn kubelet() -> Result<PathBuf> {
     from_conda_forge("kubernetes", "kubernetes-node=1.34.3", "kubelet")
 }
@@ -54,6 +54,13 @@ pub fn traefik() -> Result<PathBuf> {
 /// Builds the main package of a Go module of the checkout.
 pub fn go_build(module: &str, binary: &Path) -> Result<()> {
     succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))
+}
+
+/// The command that runs the main package of a Go module of the checkout, in the module's directory.
+pub fn go_run(module: &str) -> Result<Command> {
+    let mut command = go(module)?;
+    command.args(["run", NO_DWARF, "."]);
+    Ok(command)
 }
 
 /// The command that runs the tests of Go packages, without Go's cache of results.
