@@ -43,6 +43,7 @@ fn bad_or_partial_input_changes_nothing() -> Result<()> {
         ("etcdctl del --prefix /; snapshot", "no Kubernetes cluster"),
         ("put /registry/pods/a/b garbage; snapshot", "pods/a/b cannot be decoded"),
         ("put /registry/secrets/a/b k8s:enc:aescbc:v1:lost:x; snapshot", "encrypted as `k8s:enc:aescbc:v1:lost:`"),
+        ("put /registry/clusterversion 1.37; snapshot", "etcdctl del /registry/clusterversion"),
         ("put /xebec/keyring sealed; snapshot", "earlier Xebec masters"),
         ("sed -i 's/^{/{cluster: {domain: other.test}, /' new/config.yaml", "the old cluster has \"corp.test\""),
     ] {
@@ -85,6 +86,24 @@ fn the_master_has_the_old_data_and_settings_and_applies_its_manifests() -> Resul
 
     require(&printed, &["serviceCIDR: 10.96.0.0/12", "domain: corp.test", "- api.example.com", "a2VwdA=="])?;
     require(&printed, &["traefik.io/gateway-controller", "was not made from this snapshot"])
+}
+
+#[test]
+fn the_cluster_keeps_a_later_kubernetes_version_which_can_then_be_lowered() -> Result<()> {
+    let printed = run(r#"
+        sed -i s/v1.34/v1.37/ old/manifests/*; init; api /version; cat new/cluster-settings.json
+        "$XEBEC_BINARY" upgrade --kubernetes 1.35 --config-dir "$PWD/new"; api /version"#)?;
+
+    require(&printed, &["v1.37.0+xebec", "1.37 (install a package", "Kubernetes 1.37 to 1.35", "v1.35.0+xebec"])
+}
+
+#[test]
+fn init_starts_at_the_given_version_and_refuses_another_when_it_is_repeated() -> Result<()> {
+    let printed = run(r#"
+        new() { "$XEBEC_BINARY" init --config-dir "$PWD/new" --name m1 --address 192.0.2.1 --kubernetes-version $1; }
+        new 1.36; if new 1.37; then exit 1; fi"#)?;
+
+    require(&printed, &["the cluster is at Kubernetes 1.36; change that"])
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The cluster's Kubernetes version: raising and lowering it, the rehearsal, and what follows it.
 
+mod first;
+
 use super::world::{Api, World, eventually};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};

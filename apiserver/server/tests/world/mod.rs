@@ -52,10 +52,11 @@ pub struct World {
     store: member::TestStore,
     directory: tempfile::TempDir,
     stop: CancellationToken,
+    initial_version_flag: Option<&'static str>,
 }
 
 impl World {
-    /// Starts the store, and issues certificates.
+    /// Starts the store, and issues certificates. Its cluster starts at Kubernetes 1.35.
     pub fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let store = member::TestStore::start(xebec_machine::free_ports(1)[0]);
@@ -70,7 +71,15 @@ impl World {
         authorities.write_master(&names, &pki).expect("certificates");
         let alice = authorities.issue_client("alice", None).expect("a certificate");
         alice.write(&pki, "alice").expect("written");
-        Self { store, directory, stop: CancellationToken::new() }
+        let initial_version_flag = Some("--initial-kubernetes-version=1.35");
+        Self { store, directory, stop: CancellationToken::new(), initial_version_flag }
+    }
+
+    /// As [`Self::new`], but the servers choose the cluster's version.
+    pub fn without_initial_version() -> Self {
+        let mut world = Self::new();
+        world.initial_version_flag = None;
+        world
     }
 
     /// Tells the API servers to stop, as SIGTERM does.
@@ -136,6 +145,7 @@ impl World {
                 "--shutdown-grace-seconds=0",
             ]
             .iter()
+            .chain(&self.initial_version_flag)
             .chain(flags),
         );
         cli.map(|cli| cli.flags)

@@ -3,7 +3,12 @@
 use std::env;
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_cluster::{Cluster, ClusterSpec, Placement, process::wait_for};
+use xebec_api::internal::Release;
+use xebec_cluster::{
+    Cluster, ClusterSpec, Placement,
+    internal::{require_version, set_initial_version},
+    process::wait_for,
+};
 
 use crate::reference_cluster::setting::LIMIT;
 
@@ -28,7 +33,11 @@ pub fn a_deployment_becomes_available() -> Result<()> {
 }
 
 fn run(cluster: &Cluster) -> Result<()> {
+    set_initial_version(&cluster.spec, Release::OLDEST)?;
     xebec_cluster::up(cluster)?;
+    require_version(cluster, Release::OLDEST)?;
+    ensure!(require_version(cluster, Release::NEWEST).is_err(), "another version than the cluster's was accepted");
+
     let kubectl = cluster.kubectl();
     kubectl.run(&["create", "deployment", "pretend", "--image=nowhere/nothing:1", "--replicas=9"])?;
     wait_for(LIMIT, "nine pods on hollow nodes", || {

@@ -109,6 +109,7 @@ impl Plane {
                 .map(String::from),
         );
         flags.push(format!("--etcd-servers={}", store.url));
+        flags.push("--initial-kubernetes-version=1.35".to_owned());
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (url, stop) = (format!("https://{}", listener.local_addr().expect("an address")), CancellationToken::new());
         tokio::spawn(xebec_apiserver::internal::run_on(parse(&flags), listener, stop.clone()));
