@@ -114,6 +114,7 @@ fn claim_resource(device: Device) -> api::ClaimResource {
         driver_name: device.driver,
         pool_name: device.pool,
         device_name: device.name,
+        share_id: device.share_id,
     }
 }
 
