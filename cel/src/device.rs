@@ -10,6 +10,7 @@ use super::{Activation, Budget, CompileError, Environment, Error, Program, Schem
 
 /// Attributes and capacities of one device, and so also their domains.
 const ATTRIBUTES_MAX: u64 = 32;
+const SHARED: &str = "allowMultipleAllocations";
 
 /// A compiled `cel.expression` of a DeviceClass or a ResourceClaim.
 #[derive(Debug)]
@@ -21,12 +22,23 @@ impl DeviceSelector {
     /// # Errors
     /// Returns the syntax and type errors, or [`CompileError::ResultType`] if the result cannot be a `bool`.
     pub fn compile(expression: &str) -> Result<Self, CompileError> {
+        Self::compile_with(expression, Some((SHARED, Type::Bool)))
+    }
+
+    /// As [`Self::compile`], without the field that the feature `DRAConsumableCapacity` adds.
+    #[doc(hidden)]
+    pub fn compile_without_shares(expression: &str) -> Result<Self, CompileError> {
+        Self::compile_with(expression, None)
+    }
+
+    fn compile_with(expression: &str, further_field: Option<(&'static str, Type)>) -> Result<Self, CompileError> {
         let by_domain = |value| Type::map(Type::String, Type::map(Type::String, value));
         let fields = [
             ("driver", Type::String),
             ("attributes", by_domain(Type::Dyn)),
             ("capacity", by_domain(Type::Opaque("kubernetes.Quantity"))),
         ];
+        let fields = fields.into_iter().chain(further_field);
 
         let mut environment = Environment::default().variable("device", Type::object("kubernetes.DRADevice", fields));
         environment.has_bindings = true;
@@ -58,6 +70,7 @@ impl DeviceSelector {
     fn evaluate(&self, driver: &str, device: &Json, budget: &Budget) -> Result<bool, Error> {
         let fields = BTreeMap::from([
             (key("driver"), driver.into()),
+            (key(SHARED), Value::Bool(device[SHARED] == true)),
             (key("attributes"), by_domain(&device["attributes"], driver, attribute, budget)?),
             (key("capacity"), by_domain(&device["capacity"], driver, capacity, budget)?),
         ]);
@@ -187,6 +200,12 @@ mod tests {
         assert_eq!(matches("cel.bind(x, device.attributes['a'].b, x || true) && cel.bind(y, true, y)"), Ok(true));
         assert_eq!(matches("cel.bind(x, device.attributes['a'].b, x == null)"), Err(Error::new("no such key: b")));
         assert!(Environment::default().compile("cel.bind(x, true, x)", &[]).is_err());
+    }
+
+    #[test]
+    fn a_device_is_exclusive_unless_it_allows_multiple_allocations() {
+        assert_eq!(matches("device.allowMultipleAllocations"), Ok(false));
+        assert!(DeviceSelector::compile_without_shares("device.allowMultipleAllocations").is_err());
     }
 
     #[test]

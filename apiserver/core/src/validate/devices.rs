@@ -36,7 +36,12 @@ fn device_selector(expression: &Cursor<'_>) {
         return expression.too_long(TEXT_BYTES_MAX);
     }
 
-    match DeviceSelector::compile(expression.str()) {
+    let compiled = if expression.has_feature("DRAConsumableCapacity") {
+        DeviceSelector::compile(expression.str())
+    } else {
+        DeviceSelector::compile_without_shares(expression.str())
+    };
+    match compiled {
         Ok(selector) if selector.is_too_complex() => expression.forbidden("too complex, exceeds cost limit"),
         Ok(_) => {}
         Err(CompileError::ResultType { actual, .. }) => {

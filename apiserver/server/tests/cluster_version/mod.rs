@@ -164,11 +164,8 @@ async fn a_field_of_a_later_release_is_unknown_to_every_kind_of_write() {
     }
 
     set_version(&api, "1.37").await;
-    let refusal = api.merge(&format!("{drivers}/a"), &driver).await.1;
-    assert!(
-        refusal["message"].as_str().unwrap().contains("does not implement the feature VolumeLimitScaling"),
-        "{refusal}"
-    );
+    let stored = api.merge(&format!("{drivers}/a"), &driver).await.1;
+    assert_eq!(stored["spec"]["preventPodSchedulingIfMissing"], true, "{stored}");
 }
 
 #[tokio::test]

@@ -4,3 +4,4 @@
 mod controllers;
 mod plane;
 mod scheduler;
+mod scheduler_devices;

@@ -179,6 +179,12 @@ impl Plane {
         eventually(path, probe).await
     }
 
+    /// Sets the cluster's Kubernetes version, before a node is added.
+    pub async fn raise_to(&self, version: &str) {
+        let path = format!("/xebec.io/v1/kubernetes?version={version}");
+        self.send(Method::PUT, &path, &json!({})).await.expect("a new version");
+    }
+
     /// Registers a ready node with two CPUs.
     pub async fn add_node(&self, name: &str) {
         self.create("/api/v1/nodes", json!({ "metadata": { "name": name } })).await;

@@ -27,7 +27,7 @@ pub(super) fn feed(cluster: &Cluster) {
     assert_eq!(distinct.len(), devices.len(), "a device was allocated twice: {devices:?}");
 }
 
-/// The names of the devices that the claim gets; `None` if the pod does not fit, or its claim is allocated already.
+/// The names of the claim's devices, or the IDs of its shares; `None` if the pod does not fit, or its claim is allocated already.
 fn allocate(cluster: &Cluster) -> Option<Vec<String>> {
     let snapshot = cluster.check("device inventory", || snapshot(cluster));
     let pod = cluster.first::<Pod>();
@@ -49,7 +49,7 @@ fn allocate(cluster: &Cluster) -> Option<Vec<String>> {
     let steps = cluster.check_with_output("device allocation", SEARCH_STEPS_MAX, || snapshot.claim_steps(&pod, &node));
     let step = steps.expect("a node that passed the filter has the devices").pop()?;
     let results = step.allocation?.devices?.results?;
-    Some(results.into_iter().map(|result| result.device).collect())
+    Some(results.into_iter().map(|result| result.share_id.unwrap_or(result.device)).collect())
 }
 
 fn snapshot(cluster: &Cluster) -> Snapshot {
