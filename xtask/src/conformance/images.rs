@@ -130,7 +130,11 @@ fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 
     write(store, &AGNHOST_NAMES, &[base, tools, &agnhost], &json!({"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}))?;
 
     for name in ["kitten", "nautilus"] {
-        let page = store.layer(|tree| tree.file("/data.json", &json!({"image": format!("{name}.jpg")}).to_string()))?;
+        let page = store.layer(|tree| {
+            // The spec of image volumes reads both files.
+            tree.file("/etc/os-release", "NAME=\"Alpine Linux\"\n")?;
+            tree.file("/data.json", &json!({"image": format!("{name}.jpg")}).to_string())
+        })?;
         let config = json!({"Entrypoint": ["/agnhost"], "Cmd": ["test-webserver"]});
         write(store, &[&format!("{name}:1.7"), &format!("{name}:1.8")], &[base, tools, &agnhost, &page], &config)?;
     }
