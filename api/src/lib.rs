@@ -42,6 +42,8 @@ pub use status::Status;
 /// For Xebec's own crates. These change without notice.
 #[doc(hidden)]
 pub mod internal {
+    pub mod declared_features;
+
     pub use crate::features::{Feature, Features, GateSettings};
     pub use crate::release::{NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
     pub use crate::resource::releases::{Lifecycle, all_resources, group_versions_of, resources_of};

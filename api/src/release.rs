@@ -41,6 +41,11 @@ impl Release {
         self.0
     }
 
+    /// Whether it has what `1.minor` introduced.
+    pub fn is_at_least(self, minor: u32) -> bool {
+        self.0 >= minor
+    }
+
     /// `v1.Y.0`, as nodes and OpenAPI documents report it.
     pub fn version(self) -> String {
         format!("v{self}.0")
