@@ -36,6 +36,18 @@ impl ResourceDescriptor {
     pub fn before_update(&self, new: &mut Value, old: &Value, subresource: &str) -> Result<(), Status> {
         WriteRules::new(self, OLDEST).before_update(new, old, subresource)
     }
+
+    /// The stored object with those fields of `sent` that a write to `subresource` may change.
+    #[deprecated(note = "knows only the rules of Kubernetes 1.35")]
+    pub fn confine(&self, subresource: &str, sent: Value, stored: &Value) -> Value {
+        WriteRules::new(self, OLDEST).confine(subresource, sent, stored)
+    }
+
+    /// The part of an applied configuration that `subresource` may change.
+    #[deprecated(note = "knows only the rules of Kubernetes 1.35")]
+    pub fn confine_configuration(&self, subresource: &str, configuration: &Value) -> Value {
+        WriteRules::new(self, OLDEST).confine_configuration(subresource, configuration)
+    }
 }
 
 /// The paths of the v3 documents: `api/v1`, `apis/apps/v1`, and those of defined resources.

@@ -2,9 +2,7 @@
 
 #![allow(deprecated, reason = "wrappers name the released types")]
 
-use crate::flags::{
-    ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS, EndpointReconciler, SERVICE_ACCOUNT, built_in_plugin, duration, only,
-};
+use crate::flags::{EndpointReconciler, OPTIONAL_PLUGINS, built_in_plugin, duration, only};
 use crate::runtime_config::Setting;
 use crate::serving::ServingFlags;
 use crate::{Error, internal};
@@ -93,7 +91,7 @@ pub struct Flags {
     #[arg(long, value_delimiter = ',', value_parser = built_in_plugin)]
     pub enable_admission_plugins: Vec<String>,
     /// Admission plugins to turn off.
-    #[arg(long, value_delimiter = ',', value_parser = [SERVICE_ACCOUNT, ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS])]
+    #[arg(long, value_delimiter = ',', value_parser = OPTIONAL_PLUGINS)]
     pub disable_admission_plugins: Vec<String>,
     /// Only true: Pod Security admission forbids privileged containers, by namespace or by default.
     #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true",

@@ -66,7 +66,7 @@ pub struct Flags {
     #[arg(long, value_delimiter = ',', value_parser = built_in_plugin)]
     pub enable_admission_plugins: Vec<String>,
     /// Admission plugins to turn off.
-    #[arg(long, value_delimiter = ',', value_parser = [SERVICE_ACCOUNT, ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS])]
+    #[arg(long, value_delimiter = ',', value_parser = OPTIONAL_PLUGINS)]
     pub disable_admission_plugins: Vec<String>,
     /// Only true: Pod Security admission forbids privileged containers, by namespace or by default.
     #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true",
@@ -183,17 +183,25 @@ impl Flags {
             });
         }
 
+        let is_disabled = |plugin: &str| self.disable_admission_plugins.iter().any(|name| name == plugin);
         let mut plugins = Plugins::default();
         plugins.always_pull_images = enabled.iter().any(|name| name == ALWAYS_PULL_IMAGES);
         plugins.deny_external_ips = enabled.iter().any(|name| name == DENY_EXTERNAL_IPS);
-        plugins.skip_service_account = self.disable_admission_plugins.iter().any(|name| name == SERVICE_ACCOUNT);
+        plugins.skip_service_account = is_disabled(SERVICE_ACCOUNT);
+        plugins.skip_declared_features = is_disabled(DECLARED_FEATURES);
+        plugins.skip_pod_resize = is_disabled(POD_RESIZE);
         Ok(plugins)
     }
 }
 
-pub(crate) const ALWAYS_PULL_IMAGES: &str = "AlwaysPullImages";
-pub(crate) const DENY_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
-pub(crate) const SERVICE_ACCOUNT: &str = "ServiceAccount";
+const ALWAYS_PULL_IMAGES: &str = "AlwaysPullImages";
+const DENY_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
+const SERVICE_ACCOUNT: &str = "ServiceAccount";
+const DECLARED_FEATURES: &str = "NodeDeclaredFeatureValidator";
+const POD_RESIZE: &str = "PodResizeValidator";
+/// The admission plugins that can be off. Each name is accepted in every release, also before its plugin runs.
+pub(crate) const OPTIONAL_PLUGINS: [&str; 5] =
+    [SERVICE_ACCOUNT, ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS, DECLARED_FEATURES, POD_RESIZE];
 /// The admission plugins that are on by default, by upstream's names.
 const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction ClusterTrustBundleAttest \
     DefaultIngressClass DefaultStorageClass DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy \
@@ -202,8 +210,7 @@ const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning Certific
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
 pub(crate) fn built_in_plugin(name: &str) -> Result<String, &'static str> {
-    let is_known = [ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS].contains(&name)
-        || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
+    let is_known = OPTIONAL_PLUGINS.contains(&name) || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
     is_known.then(|| name.to_owned()).ok_or("Xebec has no such admission plugin; an admission policy may replace it")
 }
 

@@ -1,6 +1,7 @@
 //! Everything that admission knows about a request, and its form in an AdmissionReview and in CEL's `request`.
 
 use serde_json::{Value, json};
+use xebec_api::internal::Features;
 use xebec_api::{GroupVersionKind, GroupVersionResource};
 
 use super::{Operation, Request};
@@ -38,6 +39,9 @@ pub struct Attributes<'a> {
     pub options: Options<'a>,
     /// Takes warnings and audit annotations.
     pub recorder: &'a Recorder,
+    /// The cluster's release and feature gates.
+    #[doc(hidden)]
+    pub features: Features,
 }
 
 impl Operation {
@@ -53,9 +57,9 @@ impl Operation {
 }
 
 impl<'a> Attributes<'a> {
-    /// The attributes of a request.
+    /// The attributes of a request to a cluster of the oldest release.
     pub fn new(request: Request<'a>, target: &'a Target, options: Options<'a>, recorder: &'a Recorder) -> Self {
-        Self { request, target, options, recorder }
+        Self { request, target, options, recorder, features: crate::validate::OLDEST }
     }
 
     /// Whether nothing will be stored.

@@ -6,6 +6,7 @@
 
 mod always_pull;
 mod attributes;
+mod bound_pod;
 mod connect;
 mod devices;
 mod external_ips;

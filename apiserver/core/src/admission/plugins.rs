@@ -4,8 +4,8 @@ use serde_json::Value;
 use xebec_api::Status;
 
 use super::{
-    Request, Snapshot, always_pull, devices, external_ips, limits, namespace, node, permissions, pod, runtime_class,
-    service_account, storage,
+    Attributes, Request, Snapshot, always_pull, bound_pod, devices, external_ips, limits, namespace, node, permissions,
+    pod, runtime_class, service_account, storage,
 };
 
 /// The built-in plugins. The default is upstream's.
@@ -18,6 +18,12 @@ pub struct Plugins {
     pub deny_external_ips: bool,
     /// Turns ServiceAccount off, for tests without the controller that creates the default accounts.
     pub skip_service_account: bool,
+    /// Turns NodeDeclaredFeatureValidator off.
+    #[doc(hidden)]
+    pub skip_declared_features: bool,
+    /// Turns PodResizeValidator off.
+    #[doc(hidden)]
+    pub skip_pod_resize: bool,
 }
 
 impl Plugins {
@@ -66,5 +72,26 @@ impl Plugins {
         runtime_class::validate(snapshot, request, object)?;
         permissions::restrict_subject(request, object)?;
         devices::check_admin_access(snapshot, request, object)
+    }
+
+    /// The validating plugins that later releases run after those of [`Self::validate`].
+    ///
+    /// # Errors
+    /// The Status that rejects the request.
+    #[doc(hidden)]
+    pub fn validate_in_release(
+        self,
+        snapshot: &dyn Snapshot,
+        attributes: &Attributes<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        let Attributes { request, features, .. } = attributes;
+        if !self.skip_declared_features && features.is_on("NodeDeclaredFeatures") {
+            bound_pod::check_declared_features(snapshot, request, object)?;
+        }
+        if !self.skip_pod_resize && features.release.is_at_least(36) {
+            bound_pod::check_resize(snapshot, request, object)?;
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod core;
 mod definition;
 mod network;
 mod pod;
+mod pod_level;
 mod policy;
 mod quantities;
 mod workload;
@@ -14,8 +15,10 @@ pub use self::core::{
 };
 pub use definition::{custom_resource_definition, custom_resource_definition_update};
 pub use network::{endpoint_slice, ingress_class, network_policy, service};
-pub(crate) use pod::pod_status;
 pub use pod::{pod, pod_spec, pod_template};
+pub(crate) use pod::{pod_before_admission, pod_status};
+pub(crate) use pod_level::{POD_LEVEL_DEFAULTING, pod_level_resources};
+pub(crate) use policy::csi_driver_with_scheduling;
 pub use policy::{
     api_service, certificate_signing_request, csi_driver, flow_schema, horizontal_pod_autoscaler,
     pod_disruption_budget, priority_class, priority_level, rbac_binding, resource_claim, storage_class, webhooks,

@@ -1,9 +1,9 @@
 //! Pods and pod templates.
 
 use serde_json::{Map, Value, json};
-use xebec_api::{meta, pod_resources};
+use xebec_api::meta;
 
-use super::{absent, child, empty, existing, items, singular_and_plural};
+use super::{absent, child, empty, existing, items, pod_level, singular_and_plural};
 
 /// Mode bits of files from secrets, config maps, projections and the downward API: 0644.
 const VOLUME_FILE_MODE: i64 = 0o644;
@@ -12,6 +12,12 @@ const IMAGE_NAME_BYTES_MAX: usize = 255;
 
 /// A Pod.
 pub fn pod(object: &mut Value) {
+    pod_before_admission(object);
+    pod_level::requests_of_limited_pod(&mut object["spec"]);
+}
+
+/// A Pod without its own resources, which follow from those that admission gives to its containers.
+pub(crate) fn pod_before_admission(object: &mut Value) {
     let spec = child(object, "spec");
     for list in ["initContainers", "containers"] {
         for container in items(spec, list) {
@@ -21,7 +27,6 @@ pub fn pod(object: &mut Value) {
 
     absent(spec, "enableServiceLinks", true);
     pod_spec(spec);
-    pod_level_requests(spec);
     if meta::i64_at(spec, &["terminationGracePeriodSeconds"]).is_some_and(|seconds| seconds < 0) {
         spec["terminationGracePeriodSeconds"] = 1.into();
     }
@@ -45,21 +50,6 @@ fn host_port(port: &mut Value) {
     let number = |port: &Value, key: &str| meta::i64_at(port, &[key]).filter(|number| *number != 0);
     if let (None, Some(number)) = (number(port, "hostPort"), number(port, "containerPort")) {
         port["hostPort"] = number.into();
-    }
-}
-
-/// A pod with limits of its own requests what its containers do together, or else those limits (KEP-2837).
-fn pod_level_requests(spec: &mut Value) {
-    let limits = meta::get(spec, &["resources", "limits"]).and_then(Value::as_object);
-    let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else { return };
-    let containers = json!({"spec": {"containers": spec["containers"], "initContainers": spec["initContainers"]}});
-    let sums = pod_resources::of_pod(&containers, "requests").into_iter();
-    let sums = sums.filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory"));
-    let limits = limits
-        .into_iter()
-        .filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory") || name.starts_with("hugepages-"));
-    for (name, amount) in sums.map(|(name, sum)| (name, sum.to_string().into())).chain(limits) {
-        absent(child(child(spec, "resources"), "requests"), &name, amount);
     }
 }
 

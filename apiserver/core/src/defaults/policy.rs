@@ -59,6 +59,12 @@ pub fn csi_driver(object: &mut Value) {
     }
 }
 
+/// A CSIDriver with `VolumeLimitScaling`.
+pub(crate) fn csi_driver_with_scheduling(object: &mut Value) {
+    csi_driver(object);
+    absent(child(object, "spec"), "preventPodSchedulingIfMissing", false);
+}
+
 /// A FlowSchema stands behind those that say where they stand.
 pub fn flow_schema(object: &mut Value) {
     let spec = child(object, "spec");

@@ -104,7 +104,7 @@ impl ResourceDescriptor {
         custom.map_or_else(|| vec!["spec", "replicas"], |scale| custom::steps(&scale.spec))
     }
 
-    /// Brings an object into canonical form, which is what storing and reading it again would give, with its defaults:
+    /// Brings an object into canonical form, which is what storing and reading it again would give:
     /// `0.5` is `500m`, and an empty optional field is absent. Comparisons and responses use this form.
     pub(super) fn canonicalize(&self, object: &mut Value) -> Result<(), Status> {
         if let Some(ty) = self.built_in_type() {
@@ -115,9 +115,6 @@ impl ResourceDescriptor {
                 meta::set(object, &["metadata", "managedFields"], entries);
             }
         }
-
-        self.default(object);
-        (hooks(self).round_trip)(object);
         Ok(())
     }
 
@@ -133,15 +130,11 @@ impl ResourceDescriptor {
     /// A stored object with today's defaults, which the release that stored it may not have had.
     pub fn defaulted(&self, stored: &Value) -> Value {
         let mut object = stored.clone();
-        self.default_stored(&mut object);
-        object
-    }
-
-    /// A custom resource was defaulted when it was read, by the version that it is stored in.
-    pub(super) fn default_stored(&self, object: &mut Value) {
+        // A custom resource was defaulted when it was read, by the version that it is stored in.
         if self.custom.is_none() {
-            self.default(object);
+            self.default(&mut object);
         }
+        object
     }
 
     /// Whether an update changed nothing: then nothing is stored and the object keeps its resourceVersion.

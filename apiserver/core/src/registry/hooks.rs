@@ -3,6 +3,7 @@
 //! The write pipeline names no kind: it asks this table.
 
 use serde_json::Value;
+use xebec_api::internal::Features;
 use xebec_api::{GroupVersionKind, Status, meta};
 
 use super::{ResourceDescriptor, prepare};
@@ -14,6 +15,8 @@ use crate::{defaults, subresource};
 
 /// Arguments: the subresource, the new object, the stored one.
 type MergeStatus = fn(&str, &mut Value, &Value, &RequestContext) -> Result<(), Status>;
+/// Arguments: the cluster's features, the subresource, the new object, the stored one unless it is created.
+type PrepareWithFeatures = fn(Features, &str, &mut Value, Option<&Value>);
 
 /// A kind's departures. Functions of two objects get the new one, then the stored one.
 pub struct Hooks {
@@ -27,6 +30,10 @@ pub struct Hooks {
     pub counted_metadata: Option<&'static str>,
     /// A default that the oldest release lacks.
     pub later_default: Option<LaterDefault>,
+    /// The defaults that replace the strategy's while a feature gate is on.
+    pub gated_defaults: Option<GatedDefaults>,
+    /// The part of a write's preparation that follows the release. It gets a defaulted object.
+    pub prepare_with_features: PrepareWithFeatures,
     /// The feature gate with which a change of the spec makes a new generation.
     pub generation_gate: Option<&'static str>,
     /// The feature gate with which any DNS label is a name.
@@ -82,6 +89,15 @@ pub struct LaterDefault {
     pub apply: fn(&mut Value),
 }
 
+/// All defaults of a kind under a feature gate.
+#[derive(Clone, Copy)]
+pub struct GatedDefaults {
+    /// The gate's name.
+    pub gate: &'static str,
+    /// Fills in absent fields; idempotent.
+    pub apply: fn(&mut Value),
+}
+
 /// What a deletion waits for, besides `metadata.finalizers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Termination {
@@ -101,6 +117,8 @@ const D: Hooks = Hooks {
     first_generation: 1,
     counted_metadata: None,
     later_default: None,
+    gated_defaults: None,
+    prepare_with_features: |_, _, _, _| {},
     generation_gate: None,
     name_gate: None,
     has_own_validation: false,
@@ -145,6 +163,11 @@ pub(crate) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
 fn of_core(kind: &str) -> &'static Hooks {
     match kind {
         "Pod" => &Hooks {
+            gated_defaults: Some(GatedDefaults {
+                gate: defaults::POD_LEVEL_DEFAULTING,
+                apply: defaults::pod_before_admission,
+            }),
+            prepare_with_features: prepare::pod_with_features,
             unowned_by_status: Some(&["ownerReferences"]),
             default_status: Some(defaults::pod_status),
             prepare_status: prepare::pod_status,
@@ -220,7 +243,14 @@ fn of_other(group: &str, kind: &str) -> &'static Hooks {
         ("resource", "DeviceTaintRule") | ("storage", "VolumeAttachment") => {
             &Hooks { returns_deleted: true, ..STATUS_ONLY }
         }
-        ("storage", "CSIDriver") => &Hooks { first_generation: 0, ..RETURNED },
+        ("storage", "CSIDriver") => &Hooks {
+            first_generation: 0,
+            gated_defaults: Some(GatedDefaults {
+                gate: "VolumeLimitScaling",
+                apply: defaults::csi_driver_with_scheduling,
+            }),
+            ..RETURNED
+        },
         ("storage", "CSIStorageCapacity") => &D,
         ("storage" | "resource", _) => &RETURNED,
 

@@ -2,11 +2,12 @@
 //! `PrepareForUpdate` of upstream's strategies).
 
 use serde_json::{Value, json};
+use xebec_api::internal::Features;
 use xebec_api::meta;
 use xebec_api::pod_resources::qos_class;
 
 use crate::context::RequestContext;
-use crate::defaults::TEMPLATE_GENERATION;
+use crate::defaults::{POD_LEVEL_DEFAULTING, TEMPLATE_GENERATION, pod_level_resources};
 
 /// A new Pod is Pending, and has a QoS class by its resources.
 pub(crate) fn pod(pod: &mut Value, ctx: &RequestContext) {
@@ -18,6 +19,29 @@ pub(crate) fn pod(pod: &mut Value, ctx: &RequestContext) {
             "message": "Scheduling is blocked due to non-empty scheduling gates", "lastTransitionTime": ctx.now_text()}]);
     }
     merge_label_keys(pod);
+}
+
+/// Later releases keep the fields that an older client does not know, and default a pod's own resources after admission.
+pub(super) fn pod_with_features(features: Features, subresource: &str, new: &mut Value, old: Option<&Value>) {
+    if subresource == "status" && features.release.is_at_least(37) {
+        keep_if_absent(new, old, &["status", "resourceClaimStatuses"]);
+        keep_if_absent(new, old, &["status", "extendedResourceClaimStatus"]);
+    }
+
+    if matches!(subresource, "" | "resize") && features.is_on(POD_LEVEL_DEFAULTING) {
+        keep_if_absent(new, old, &["spec", "resources"]);
+        if old.is_none() || subresource == "resize" {
+            pod_level_resources(&mut new["spec"]);
+        }
+    }
+}
+
+fn keep_if_absent(new: &mut Value, old: Option<&Value>, path: &[&str]) {
+    if let Some(stored) = old.and_then(|old| meta::get(old, path))
+        && meta::get(new, path).is_none_or(Value::is_null)
+    {
+        meta::set(new, path, stored.clone());
+    }
 }
 
 /// `matchLabelKeys` select by the labels that the pod has when it is created (KEP-3633).

@@ -2,10 +2,12 @@
 //! the object is the stored one.
 
 use serde_json::{Value, json};
+use xebec_api::internal::declared_features::IN_PLACE_POD_LEVEL_RESOURCES_VERTICAL_SCALING;
 use xebec_api::meta;
 
+use super::StatusRule;
 use super::hooks::hooks;
-use super::{ResourceDescriptor, StatusRule};
+use super::write::WriteRules;
 use crate::patch::without_managed_fields_reusing;
 
 /// Metadata that every write carries: its preconditions and its field ownership.
@@ -14,12 +16,12 @@ const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
 const RESIZE_FIELDS: [&str; 2] = ["resources", "resizePolicy"];
 const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
-impl ResourceDescriptor {
+impl<'a> WriteRules<'a> {
     /// The stored object with those fields of `sent` that a write to `subresource` may change. The main resource
     /// (`""`) changes everything but a status that has its own subresource.
-    pub fn confine(&self, subresource: &str, mut sent: Value, stored: &Value) -> Value {
+    pub fn confine(self, subresource: &str, mut sent: Value, stored: &Value) -> Value {
         if subresource.is_empty() {
-            if self.status == StatusRule::Subresource {
+            if self.descriptor.status == StatusRule::Subresource {
                 copy(stored, &mut sent, &["status"]);
             }
             return sent;
@@ -45,7 +47,7 @@ impl ResourceDescriptor {
 
     /// The part of an applied configuration that `subresource` may change: the applier owns no other field, and
     /// conflicts on none.
-    pub fn confine_configuration(&self, subresource: &str, configuration: &Value) -> Value {
+    pub fn confine_configuration(self, subresource: &str, configuration: &Value) -> Value {
         if subresource.is_empty() {
             return self.confine("", configuration.clone(), &Value::Null);
         }
@@ -69,13 +71,16 @@ impl ResourceDescriptor {
         self.confine(subresource, configuration.clone(), &identity)
     }
 
-    fn writable_paths(&self, subresource: &str) -> Vec<Vec<&str>> {
+    fn writable_paths(self, subresource: &str) -> Vec<Vec<&'a str>> {
         match subresource {
             "status" | "approval" => {
-                let metadata = hooks(self).status_metadata.iter().map(|field| vec!["metadata", *field]);
+                let metadata = hooks(self.descriptor).status_metadata.iter().map(|field| vec!["metadata", *field]);
                 metadata.chain([vec!["status"]]).collect()
             }
-            "scale" => vec![self.replicas_path()],
+            "scale" => vec![self.descriptor.replicas_path()],
+            "resize" if self.features.is_on(IN_PLACE_POD_LEVEL_RESOURCES_VERTICAL_SCALING) => {
+                vec![vec!["spec", "resources"]]
+            }
             "finalize" => vec![vec!["spec", "finalizers"]],
             "ephemeralcontainers" => vec![vec!["spec", "ephemeralContainers"]],
             "binding" => vec![
@@ -113,7 +118,9 @@ fn resize(sent: &Value, pod: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::registry::ResourceDescriptor;
     use std::collections::BTreeSet;
+    use xebec_api::internal::{Features, Release};
     use xebec_api::resource::{Verb, resources};
 
     /// An object whose every leaf is `value`, with the fields of all kinds that have subresources.
@@ -123,7 +130,7 @@ mod tests {
             "metadata": {"name": value, "namespace": value, "labels": value, "annotations": value, "finalizers": value,
                 "ownerReferences": value, "deletionTimestamp": value, "generation": value},
             "spec": {"replicas": value, "finalizers": value, "serviceAccountName": value, "nodeName": value,
-                "ephemeralContainers": value, "containers": [container], "template": value},
+                "ephemeralContainers": value, "containers": [container], "resources": value, "template": value},
             "status": {"phase": value, "conditions": value}})
     }
 
@@ -154,9 +161,11 @@ mod tests {
     #[test]
     fn every_subresource_of_every_kind_changes_only_its_own_fields() {
         let mut checked = 0;
-        for resource in resources() {
+        let releases = Release::all().flat_map(|release| resources().iter().map(move |resource| (release, resource)));
+        for (release, resource) in releases {
             let descriptor =
                 ResourceDescriptor::new(resource.gvk(), resource.plural, resource.namespaced, StatusRule::Subresource);
+            let rules = WriteRules::new(&descriptor, Features::of(release));
             let writable = resource.subresources.iter().filter(|one| one.verbs.contains(&Verb::Update));
             for name in writable.map(|one| one.name).filter(|name| *name != "proxy") {
                 let expected = match name {
@@ -170,14 +179,15 @@ mod tests {
                     "scale" => "spec.replicas",
                     "finalize" => "spec.finalizers",
                     "ephemeralcontainers" => "spec.ephemeralContainers",
-                    "resize" => "spec.containers.resizePolicy spec.containers.resources",
+                    "resize" if release == Release::OLDEST => "spec.containers.resizePolicy spec.containers.resources",
+                    "resize" => "spec.containers.resizePolicy spec.containers.resources spec.resources",
                     other => panic!("{}/{other} has no expectation", resource.plural),
                 };
                 let expected: BTreeSet<String> = expected.split(' ').map(str::to_owned).collect();
                 let (mut changed, mut stated) = (BTreeSet::new(), BTreeSet::new());
-                leaves_with(&descriptor.confine(name, object("new"), &object("old")), "new", "", &mut changed);
+                leaves_with(&rules.confine(name, object("new"), &object("old")), "new", "", &mut changed);
                 assert_eq!(changed, expected, "{}/{name}", resource.plural);
-                leaves_with(&descriptor.confine_configuration(name, &object("new")), "new", "", &mut stated);
+                leaves_with(&rules.confine_configuration(name, &object("new")), "new", "", &mut stated);
                 stated.retain(|path| path != "metadata.name" && path != "metadata.namespace");
                 assert_eq!(stated, expected, "apply to {}/{name}", resource.plural);
                 checked += 1;

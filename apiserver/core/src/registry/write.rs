@@ -15,8 +15,8 @@ use crate::validate;
 /// A kind's rules in a cluster with certain features.
 #[derive(Clone, Copy)]
 pub struct WriteRules<'a> {
-    descriptor: &'a ResourceDescriptor,
-    features: Features,
+    pub(super) descriptor: &'a ResourceDescriptor,
+    pub(super) features: Features,
 }
 
 impl<'a> WriteRules<'a> {
@@ -27,23 +27,45 @@ impl<'a> WriteRules<'a> {
 
     /// Fills in absent fields; idempotent.
     pub fn default(self, object: &mut Value) {
-        self.descriptor.default(object);
-        self.add_later_default(object);
+        let hooks = hooks(self.descriptor);
+        match hooks.gated_defaults.filter(|gated| self.features.is_on(gated.gate)) {
+            Some(gated) => (gated.apply)(object),
+            None => self.descriptor.default(object),
+        }
+
+        if let Some(later) = hooks.later_default
+            && self.features.release.is_at_least(later.since_minor)
+        {
+            (later.apply)(object);
+        }
     }
 
     /// A stored object with the defaults of this release, which the one that stored it may not have had.
     pub fn defaulted(self, stored: &Value) -> Value {
-        let mut object = self.descriptor.defaulted(stored);
-        self.add_later_default(&mut object);
+        let mut object = stored.clone();
+        self.default_stored(&mut object);
         object
     }
 
-    fn add_later_default(self, object: &mut Value) {
-        if let Some(later) = hooks(self.descriptor).later_default
-            && later.since_minor <= self.features.release.minor()
-        {
-            (later.apply)(object);
+    /// A custom resource was defaulted when it was read, by the version that it is stored in.
+    fn default_stored(self, object: &mut Value) {
+        if self.descriptor.custom.is_none() {
+            self.default(object);
         }
+    }
+
+    /// Fills in all that a new object gets by default, also what waits for admission.
+    pub(crate) fn default_admitted(self, object: &mut Value) {
+        self.default(object);
+        (hooks(self.descriptor).prepare_with_features)(self.features, "", object, None);
+    }
+
+    /// Gives an object the form that storing and reading it again would, with its defaults.
+    fn canonicalize(self, object: &mut Value) -> Result<(), Status> {
+        self.descriptor.canonicalize(object)?;
+        self.default(object);
+        (hooks(self.descriptor).round_trip)(object);
+        Ok(())
     }
 
     /// Makes a decoded, defaulted and admitted object ready to be stored for the first time (apiserver
@@ -77,10 +99,10 @@ impl<'a> WriteRules<'a> {
             meta::set_generation(object, hooks(descriptor).first_generation);
         }
 
-        self.default(object);
+        self.default_admitted(object);
         (descriptor.strategy.prepare_create)(object, ctx);
         let mut errors = self.screen(object, None);
-        descriptor.canonicalize(object)?;
+        self.canonicalize(object)?;
 
         errors.extend(self.errors_of_new(object));
         descriptor.invalid_unless_empty(object, &errors)
@@ -105,11 +127,10 @@ impl<'a> WriteRules<'a> {
 
         let stored = old;
         let mut old = without_managed_fields(old);
-        descriptor.default_stored(&mut old);
-        self.add_later_default(&mut old);
+        self.default_stored(&mut old);
         let old = &old;
 
-        *new = descriptor.confine(subresource, new.take(), old);
+        *new = self.confine(subresource, new.take(), old);
         keep_system_metadata(new, old);
         match subresource {
             "" => (descriptor.strategy.prepare_update)(new, old),
@@ -119,11 +140,11 @@ impl<'a> WriteRules<'a> {
 
         let mut errors = self.screen(new, Some(old));
         if subresource.is_empty() || descriptor.custom.is_none() {
-            descriptor.canonicalize(new)?;
-            self.add_later_default(new);
+            self.canonicalize(new)?;
         } else {
             default_status(descriptor, new);
         }
+        (hooks(descriptor).prepare_with_features)(self.features, subresource, new, Some(old));
 
         // Binding is the scheduler's report of a fact, not a new desired state.
         if subresource != "binding" {

@@ -3,12 +3,13 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
+use xebec_api::internal::declared_features::RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS;
 use xebec_api::typed::enums::RestartPolicy;
 
 use super::cursor::{Cursor, lookup, text};
 use super::{downward_api, formats, resources, volume};
 
-checks!(env_var, env_name, env_source, key_selector, http_headers);
+checks!(env_var, env_name, env_source, key_selector, http_headers, restart_action);
 
 const PROBES: [&str; 3] = ["livenessProbe", "readinessProbe", "startupProbe"];
 
@@ -42,12 +43,33 @@ pub(super) fn validate(container: &Cursor<'_>, role: Role, pod: &PodContext<'_>)
 
     match role {
         Role::Ephemeral => ephemeral(container),
-        Role::Init if !RestartPolicy::Always.is(container.text("restartPolicy")) => {
-            for field in PROBES.into_iter().chain(["lifecycle"]).filter_map(|name| container.get(name)) {
-                field.forbidden("may not be set for init containers without restartPolicy=Always");
-            }
-        }
+        Role::Init if !is_sidecar(container) => runs_once(container),
         _ => probes_and_hooks(container, pod),
+    }
+}
+
+/// Whether an init container goes on running beside the others.
+pub(super) fn is_sidecar(container: &Cursor<'_>) -> bool {
+    RestartPolicy::Always.is(container.text("restartPolicy"))
+}
+
+fn runs_once(container: &Cursor<'_>) {
+    for field in PROBES.into_iter().chain(["lifecycle"]).filter_map(|name| container.get(name)) {
+        field.forbidden("may not be set for init containers without restartPolicy=Always");
+    }
+
+    for restart in container.each("resizePolicy").filter_map(|policy| policy.get("restartPolicy")) {
+        if restart.str() == "RestartContainer" && restart.is_since(36) {
+            restart.invalid("must not be set to 'RestartContainer' for non-sidecar initContainers");
+        }
+    }
+}
+
+fn restart_action(action: &Cursor<'_>) {
+    if action.has_feature(RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS) {
+        action.one_of(&["Restart", "RestartAllContainers"]);
+    } else {
+        action.one_of(&["Restart"]);
     }
 }
 
@@ -265,7 +287,8 @@ fn resize_policy(container: &Cursor<'_>, pod_restart_policy: &str) {
         field("resourceName").require(|name| name.one_of(&["cpu", "memory"]));
         field("restartPolicy").require(|restart| restart.one_of(&["NotRequired", "RestartContainer"]));
         if RestartPolicy::Never.is(pod_restart_policy) && policy.text("restartPolicy") != "NotRequired" {
-            field("restartPolicy").invalid("must be 'NotRequired' when `restartPolicy` is 'Never'");
+            let whose = if policy.is_since(36) { "pod " } else { "" };
+            field("restartPolicy").invalid(format!("must be 'NotRequired' when {whose}`restartPolicy` is 'Never'"));
         }
     }
 }

@@ -86,6 +86,16 @@ impl<'a> Cursor<'a> {
         self.report.features.is_on(gate)
     }
 
+    /// The release whose rules apply.
+    pub fn release(&self) -> Release {
+        self.report.features.release
+    }
+
+    /// Whether the rules of `1.minor` apply, for a change that upstream made without a feature gate.
+    pub fn is_since(&self, minor: u32) -> bool {
+        self.release().is_at_least(minor)
+    }
+
     /// Another value under another path.
     pub fn with<'b>(&self, value: &'b Value, path: Path) -> Cursor<'b>
     where

@@ -34,10 +34,12 @@ mod job_status;
 mod network;
 mod pod;
 mod pod_certificates;
+mod pod_resize;
 mod pod_update;
 mod quota;
 mod ratchet;
 mod rbac;
+mod resource_health;
 mod resources;
 mod rules;
 mod scheduling;
@@ -93,9 +95,11 @@ fn named_check(name: &str) -> Result<Check, String> {
         network::CHECKS,
         pod::CHECKS,
         pod_certificates::CHECKS,
+        pod_resize::CHECKS,
         pod_update::CHECKS,
         quota::CHECKS,
         rbac::CHECKS,
+        resource_health::CHECKS,
         resources::CHECKS,
         scheduling::CHECKS,
         security::CHECKS,

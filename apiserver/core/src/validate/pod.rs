@@ -92,6 +92,12 @@ fn pod_template(template: &Cursor<'_>) {
     if template.has("spec.ephemeralContainers") {
         template.at("spec.ephemeralContainers").forbidden("ephemeral containers not allowed in pod template");
     }
+
+    if template.is_since(37) {
+        for image in template.each("spec.volumes").filter_map(|volume| volume.get("image")) {
+            image.at("reference").require(|_| {});
+        }
+    }
 }
 
 fn annotations(pod: &Cursor<'_>, annotations: &Cursor<'_>) {

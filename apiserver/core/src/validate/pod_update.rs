@@ -1,17 +1,15 @@
-//! What an update of a Pod, or of one of its subresources, may change.
+//! What an update of a Pod, of its status or of its ephemeral containers may change.
 
 use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 use xebec_api::meta;
-use xebec_api::pod_resources::qos_class;
-use xebec_api::typed::enums::RestartPolicy;
 
 use super::cursor::{Cursor, list, lookup, text};
 use super::formats;
 use super::pod::MIRROR_ANNOTATION;
 
-checks!(pod_update, pod_status_update, ephemeral_update, pod_resize, pod_ips);
+checks!(pod_update, pod_status_update, ephemeral_update, pod_ips);
 
 const UPDATE_RULE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -202,57 +200,5 @@ fn ephemeral_update(pod: &Cursor<'_>) {
             }
             Some(_) => {}
         }
-    }
-}
-
-/// In-place resize (KEP-1287) changes CPU and memory of running containers, within the pod's QoS class.
-fn pod_resize(pod: &Cursor<'_>) {
-    let spec = pod.at("spec");
-    if !pod.changed("spec") {
-        return;
-    }
-    if meta::annotation(pod.old, MIRROR_ANNOTATION).is_some() {
-        return spec.forbidden("static pods cannot be resized");
-    }
-    if spec.text("os.name") == "windows" {
-        return spec.forbidden("windows pods cannot be resized");
-    }
-
-    if qos_class(pod.value) != qos_class(pod.old) {
-        spec.invalid_as(qos_class(pod.old), "Pod QOS Class may not change as a result of resizing");
-    }
-
-    for name in ["containers", "initContainers"] {
-        for (container, before) in spec.each(name).zip(list(&pod.old["spec"], name)) {
-            let runs_once = name == "initContainers" && !RestartPolicy::Always.is(container.text("restartPolicy"));
-            if runs_once && container.value["resources"] != before["resources"] {
-                spec.forbidden("resources for non-sidecar init containers are immutable");
-            } else {
-                resized_resources(&spec, &container.at("resources"), &before["resources"]);
-            }
-        }
-    }
-}
-
-fn resized_resources(spec: &Cursor<'_>, resources: &Cursor<'_>, before: &Value) {
-    const RESIZABLE: [&str; 2] = ["cpu", "memory"];
-    let others = |amounts: &Value| {
-        let mut amounts = amounts.as_object().cloned().unwrap_or_default();
-        amounts.retain(|name, _| !RESIZABLE.contains(&name.as_str()));
-        amounts
-    };
-
-    let mut is_fixed_part_changed = resources.value["claims"] != before["claims"];
-    for name in ["requests", "limits"] {
-        let now = &resources.value[name];
-        let before = &before[name];
-        if RESIZABLE.iter().any(|resource| now[resource].is_null() && !before[resource].is_null()) {
-            resources.at(name).forbidden(format!("resource {name} cannot be removed"));
-        }
-        is_fixed_part_changed |= others(now) != others(before);
-    }
-
-    if is_fixed_part_changed {
-        spec.forbidden("only cpu and memory resources are mutable");
     }
 }

@@ -8,6 +8,7 @@ use crate::context::{User, test_context};
 use crate::registry::write::WriteRules;
 use crate::registry::{ResourceDescriptor, StatusRule};
 
+mod later_pods;
 mod releases;
 
 const VALID: [&str; 0] = [];
@@ -41,9 +42,12 @@ fn update(old: &Value, subresource: &str, patch: Value) -> Result<Value, Status>
 }
 
 fn update_in(release: Release, old: &Value, subresource: &str, patch: Value) -> Result<Value, Status> {
+    let descriptor = descriptor(old);
+    let rules = WriteRules::new(&descriptor, Features::of(release));
+
     let mut new = patched(old, patch);
-    descriptor(old).default(&mut new);
-    WriteRules::new(&descriptor(old), Features::of(release)).before_update(&mut new, old, subresource).map(|()| new)
+    rules.default(&mut new);
+    rules.before_update(&mut new, old, subresource).map(|()| new)
 }
 
 /// The fields that a result's causes name.
@@ -64,6 +68,10 @@ fn pod(spec: Value) -> Value {
 fn in_container(mut fields: Value) -> Value {
     fields["name"] = "c".into();
     json!({"containers": [fields]})
+}
+
+fn release(minor: u32) -> Release {
+    Release::of_minor(minor).unwrap()
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::{GroupVersionKind, GroupVersionResource, Status, codec, meta};
 use xebec_apiserver_core::admission::Target;
+use xebec_apiserver_core::internal::WriteRules;
 use xebec_apiserver_core::limits;
 
 /// A resource, and the kind that its subresource (or the resource itself) is exchanged as.
@@ -69,7 +70,7 @@ impl<'a> Equivalents<'a> {
 
         meta::set_gvk(&mut object, &target.kind);
         if is_own_kind {
-            served.descriptor.default(&mut object);
+            WriteRules::new(&served.descriptor, self.request.app.objects.registry.features()).default(&mut object);
         }
         convert(&self.request.app.objects, served, &self.request.served, object).await
     }

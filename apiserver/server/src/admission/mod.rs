@@ -131,7 +131,10 @@ impl<'a> Admission<'a> {
             old: self.old,
             ctx,
         };
-        Attributes::new(request, &self.target, self.options, recorder)
+
+        let mut attributes = Attributes::new(request, &self.target, self.options, recorder);
+        attributes.features = self.request.app.objects.registry.features();
+        attributes
     }
 
     /// Empty while a generated name is still to be chosen.

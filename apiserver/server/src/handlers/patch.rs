@@ -52,7 +52,7 @@ impl Patch<'_> {
         self.body.check_fields()?;
         // A Node is created with its status.
         let config = match live {
-            Some(_) => descriptor.confine_configuration(&request.info.subresource, &self.body.value),
+            Some(_) => request.rules().confine_configuration(&request.info.subresource, &self.body.value),
             None => self.body.value.clone(),
         };
         let target = as_sent(request.ownership_target(), &self.body.value);

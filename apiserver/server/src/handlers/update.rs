@@ -138,7 +138,7 @@ pub fn of_subresource(request: &ResourceRequest, stored: &Value, mut sent: Value
         default_status(descriptor, &mut sent);
     }
 
-    let mut new = descriptor.confine(name, sent, stored);
+    let mut new = request.rules().confine(name, sent, stored);
     if is_status(request) {
         (hooks(descriptor).merge_status)(name, &mut new, stored, &request.ctx)?;
     }
