@@ -35,6 +35,21 @@ pub(super) fn taint_new(request: &Request<'_>, node: &mut Value) {
     }
 }
 
+/// A node's request, with what it sends.
+#[derive(Clone, Copy)]
+pub(super) struct NodeWrite<'a> {
+    pub request: &'a Request<'a>,
+    pub object: &'a Value,
+    pub node: &'a str,
+}
+
+impl NodeWrite<'_> {
+    /// Whether the `spec.nodeName` of an object is the writer's.
+    pub fn owns(self, object: &Value) -> bool {
+        meta::str_at(object, &["spec", "nodeName"]) == self.node
+    }
+}
+
 /// NodeRestriction: a kubelet writes itself and its pods (kubernetes `plugin/pkg/admission/noderestriction`).
 pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
     let user = &request.ctx.user;
@@ -43,9 +58,10 @@ pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &
         return require(!is_nameless, request, || format!("could not determine node from user {:?}", user.name));
     };
 
+    let write = NodeWrite { request, object, node };
     let subject = if request.operation == Operation::Delete { request.old.unwrap_or(object) } else { object };
     match (request.resource.group.as_str(), request.resource.resource.as_str(), request.subresource) {
-        ("", "pods", _) => node_pods::restrict(snapshot, request, object, node),
+        ("", "pods", _) => node_pods::restrict(snapshot, write),
         ("", "nodes", "" | "status") => own_node(request, object, node),
         ("", "serviceaccounts", "token") => node_pods::bound_token(snapshot, request, object, node),
         ("", "persistentvolumeclaims", _) => claim_status(request, object, node),
@@ -69,9 +85,7 @@ pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &
         ("certificates.k8s.io", "certificatesigningrequests", "") if request.operation == Operation::Create => {
             own_csr(request, object)
         }
-        ("certificates.k8s.io", "podcertificaterequests", _) => {
-            pod_certificates::restrict(snapshot, request, object, node)
-        }
+        ("certificates.k8s.io", "podcertificaterequests", _) => pod_certificates::restrict(snapshot, write),
         _ => Ok(()),
     }
 }

@@ -6,23 +6,18 @@
 use serde_json::Value;
 use xebec_api::{Status, meta};
 
-use super::node::require;
+use super::node::{NodeWrite, require};
 use super::{Operation, Request, Snapshot};
 use crate::rbac::pod_references;
 
 pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Checks a node's request for a pod or one of its subresources.
-pub(super) fn restrict(
-    snapshot: &dyn Snapshot,
-    request: &Request<'_>,
-    object: &Value,
-    node: &str,
-) -> Result<(), Status> {
-    let is_own = |pod: &Value| meta::str_at(pod, &["spec", "nodeName"]) == node;
+pub(super) fn restrict(snapshot: &dyn Snapshot, write: NodeWrite<'_>) -> Result<(), Status> {
+    let NodeWrite { request, object, node } = write;
     match (request.subresource, request.operation, request.old) {
         ("", Operation::Create, _) => mirror_pod(snapshot, request, object, node),
-        ("", Operation::Delete, Some(old)) => require(is_own(old), request, || {
+        ("", Operation::Delete, Some(old)) => require(write.owns(old), request, || {
             format!("node {node:?} can only delete pods with spec.nodeName set to itself")
         }),
         ("", ..) => {
@@ -30,14 +25,14 @@ pub(super) fn restrict(
                 .forbidden(format!("unexpected operation, node {node:?} can only create and delete mirror pods")))
         }
         ("status", Operation::Update, Some(old)) => {
-            require(is_own(old), request, || {
+            require(write.owns(old), request, || {
                 format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself")
             })?;
             status_update(request, object, old, node)
         }
         ("eviction", Operation::Create, _) => {
             let pod = snapshot.get("", "pods", request.namespace, request.name);
-            require(pod.is_some_and(|pod| is_own(&pod)), request, || {
+            require(pod.is_some_and(|pod| write.owns(&pod)), request, || {
                 format!("node {node} can only evict pods with spec.nodeName set to itself")
             })
         }
@@ -210,7 +205,11 @@ mod tests {
 
     #[test]
     fn a_mirror_pod_refers_to_no_api_object() {
-        let create = |pod: &Value| with("pods", Operation::Create, None, |w, request| restrict(w, request, pod, "n1"));
+        let create = |pod: &Value| {
+            with("pods", Operation::Create, None, |w, request| {
+                restrict(w, NodeWrite { request, object: pod, node: "n1" })
+            })
+        };
         assert_eq!(create(&mirror()), Ok(()));
         for (field, value) in [
             ("serviceAccountName", json!("sa")),
@@ -238,7 +237,10 @@ mod tests {
         let update = |path: &[&str], value: Value| {
             let mut new = old.clone();
             meta::set(&mut new, path, value);
-            with("pods/status", Operation::Update, Some(&old), |w, request| restrict(w, request, &new, "n1")).is_ok()
+            with("pods/status", Operation::Update, Some(&old), |w, request| {
+                restrict(w, NodeWrite { request, object: &new, node: "n1" })
+            })
+            .is_ok()
         };
         assert!(update(&["status", "phase"], json!("Running")));
         assert!(!update(&["metadata", "labels"], json!({"app": "web"})));

@@ -8,7 +8,7 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{GroupKind, GroupResource, Status, meta, time};
 
-use super::node::require;
+use super::node::{NodeWrite, require};
 use super::node_pods::{MIRROR, projections};
 use super::{Request, Snapshot};
 
@@ -18,17 +18,13 @@ const RESOURCE: &str = "podcertificaterequests";
 const SKEW_SECONDS_MAX: i64 = 300;
 
 /// NodeRestriction for any write of a node to a PodCertificateRequest.
-pub(super) fn restrict(
-    snapshot: &dyn Snapshot,
-    request: &Request<'_>,
-    object: &Value,
-    node: &str,
-) -> Result<(), Status> {
+pub(super) fn restrict(snapshot: &dyn Snapshot, write: NodeWrite<'_>) -> Result<(), Status> {
+    let NodeWrite { request, object, node } = write;
     let spec = |field: &str| meta::str_at(object, &["spec", field]);
     require(request.creates(GROUP, RESOURCE), request, || {
         format!("node {node:?} can only create PodCertificateRequests")
     })?;
-    require(spec("nodeName") == node, request, || {
+    require(write.owns(object), request, || {
         format!("node {node:?} can only create PodCertificateRequests with spec.nodeName set to itself")
     })?;
 
@@ -45,9 +41,7 @@ pub(super) fn restrict(
 
     let name = spec("podName");
     let pod = find("pods", request.namespace, name, spec("podUID"))?;
-    require(meta::str_at(&pod, &["spec", "nodeName"]) == node, request, || {
-        format!("pod {name:?} is not running on node {node:?}")
-    })?;
+    require(write.owns(&pod), request, || format!("pod {name:?} is not running on node {node:?}"))?;
     require(meta::annotation(&pod, MIRROR).is_none(), request, || format!("pod {name:?} is a mirror pod"))?;
 
     let account = spec("serviceAccountName");
@@ -142,7 +136,8 @@ mod tests {
             ("serviceAccountUID", "other", Err(409)),
         ] {
             let object = request_with(field, value);
-            let result = with(None, |world, request| restrict(world, request, &object, "n1"));
+            let result =
+                with(None, |world, request| restrict(world, NodeWrite { request, object: &object, node: "n1" }));
             assert_eq!(result.map_err(|status| status.code), expected, "{field}={value}");
         }
     }

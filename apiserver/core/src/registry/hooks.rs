@@ -50,6 +50,8 @@ pub struct Hooks {
     pub is_heartbeat: bool,
     /// Whether its `spec` has no field managers, because the server sets it.
     pub has_unowned_spec: bool,
+    /// Whether its `spec` never changes, and is stored with fields that a served version lacks.
+    pub keeps_stored_spec: bool,
 
     /// The fields of `metadata` that a write to the status may change.
     pub status_metadata: &'static [&'static str],
@@ -127,6 +129,7 @@ const D: Hooks = Hooks {
     round_trip: |_| {},
     is_heartbeat: false,
     has_unowned_spec: false,
+    keeps_stored_spec: false,
     status_metadata: &["annotations", "finalizers", "labels"],
     unowned_by_status: None,
     default_status: None,
@@ -231,6 +234,8 @@ fn of_other(group: &str, kind: &str) -> &'static Hooks {
         ("certificates", "CertificateSigningRequest") => {
             &Hooks { has_unowned_spec: true, merge_status: csr_status, ..D }
         }
+        // Only the beta has `pkixPublicKey` and `proofOfPossession`.
+        ("certificates", "PodCertificateRequest") => &Hooks { keeps_stored_spec: true, ..STATUS_ONLY },
         // Its labels say whose it is.
         ("discovery", "EndpointSlice") => &Hooks { counted_metadata: Some("labels"), ..D },
         // Both groups of Events are one resource, which is the core group's.
@@ -254,7 +259,7 @@ fn of_other(group: &str, kind: &str) -> &'static Hooks {
         ("storage", "CSIStorageCapacity") => &D,
         ("storage" | "resource", _) => &RETURNED,
 
-        (_, "FlowSchema" | "PriorityLevelConfiguration" | "PodCertificateRequest" | "ServiceCIDR")
+        (_, "FlowSchema" | "PriorityLevelConfiguration" | "ServiceCIDR")
         | (_, "StorageVersion" | "StorageVersionMigration") => &STATUS_ONLY,
         _ => &D,
     }

@@ -1,11 +1,13 @@
 //! Writes through autoscaling/v1, which carries parts of both spec and status in annotations. Any write may change those, and a
-//! round trip reorders the metrics. So what a write does not own is taken from the stored v2.
+//! round trip reorders the metrics. So what a write does not own is taken from the stored v2. An immutable spec with
+//! fields that the written version lacks is kept in the same way.
 
 use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
 use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
+use xebec_apiserver_core::internal::hooks;
 
 /// Encodes a new version of any object. An autoscaler in v1 first gets the `kept` top-level fields of the stored one.
 pub(super) async fn encode_keeping(
@@ -30,6 +32,13 @@ pub(super) async fn encode_keeping(
         let encoded = storage.encode(&object)?;
         *new = served.typed(object);
         return Ok(encoded);
+    }
+
+    if hooks(&served.descriptor).keeps_stored_spec && served.converts() {
+        let unreadable = |error| Status::internal_error(&format!("the stored object cannot be read: {error}"));
+        let mut whole = new.clone();
+        whole["spec"] = codec::decode_any(&stored.bytes).map_err(unreadable)?["spec"].take();
+        return objects.encode(served, &whole).await;
     }
     objects.encode(served, new).await
 }
