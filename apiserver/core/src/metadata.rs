@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
+use xebec_api::internal::Release;
 use xebec_api::{meta, name_rules};
 
 /// The finalizer that orphans dependents.
@@ -15,6 +16,16 @@ const STANDARD_FINALIZERS: [&str; 3] = [ORPHAN, FOREGROUND, "kubernetes"];
 
 /// Validates an object's metadata; `name_rule` is the kind's.
 pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -> Vec<String>) -> Vec<Error> {
+    validate_metadata_in(Release::OLDEST, object, namespaced, name_rule)
+}
+
+/// [`validate_metadata`] with the errors of a release.
+pub(crate) fn validate_metadata_in(
+    release: Release,
+    object: &Value,
+    namespaced: bool,
+    name_rule: fn(&str) -> Vec<String>,
+) -> Vec<Error> {
     let mut errors = Vec::new();
     let path = Path::new("metadata");
     let invalid = |field: &str, value: &str, problems: Vec<String>| {
@@ -50,7 +61,7 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
     if let Some(annotations) = meta::annotations(object) {
         errors.extend(validate_annotations(annotations, &path.child("annotations")));
     }
-    errors.extend(validate_owners(object, &path.child("ownerReferences")));
+    errors.extend(validate_owners(release, object, &path.child("ownerReferences")));
 
     for finalizer in meta::finalizers(object) {
         let place = path.child("finalizers");
@@ -120,24 +131,41 @@ pub(crate) fn validate_annotations(annotations: &serde_json::Map<String, Value>,
     errors
 }
 
-fn validate_owners(object: &Value, path: &Path) -> Vec<Error> {
+fn incomplete_owner(release: Release, owner: &meta::OwnerReference<'_>, path: &Path) -> Vec<Error> {
+    let is_later = release.is_at_least(37);
+    let empty = |field: &str, noun: &str| {
+        if is_later {
+            Error::required(&path.child(field), "must not be empty")
+        } else {
+            Error::invalid(&path.child(field), "", format!("{noun}must not be empty"))
+        }
+    };
+
+    let mut errors = Vec::new();
+    let api_version = owner.api_version;
+    if is_later && (api_version.ends_with('/') || api_version.matches('/').count() > 1) {
+        errors.push(Error::invalid(&path.child("apiVersion"), api_version, "must be <group>/<version> or <version>"));
+    } else if api_version.is_empty() || api_version.ends_with('/') {
+        errors.push(empty("apiVersion", "version "));
+    }
+
+    for (field, value) in [("kind", owner.kind), ("name", owner.name), ("uid", owner.uid)] {
+        if value.is_empty() {
+            errors.push(empty(field, ""));
+        }
+    }
+    errors
+}
+
+fn validate_owners(release: Release, object: &Value, path: &Path) -> Vec<Error> {
     let mut errors = Vec::new();
     let mut controller: Option<String> = None;
-    for owner in meta::owner_references(object) {
-        let (group, version) = owner.api_version.rsplit_once('/').unwrap_or(("", owner.api_version));
-        for (field, value, name) in [
-            ("apiVersion", version, "version "),
-            ("kind", owner.kind, ""),
-            ("name", owner.name, ""),
-            ("uid", owner.uid, ""),
-        ] {
-            if value.is_empty() {
-                errors.push(Error::invalid(&path.child(field), value, format!("{name}must not be empty")));
-            }
-        }
+    for (index, owner) in meta::owner_references(object).into_iter().enumerate() {
+        let place = if release.is_at_least(37) { path.index(index) } else { path.clone() };
+        errors.extend(incomplete_owner(release, &owner, &place));
 
-        if group.is_empty() && version == "v1" && owner.kind == "Event" {
-            errors.push(Error::invalid(path, "/v1, Kind=Event", "/v1, Kind=Event is disallowed from being an owner"));
+        if matches!(owner.api_version, "v1" | "/v1") && owner.kind == "Event" {
+            errors.push(Error::invalid(&place, "/v1, Kind=Event", "/v1, Kind=Event is disallowed from being an owner"));
         }
 
         if owner.controller {

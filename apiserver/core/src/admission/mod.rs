@@ -44,6 +44,7 @@ pub use permissions::{Permission, required_permissions};
 
 pub use plugins::Plugins;
 pub use pod_security::PodSecurity;
+pub(crate) use pod_security::newly_violated;
 
 use crate::context::RequestContext;
 

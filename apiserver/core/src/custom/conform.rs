@@ -5,6 +5,7 @@ use std::cell::Cell;
 
 use serde_json::{Number, Value};
 use xebec_api::field::{Error, Path};
+use xebec_api::internal::Release;
 use xebec_cel::formats;
 
 use super::limits::{ERRORS_MAX, cost_exceeded, path_key};
@@ -36,6 +37,7 @@ impl Report {
 
 /// Validates one value. Paths in messages are relative to that value; field paths begin with `prefix`.
 struct Checker<'a> {
+    release: Release,
     prefix: &'a str,
     budget: &'a Budget,
     /// Set when the budget is used up. Junctions discard errors, so this cannot be one.
@@ -44,21 +46,33 @@ struct Checker<'a> {
 
 /// Checks a value at `prefix` (`""`: a whole object). Values unchanged from `old` are skipped (ratcheting, KEP-4008).
 pub(crate) fn check(schema: &Schema, value: &Value, old: Option<&Value>, prefix: &str) -> Vec<Error> {
-    check_within(schema, value, old, prefix, &Budget::default()).unwrap_or_else(|| {
+    check_in(Release::OLDEST, schema, value, old, prefix)
+}
+
+/// As [`check`], by the rules of a release.
+pub(super) fn check_in(
+    release: Release,
+    schema: &Schema,
+    value: &Value,
+    old: Option<&Value>,
+    prefix: &str,
+) -> Vec<Error> {
+    check_within(release, schema, value, old, prefix, &Budget::default()).unwrap_or_else(|| {
         let path = if prefix.is_empty() { Path::root() } else { Path::new(prefix) };
         vec![cost_exceeded(&path, "validation against the schema")]
     })
 }
 
-/// As [`check`]; `None` if the budget does not last.
+/// As [`check_in`]; `None` if the budget does not last.
 pub(super) fn check_within(
+    release: Release,
     schema: &Schema,
     value: &Value,
     old: Option<&Value>,
     prefix: &str,
     budget: &Budget,
 ) -> Option<Vec<Error>> {
-    let checker = Checker { prefix, budget, is_exhausted: Cell::new(false) };
+    let checker = Checker { release, prefix, budget, is_exhausted: Cell::new(false) };
     let errors = checker.check(schema, value, old, "").errors;
     (!checker.is_exhausted.get()).then_some(errors)
 }
@@ -234,12 +248,7 @@ impl Checker<'_> {
         // Bounds of an integer are integers, too.
         let bound = |bound: f64| if number.is_f64() { bound } else { bound.trunc() };
 
-        if schema.type_name == "integer"
-            && limits.format == "int32"
-            && !(-2_147_483_648.0..2_147_483_648.0).contains(&value)
-        {
-            errors.push(self.junction("Checked value must be of type integer with format int32".into()));
-        }
+        errors.extend(self.check_range(schema, number, path));
         if let Some(factor) =
             limits.multiple_of.map(bound).filter(|factor| *factor > 0.0 && !is_multiple(number, *factor))
         {
@@ -261,6 +270,26 @@ impl Checker<'_> {
                 errors.push(self.invalid(path, number.clone(), &format!("be greater than or equal to {}", shown(min))));
             }
         }
+    }
+
+    /// Whether a number fits its type and format. Before 1.36 only `int32` has a range.
+    fn check_range(&self, schema: &Schema, number: &Number, path: &str) -> Option<Error> {
+        let value = number.as_f64().unwrap_or(f64::NAN);
+        let is_later = self.release.is_at_least(36);
+        let wanted = match (schema.type_name.as_str(), schema.limits.format.as_str()) {
+            ("integer", "int32") if !(-2_147_483_648.0..2_147_483_648.0).contains(&value) => {
+                "integer with format int32"
+            }
+            _ if !is_later => return None,
+            ("integer", "int32") if !is_whole(number) => "integer with format int32",
+            ("integer", "int64") if !is_whole(number) => "integer with format int64",
+            ("integer", _) if !is_whole(number) => "integer (default format)",
+            ("number", "float") if (value as f32).is_infinite() => "number with format float",
+            _ => return None,
+        };
+
+        let place = if is_later { format!(" in {path}") } else { String::new() };
+        Some(self.junction(format!("Checked value must be of type {wanted}{place}")))
     }
 
     fn check_list(&self, schema: &Schema, items: &[Value], old: Option<&Value>, path: &str, report: &mut Report) {
@@ -383,6 +412,19 @@ mod tests {
             .iter()
             .map(ToString::to_string)
             .collect()
+    }
+
+    #[test]
+    fn a_float_has_a_range_from_1_36() {
+        let schema = Schema::parse(&json!({"properties": {"a": {"type": "number", "format": "float"}}}));
+        let details = |release, number: f64| -> Vec<String> {
+            let errors = check_in(release, &schema, &json!({"a": number}), None, "");
+            errors.into_iter().map(|error| error.detail).collect()
+        };
+
+        assert!(details(Release::OLDEST, 1e39).is_empty());
+        assert!(details(Release::NEWEST, 1e38).is_empty());
+        assert_eq!(details(Release::NEWEST, 1e39), ["Checked value must be of type number with format float in a"]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use xebec_api::codec::{Budget, StrictError};
 use xebec_api::field::{Error, ErrorType, Path};
+use xebec_api::internal::Release;
 use xebec_api::{GroupVersionKind, meta};
 
 use super::columns::Column;
@@ -167,13 +168,25 @@ impl Kind {
     /// Validates an object apart from its metadata; `old` is the stored one on updates (apiextensions-apiserver
     /// `pkg/registry/customresource/strategy.go` and `status_strategy.go`).
     pub fn validate(&self, new: &Value, old: Option<&Value>, subresource: &str) -> Vec<Error> {
+        self.validate_in(Release::OLDEST, new, old, subresource)
+    }
+
+    /// [`Self::validate`] by the rules of a release.
+    pub(crate) fn validate_in(
+        &self,
+        release: Release,
+        new: &Value,
+        old: Option<&Value>,
+        subresource: &str,
+    ) -> Vec<Error> {
         let is_status = subresource == "status";
         let mut errors = Vec::new();
         if let Some(schema) = &self.schema {
             match (is_status, schema.properties.get("status"), new.get("status")) {
-                (false, ..) => errors.extend(conform::check(schema, new, old, "")),
+                (false, ..) => errors.extend(conform::check_in(release, schema, new, old, "")),
                 (true, Some(below), Some(status)) => {
-                    errors.extend(conform::check(below, status, old.and_then(|old| old.get("status")), "status"));
+                    let before = old.and_then(|old| old.get("status"));
+                    errors.extend(conform::check_in(release, below, status, before, "status"));
                 }
                 _ => {}
             }

@@ -3,6 +3,7 @@
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
+use xebec_api::internal::Release;
 use xebec_api::meta;
 
 use super::conform;
@@ -57,7 +58,7 @@ fn charge(schema: &Schema, budget: &Budget) -> bool {
         && schema
             .default
             .as_ref()
-            .is_none_or(|default| conform::check_within(schema, default, None, "", budget).is_some())
+            .is_none_or(|default| conform::check_within(Release::OLDEST, schema, default, None, "", budget).is_some())
         && children.all(|child| charge(child, budget))
 }
 

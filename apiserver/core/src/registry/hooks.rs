@@ -3,7 +3,7 @@
 //! The write pipeline names no kind: it asks this table.
 
 use serde_json::Value;
-use xebec_api::internal::Features;
+use xebec_api::internal::{Features, Release};
 use xebec_api::{GroupVersionKind, Status, meta};
 
 use super::{ResourceDescriptor, prepare};
@@ -11,12 +11,14 @@ use crate::context::RequestContext;
 use crate::conversion::Conversion;
 use crate::request::Propagation;
 use crate::validate::{RELAXED_SERVICE_NAMES, SYSTEM_PRIORITIES};
-use crate::{defaults, subresource};
+use crate::{custom, defaults, subresource, warnings};
 
 /// Arguments: the subresource, the new object, the stored one.
 type MergeStatus = fn(&str, &mut Value, &Value, &RequestContext) -> Result<(), Status>;
 /// Arguments: the cluster's features, the subresource, the new object, the stored one unless it is created.
 type PrepareWithFeatures = fn(Features, &str, &mut Value, Option<&Value>);
+/// Arguments: the cluster's release, the new object, the stored one unless it is created.
+type LaterWarnings = fn(Release, &Value, Option<&Value>) -> Vec<String>;
 
 /// A kind's departures. Functions of two objects get the new one, then the stored one.
 pub struct Hooks {
@@ -34,6 +36,8 @@ pub struct Hooks {
     pub gated_defaults: Option<GatedDefaults>,
     /// The part of a write's preparation that follows the release. It gets a defaulted object.
     pub prepare_with_features: PrepareWithFeatures,
+    /// The warnings that later releases add to the strategy's.
+    pub later_warnings: LaterWarnings,
     /// The feature gate with which a change of the spec makes a new generation.
     pub generation_gate: Option<&'static str>,
     /// The feature gate with which any DNS label is a name.
@@ -121,6 +125,7 @@ const D: Hooks = Hooks {
     later_default: None,
     gated_defaults: None,
     prepare_with_features: |_, _, _, _| {},
+    later_warnings: |_, _, _| Vec::new(),
     generation_gate: None,
     name_gate: None,
     has_own_validation: false,
@@ -181,7 +186,9 @@ fn of_core(kind: &str) -> &'static Hooks {
         "Node" => &Hooks { is_created_with_status: true, default_status: Some(defaults::node_status), ..D },
         "Namespace" => &Hooks { termination: Termination::Namespace, ..RETURNED },
         "PersistentVolume" => &Hooks { stamp_status: prepare::volume_status, ..RETURNED },
-        "Service" => &Hooks { name_gate: Some(RELAXED_SERVICE_NAMES), ..RETURNED },
+        "Service" => {
+            &Hooks { name_gate: Some(RELAXED_SERVICE_NAMES), later_warnings: warnings::external_ips, ..RETURNED }
+        }
         "ServiceAccount" | "PersistentVolumeClaim" | "PodTemplate" | "ResourceQuota" => &RETURNED,
         // As a Job, it leaves its pods behind, as it did before there was a garbage collector.
         "ReplicationController" => &Hooks { default_propagation: Some(Propagation::Orphan), ..D },
@@ -225,10 +232,22 @@ fn of_workload(kind: &str, version: &str) -> &'static Hooks {
 
 fn of_other(group: &str, kind: &str) -> &'static Hooks {
     match (group, kind) {
-        ("apiextensions", _) => &Hooks { termination: Termination::Definition, ..CUSTOM },
-        ("apiregistration", _) | ("admissionregistration", "ValidatingAdmissionPolicy") => &CUSTOM,
+        ("apiextensions", _) => &Hooks {
+            termination: Termination::Definition,
+            later_warnings: custom::warnings::of_definition_later,
+            ..CUSTOM
+        },
+        ("apiregistration", _) => &CUSTOM,
+        ("admissionregistration", "ValidatingAdmissionPolicy") => {
+            &Hooks { later_warnings: warnings::reserved_name, ..CUSTOM }
+        }
         ("coordination", "Lease") => &Hooks { is_heartbeat: true, qualifies_finalizers: false, ..D },
-        ("admissionregistration", _) => &Hooks { qualifies_finalizers: false, has_own_validation: true, ..D },
+        ("admissionregistration", _) => &Hooks {
+            qualifies_finalizers: false,
+            has_own_validation: true,
+            later_warnings: warnings::reserved_name,
+            ..D
+        },
         ("coordination" | "node" | "policy", _) => &Hooks { qualifies_finalizers: false, ..D },
 
         ("certificates", "CertificateSigningRequest") => {

@@ -8,7 +8,7 @@ use super::descriptor::{ResourceDescriptor, default_status};
 use super::hooks::hooks;
 use super::strategy::{GenerationRule, StatusRule};
 use crate::context::RequestContext;
-use crate::metadata::{validate_finalizers, validate_metadata, validate_metadata_update};
+use crate::metadata::{validate_finalizers, validate_metadata_in, validate_metadata_update};
 use crate::patch::{keep_times_if_unchanged, without_managed_fields};
 use crate::validate;
 
@@ -158,6 +158,13 @@ impl<'a> WriteRules<'a> {
         descriptor.invalid_unless_empty(new, &errors)
     }
 
+    /// What the writer of a valid object should know. `old` is `None` for a create.
+    pub fn warnings(self, new: &Value, old: Option<&Value>) -> Vec<String> {
+        let mut warnings = (self.descriptor.strategy.warnings)(new, old);
+        warnings.extend((hooks(self.descriptor).later_warnings)(self.features.release, new, old));
+        warnings
+    }
+
     /// Drops the fields that are not served, and returns the errors that the canonical form would hide.
     fn screen(self, new: &mut Value, old: Option<&Value>) -> Vec<field::Error> {
         let Some(ty) = self.descriptor.built_in_type() else { return Vec::new() };
@@ -168,7 +175,7 @@ impl<'a> WriteRules<'a> {
     /// What is wrong with a prepared object that is to be created.
     pub(crate) fn errors_of_new(self, object: &Value) -> Vec<field::Error> {
         let content = match &self.descriptor.custom {
-            Some(kind) => kind.validate(object, None, ""),
+            Some(kind) => kind.validate_in(self.features.release, object, None, ""),
             None => [self.object_errors(object), validate::operation(self.features, "create", object, &Value::Null)]
                 .concat(),
         };
@@ -180,7 +187,7 @@ impl<'a> WriteRules<'a> {
         let name_rule =
             if self.is_on(hooks(descriptor).name_gate) { name_rules::dns_label } else { descriptor.strategy.name };
 
-        let mut errors = validate_metadata(object, descriptor.namespaced, name_rule);
+        let mut errors = validate_metadata_in(self.features.release, object, descriptor.namespaced, name_rule);
         if hooks(descriptor).qualifies_finalizers {
             errors.extend(validate_finalizers(object));
         }
@@ -191,7 +198,7 @@ impl<'a> WriteRules<'a> {
     fn update_errors(self, new: &Value, old: &Value, subresource: &str) -> Vec<field::Error> {
         let Self { descriptor: ResourceDescriptor { custom, strategy, .. }, features } = self;
         if let Some(kind) = custom {
-            return kind.validate(new, Some(old), subresource);
+            return kind.validate_in(features.release, new, Some(old), subresource);
         }
 
         let errors_of = |new: &Value| match subresource {

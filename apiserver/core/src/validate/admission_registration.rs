@@ -10,6 +10,7 @@ use super::cursor::Cursor;
 use super::formats;
 
 checks!(
+    static_name,
     review_versions,
     client_config,
     service_path,
@@ -26,6 +27,22 @@ checks!(
     mutation,
     api_service,
 );
+
+/// Why a webhook configuration, policy or binding should not have this name (KEP-5793).
+pub(crate) fn reserved_name_problem(name: &str) -> Option<String> {
+    const SUFFIX: &str = ".static.k8s.io";
+    let why = "are reserved for static manifest-based configurations and cannot be managed via the API";
+    name.ends_with(SUFFIX).then(|| format!("names ending with {SUFFIX:?} {why}"))
+}
+
+fn static_name(object: &Cursor<'_>) {
+    let name = object.at("metadata.name");
+    if name.is_since(37)
+        && let Some(problem) = reserved_name_problem(name.str())
+    {
+        name.invalid(problem);
+    }
+}
 
 fn review_versions(webhook: &Cursor<'_>) {
     let versions = webhook.at("admissionReviewVersions");

@@ -72,7 +72,14 @@ fn node_resources(status: &Cursor<'_>) {
 
 fn node_update(node: &Cursor<'_>) {
     for (path, name) in [("spec.podCIDRs", "podCIDR"), ("spec.providerID", "providerID")] {
-        if !lookup(node.old, path).is_null() && node.changed(path) {
+        if lookup(node.old, path).is_null() || !node.changed(path) {
+            continue;
+        }
+
+        if name == "providerID" && node.is_since(37) {
+            let verb = if node.has(path) { "modified" } else { "cleared" };
+            node.at(path).invalid_as(serde_json::Value::Null, format!("field cannot be {verb} once set"));
+        } else {
             node.at(path).forbidden(format!("node updates may not change {name} except from \"\" to valid"));
         }
     }

@@ -102,30 +102,37 @@ fn priority_level(level: &Cursor<'_>) {
     match spec.text("type") {
         "Exempt" => {
             if let Some(limited) = spec.get("limited") {
-                limited.forbidden("must be nil if the type is not Limited");
+                limited.forbidden(detail(level, "must be nil if the type is not Limited"));
             }
             spec.at("exempt").validate_as("flowcontrol.v1.ExemptPriorityLevelConfiguration");
         }
         "Limited" => {
             if let Some(exempt) = spec.get("exempt") {
-                exempt.forbidden("must be nil if the type is Limited");
+                exempt.forbidden(detail(level, "must be nil if the type is Limited"));
             }
             match spec.get("limited") {
                 Some(limited) => limited.validate_as("flowcontrol.v1.LimitedPriorityLevelConfiguration"),
-                None => spec.at("limited").required("must not be empty when type is Limited"),
+                None => spec.at("limited").required(detail(level, "must not be empty when type is Limited")),
             }
         }
         _ => {}
     }
 }
 
+/// From 1.37 upstream generates the checks of these unions, whose errors have no detail.
+fn detail(cursor: &Cursor<'_>, text: &'static str) -> &'static str {
+    if cursor.is_since(37) { "" } else { text }
+}
+
 fn limit_response(response: &Cursor<'_>) {
     match (response.text("type"), response.get("queuing")) {
-        ("Reject", Some(queuing)) => queuing.forbidden("must be nil if limited.limitResponse.type is not Limited"),
-        ("Queue", Some(queuing)) => queuing.validate_as("flowcontrol.v1.QueuingConfiguration"),
-        ("Queue", None) => {
-            response.at("queuing").required("must not be empty if limited.limitResponse.type is Limited")
+        ("Reject", Some(queuing)) => {
+            queuing.forbidden(detail(response, "must be nil if limited.limitResponse.type is not Limited"))
         }
+        ("Queue", Some(queuing)) => queuing.validate_as("flowcontrol.v1.QueuingConfiguration"),
+        ("Queue", None) => response
+            .at("queuing")
+            .required(detail(response, "must not be empty if limited.limitResponse.type is Limited")),
         _ => {}
     }
 }

@@ -126,7 +126,8 @@ fn end_port(port: &Cursor<'_>) {
         None => end.invalid("may not be specified when `port` is not specified"),
         Some(start) => {
             if end.int() < start {
-                end.invalid_as(start, "must be greater than or equal to `port`");
+                let shown = if end.is_since(37) { end.int() } else { start };
+                end.invalid_as(shown, "must be greater than or equal to `port`");
             }
             formats::port(&end);
         }

@@ -139,6 +139,10 @@ fn times(job: &Cursor<'_>) {
         start.required("startTime is required for finished job");
     }
     if !lookup(job.old, "status.startTime").is_null() && job.changed("status.startTime") {
-        start.required("startTime cannot be removed for unsuspended job");
+        if job.is_since(36) {
+            start.invalid("field is immutable for unsuspended job once set");
+        } else {
+            start.required("startTime cannot be removed for unsuspended job");
+        }
     }
 }

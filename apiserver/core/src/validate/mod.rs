@@ -53,6 +53,7 @@ mod volume;
 mod walk;
 mod workload;
 
+pub(crate) use admission_registration::reserved_name_problem;
 pub(crate) use certificates::pem_blocks;
 pub(crate) use cluster::SYSTEM_PRIORITIES;
 pub use definition::{custom_resource_definition, custom_resource_definition_update};

@@ -9,7 +9,7 @@ use super::cursor::{Cursor, list, lookup, text};
 use super::formats;
 use super::pod::MIRROR_ANNOTATION;
 
-checks!(pod_update, pod_status_update, ephemeral_update, pod_ips);
+checks!(pod_update, pod_binding, pod_status_update, ephemeral_update, pod_ips);
 
 const UPDATE_RULE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
@@ -139,6 +139,16 @@ fn fixed_annotations(pod: &Cursor<'_>) {
         };
         let verb = if before[key].is_null() { "add" } else { "remove or update" };
         annotations.key(key).forbidden(format!("may not {verb} {what}"));
+    }
+}
+
+/// A Binding brings annotations, and its target as the node's name.
+fn pod_binding(pod: &Cursor<'_>) {
+    if pod.is_since(36) {
+        fixed_annotations(pod);
+    }
+    if pod.is_since(37) && pod.changed("spec.nodeName") {
+        formats::dns_subdomain(&pod.aliased("spec.nodeName", "target.name"));
     }
 }
 

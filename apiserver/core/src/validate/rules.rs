@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use foldhash::{HashMap, HashMapExt as _};
-use xebec_api::internal::Features;
+use xebec_api::internal::{Features, Release};
 use xebec_api::schema::{Field, Type, built_in_schema};
 
 use super::{Check, named_check};
@@ -47,10 +47,20 @@ pub(super) struct FieldRules {
     /// The field that tells items apart; empty for the items themselves.
     pub unique: Option<&'static str>,
     pub immutable: bool,
+    /// Whether the error for a changed value quotes `null`, as upstream's declarative validation does.
+    pub hides_change: bool,
     pub gate: Gate,
     pub flat: bool,
     pub alias: Option<&'static str>,
     pub descent: Descent,
+    /// What replaces these rules from a release on, the oldest first. The gate is never replaced.
+    pub later: Vec<(Release, FieldRules)>,
+}
+
+impl FieldRules {
+    pub fn in_release(&self, release: Release) -> &Self {
+        self.later.iter().rfind(|(since, _)| *since <= release).map_or(self, |(_, rules)| rules)
+    }
 }
 
 /// Fields of which exactly one is set.
@@ -149,8 +159,22 @@ fn field_line(rules: &mut Rules, types: &[&'static Type], line: &'static str) ->
         let field = ty.fields.iter().find(|field| field.name == name);
         let field = field.ok_or_else(|| format!("{} has no field {name}", ty.name))?;
         let rules = rules.entry(ty.name).or_default().fields.entry(name).or_default();
-        words(line).iter().try_for_each(|word| add_rule(rules, field, word))?;
+        match words(line).as_slice() {
+            [first, rest @ ..] if first.name == "since" => add_later_rules(rules, field, first.argument, rest)?,
+            all => all.iter().try_for_each(|word| add_rule(rules, field, word))?,
+        }
     }
+    Ok(())
+}
+
+fn add_later_rules(rules: &mut FieldRules, field: &Field, minor: &str, words: &[Word]) -> Result<(), String> {
+    let previous = rules.later.last().map_or(Release::OLDEST, |(since, _)| *since);
+    let since = minor.parse().ok().and_then(Release::of_minor).filter(|since| *since > previous);
+    let since = since.ok_or_else(|| format!("since={minor} is no served release after {previous}"))?;
+
+    let mut later = FieldRules::default();
+    words.iter().try_for_each(|word| add_rule(&mut later, field, word))?;
+    rules.later.push((since, later));
     Ok(())
 }
 
@@ -193,7 +217,10 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
         "max-bytes" => rules.values.push(ValueRule::MaxBytes(length()?)),
         "max-items" => rules.items_max = Some(length()?),
         "unique" => rules.unique = Some(argument),
-        "immutable" => rules.immutable = true,
+        "immutable" if matches!(argument, "" | "null") => {
+            rules.immutable = true;
+            rules.hides_change = argument == "null";
+        }
         "disabled" => rules.gate = Gate::Disabled,
         "gate" if Features::gates().any(|gate| gate == argument) => rules.gate = Gate::Named(argument),
         "gate" => return Err(format!("unknown feature gate {argument}")),
@@ -210,7 +237,7 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
 mod tests {
     use std::collections::BTreeSet;
 
-    use xebec_api::internal::{Release, field_since, resources_of};
+    use xebec_api::internal::{field_since, resources_of};
     use xebec_api::schema::{Element, Scalar};
 
     use super::*;
@@ -249,5 +276,9 @@ mod tests {
         assert_eq!(error("[core.v1]\nPodd"), "line 2: unknown type Podd");
         assert_eq!(error("[core.v1]\nPod\n  size min=0"), "line 3: core.v1.Pod has no field size");
         assert_eq!(error("[core.v1]\nSecret\n  type shiny"), "line 3: unknown check shiny");
+        assert_eq!(
+            error("[core.v1]\nSecret\n  type since=35 free"),
+            "line 3: since=35 is no served release after 1.35"
+        );
     }
 }

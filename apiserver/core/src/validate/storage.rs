@@ -233,7 +233,10 @@ fn forbid_updates(object: &Cursor<'_>, fields: &[&str]) {
 }
 
 fn storage_class_update(class: &Cursor<'_>) {
-    forbid_updates(class, &["parameters", "provisioner", "reclaimPolicy"]);
+    // From then on the rules file has these fields as immutable.
+    if !class.is_since(36) {
+        forbid_updates(class, &["parameters", "provisioner", "reclaimPolicy"]);
+    }
 }
 
 fn attributes_class_update(class: &Cursor<'_>) {

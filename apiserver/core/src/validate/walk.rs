@@ -16,10 +16,12 @@ static NO_RULES: FieldRules = FieldRules {
     items_max: None,
     unique: None,
     immutable: false,
+    hides_change: false,
     gate: Gate::None,
     flat: false,
     alias: None,
     descent: Descent::Rules,
+    later: Vec::new(),
 };
 
 impl Cursor<'_> {
@@ -74,7 +76,11 @@ pub(super) fn walk_immutable(ty: &'static Type, cursor: &Cursor<'_>, old: &Value
             continue;
         }
 
-        if rules.and_then(|rules| rules.fields.get(field.name)).is_some_and(|rules| rules.immutable) {
+        let own = rules.and_then(|rules| rules.fields.get(field.name)).unwrap_or(&NO_RULES);
+        let own = own.in_release(cursor.release());
+        if own.hides_change {
+            cursor.at(field.name).invalid_as(Value::Null, "field is immutable");
+        } else if own.immutable {
             with_zero(field, cursor.at(field.name)).invalid("field is immutable");
         } else if let Some(below) = struct_of(field)
             && is.is_object()
@@ -127,6 +133,7 @@ fn with_zero<'a>(field: &Field, cursor: Cursor<'a>) -> Cursor<'a> {
 }
 
 fn walk_field(field: &'static Field, rules: &FieldRules, parent: &Cursor<'_>) {
+    let rules = rules.in_release(parent.release());
     let value = &parent.value[field.name];
     let below = if rules.descent == Descent::Rules { struct_of(field) } else { None };
     let unset = is_unset(field, value);

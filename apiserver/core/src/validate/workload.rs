@@ -155,7 +155,11 @@ fn stateful_set_strategy(strategy: &Cursor<'_>) {
 fn stateful_set_update(set: &Cursor<'_>) {
     const FIXED: [&str; 4] =
         ["spec.selector", "spec.volumeClaimTemplates", "spec.serviceName", "spec.podManagementPolicy"];
-    if FIXED.into_iter().any(|path| set.changed(path)) {
+    if set.is_since(37) {
+        for path in FIXED {
+            set.immutable(path, path);
+        }
+    } else if FIXED.into_iter().any(|path| set.changed(path)) {
         set.at("spec").forbidden(
             "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', \
              'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden",

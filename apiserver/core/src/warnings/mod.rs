@@ -10,6 +10,7 @@ use base64::Engine as _;
 use ipnet::IpNet;
 use serde_json::Value;
 use xebec_api::field::Path;
+use xebec_api::internal::Release;
 use xebec_api::typed::enums::ReclaimPolicy;
 use xebec_api::{Quantity, meta, name_rules};
 
@@ -106,6 +107,25 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
         _ => {}
     }
     warnings.0
+}
+
+/// From 1.36, for a Service that has `externalIPs` and does not ignore them.
+pub(crate) fn external_ips(release: Release, service: &Value, _: Option<&Value>) -> Vec<String> {
+    let spec = &service["spec"];
+    let uses_them = !spec["externalIPs"].is_null() && spec["clusterIP"] != "None" && spec["type"] != "ExternalName";
+    if uses_them && release.is_at_least(36) {
+        vec!["spec.externalIPs is deprecated and may no longer be implemented in some clusters".to_owned()]
+    } else {
+        Vec::new()
+    }
+}
+
+/// From 1.36, for a webhook configuration, policy or binding with a name that 1.37 gives to no new one.
+pub(crate) fn reserved_name(release: Release, object: &Value, _: Option<&Value>) -> Vec<String> {
+    match crate::validate::reserved_name_problem(meta::name(object)) {
+        Some(problem) if release.is_at_least(36) => vec![format!("metadata.name: {problem}")],
+        _ => Vec::new(),
+    }
 }
 
 /// The warning that every request for a deprecated built-in resource gets.

@@ -224,7 +224,7 @@ async fn prepare(
     }
     request.rules().before_update(new, old, name)?;
     if matches!(name, "" | "scale") {
-        request.recorder.warn_all((descriptor.strategy.warnings)(new, Some(old)));
+        request.recorder.warn_all(request.rules().warnings(new, Some(old)));
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ pub async fn create_object(
         if let Some(default_labels) = default_labels {
             default_labels(&mut new, &object);
         }
-        request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
+        request.recorder.warn_all(request.rules().warnings(&new, None));
         let name = meta::name(&new).to_owned();
         if let Some(object) = insert(request, &admission, new, options, crd_exists.as_ref()).await? {
             return Ok(Written { object, created: true });

@@ -11,12 +11,13 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
+use xebec_api::internal::Release;
 use xebec_api::{GroupKind, Status, meta};
 
 use super::{Attributes, Operation, Snapshot};
 use crate::warnings::pod_template;
 use checks::violations;
-use policy::{Policy, Standard};
+use policy::{Level, Policy, Standard};
 
 /// Existing pods that are checked when a namespace's enforced standard changes.
 const CHECKED_PODS_MAX: usize = 3000;
@@ -142,18 +143,19 @@ impl PodSecurity {
             annotate("error", &format!("Failed to parse policy: {}", xebec_api::field::aggregate(&errors)));
         }
 
-        if let Some(violated) = violated(template, policy.audit) {
+        let release = attributes.features.release;
+        if let Some(violated) = violated(template, policy.audit, release) {
             annotate("audit-violations", &format!("would violate {violated}"));
         }
         if enforces {
             annotate("enforce-policy", &policy.enforce.to_string());
-            if let Some(violated) = violated(template, policy.enforce) {
+            if let Some(violated) = violated(template, policy.enforce, release) {
                 return Err(request.forbidden(format!("violates {violated}")));
             }
         }
         attributes
             .recorder
-            .warn_all(violated(template, policy.warn).map(|violated| format!("would violate {violated}")));
+            .warn_all(violated(template, policy.warn, release).map(|violated| format!("would violate {violated}")));
         Ok(())
     }
 
@@ -178,7 +180,8 @@ impl PodSecurity {
         if tightens != Some(false) && lists(&self.exemptions.namespaces, name) {
             attributes.recorder.warn_all(self.ignored_policy(namespace, policy));
         } else if tightens == Some(true) {
-            attributes.recorder.warn_all(self.existing_violations(snapshot, name, policy.enforce));
+            let release = attributes.features.release;
+            attributes.recorder.warn_all(self.existing_violations(snapshot, name, policy.enforce, release));
         }
         Ok(())
     }
@@ -195,7 +198,13 @@ impl PodSecurity {
         })
     }
 
-    fn existing_violations(&self, snapshot: &dyn Snapshot, namespace: &str, standard: Standard) -> Vec<String> {
+    fn existing_violations(
+        &self,
+        snapshot: &dyn Snapshot,
+        namespace: &str,
+        standard: Standard,
+        release: Release,
+    ) -> Vec<String> {
         let mut pods = snapshot.list("", "pods", namespace);
         pods.retain(|pod| !self.has_exempt_runtime(pod));
 
@@ -208,7 +217,7 @@ impl PodSecurity {
 
         let mut by_reasons: HashMap<String, Vec<&str>> = HashMap::new();
         for pod in pods.iter().take(CHECKED_PODS_MAX) {
-            let reasons = violations(pod, standard).into_iter().map(|violation| violation.reason);
+            let reasons = violations(pod, standard.in_release(release)).into_iter().map(|violation| violation.reason);
             if let Some(reasons) = reasons.reduce(|first, second| format!("{first}, {second}")) {
                 by_reasons.entry(reasons).or_default().push(meta::name(pod));
             }
@@ -243,8 +252,16 @@ fn images(pod: &Value) -> Vec<[&Value; 2]> {
     containers.map(|container| [&container["name"], &container["image"]]).collect()
 }
 
+/// What `baseline:latest` rejects in a template after a change of the release, if it accepts it before.
+pub(crate) fn newly_violated(template: &Value, from: Release, to: Release) -> Option<String> {
+    let baseline = Standard { level: Level::Baseline, minor: None };
+    violated(template, baseline, to).filter(|_| violated(template, baseline, from).is_none())
+}
+
 /// The standard and its failed controls, as the end of a sentence.
-fn violated(template: &Value, standard: Standard) -> Option<String> {
-    let failed = violations(template, standard).into_iter().map(|one| format!("{} ({})", one.reason, one.detail));
+fn violated(template: &Value, standard: Standard, release: Release) -> Option<String> {
+    let failed = violations(template, standard.in_release(release))
+        .into_iter()
+        .map(|one| format!("{} ({})", one.reason, one.detail));
     Some(format!("PodSecurity \"{standard}\": {}", failed.reduce(|first, second| format!("{first}, {second}"))?))
 }

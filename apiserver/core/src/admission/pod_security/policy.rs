@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
+use xebec_api::internal::Release;
 use xebec_api::meta;
 
 const LABEL_PREFIX: &str = "pod-security.kubernetes.io/";
@@ -31,6 +32,12 @@ pub(super) struct Standard {
 impl Standard {
     pub fn since(self, minor: u32) -> bool {
         self.minor.is_none_or(|own| own >= minor)
+    }
+
+    /// What it means in a cluster, which knows no later standard than that of its own release.
+    pub fn in_release(self, release: Release) -> Self {
+        let newest = release.minor();
+        Self { minor: Some(self.minor.map_or(newest, |minor| minor.min(newest))), ..self }
     }
 
     pub fn is_privileged(self) -> bool {

@@ -82,6 +82,21 @@ fn baseline_has_each_control_from_its_version_on() {
 }
 
 #[test]
+fn no_standard_is_later_than_the_clusters_release() {
+    let template = json!({"spec": {"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_notsent_lowat"}]}}});
+    for (minor, release, is_allowed) in [
+        (None, Release::NEWEST, true),
+        (Some(37), Release::NEWEST, true),
+        (Some(36), Release::NEWEST, false),
+        (None, Release::OLDEST, false),
+        (Some(37), Release::OLDEST, false),
+    ] {
+        let standard = Standard { level: Level::Baseline, minor };
+        assert_eq!(violated(&template, standard, release).is_none(), is_allowed, "{standard} in {release}");
+    }
+}
+
+#[test]
 fn workloads_get_a_warning_and_running_pods_only_new_code_checked() {
     let (plugin, world, bad) =
         (PodSecurity::default(), world(&[("enforce", "baseline")]), pod(json!({"privileged": true})));

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use xebec_api::internal::{Features, Release};
 use xebec_api::meta;
 
-use super::{VALID, create_in, descriptor, fields, object, patched, pod, update_in};
-use crate::internal::{later_fields, rehearse_object};
+use super::{VALID, create_in, descriptor, fields, object, patched, pod, release, stateful_set, update_in};
+use crate::internal::{WriteRules, later_fields, rehearse_object};
 
 const OLDEST: Release = Release::OLDEST;
 const NEWEST: Release = Release::NEWEST;
@@ -133,4 +133,50 @@ fn a_suspended_job_may_be_resized_later_once_its_pods_are_gone() {
 
     job["status"] = json!({"active": 1});
     assert_eq!(fields(update_in(NEWEST, &job, "", resize)), ["spec.template"]);
+}
+
+#[test]
+fn a_rule_is_replaced_from_the_release_that_reports_it_otherwise() {
+    let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "x"},
+        "provisioner": "example.com/a"});
+    let stored = create_in(OLDEST, class).unwrap();
+
+    for (minor, expected) in [
+        (35, "provisioner: Forbidden: updates to provisioner are forbidden."),
+        (36, r#"provisioner: Invalid value: "example.com/b": field is immutable"#),
+        (37, "provisioner: Invalid value: null: field is immutable"),
+    ] {
+        let rejection = update_in(release(minor), &stored, "", json!({"provisioner": "example.com/b"})).unwrap_err();
+        assert!(rejection.message.ends_with(&format!("is invalid: {expected}")), "{}", rejection.message);
+    }
+}
+
+#[test]
+fn errors_name_a_stateful_sets_fixed_field_and_an_owners_index_later() {
+    let set = create_in(OLDEST, stateful_set()).unwrap();
+    let rename = json!({"spec": {"serviceName": "other"}});
+    assert_eq!(fields(update_in(OLDEST, &set, "", rename.clone())), ["spec"]);
+    assert_eq!(fields(update_in(NEWEST, &set, "", rename)), ["spec.serviceName"]);
+
+    let mut owned = pod(json!({}));
+    owned["metadata"]["ownerReferences"] = json!([{"apiVersion": "v1", "kind": "Node", "uid": "1"}]);
+    assert_eq!(fields(create_in(OLDEST, owned.clone())), ["metadata.ownerReferences.name"]);
+    assert_eq!(fields(create_in(NEWEST, owned)), ["metadata.ownerReferences[0].name"]);
+}
+
+#[test]
+fn external_addresses_get_a_warning_and_a_static_name_is_reserved_later() {
+    let warnings = |minor, object: &Value| {
+        WriteRules::new(&descriptor(object), Features::of(release(minor))).warnings(object, None).len()
+    };
+
+    let service = object("v1", "Service", json!({"externalIPs": ["192.0.2.1"]}));
+    assert_eq!([warnings(35, &service), warnings(36, &service)], [0, 1]);
+
+    let webhooks = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "a.static.k8s.io"}});
+    let stored = create_in(release(36), webhooks.clone()).unwrap();
+    assert_eq!([warnings(35, &stored), warnings(36, &stored)], [0, 1]);
+    assert_eq!(fields(create_in(release(37), webhooks)), ["metadata.name"]);
+    assert_eq!(fields(update_in(release(37), &stored, "", json!({"metadata": {"labels": {"a": "b"}}}))), VALID);
 }
