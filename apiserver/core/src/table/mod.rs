@@ -5,11 +5,13 @@ mod columns;
 mod detail;
 mod extension;
 mod pod;
+mod releases;
 #[cfg(test)]
 mod row_tests;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use xebec_api::internal::Release;
 use xebec_api::meta;
 
 use crate::conversion::Conversion;
@@ -64,22 +66,22 @@ pub enum Printer<'a> {
 }
 
 impl Printer<'_> {
-    fn definitions(self) -> Vec<Value> {
+    fn definitions(self, release: Release) -> Vec<Value> {
         let define = |(column, description): &(Column, String)| {
             json!({"name": column.name, "type": column.kind, "format": column.format, "description": description,
                 "priority": column.priority})
         };
         match self {
-            Self::BuiltIn(_, kind) => columns::of(kind).iter().map(define).collect(),
+            Self::BuiltIn(_, kind) => columns::of(release, kind).iter().map(define).collect(),
             Self::Custom(own) => {
                 std::iter::once(define(columns::name())).chain(own.iter().map(custom::Column::definition)).collect()
             }
         }
     }
 
-    fn cells(self, object: &Value, now: Timestamp) -> Vec<Value> {
+    fn cells(self, release: Release, object: &Value, now: Timestamp) -> Vec<Value> {
         match self {
-            Self::BuiltIn(group, kind) => cells(group, kind, object, now),
+            Self::BuiltIn(group, kind) => releases::revise(release, kind, object, cells(group, kind, object, now)),
             Self::Custom(columns) => {
                 let name = Value::from(meta::name(object));
                 std::iter::once(name).chain(columns.iter().map(|column| column.cell(object, now))).collect()
@@ -90,7 +92,7 @@ impl Printer<'_> {
 
 /// The columns of a built-in kind. Kinds of one name have the same columns in every group.
 pub fn columns(_group: &str, kind: &str) -> Vec<Column> {
-    columns::of(kind).iter().map(|(column, _)| *column).collect()
+    columns::of(Release::OLDEST, kind).iter().map(|(column, _)| *column).collect()
 }
 
 /// The cells of one object, as many as its kind has columns.
@@ -105,22 +107,59 @@ pub fn cells(group: &str, kind: &str, object: &Value, now: Timestamp) -> Vec<Val
     cells::of(group, kind, &stored, now)
 }
 
-/// One row of a table.
+/// One row of a table, in the oldest release.
 pub fn row(printer: Printer<'_>, object: &Value, now: Timestamp, include: IncludeObject, version: &str) -> Value {
-    let mut row = json!({"cells": printer.cells(object, now)});
-    if matches!(printer, Printer::BuiltIn("", "Pod")) {
-        let conditions = pod::row_conditions(object);
-        if !conditions.is_empty() {
-            row["conditions"] = conditions.into();
+    TableWriter { release: Release::OLDEST, printer, now, include, version }.row(object)
+}
+
+/// What the parts of one Table have in common.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct TableWriter<'a> {
+    /// The cluster's release.
+    pub release: Release,
+    /// The objects' kind.
+    pub printer: Printer<'a>,
+    /// The time from which ages count.
+    pub now: Timestamp,
+    /// What each row holds of its object.
+    pub include: IncludeObject,
+    /// The version of meta.k8s.io.
+    pub version: &'a str,
+}
+
+impl TableWriter<'_> {
+    /// One row.
+    pub fn row(self, object: &Value) -> Value {
+        let Self { release, printer, now, include, version } = self;
+        let mut row = json!({"cells": printer.cells(release, object, now)});
+        if matches!(printer, Printer::BuiltIn("", "Pod")) {
+            let conditions = pod::row_conditions(object);
+            if !conditions.is_empty() {
+                row["conditions"] = conditions.into();
+            }
         }
+
+        row["object"] = match include {
+            IncludeObject::None => Value::Null,
+            IncludeObject::Object => object.clone(),
+            IncludeObject::Metadata => partial_metadata(object, version),
+        };
+        row
     }
 
-    row["object"] = match include {
-        IncludeObject::None => Value::Null,
-        IncludeObject::Object => object.clone(),
-        IncludeObject::Metadata => partial_metadata(object, version),
-    };
-    row
+    /// A whole Table, as [`render`] describes it.
+    pub fn table(self, objects: &[Value], list_metadata: Value, with_columns: bool) -> Value {
+        let rows: Vec<Value> = objects.iter().map(|object| self.row(object)).collect();
+        let columns = if with_columns { Value::from(self.printer.definitions(self.release)) } else { Value::Null };
+        json!({
+            "kind": "Table",
+            "apiVersion": format!("meta.k8s.io/{}", self.version),
+            "metadata": list_metadata,
+            "columnDefinitions": columns,
+            "rows": rows,
+        })
+    }
 }
 
 /// An object reduced to its metadata; `version` is that of meta.k8s.io.
@@ -132,7 +171,7 @@ pub fn partial_metadata(object: &Value, version: &str) -> Value {
     })
 }
 
-/// A whole Table. `list_metadata` carries resourceVersion and continue token; `with_columns` is false for all but the
+/// A whole Table, in the oldest release. `list_metadata` carries resourceVersion and continue token; `with_columns` is false for all but the
 /// first event of a watch.
 pub fn render(
     printer: Printer<'_>,
@@ -142,14 +181,7 @@ pub fn render(
     (include, version): (IncludeObject, &str),
     with_columns: bool,
 ) -> Value {
-    let rows: Vec<Value> = objects.iter().map(|object| row(printer, object, now, include, version)).collect();
-    json!({
-        "kind": "Table",
-        "apiVersion": format!("meta.k8s.io/{version}"),
-        "metadata": list_metadata,
-        "columnDefinitions": if with_columns { Value::from(printer.definitions()) } else { Value::Null },
-        "rows": rows,
-    })
+    TableWriter { release: Release::OLDEST, printer, now, include, version }.table(objects, list_metadata, with_columns)
 }
 
 /// A Table of one object: its list metadata is the object's resourceVersion.

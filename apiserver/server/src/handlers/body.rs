@@ -47,7 +47,7 @@ impl Payload {
         if let Some(audit) = &audit {
             audit.note_read(bytes.len());
         }
-        let release = request.app.objects.registry.features().release;
+        let release = request.release();
         Ok(Self { bytes, content_type, memory: request.memory.clone(), release, audit })
     }
 

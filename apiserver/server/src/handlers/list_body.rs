@@ -96,11 +96,14 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
             item: Box::new(move |entry| partial(&served.read(entry), version)),
         },
         Transform::Table { version } => {
-            let mut head = tables::table(served.descriptor.printer(), &[], metadata, version, &request.query, true);
+            let release = request.release();
+            let writer = tables::writer(release, served.descriptor.printer(), version, &request.query);
+            let mut head = writer.table(&[], metadata, true);
             meta::remove(&mut head, &["rows"]);
             let query = request.query.clone();
-            let row =
-                move |entry: &Entry| tables::row(served.descriptor.printer(), &served.read(entry), version, &query);
+            let row = move |entry: &Entry| {
+                tables::writer(release, served.descriptor.printer(), version, &query).row(&served.read(entry))
+            };
             Form { head, items_key: "rows", item: Box::new(row) }
         }
     }

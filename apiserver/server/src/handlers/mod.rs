@@ -239,6 +239,11 @@ impl ResourceRequest {
         WriteRules::new(&self.served.descriptor, self.app.objects.registry.features())
     }
 
+    /// The release that is served now.
+    pub fn release(&self) -> xebec_api::internal::Release {
+        self.app.objects.registry.features().release
+    }
+
     /// Options of a write; `kind` names them in errors.
     pub fn write_options(&self, kind: &'static str) -> Result<WriteOptions, Status> {
         WriteOptions::parse(&self.query, kind).map_err(options_status)

@@ -73,7 +73,7 @@ impl Patch<'_> {
 
     /// The fields of a later release that the patch has added, as unknown ones.
     fn later_fields(&self, new: &Value, stored: &Value) -> Vec<String> {
-        let release = self.request.app.objects.registry.features().release;
+        let release = self.request.release();
         let paths =
             |object| xebec_apiserver_core::internal::later_fields(release, &self.request.served.descriptor.gvk, object);
 

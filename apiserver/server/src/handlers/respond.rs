@@ -29,8 +29,8 @@ pub fn object(request: &ResourceRequest, code: StatusCode, object: &Value) -> Re
             let own = request.served.descriptor.printer();
             let printer =
                 if gvk == request.served.descriptor.gvk { own } else { Printer::BuiltIn(&gvk.group, &gvk.kind) };
-            let table = tables::table(printer, std::slice::from_ref(object), metadata, version, &request.query, true);
-            value(request, code, &table)
+            let writer = tables::writer(request.release(), printer, version, &request.query);
+            value(request, code, &writer.table(std::slice::from_ref(object), metadata, true))
         }
         Transform::PartialMetadata { version } => value(request, code, &partial(object, version)),
     }
@@ -117,6 +117,8 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
         match (request.wanted.transform, request.wanted.media) {
             (Transform::Table { version }, _) => {
                 let query = request.query.clone();
+                // Only the first event has the columns, so a change of the release must not change the cells.
+                let release = request.release();
                 let first = AtomicBool::new(true);
                 let render = move |entry: &Entry| {
                     let object = served.read(entry);
@@ -131,8 +133,8 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                     };
 
                     let columns = first.swap(false, Ordering::Relaxed);
-                    let mut table =
-                        tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
+                    let writer = tables::writer(release, served.descriptor.printer(), version, &query);
+                    let mut table = writer.table(rows, metadata, columns);
                     if is_initial_end && table["rows"][0]["object"].is_null() {
                         table["rows"][0]["object"] = partial(&object, version);
                     }
