@@ -73,11 +73,12 @@ fn parse_state(word: &str) -> Option<(Release, Feature)> {
     Some((release, state))
 }
 
-/// The gates that `--feature-gates` switches.
+/// The gates that `--feature-gates` switches, and `--min-compatibility-version`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GateSettings {
     turned_off: u64,
     turned_on: u64,
+    min_compatibility_minor: Option<u32>,
 }
 
 impl GateSettings {
@@ -110,8 +111,8 @@ impl GateSettings {
         };
 
         match (gate.states.iter().any(holds), is_enabled) {
-            (true, true) => Ok(Self { turned_on: gate.bit, turned_off: 0 }),
-            (true, false) => Ok(Self { turned_on: 0, turned_off: gate.bit }),
+            (true, true) => Ok(Self { turned_on: gate.bit, ..Self::default() }),
+            (true, false) => Ok(Self { turned_off: gate.bit, ..Self::default() }),
             (false, true) => Err(Error::NotImplemented(name.to_owned())),
             (false, false) => Err(Error::AlwaysOn(name.to_owned())),
         }
@@ -123,7 +124,13 @@ impl GateSettings {
         Self {
             turned_off: (self.turned_off & !later.turned_on) | later.turned_off,
             turned_on: (self.turned_on & !later.turned_off) | later.turned_on,
+            min_compatibility_minor: later.min_compatibility_minor.or(self.min_compatibility_minor),
         }
+    }
+
+    /// No gate is switched, and `1.minor` is the oldest release that must understand what is stored.
+    pub fn compatible_with(minor: Option<u32>) -> Self {
+        Self { min_compatibility_minor: minor, ..Self::default() }
     }
 }
 
@@ -139,7 +146,7 @@ pub struct Features {
 impl Features {
     /// A release with its defaults.
     pub const fn of(release: Release) -> Self {
-        Self { release, settings: GateSettings { turned_off: 0, turned_on: 0 } }
+        Self { release, settings: GateSettings { turned_off: 0, turned_on: 0, min_compatibility_minor: None } }
     }
 
     /// The names of all gates, sorted.
@@ -160,6 +167,12 @@ impl Features {
     /// Whether the feature is in effect.
     pub fn is_on(self, name: &str) -> bool {
         self.state(name) == Feature::On
+    }
+
+    /// `Y` of the oldest `1.Y` that must understand what is stored: by default the previous release.
+    pub fn min_compatibility_minor(self) -> u32 {
+        let own = self.release.minor();
+        self.settings.min_compatibility_minor.map_or(own - 1, |minor| minor.min(own))
     }
 
     /// The gates that are set to true, and wait for a later release.

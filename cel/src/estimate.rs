@@ -180,7 +180,7 @@ fn function<'s>(name: &str, first: Shape<'s>, second: Shape<'s>) -> Estimate<'s>
         "lowerAscii" | "upperAscii" | "substring" | "trim" => Shape::text(first.size).costing(traversal(first.size)),
         "replace" => Shape::text(first.size).costing(traversal(2.0 * first.size)),
         "split" => Shape::collection(1.0).costing(traversal(2.0 * first.size)),
-        "isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf" if first.is_collection => {
+        "isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf" | "includes" if first.is_collection => {
             let item = first.element();
             scalar(first.size * (1.0 + if item.is_text { traversal(item.size) } else { 0.0 }))
         }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use serde_json::Value as Json;
 
 use super::ast::{Expr, Kind, Literal};
-use super::{Activation, Budget, CompileError, Error, Type, Value, checker, interpreter, parser};
+use super::{Activation, Budget, CompileError, Error, Type, Value, checker, interpreter, library, parser};
 
 /// The variables and object types that expressions may name. All functions are always available.
 #[derive(Clone, Debug, Default)]
@@ -99,6 +99,13 @@ impl Program {
             Kind::Index(parts, _) => is_variable(&parts[0]) && is_field(&parts[1]),
             _ => false,
         })
+    }
+
+    /// A function that the expression calls and Kubernetes `1.minor` lacks, with `Y` of the `1.Y` that added it.
+    #[doc(hidden)]
+    pub fn later_function(&self, minor: u32) -> Option<(&'static str, u32)> {
+        let calls = |name: &str| self.root.any(&|kind| matches!(kind, Kind::Call(call) if *call.name == *name));
+        library::LATER_FUNCTIONS.into_iter().find(|(name, since)| *since > minor && calls(name))
     }
 
     /// Evaluates the expression and charges its cost to `budget`.

@@ -68,6 +68,7 @@ fn the_libraries_give_upstreams_results() {
         !o.list.isSorted() && o.list.sum() == 6 && o.list.min() == 1 && max(1, 2) == 2 && o.list.indexOf(2) == 2
         o.list.sort() == [1, 2, 3] && o.list.slice(1, 2) == [1] && [[1], [2]].flatten() == [1, 2] && lists.range(2) == [0, 1]
         ['a', 'b', 'a'].distinct() == ['a', 'b'] && [1, 1].distinct() == [1] && o.list.reverse().first().value() == 2
+        o.list.includes(2) && !o.list.includes(7) && o.n.includes(3) && !o.s.includes('l') && !o.n.includes('3')
         sets.contains(o.list, [1]) && sets.equivalent([1, 1], [1]) && !sets.intersects(o.list, [7])
         timestamp('2026-01-01T01:00:00+01:00') + duration('1h') == timestamp('2026-01-01T01:00:00Z')
         string(timestamp('9999-12-31T23:59:59Z')) == '9999-12-31T23:59:59Z' && string(duration('1m1.5s')) == '61.5s'

@@ -14,6 +14,7 @@ pub(super) const DECLARATIONS: &str = "
     sum min max(list<A>) A
     min max(A, A...) A
     indexOf lastIndexOf(list<A>, A) int
+    includes(dyn, dyn) bool
     slice(list<A>, int, int) list<A>
     sort reverse distinct(list<A>) list<A>
     flatten(list<dyn>) list<dyn>
@@ -31,6 +32,8 @@ pub(super) fn call<'a>(name: &str, args: &[Value<'a>], budget: &Budget) -> Outco
     let (list, rest) = match (name, args) {
         ("lists.range", [Int(count)]) => return Value::list((0..*count).map(|index| Ok(Int(index))), budget),
         ("min" | "max", [_, _, ..]) => return extreme(name, args.iter().cloned().map(Ok), budget),
+        ("includes", [Value::List(list), wanted]) => return contains(list, wanted, budget).map(Bool),
+        ("includes", [only, wanted]) => return equal(only, wanted, budget).map(Bool),
         (_, [Value::List(list), rest @ ..]) => (list, rest),
         _ => return Err(Error::NoSuchOverload),
     };

@@ -35,6 +35,9 @@ const LIBRARIES: [(&str, Implementation); 9] = [
     (delegated::DECLARATIONS, delegated::call),
 ];
 
+/// The functions that Kubernetes has added since 1.34, each with `Y` of its first `1.Y`.
+pub(super) const LATER_FUNCTIONS: [(&str, u32); 1] = [("includes", 37)];
+
 pub(super) static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     let mut functions: HashMap<&str, Function> = HashMap::new();
     for (declarations, implementation) in LIBRARIES {

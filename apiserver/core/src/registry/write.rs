@@ -228,11 +228,13 @@ impl<'a> WriteRules<'a> {
     }
 
     fn object_errors(self, object: &Value) -> Vec<field::Error> {
-        if self.asks_strategy() {
+        let mut errors = if self.asks_strategy() {
             (self.descriptor.strategy.validate)(object)
         } else {
             validate::object_with(self.features, object)
-        }
+        };
+        errors.extend(validate::operation(self.features, "expressions", object, &Value::Null));
+        errors
     }
 
     /// A strategy's functions take no features: they are the rules of the oldest release, or a kind's own.

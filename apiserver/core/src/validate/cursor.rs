@@ -86,6 +86,11 @@ impl<'a> Cursor<'a> {
         self.report.features.is_on(gate)
     }
 
+    /// `Y` of the oldest `1.Y` that must understand what is stored.
+    pub fn min_compatibility_minor(&self) -> u32 {
+        self.report.features.min_compatibility_minor()
+    }
+
     /// The release whose rules apply.
     pub fn release(&self) -> Release {
         self.report.features.release

@@ -31,6 +31,7 @@ pub(crate) mod gated;
 mod ingress;
 mod job;
 mod job_status;
+mod later_functions;
 mod network;
 mod pod;
 mod pod_certificates;
@@ -93,6 +94,7 @@ fn named_check(name: &str) -> Result<Check, String> {
         ingress::CHECKS,
         job::CHECKS,
         job_status::CHECKS,
+        later_functions::CHECKS,
         network::CHECKS,
         pod::CHECKS,
         pod_certificates::CHECKS,

@@ -48,7 +48,8 @@ fn min_compatibility(text: &str) -> Result<u32, String> {
 
 impl VersionFlags {
     pub(crate) fn gates(&self) -> GateSettings {
-        self.feature_gates.iter().copied().fold(GateSettings::default(), GateSettings::then)
+        let compatibility = GateSettings::compatible_with(self.min_compatibility_version);
+        self.feature_gates.iter().copied().fold(compatibility, GateSettings::then)
     }
 
     /// The version of a new cluster.

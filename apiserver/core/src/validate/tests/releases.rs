@@ -1,10 +1,11 @@
 //! The verdicts that depend on the cluster's release.
 
 use serde_json::{Value, json};
-use xebec_api::internal::{Features, Release};
+use xebec_api::internal::{Features, GateSettings, Release};
 use xebec_api::meta;
 
 use super::{VALID, create_in, descriptor, fields, object, patched, pod, release, stateful_set, update_in};
+use crate::context::{User, test_context};
 use crate::internal::{WriteRules, later_fields, rehearse_object};
 
 const OLDEST: Release = Release::OLDEST;
@@ -179,4 +180,21 @@ fn external_addresses_get_a_warning_and_a_static_name_is_reserved_later() {
     assert_eq!([warnings(35, &stored), warnings(36, &stored)], [0, 1]);
     assert_eq!(fields(create_in(release(37), webhooks)), ["metadata.name"]);
     assert_eq!(fields(update_in(release(37), &stored, "", json!({"metadata": {"labels": {"a": "b"}}}))), VALID);
+}
+
+#[test]
+fn a_new_expression_calls_only_what_the_minimum_compatibility_version_has() {
+    let webhook = json!({"name": "a.example.com", "clientConfig": {"url": "https://example.com"}, "sideEffects": "None",
+        "admissionReviewVersions": ["v1"], "matchConditions": [{"name": "c", "expression": "['a'].includes(request.name)"}]});
+    let sent = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "x"}, "webhooks": [webhook]});
+    assert_eq!(fields(create_in(release(37), sent.clone())), ["webhooks[0].matchConditions[0].expression"]);
+
+    let features = Features { release: release(37), settings: GateSettings::compatible_with(Some(37)) };
+    let mut stored = sent.clone();
+    let ctx = test_context(User::default());
+    WriteRules::new(&descriptor(&sent), features).before_create(&mut stored, "", &ctx, 0).unwrap();
+
+    let change = json!({"webhooks": [{"name": "a.example.com", "timeoutSeconds": 5}]});
+    assert_eq!(fields(update_in(OLDEST, &stored, "", change)), VALID);
 }
