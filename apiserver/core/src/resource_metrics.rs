@@ -1,4 +1,4 @@
-//! The objects of the metrics API (`metrics.k8s.io/v1beta1`), made from a kubelet's `/stats/summary`.
+//! The objects of the metrics API (`metrics.k8s.io`), made from a kubelet's `/stats/summary`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use xebec_api::meta;
 
 /// The API group.
 pub const GROUP: &str = "metrics.k8s.io";
-/// Its only version.
+/// The version that every release serves, and that the objects here name. `v1` has the same fields.
 pub const VERSION: &str = "v1beta1";
 /// A summary does not say over which time its CPU rates were measured; this is the stock kubelet's sampling interval.
 const WINDOW: &str = "10s";

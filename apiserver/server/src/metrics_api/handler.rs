@@ -1,9 +1,9 @@
 //! GET and LIST of NodeMetrics and PodMetrics.
 
+use super::versions::resources;
 use crate::api_resource::ApiResource;
 use crate::app::App;
 use crate::cache::Entry;
-use crate::crd_registry::CrdRegistry;
 use crate::filters::Exchange;
 use crate::handlers::{include_object, negotiation_status, options_status};
 use crate::http::{Reply, chunked_reply};
@@ -16,44 +16,18 @@ use std::time::Duration;
 use xebec_api::selector::{FieldSelector, LabelSelector};
 use xebec_api::{GroupResource, Status, meta};
 use xebec_apiserver_core::fields;
-use xebec_apiserver_core::request::{ListOptions, MediaType, RequestInfo, Transform, Verb, negotiate_output};
-use xebec_apiserver_core::resource_metrics::{GROUP, Metrics, VERSION, column_definitions};
+use xebec_apiserver_core::request::{ListOptions, MediaType, Transform, Verb, negotiate_output};
+use xebec_apiserver_core::resource_metrics::{GROUP, Metrics, column_definitions};
 use xebec_apiserver_core::table::{IncludeObject, partial_metadata};
 
 /// Longest wait for the cache of nodes or pods to fill.
 const FILL_WAIT: Duration = Duration::from_secs(3);
 
-/// The API's resources. Controllers that delete or watch every resource skip them, for lack of these verbs.
-pub fn resources() -> [ApiResource; 2] {
-    [("nodes", "NodeMetrics", false), ("pods", "PodMetrics", true)].map(|(plural, kind, namespaced)| ApiResource {
-        group: GROUP.into(),
-        version: VERSION.into(),
-        kind: kind.into(),
-        plural: plural.into(),
-        singular: String::new(),
-        short_names: Vec::new(),
-        categories: Vec::new(),
-        namespaced,
-        verbs: vec!["get", "list"],
-        is_terminating: false,
-        subresources: Vec::new(),
-    })
-}
-
-/// Whether no CRD has taken the API's place. An APIService that has is found earlier, by the router.
-pub fn is_served(crds: &CrdRegistry) -> bool {
-    !crds.all().any(|custom| custom.api.group == GROUP && custom.api.version == VERSION)
-}
-
-/// Whether a resource request is for the built-in API.
-pub fn serves(app: &App, info: &RequestInfo) -> bool {
-    info.api_group == GROUP && info.api_version == VERSION && is_served(&app.objects.crd_registry())
-}
-
 /// Serves an authorized request for one of the API's resources.
 pub async fn serve(exchange: &Exchange, headers: &HeaderMap) -> Result<Reply, Status> {
     let Exchange { app, info, .. } = exchange;
-    let found = resources().into_iter().find(|api| api.plural == info.resource && info.subresource.is_empty());
+    let found =
+        resources(&info.api_version).into_iter().find(|api| api.plural == info.resource && info.subresource.is_empty());
     let api = found.ok_or_else(Status::path_not_found)?;
     info.check_route(api.namespaced)?;
 
@@ -93,7 +67,7 @@ async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>
         LabelSelector::parse(&options.label_selector).map_err(|error| Status::bad_request(error.to_string()))?;
     let selector =
         FieldSelector::parse(&options.field_selector).map_err(|error| Status::bad_request(error.to_string()))?;
-    fields::check(&selector, GROUP, VERSION, &api.kind, None).map_err(Status::bad_request)?;
+    fields::check(&selector, GROUP, &api.version, &api.kind, None).map_err(Status::bad_request)?;
 
     let served = app.objects.registry.preferred("", &api.plural).ok_or_else(Status::path_not_found)?;
     let cache = app.objects.cache(served);
@@ -127,11 +101,14 @@ async fn measure(app: &App, subjects: &[Arc<Entry>], are_pods: bool) -> Vec<Metr
     subjects.iter().filter_map(one).collect()
 }
 
-fn render(exchange: &Exchange, api: &ApiResource, transform: Transform, metrics: Vec<Metrics>) -> Value {
+fn render(exchange: &Exchange, api: &ApiResource, transform: Transform, mut metrics: Vec<Metrics>) -> Value {
+    let own_version = format!("{GROUP}/{}", api.version);
+    for one in &mut metrics {
+        one.object["apiVersion"] = own_version.as_str().into();
+    }
+
     let (api_version, kind, mut items): (String, &str, Vec<Value>) = match transform {
-        Transform::None => {
-            (format!("{GROUP}/{VERSION}"), &api.kind, metrics.into_iter().map(|one| one.object).collect())
-        }
+        Transform::None => (own_version, &api.kind, metrics.into_iter().map(|one| one.object).collect()),
         Transform::PartialMetadata { version } => {
             let items = metrics.iter().map(|one| partial_metadata(&one.object, version));
             (format!("meta.k8s.io/{version}"), "PartialObjectMetadata", items.collect())

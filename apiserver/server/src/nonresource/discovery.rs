@@ -45,9 +45,11 @@ impl Discovery {
         };
         let local = objects.registry.enabled().chain(crds.all().filter(own)).cloned().collect();
 
-        let metrics = if metrics_api::is_served(&crds) { metrics_api::resources().into() } else { Vec::new() };
+        // Before the metrics API, whose versions depend on them.
+        let backends = app.aggregator.backends().await?;
+        let metrics = metrics_api::served_resources(app, &crds);
         let address = SocketAddr::new(app.settings.advertise_address, app.settings.port);
-        Ok(Self { local, metrics, address, backends: app.aggregator.backends().await? })
+        Ok(Self { local, metrics, address, backends })
     }
 
     /// `/api` and `/apis`.

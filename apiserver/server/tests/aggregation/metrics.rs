@@ -70,3 +70,22 @@ async fn an_api_service_takes_the_built_in_apis_place() {
     assert_eq!(first_resource().await["resource"], "flunders");
     assert_eq!(api.get(&format!("{METRICS}/nodes")).await.1, json!({"from": "the aggregated server"}));
 }
+
+#[tokio::test]
+async fn the_stable_version_is_served_from_1_37_unless_the_beta_is_replaced() {
+    const STABLE: &str = "/apis/metrics.k8s.io/v1";
+    let world = World::new();
+    let (_, api, mock) = set_up(&world).await;
+    let earlier = world.client(&world.server_with(&["--emulated-version=1.36"]).await, Some("admin"));
+    let later = world.client(&world.server_with(&["--emulated-version=1.37"]).await, Some("admin"));
+    let nodes = format!("{STABLE}/nodes");
+
+    assert_eq!(earlier.get(&nodes).await.0, StatusCode::NOT_FOUND);
+    assert_eq!(later.get(&nodes).await.1["apiVersion"], "metrics.k8s.io/v1");
+    assert_eq!(later.get(&format!("{METRICS}/nodes")).await.1["apiVersion"], "metrics.k8s.io/v1beta1");
+    assert_eq!(later.get("/apis/metrics.k8s.io").await.1["preferredVersion"]["version"], "v1");
+
+    api.create("/apis/apiregistration.k8s.io/v1/apiservices", &api_service("metrics.k8s.io", "v1beta1", &mock)).await;
+    eventually("v1 is gone", async || later.get(&nodes).await.0 == StatusCode::NOT_FOUND).await;
+    assert_eq!(later.get(STABLE).await.0, StatusCode::NOT_FOUND);
+}
