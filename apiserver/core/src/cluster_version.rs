@@ -6,10 +6,13 @@ use serde_json::Value;
 use xebec_api::internal::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, all_resources};
 use xebec_api::meta;
 
+use crate::admission::newly_violated;
+use crate::default_changes::default_changes;
 use crate::registry::ResourceDescriptor;
 use crate::registry::hooks::{LaterDefault, of_built_in};
 use crate::registry::write::WriteRules;
 use crate::validate;
+use crate::warnings::pod_template;
 
 /// What the agents of Xebec 0.3 and older report. They reject pods that use the volumes of later releases.
 const OLD_AGENT_VERSION: &str = "v1.35.0";
@@ -109,28 +112,19 @@ pub fn feature_changes(from: Features, to: Features) -> Vec<String> {
 
 /// What `to` would make of a stored object, unlike `from`.
 pub fn rehearse_object(descriptor: &ResourceDescriptor, object: &Value, from: Features, to: Features) -> Vec<String> {
-    let Some(ty) = descriptor.built_in_type() else { return Vec::new() };
     let errors = |features| WriteRules::new(descriptor, features).errors_of_new(object);
 
     let invalid = validate::ratchet(errors(to), || errors(from)).into_iter().take(FINDINGS_MAX);
     let mut findings: Vec<_> = invalid.map(|error| format!("could not be created again: {error}")).collect();
 
-    let lost = validate::lost_fields(from, to, ty, object).into_iter().take(FINDINGS_MAX);
-    findings.extend(lost.map(|path| format!("uses {}, which new objects would lose", path.as_str())));
+    if let Some(ty) = descriptor.built_in_type() {
+        let lost = validate::lost_fields(from, to, ty, object).into_iter().take(FINDINGS_MAX);
+        findings.extend(lost.map(|path| format!("uses {}, which new objects would lose", path.as_str())));
+        findings.extend(default_changes(descriptor, object, from, to).into_iter().take(FINDINGS_MAX));
 
-    for entry in meta::list_at(object, &["metadata", "managedFields"]).iter() {
-        let api_version = meta::api_version(entry);
-        let is_deprecated = all_resources().iter().any(|(resource, lifecycle)| {
-            lifecycle.deprecated.is_some_and(|since| since <= to.release)
-                && resource.kind == descriptor.gvk.kind
-                && resource.group_version().to_string() == api_version
-        });
-        if is_deprecated {
-            findings.push(format!(
-                "was written by {:?} in the deprecated {api_version}",
-                meta::str_at(entry, &["manager"])
-            ));
-        }
+        let violated = pod_template(object).and_then(|(pod, _)| newly_violated(pod, from.release, to.release));
+        findings.extend(violated.map(|violated| format!("would violate {violated}")));
+        findings.extend(deprecated_writers(descriptor, object, to.release));
     }
 
     let name = match meta::namespace(object) {
@@ -138,6 +132,23 @@ pub fn rehearse_object(descriptor: &ResourceDescriptor, object: &Value, from: Fe
         namespace => format!("{namespace}/{}", meta::name(object)),
     };
     findings.iter().map(|finding| format!("{} {name} {finding}", descriptor.gvk.kind)).collect()
+}
+
+fn deprecated_writers(descriptor: &ResourceDescriptor, object: &Value, release: Release) -> Vec<String> {
+    let mut findings = Vec::new();
+    for entry in meta::list_at(object, &["metadata", "managedFields"]) {
+        let api_version = meta::api_version(entry);
+        let is_deprecated = all_resources().iter().any(|(resource, lifecycle)| {
+            lifecycle.deprecated.is_some_and(|since| since <= release)
+                && resource.kind == descriptor.gvk.kind
+                && resource.group_version().to_string() == api_version
+        });
+        if is_deprecated {
+            let manager = meta::str_at(entry, &["manager"]);
+            findings.push(format!("was written by {manager:?} in the deprecated {api_version}"));
+        }
+    }
+    findings
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ pub mod config_file;
 mod context;
 pub mod conversion;
 pub mod custom;
+mod default_changes;
 pub mod defaults;
 mod deprecated;
 pub mod egress;

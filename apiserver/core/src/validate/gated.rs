@@ -95,6 +95,7 @@ struct Unserved {
     path: Path,
     /// The JSON pointer of the object that has the field.
     parent: String,
+    asks_nothing: bool,
 }
 
 /// The walk through one object. The schema bounds its depth: no type on a route contains itself.
@@ -170,7 +171,7 @@ impl<'a> Search<'a> {
         // `false` and `[]` ask for nothing that is missing.
         let asks_nothing = *value == false || value.as_array().is_some_and(Vec::is_empty);
         let reason = if asks_nothing && matches!(reason, Reason::Missing(_)) { Reason::Off } else { reason };
-        self.found.push(Unserved { route, reason, path: path.child(route.field.name), parent });
+        self.found.push(Unserved { route, reason, path: path.child(route.field.name), parent, asks_nothing });
     }
 }
 
@@ -192,7 +193,7 @@ pub(crate) fn drop_unserved(
     }
 
     let mut errors = Vec::new();
-    for Unserved { route, reason, path, parent } in found {
+    for Unserved { route, reason, path, parent, .. } in found {
         if let Some(Value::Object(parent)) = new.pointer_mut(&parent) {
             parent.remove(route.field.name);
         }
@@ -216,8 +217,10 @@ pub fn later_fields(release: Release, gvk: &GroupVersionKind, object: &Value) ->
         .collect()
 }
 
-/// The paths of an object's fields that `from` serves, and `to` does not.
+/// The paths of an object's fields that `from` serves, and `to` does not. A status does not count, since it is
+/// reported and not asked for.
 pub(crate) fn lost_fields(from: Features, to: Features, ty: &'static Type, object: &Value) -> Vec<Path> {
     let found = Search::run(to, ty, object).into_iter();
-    found.filter(|one| one.route.reason(from).is_none()).map(|one| one.path).collect()
+    let asked = found.filter(|one| !one.asks_nothing && !one.parent.starts_with("/status"));
+    asked.filter(|one| one.route.reason(from).is_none()).map(|one| one.path).collect()
 }

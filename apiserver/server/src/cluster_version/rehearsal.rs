@@ -1,6 +1,7 @@
 //! Judges the stored objects by the rules of another release, a part in each request.
 
 use crate::app::App;
+use std::cmp::Reverse;
 use xebec_api::Status;
 use xebec_api::internal::Features;
 use xebec_apiserver_core::internal::rehearse_object;
@@ -17,13 +18,15 @@ pub struct Part {
     pub next: Option<String>,
 }
 
-/// Judges the objects from the key `start` on. Custom resources have the same rules in every release.
+/// Judges the objects from the key `start` on. A custom resource is judged in its storage version, if that is served.
 pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> Result<Part, Status> {
     let objects = &app.objects;
+    let crds = objects.current_crd_registry().await;
     let stored = objects.registry.all().filter(|served| served.is_stored() && served.descriptor.gvk == served.storage);
-    let mut resources: Vec<_> = stored.map(|served| (objects.prefix_of(served), served)).collect();
+    let mut resources: Vec<_> = stored.chain(crds.all()).map(|served| (objects.prefix_of(served), served)).collect();
     resources.retain(|(_, served)| !served.descriptor.is("", "Event"));
-    resources.sort_by(|a, b| a.0.cmp(&b.0));
+    resources.sort_by_cached_key(|(prefix, served)| (prefix.clone(), Reverse(served.descriptor.gvk == served.storage)));
+    resources.dedup_by(|later, first| later.0 == first.0);
 
     let mut part = Part::default();
     for (prefix, served) in resources {
@@ -36,7 +39,15 @@ pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> R
             }
 
             let page;
-            (page, next) = objects.page(served, &key).await?;
+            (page, next) = match objects.page(served, &key).await {
+                // A conversion webhook that is down must not stop the change of the version.
+                Err(status) if served.conversion_webhook().is_some() => {
+                    let kind = &served.descriptor.gvk.kind;
+                    part.findings.push(format!("{kind} objects were not checked: {}", status.message));
+                    break;
+                }
+                result => result?,
+            };
             for stored in page {
                 part.findings.extend(rehearse_object(&served.descriptor, &stored.object, from, to));
                 part.checked += 1;

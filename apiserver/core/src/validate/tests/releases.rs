@@ -198,3 +198,38 @@ fn a_new_expression_calls_only_what_the_minimum_compatibility_version_has() {
     let change = json!({"webhooks": [{"name": "a.example.com", "timeoutSeconds": 5}]});
     assert_eq!(fields(update_in(OLDEST, &stored, "", change)), VALID);
 }
+
+#[test]
+fn a_rehearsal_names_the_defaults_of_an_object_and_of_its_pods() {
+    let amounts = json!({"cpu": "1", "memory": "1Gi"});
+    let spec = json!({"resources": {"requests": amounts, "limits": {"cpu": "1"}}, "restartPolicy": "Never",
+        "containers": [{"name": "c", "image": "i", "resources": {"limits": amounts}}]});
+    let job = create_in(OLDEST, object("batch/v1", "Job", json!({"template": {"spec": spec}}))).unwrap();
+    assert_eq!(
+        rehearsal(&job, OLDEST, NEWEST),
+        [
+            r#"Job ns/x makes pods that would get the default spec.resources.limits.memory: "1Gi""#,
+            r#"Job ns/x makes pods that would get the default status.qosClass: "Guaranteed""#,
+        ]
+    );
+    assert!(
+        rehearsal(&job, NEWEST, OLDEST)[0].contains("would no longer get the default spec.resources.limits.memory")
+    );
+
+    let driver = object("storage.k8s.io/v1", "CSIDriver", json!({}));
+    let expected =
+        "CSIDriver ns/x would get the default spec.preventPodSchedulingIfMissing: false if it were created again";
+    assert_eq!(rehearsal(&create_in(OLDEST, driver.clone()).unwrap(), OLDEST, NEWEST), [expected]);
+    assert!(rehearsal(&create_in(NEWEST, driver).unwrap(), NEWEST, OLDEST).is_empty());
+}
+
+#[test]
+fn a_rehearsal_of_lowering_names_a_sysctl_that_pod_security_would_reject_and_no_status() {
+    let sysctl = json!({"name": "net.ipv4.tcp_notsent_lowat", "value": "1"});
+    let mut stored = create_in(NEWEST, pod(json!({"securityContext": {"sysctls": [sysctl]}}))).unwrap();
+    stored["status"]["allocatedResources"] = json!({"cpu": "1"});
+
+    let expected =
+        r#"Pod ns/x would violate PodSecurity "baseline:latest": forbidden sysctls (net.ipv4.tcp_notsent_lowat)"#;
+    assert_eq!(rehearsal(&stored, NEWEST, OLDEST), [expected]);
+}
