@@ -10,6 +10,7 @@ use super::{formats, resources};
 
 checks!(
     migrated_resource,
+    migration_status,
     finalizer_name,
     namespace_status,
     node,
@@ -129,5 +130,29 @@ fn migrated_resource(spec: &Cursor<'_>) {
     }
     if let Some(group) = spec.get("resource.group").filter(|group| !group.str().is_empty()) {
         group.problems_of(group.str(), xebec_api::name_rules::dns_subdomain);
+    }
+}
+
+/// A migration ends once, in one way, and keeps the resourceVersion at which it began.
+fn migration_status(migration: &Cursor<'_>) {
+    if !migration.has_feature("StorageVersionMigrator") {
+        return;
+    }
+    if !lookup(migration.old, "status.resourceVersion").is_null() {
+        migration.immutable("status.resourceVersion", "status.resourceVersion");
+    }
+
+    let holds = |object: &serde_json::Value, kind: &str| {
+        let mut conditions = meta::list_at(object, &["status", "conditions"]).iter();
+        conditions.any(|condition| condition["type"] == kind && condition["status"] == "True")
+    };
+    let conditions = migration.at("status.conditions");
+    if holds(migration.value, "Succeeded") && holds(migration.value, "Failed") {
+        conditions.invalid("Both success and failed conditions cannot be true at the same time");
+    }
+    for (kind, noun) in [("Succeeded", "Success"), ("Failed", "Failed")] {
+        if holds(migration.old, kind) && !holds(migration.value, kind) {
+            conditions.invalid(format!("{noun} condition cannot be set to false once it is true"));
+        }
     }
 }

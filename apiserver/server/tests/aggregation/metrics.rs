@@ -76,16 +76,21 @@ async fn the_stable_version_is_served_from_1_37_unless_the_beta_is_replaced() {
     const STABLE: &str = "/apis/metrics.k8s.io/v1";
     let world = World::new();
     let (_, api, mock) = set_up(&world).await;
-    let earlier = world.client(&world.server_with(&["--emulated-version=1.36"]).await, Some("admin"));
-    let later = world.client(&world.server_with(&["--emulated-version=1.37"]).await, Some("admin"));
+    let set_version = async |version: &str| {
+        let (code, response) = api.put(&format!("/xebec.io/v1/kubernetes?version={version}"), &json!({})).await;
+        assert_eq!(code, StatusCode::OK, "{response}");
+    };
     let nodes = format!("{STABLE}/nodes");
 
-    assert_eq!(earlier.get(&nodes).await.0, StatusCode::NOT_FOUND);
-    assert_eq!(later.get(&nodes).await.1["apiVersion"], "metrics.k8s.io/v1");
-    assert_eq!(later.get(&format!("{METRICS}/nodes")).await.1["apiVersion"], "metrics.k8s.io/v1beta1");
-    assert_eq!(later.get("/apis/metrics.k8s.io").await.1["preferredVersion"]["version"], "v1");
+    set_version("1.36").await;
+    assert_eq!(api.get(&nodes).await.0, StatusCode::NOT_FOUND);
 
-    api.create("/apis/apiregistration.k8s.io/v1/apiservices", &api_service("metrics.k8s.io", "v1beta1", &mock)).await;
-    eventually("v1 is gone", async || later.get(&nodes).await.0 == StatusCode::NOT_FOUND).await;
-    assert_eq!(later.get(STABLE).await.0, StatusCode::NOT_FOUND);
+    set_version("1.37").await;
+    assert_eq!(api.get(&nodes).await.1["apiVersion"], "metrics.k8s.io/v1");
+    assert_eq!(api.get(&format!("{METRICS}/nodes")).await.1["apiVersion"], "metrics.k8s.io/v1beta1");
+    assert_eq!(api.get("/apis/metrics.k8s.io").await.1["preferredVersion"]["version"], "v1");
+
+    register(&api, &api_service("metrics.k8s.io", "v1beta1", &mock), "Passed").await;
+    eventually("v1 is gone", async || api.get(&nodes).await.0 == StatusCode::NOT_FOUND).await;
+    assert_eq!(api.get(STABLE).await.0, StatusCode::NOT_FOUND);
 }

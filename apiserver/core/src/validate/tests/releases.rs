@@ -108,6 +108,22 @@ fn an_autoscaler_may_scale_to_zero_and_counts_generations_later() {
 }
 
 #[test]
+fn a_migration_that_has_ended_stays_so() {
+    let migration =
+        object("storagemigration.k8s.io/v1", "StorageVersionMigration", json!({"resource": {"resource": "foo"}}));
+    let report = |old: &Value, kind: &str, status: &str| {
+        let condition =
+            json!({"type": kind, "status": status, "reason": "Done", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        update_in(NEWEST, old, "status", json!({"status": {"conditions": [condition]}}))
+    };
+    let ended = report(&create_in(NEWEST, migration).unwrap(), "Succeeded", "True").unwrap();
+
+    assert_eq!(fields(report(&ended, "Other", "True")), VALID);
+    assert_eq!(fields(report(&ended, "Succeeded", "False")), ["status.conditions"]);
+    assert_eq!(fields(report(&ended, "Failed", "True")), ["status.conditions"]);
+}
+
+#[test]
 fn a_later_default_makes_no_new_generation() {
     const FIELD: &str = "/spec/updateStrategy/rollingUpdate/maxUnavailable";
     let labels = json!({"app": "a"});
