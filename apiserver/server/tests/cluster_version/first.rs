@@ -11,13 +11,13 @@ const KEY: &str = "/registry/clusterversion";
 async fn world_with_data() -> World {
     let world = World::without_initial_version();
     let namespace = json!({"metadata": {"name": "kube-system", "uid": "1"}, "status": {"phase": "Active"}});
-    let stored = codec::encode_envelope(&GroupVersionKind::new("", "v1", "Namespace"), &namespace).unwrap();
+    let stored = codec::encode_envelope(&GroupVersionKind::new("", "v1", "Namespace"), &namespace).expect("a Namespace encodes");
     world.store("/registry/namespaces/kube-system", stored.into()).await;
     world
 }
 
 async fn recorded(world: &World) -> Option<String> {
-    world.stored(KEY).await.map(|value| String::from_utf8(value).unwrap())
+    world.stored(KEY).await.map(|value| String::from_utf8(value).expect("the version is text"))
 }
 
 #[tokio::test]

@@ -7,6 +7,8 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, codec};
 
+mod later_rules;
+
 const PATH: &str = "/xebec.io/v1/kubernetes";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
 const STABLE_RULES: &str = "/apis/resource.k8s.io/v1/devicetaintrules";
