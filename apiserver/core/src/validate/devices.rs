@@ -1,11 +1,16 @@
 //! Dynamic resource allocation (kubernetes `pkg/apis/resource/validation`).
 
-use std::collections::HashSet;
+mod capacity;
+mod slices;
+
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
+use xebec_api::field::Error;
 use xebec_api::name_rules;
 use xebec_cel::{CompileError, DeviceSelector};
 
+use self::slices::slice_spec;
 use super::cursor::{Cursor, list, text};
 use super::formats;
 
@@ -19,17 +24,35 @@ checks!(
     full_attribute_name,
     pool_name,
     device_claim_status,
-    slice_nodes,
-    device,
+    slice_spec,
     device_attribute,
+    device_toleration,
+    binding_conditions,
+    share_id,
+    selected_devices,
+    class_resource_name,
+    extended_claim_status,
 );
 
 const ATTRIBUTE_NAME_BYTES_MAX: usize = 32;
-const ATTRIBUTES_MAX: usize = 32;
+const BINDING_CONDITIONS_MAX: usize = 4;
 const DOMAIN_BYTES_MAX: usize = 63;
 /// Of a selector, and of the JSON that only a driver reads.
 const TEXT_BYTES_MAX: usize = 10 * 1024;
 const SUBREQUESTS_MAX: usize = 8;
+
+/// Reports a list or a map with more than `items_max` items, and says whether it did.
+fn too_many(items: &Cursor<'_>, items_max: usize) -> bool {
+    let count = match items.value {
+        Value::Array(items) => items.len(),
+        Value::Object(entries) => entries.len(),
+        _ => 0,
+    };
+    if count > items_max {
+        items.report(|path| Error::too_many(path, count, items_max));
+    }
+    count > items_max
+}
 
 fn device_selector(expression: &Cursor<'_>) {
     if expression.str().len() > TEXT_BYTES_MAX {
@@ -96,12 +119,9 @@ fn device_request(request: &Cursor<'_>) {
         (Some(_), Some(_)) => request.invalid_as(Value::Null, format!("{ONE}, but multiple fields are set")),
         (Some(exactly), None) => exactly.validate_as("resource.v1.ExactDeviceRequest"),
         (None, Some(alternatives)) => {
-            let mut names = HashSet::new();
-            let count = alternatives.items().count();
-            if count > SUBREQUESTS_MAX {
-                alternatives.report(|path| xebec_api::field::Error::too_many(path, count, SUBREQUESTS_MAX));
-            }
+            too_many(&alternatives, SUBREQUESTS_MAX);
 
+            let mut names = HashSet::new();
             for alternative in alternatives.items() {
                 alternative.validate_as("resource.v1.DeviceSubRequest");
                 if !names.insert(alternative.text("name")) {
@@ -122,9 +142,145 @@ fn allocation_count(request: &Cursor<'_>) {
 }
 
 fn device_constraint(constraint: &Cursor<'_>) {
-    if !constraint.has("matchAttribute") && !constraint.has("distinctAttribute") {
+    if constraint.has("matchAttribute") || constraint.has("distinctAttribute") {
+        return;
+    }
+
+    if constraint.has_feature("DRAConsumableCapacity") {
+        // Upstream's words, although no field is set.
+        constraint.required(
+            "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields are set",
+        );
+    } else {
         constraint.at("matchAttribute").required("");
     }
+}
+
+fn device_toleration(toleration: &Cursor<'_>) {
+    let value = toleration.at("value");
+    match toleration.text("operator") {
+        "Exists" if !value.str().is_empty() => value.invalid("must be empty for operator `Exists`"),
+        "Equal" => formats::label_value(&value),
+        _ => {}
+    }
+
+    if let Some(key) = toleration.get("key") {
+        formats::qualified_name(&key);
+    }
+    toleration.at("operator").one_of(&["Equal", "Exists"]);
+    if let Some(effect) = toleration.get("effect") {
+        effect.one_of(&["NoExecute", "NoSchedule", "None"]);
+    }
+}
+
+/// Of a device or an allocation's result. The caller reports lists that are too long.
+fn binding_conditions(holder: &Cursor<'_>) {
+    let conditions = holder.at("bindingConditions");
+    let failures = holder.at("bindingFailureConditions");
+    for types in [&conditions, &failures] {
+        if types.items().count() <= BINDING_CONDITIONS_MAX {
+            for name in types.items() {
+                formats::qualified_name(&name);
+            }
+        }
+    }
+
+    let mut awaited = HashSet::new();
+    for condition in conditions.items() {
+        if !awaited.insert(condition.str()) {
+            condition.duplicate(condition.str());
+        }
+    }
+    let mut failing = HashSet::new();
+    for failure in failures.items() {
+        if !failing.insert(failure.str()) {
+            failure.duplicate(failure.str());
+        }
+        if awaited.contains(failure.str()) {
+            failure.invalid("bindingFailureConditions must not overlap with bindingConditions");
+        }
+    }
+
+    match (awaited.is_empty(), failing.is_empty()) {
+        (true, false) => conditions.invalid("bindingConditions are required to use bindingFailureConditions"),
+        (false, true) => failures.invalid("bindingFailureConditions are required to use bindingConditions"),
+        _ => {}
+    }
+}
+
+fn share_id(id: &Cursor<'_>) {
+    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let has_groups = id.str().split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    if !has_groups || !id.str().bytes().all(|byte| byte == b'-' || is_digit(byte)) {
+        id.invalid("must be a lowercase UUID in 8-4-4-4-12 format");
+    }
+}
+
+/// A DeviceTaintRule's selector.
+fn selected_devices(selector: &Cursor<'_>) {
+    if let Some(driver) = selector.get("driver") {
+        driver.require(formats::driver_name);
+    }
+    if let Some(pool) = selector.get("pool") {
+        pool.require(pool_name);
+    }
+    if let Some(device) = selector.get("device") {
+        formats::dns_label(&device);
+    }
+}
+
+/// The extended resource that a DeviceClass provides. A quota must be able to name it.
+fn class_resource_name(name: &Cursor<'_>) {
+    if !name.str().contains('/') {
+        name.invalid("a name must be a domain-prefixed path, such as 'example.com/my-prop'");
+    } else if name.str().contains("kubernetes.io/") {
+        name.invalid("must not have \"kubernetes.io/\" domain");
+    }
+    if name.str().starts_with("requests.") {
+        name.invalid("must not have \"requests.\" prefix");
+    }
+    name.problems(name_rules::qualified_name(&format!("requests.{}", name.str())));
+}
+
+/// A pod's record of the claim that the scheduler has made for its extended resources.
+///
+/// A partial update has no containers. It passes if it keeps the record, and is otherwise repeated on the whole pod.
+fn extended_claim_status(pod: &Cursor<'_>) {
+    const FIELD: &str = "status.extendedResourceClaimStatus";
+    if !pod.has(FIELD) || !pod.changed(FIELD) {
+        return;
+    }
+
+    let status = pod.at(FIELD);
+    if status.list("requestMappings").is_empty() {
+        status.at("requestMappings").required("at least one request mapping is required");
+    }
+
+    let containers = pod.list("spec.initContainers").iter().chain(pod.list("spec.containers"));
+    let containers: HashMap<&str, &Value> = containers.map(|one| (text(one, "name"), one)).collect();
+    let mut seen = HashSet::new();
+    for mapping in status.each("requestMappings") {
+        let fields = ["containerName", "resourceName", "requestName"].map(|name| mapping.at(name).or_empty());
+        let [container, resource, request] = &fields;
+        match containers.get(container.str()) {
+            None => {
+                container.invalid("must match the name of an entry in spec.initContainers.name or spec.containers.name")
+            }
+            Some(found) if found["resources"]["requests"].get(resource.str()).is_none() => resource.invalid(
+                "must match the extended resource name of an entry in spec.initContainers.resources.requests or \
+                 spec.containers.resources.requests",
+            ),
+            Some(_) => {}
+        }
+        formats::dns_label(request);
+
+        if !seen.insert([container.str(), resource.str(), request.str()]) {
+            for field in &fields {
+                field.duplicate(field.str());
+            }
+        }
+    }
+    status.at("resourceClaimName").require(formats::dns_subdomain);
 }
 
 /// `[domain/]identifier`.
@@ -168,8 +324,8 @@ fn pool_name(name: &Cursor<'_>) {
 }
 
 fn device_claim_status(claim: &Cursor<'_>) {
-    fn identity(device: &Value) -> [&str; 3] {
-        ["driver", "pool", "device"].map(|field| text(device, field))
+    fn identity(device: &Value) -> [&str; 4] {
+        ["driver", "pool", "device", "shareID"].map(|field| text(device, field))
     }
 
     let status = claim.at("status");
@@ -189,7 +345,7 @@ fn device_claim_status(claim: &Cursor<'_>) {
             device.invalid("must be an allocated device in the claim");
         }
         if !reported.insert(id) {
-            device.duplicate(id.join("/"));
+            device.duplicate(id.join("/").trim_end_matches('/'));
         }
     }
 
@@ -203,49 +359,6 @@ fn device_claim_status(claim: &Cursor<'_>) {
 
     if status.has("allocation") && !claim.old["status"]["allocation"].is_null() {
         claim.immutable("status.allocation", "status.allocation");
-    }
-}
-
-fn slice_nodes(spec: &Cursor<'_>) {
-    const ONE: &str = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    let mut set = Vec::new();
-    for name in ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"] {
-        match spec.get(name) {
-            None => {}
-            Some(field) if field.value == "" => field.invalid("must be either unset or set to a non-empty string"),
-            Some(field) if field.value == false => field.invalid("must be either unset or set to true"),
-            Some(_) => set.push(format!("`{name}`")),
-        }
-    }
-
-    match set.len() {
-        0 => spec.required(ONE),
-        1 => {}
-        _ => spec.invalid_as(format!("{{{}}}", set.join(", ")), format!("{ONE}, but multiple fields are set")),
-    }
-
-    formats::optional_subdomain(&spec.at("nodeName"));
-    if spec.has("nodeSelector") && spec.list("nodeSelector.nodeSelectorTerms").len() != 1 {
-        spec.at("nodeSelector.nodeSelectorTerms").invalid("must have exactly one node selector term");
-    }
-}
-
-fn device(device: &Cursor<'_>) {
-    let attributes = device.at("attributes");
-    let capacity = device.at("capacity");
-    for (name, entry) in attributes.entries().chain(capacity.entries()) {
-        attribute_name(&entry, name);
-    }
-    for (_, attribute) in attributes.entries() {
-        attribute.validate_as("resource.v1.DeviceAttribute");
-    }
-
-    let count = attributes.entries().count() + capacity.entries().count();
-    if count > ATTRIBUTES_MAX {
-        device.invalid_as(
-            count,
-            format!("the total number of attributes and capacities must not exceed {ATTRIBUTES_MAX}"),
-        );
     }
 }
 
