@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use xebec_api::internal::{Accounting, Features};
 use xebec_api::pod_resources::{Amounts, add, amounts};
-use xebec_api::quota::{count_name, in_scope, limits, usage};
+use xebec_api::quota::{count_name, in_scope};
 use xebec_api::{GroupResource, Quantity, Status, meta};
 
 use super::{Operation, Request};
@@ -40,38 +41,62 @@ pub fn changes_scope(request: &Request<'_>, object: &Value) -> bool {
 
 /// Whether a quota has, or will have as soon as it is counted, a limit for objects of a resource.
 pub fn may_limit(quota: &Value, resource: &GroupResource) -> bool {
-    let limits_it = |part: &&str| amounts(meta::get(quota, &[part, "hard"])).keys().any(|name| limits(name, resource));
+    let limits = |name: &String| Accounting::may_limit(name, resource);
+    let limits_it = |part: &&str| amounts(meta::get(quota, &[part, "hard"])).keys().any(limits);
     ["spec", "status"].iter().any(limits_it)
 }
 
-/// The quotas that a write changes, as they are to be stored with it.
+/// The controller counts the implicit names of devices in every release. A status keeps that count only while it is enforced.
+pub(crate) fn drop_unenforced_usage(quota: &mut Value, features: Features) {
+    if !features.is_on("DRAExtendedResource")
+        && let Some(used) = meta::get_mut(quota, &["status", "used"]).and_then(Value::as_object_mut)
+    {
+        used.retain(|name, _| !Accounting::is_implicit(name));
+    }
+}
+
+/// The quotas that a write changes, as they are to be stored with it, in the oldest release.
 ///
 /// # Errors
 /// 403 where a quota has too little left, is not counted yet, or wants containers to say more.
 pub fn charge(request: &Request<'_>, object: &Value, quotas: &[Value]) -> Result<Vec<Value>, Status> {
+    charge_with(&Accounting::default(), request, object, quotas)
+}
+
+/// As [`charge`], by the rules of `accounting`.
+///
+/// # Errors
+/// As [`charge`].
+#[doc(hidden)]
+pub fn charge_with(
+    accounting: &Accounting,
+    request: &Request<'_>,
+    object: &Value,
+    quotas: &[Value],
+) -> Result<Vec<Value>, Status> {
     let resource = request.resource;
-    let matching: Vec<&Value> = quotas
-        .iter()
-        .filter(|quota| hard(quota).keys().any(|name| limits(name, resource)) && in_scope(quota, resource, object))
-        .collect();
+    let limits = |name: &String| accounting.limits(name, resource);
+    let matching: Vec<&Value> =
+        quotas.iter().filter(|quota| hard(quota).keys().any(limits) && in_scope(quota, resource, object)).collect();
 
     for quota in &matching {
         let refuse = |why: String| Err(request.forbidden(why));
-        let names: Vec<String> = hard(quota).into_keys().filter(|name| limits(name, resource)).collect();
+        let names: Vec<String> = hard(quota).into_keys().filter(limits).collect();
         let missing = unstated(resource, object, &names);
         if !missing.is_empty() {
             return refuse(format!("failed quota: {}: must specify {missing}", meta::name(quota)));
         }
 
+        // An implicit name has no count from before the version was raised. That must not stop every pod until the next one.
         let known = used(quota);
-        if names.iter().any(|name| !known.contains_key(name)) {
+        if names.iter().any(|name| !known.contains_key(name) && !Accounting::is_implicit(name)) {
             let names = names.join(",");
             return refuse(format!("status unknown for quota: {}, resources: {names}", meta::name(quota)));
         }
     }
 
-    let whole = increase(request, object, None);
-    let more = increase(request, object, request.old);
+    let whole = increase(accounting, request, object, None);
+    let more = increase(accounting, request, object, request.old);
     if let Some((name, _)) = more.iter().find(|(_, amount)| amount.sign() < 0) {
         return Err(request.forbidden(format!("quota usage is negative for resource(s): {name}")));
     }
@@ -93,9 +118,9 @@ fn used(quota: &Value) -> Amounts {
 }
 
 /// What `object` uses beyond what `old` does.
-fn increase(request: &Request<'_>, object: &Value, old: Option<&Value>) -> Amounts {
-    let mut more = usage(request.resource, object, request.ctx.now);
-    let before = old.map(|old| usage(request.resource, old, request.ctx.now)).unwrap_or_default();
+fn increase(accounting: &Accounting, request: &Request<'_>, object: &Value, old: Option<&Value>) -> Amounts {
+    let mut more = accounting.usage(request.resource, object, request.ctx.now);
+    let before = old.map(|old| accounting.usage(request.resource, old, request.ctx.now)).unwrap_or_default();
     for (name, amount) in &mut more {
         if let Some(before) = before.get(name) {
             *amount = (*amount - *before).max(Quantity::default());
@@ -243,5 +268,17 @@ mod tests {
     fn containers_state_nothing_beside_pod_level_resources() {
         let pod = json!({"spec": {"resources": {"requests": {"memory": "1"}}, "containers": [{"name": "c"}]}});
         assert_eq!(run("pods", &pod, None, &[quota(json!({"cpu": "1"}), json!({"cpu": "0"}))]), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn an_implicit_name_is_counted_only_while_it_is_enforced() {
+        use xebec_api::internal::Release;
+
+        let used = json!({"pods": "1", "requests.deviceclass.resource.kubernetes.io/gpu": "1"});
+        for (release, kept) in [(Release::OLDEST, json!({"pods": "1"})), (Release::NEWEST, used.clone())] {
+            let mut counted = quota(used.clone(), used.clone());
+            drop_unenforced_usage(&mut counted, Features::of(release));
+            assert_eq!(counted["status"]["used"], kept);
+        }
     }
 }

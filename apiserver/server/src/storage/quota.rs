@@ -5,6 +5,7 @@ use crate::store::{Compare, Txn};
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
+use xebec_api::internal::Accounting;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Attributes, quota};
 use xebec_failpoints::{Failpoint, is_enabled};
@@ -43,6 +44,8 @@ impl Charges {
             return Ok(Self::default());
         }
 
+        // Boxed, so that the futures of writes without a quota stay small.
+        let accounting = Box::pin(accounting(request, object)).await?;
         let turn = request.app.lock_quotas(namespace).await;
         let mut found = Vec::new();
         let mut revisions = Vec::new();
@@ -54,7 +57,7 @@ impl Charges {
         }
 
         let mut quotas = Vec::new();
-        for charged in quota::charge(admitted, object, &found)? {
+        for charged in quota::charge_with(&accounting, admitted, object, &found)? {
             let of_it = |(name, ..): &&(String, String, i64)| name == meta::name(&charged);
             let Some((_, key, revision)) = revisions.iter().find(of_it) else { continue };
             quotas.push(Charged { key: key.clone(), revision: *revision, value: served.encode(&charged)? });
@@ -73,4 +76,30 @@ impl Charges {
             txn.puts.push((quota.key.clone(), quota.value.clone()));
         }
     }
+}
+
+/// How `object` is charged. A ResourceClaim's usage depends on the classes, and on the pod that it is made for.
+async fn accounting(request: &ResourceRequest, object: &Value) -> Result<Accounting, Status> {
+    const GROUP: &str = "resource.k8s.io";
+    let objects = &request.app.objects;
+    let namespace = request.info.namespace.as_str();
+    if !objects.registry.features().is_on("DRAExtendedResource") {
+        return Ok(Accounting::default());
+    }
+    if !request.served.descriptor.is(GROUP, "ResourceClaim") {
+        return Ok(Accounting::with_devices(&[], &[], &[], request.ctx.now));
+    }
+
+    request.freshness.cache(objects, objects.served(GROUP, "deviceclasses")?).await?;
+    let classes = objects.all_cached(GROUP, "deviceclasses", "").await?;
+
+    let mut pods = Vec::new();
+    let mut claims = Vec::new();
+    if let Some((name, _)) = Accounting::pod_of(object) {
+        let pod = objects.get(objects.served("", "pods")?, namespace, name).await?;
+        pods.extend(pod.map(|stored| stored.object));
+        claims = objects.all_cached(GROUP, "resourceclaims", namespace).await?;
+        claims.push(object.clone());
+    }
+    Ok(Accounting::with_devices(&classes, &pods, &claims, request.ctx.now))
 }
