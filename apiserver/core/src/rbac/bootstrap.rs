@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use xebec_api::internal::Release;
 use xebec_api::meta;
 
 use super::rule::Rule;
@@ -17,23 +18,53 @@ const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
 const READ: [&str; 3] = ["get", "list", "watch"];
 const WRITE: [&str; 5] = ["create", "delete", "deletecollection", "patch", "update"];
 
-/// Every bootstrap object in the order of creation: ClusterRoles, ClusterRoleBindings, Roles, RoleBindings. Aggregated
-/// roles come with their rules filled in.
+/// A rule that a controller's role has exactly while a feature gate is on. The controller learns from it whether to act.
+#[doc(hidden)]
+pub struct SwitchedRule {
+    /// The gate's name.
+    pub gate: String,
+    /// The ClusterRole, with only this rule.
+    pub role: Value,
+}
+
+/// Every bootstrap object of the oldest release in the order of creation: ClusterRoles, ClusterRoleBindings, Roles,
+/// RoleBindings. Aggregated roles come with their rules filled in.
 pub fn objects() -> Vec<Value> {
-    let mut roles = cluster_roles();
+    objects_of(Release::OLDEST)
+}
+
+/// As [`objects`], in any release. The [`switched_rules`] are not among them.
+#[doc(hidden)]
+pub fn objects_of(release: Release) -> Vec<Value> {
+    let mut roles = cluster_roles(release);
     let aggregated: Vec<_> = roles.iter().map(|role| aggregate(role, &roles)).collect();
     for (role, rules) in roles.iter_mut().zip(aggregated) {
         if let Some(rules) = rules {
             role["rules"] = Value::Array(rules);
         }
     }
-    let (cluster, namespaced): (Vec<_>, Vec<_>) = bindings().into_iter().partition(|b| meta::namespace(b).is_empty());
-    roles.into_iter().chain(cluster).chain(namespaced_roles()).chain(namespaced).collect()
+    let (cluster, namespaced): (Vec<_>, Vec<_>) =
+        bindings(release).into_iter().partition(|b| meta::namespace(b).is_empty());
+    roles.into_iter().chain(cluster).chain(namespaced_roles(release)).chain(namespaced).collect()
+}
+
+/// The rules that come and go with a feature gate.
+#[doc(hidden)]
+pub fn switched_rules() -> Vec<SwitchedRule> {
+    let mut all = Vec::new();
+    for text in controller_roles(Release::NEWEST) {
+        for (gate, rule) in text.switched {
+            let mut role = object("ClusterRole", "", &text.name);
+            role["rules"] = rules_value(&[rule]);
+            all.push(SwitchedRule { gate, role });
+        }
+    }
+    all
 }
 
 /// The rules of `system:node`, which the node authorizer grants after its own checks.
 pub fn node_rules() -> Vec<Rule> {
-    parse_roles(CLUSTER_ROLES)
+    parse_roles(CLUSTER_ROLES, Release::OLDEST)
         .into_iter()
         .find(|role| role.name == "system:node")
         .map(|role| role.rules)
@@ -85,43 +116,49 @@ fn selected_roles<'a>(role: &Value, roles: &'a [Value]) -> Option<Vec<&'a Value>
     Some(sources)
 }
 
+#[derive(Default)]
 struct RoleText {
     name: String,
     aggregate_to: Option<String>,
     aggregate_from: Option<String>,
     rules: Vec<Rule>,
+    /// Each with its gate.
+    switched: Vec<(String, Rule)>,
 }
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-fn parse_roles(text: &str) -> Vec<RoleText> {
+/// Whether a word is `since=MINOR`, of a later release.
+fn is_later(word: &str, release: Release) -> bool {
+    word.strip_prefix("since=").is_some_and(|minor| minor.parse::<u32>().is_ok_and(|minor| minor > release.minor()))
+}
+
+fn parse_roles(text: &str, release: Release) -> Vec<RoleText> {
     let mut roles: Vec<RoleText> = Vec::new();
+    let mut is_role_skipped = false;
     for line in lines(text) {
         let words: Vec<&str> = line.split(' ').collect();
         let option = |key: &str| words.iter().find_map(|w| w.strip_prefix(key)).map(str::to_owned);
-        match words.as_slice() {
-            ["role", name, ..] => {
-                roles.push(RoleText {
-                    name: (*name).into(),
-                    aggregate_to: option("aggregate-to="),
-                    aggregate_from: None,
-                    rules: vec![],
-                });
+        let is_skipped = words.iter().any(|word| is_later(word, release));
+
+        if let ["role" | "aggregate", name, ..] = words[..] {
+            is_role_skipped = is_skipped;
+            if !is_skipped {
+                let aggregate_to = option("aggregate-to=").or_else(|| option("to="));
+                let aggregate_from = option("from=");
+                roles.push(RoleText { name: name.into(), aggregate_to, aggregate_from, ..RoleText::default() });
             }
-            ["aggregate", name, ..] => {
-                roles.push(RoleText {
-                    name: (*name).into(),
-                    aggregate_to: option("to="),
-                    aggregate_from: option("from="),
-                    rules: vec![],
-                });
-            }
-            _ => {
-                if let Some(role) = roles.last_mut() {
-                    role.rules.push(parse_rule(line));
-                }
+        } else if !is_skipped
+            && !is_role_skipped
+            && let Some(role) = roles.last_mut()
+        {
+            let has_condition = words[0].contains('=');
+            let rule = parse_rule(if has_condition { line[words[0].len()..].trim_start() } else { line });
+            match option("while=") {
+                Some(gate) => role.switched.push((gate, rule)),
+                None => role.rules.push(rule),
             }
         }
     }
@@ -175,12 +212,15 @@ fn rules_value(rules: &[Rule]) -> Value {
     rules.iter().map(Rule::to_value).collect()
 }
 
-fn cluster_roles() -> Vec<Value> {
-    let controllers = parse_roles(CONTROLLER_ROLES).into_iter().map(|mut role| {
+fn controller_roles(release: Release) -> Vec<RoleText> {
+    let mut roles = parse_roles(CONTROLLER_ROLES, release);
+    for role in &mut roles {
         role.name = format!("system:controller:{}", role.name);
-        role
-    });
+    }
+    roles
+}
 
+fn cluster_roles(release: Release) -> Vec<Value> {
     let build = |role: RoleText| {
         let mut value = object("ClusterRole", "", &role.name);
         if let Some(to) = role.aggregate_to {
@@ -194,39 +234,40 @@ fn cluster_roles() -> Vec<Value> {
         value
     };
 
-    parse_roles(CLUSTER_ROLES).into_iter().chain(controllers).map(build).collect()
+    parse_roles(CLUSTER_ROLES, release).into_iter().chain(controller_roles(release)).map(build).collect()
 }
 
-fn namespaced_roles() -> Vec<Value> {
+fn namespaced_roles(release: Release) -> Vec<Value> {
     let build = |role: RoleText| {
         let (namespace, name) = role.name.split_once('/').unwrap_or(("", &role.name));
         let mut value = object("Role", namespace, name);
         value["rules"] = rules_value(&role.rules);
         value
     };
-    parse_roles(NAMESPACED_ROLES).into_iter().map(build).collect()
+    parse_roles(NAMESPACED_ROLES, release).into_iter().map(build).collect()
 }
 
-fn bindings() -> Vec<Value> {
+fn bindings(release: Release) -> Vec<Value> {
     let fixed = lines(BINDINGS).map(|line| {
         let columns: Vec<&str> = line.split('|').map(str::trim).collect();
         let column = |n: usize| columns.get(n).copied().unwrap_or("");
-        binding(column(0), column(1), column(2))
+        binding(column(0), column(1), column(2), release)
     });
-    let controllers = parse_roles(CONTROLLER_ROLES).into_iter().map(|role| {
+    let controllers = parse_roles(CONTROLLER_ROLES, release).into_iter().map(|role| {
         let name = format!("system:controller:{}", role.name);
-        binding(&name, &name, &format!("sa:kube-system/{}", role.name))
+        binding(&name, &name, &format!("sa:kube-system/{}", role.name), release)
     });
     fixed.chain(controllers).collect()
 }
 
-fn binding(name: &str, role: &str, subjects: &str) -> Value {
+fn binding(name: &str, role: &str, subjects: &str, release: Release) -> Value {
     let (namespace, name) = name.split_once('/').unwrap_or(("", name));
     let (role_kind, role) = role.split_once('/').map_or(("ClusterRole", role), |(_, role)| ("Role", role));
     let kind = if namespace.is_empty() { "ClusterRoleBinding" } else { "RoleBinding" };
     let mut value = object(kind, namespace, name);
     value["roleRef"] = json!({"apiGroup": GROUP, "kind": role_kind, "name": role});
-    let subjects: Vec<Value> = subjects.split(' ').filter_map(subject).collect();
+    let words = subjects.split(' ').take_while(|word| !is_later(word, release));
+    let subjects: Vec<Value> = words.filter_map(subject).collect();
     if !subjects.is_empty() {
         value["subjects"] = Value::Array(subjects);
     }
@@ -252,8 +293,12 @@ mod tests {
     use crate::rbac::{Attributes, RbacIndex, authorize};
 
     fn may(user: &User, line: &str) -> bool {
+        may_in(Release::OLDEST, user, line)
+    }
+
+    fn may_in(release: Release, user: &User, line: &str) -> bool {
         let mut index = RbacIndex::default();
-        objects().iter().for_each(|object| index.apply(object));
+        objects_of(release).iter().for_each(|object| index.apply(object));
         let words: Vec<&str> = line.split(' ').collect();
         if words[1].starts_with('/') {
             let asked = Attributes {
@@ -274,11 +319,12 @@ mod tests {
 
     #[test]
     fn every_line_of_the_policy_is_read() {
-        for object in objects() {
+        for object in Release::all().flat_map(objects_of) {
             assert!(!meta::name(&object).is_empty());
             for rule in meta::list_at(&object, &["rules"]) {
                 let rule = Rule::from_value(rule);
                 assert!(!rule.verbs.is_empty(), "{object}");
+                assert!(rule.api_groups.iter().all(|group| !group.contains([' ', '='])), "{object}");
                 assert!(!rule.resources.is_empty() || !rule.non_resource_urls.is_empty(), "{object}");
             }
         }
@@ -333,5 +379,38 @@ mod tests {
             json!({"metadata": metadata("c"), "rules": [{"verbs": ["get"]}]}),
         ];
         assert_eq!(aggregate(&roles[0], &roles), Some(vec![json!({"verbs": ["get"]})]));
+    }
+
+    #[test]
+    fn later_permissions_begin_with_their_release() {
+        let account = |name: &str| User::new(&format!("system:serviceaccount:kube-system:{name}"), &[]);
+        let scheduler = User::new("system:kube-scheduler", &[]);
+        let publisher = account("kube-apiserver-serving-clustertrustbundle-publisher");
+        for (user, line, since) in [
+            (&scheduler, "update resource.k8s.io resourceclaims/binding", 36),
+            (&scheduler, "create resource.k8s.io resourceclaims", 36),
+            (&account("resource-claim-controller"), "patch resource.k8s.io resourceclaims/binding", 36),
+            (&account("leader-election-controller"), "update coordination.k8s.io leases", 36),
+            (&User::new("prometheus", &["system:monitoring"]), "get /statusz", 36),
+            (&publisher, "attest certificates.k8s.io signers kubernetes.io/kube-apiserver-serving", 37),
+        ] {
+            for release in Release::all() {
+                assert_eq!(may_in(release, user, line), release.minor() >= since, "{line} in {release}");
+            }
+        }
+
+        // The rules of a role that does not exist yet go to no other.
+        let before_it = account("job-controller");
+        assert!(!may(&before_it, "create certificates.k8s.io clustertrustbundles"));
+    }
+
+    #[test]
+    fn a_switched_rule_names_a_gate_and_is_in_no_releases_role() {
+        let [switched] = &switched_rules()[..] else { panic!("expected one rule") };
+        assert!(xebec_api::internal::Features::gates().any(|gate| gate == switched.gate));
+
+        let controller = User::new("system:serviceaccount:kube-system:pvc-protection-controller", &[]);
+        assert_eq!(meta::name(&switched.role), "system:controller:pvc-protection-controller");
+        assert!(!may_in(Release::NEWEST, &controller, "update - persistentvolumeclaims/status"));
     }
 }

@@ -1,21 +1,19 @@
 //! Objects every cluster begins with. Idempotent; several masters may start at once.
 
-use super::{authentication_trust, ensure, reconcile};
+use super::{authentication_trust, ensure, rbac};
 use crate::app::App;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use xebec_api::{Status, meta};
-use xebec_apiserver_core::rbac::{Rule, bootstrap as policy, covers};
+use xebec_api::Status;
+use xebec_api::internal::Features;
+use xebec_apiserver_core::internal::bootstrap_policy;
 
 pub(super) const RBAC: &str = "rbac.authorization.k8s.io";
 const NAMESPACES: [&str; 5] =
     ["default", "kube-system", "kube-public", "kube-node-lease", xebec_api::typed::network_policy::NAMESPACE];
 /// Pause between two attempts while the store is unavailable.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Roles and bindings reconciled concurrently. Each takes several store requests; in sequence they delay a restart by seconds.
-const AT_A_TIME: usize = 16;
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Poll interval and time limit of the wait for the authorizer to see the policy. Part of it may have been deleted since.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 const READ_MAX: Duration = Duration::from_secs(5);
@@ -24,9 +22,9 @@ pub(super) const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdat
 
 /// Creates and repairs everything, trying until it succeeds.
 pub async fn bootstrap(app: Arc<App>) {
-    loop {
+    let features = loop {
         match attempt(&app).await {
-            Ok(()) => break,
+            Ok(features) => break features,
             Err(status) => tracing::warn!(
                 code = status.code,
                 message = status.message,
@@ -34,9 +32,9 @@ pub async fn bootstrap(app: Arc<App>) {
             ),
         }
         tokio::time::sleep(RETRY_PAUSE).await;
-    }
+    };
 
-    let policy: Vec<Value> = policy::objects();
+    let policy = bootstrap_policy(features.release);
     let deadline = Instant::now() + READ_MAX;
     while !app.authorizer.has_read(&policy) && Instant::now() < deadline {
         tokio::time::sleep(READ_PAUSE).await;
@@ -44,11 +42,13 @@ pub async fn bootstrap(app: Arc<App>) {
 
     app.set_bootstrapped();
     tracing::info!("bootstrap objects are in place");
-    authentication_trust::resync(&app).await;
+    tokio::join!(authentication_trust::resync(&app), rbac::follow(&app, features));
 }
 
-async fn attempt(app: &Arc<App>) -> Result<(), Status> {
+/// Returns the features that the objects are for.
+async fn attempt(app: &Arc<App>) -> Result<Features, Status> {
     crate::cluster_version::refresh(app).await?;
+    let features = app.objects.registry.features();
 
     for name in NAMESPACES {
         let namespace = json!({"metadata": {"name": name}, "spec": {"finalizers": ["kubernetes"]}});
@@ -60,8 +60,7 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
         "data": {"since": jiff::Timestamp::now().strftime("%F").to_string()}});
     ensure(app, "", "configmaps", &tracking).await?;
 
-    let roles = stream::iter(policy::objects()).map(Ok);
-    roles.try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), object)).await?;
+    rbac::repair_all(app, features).await?;
 
     for (name, value, description) in [
         (
@@ -79,45 +78,6 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
         ensure(app, "scheduling.k8s.io", "priorityclasses", &class).await?;
     }
 
-    authentication_trust::publish(app).await
-}
-
-/// Adds what is missing: rules of roles, subjects of bindings; what an administrator added stays.
-async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
-    let resource = match meta::kind(&object) {
-        "ClusterRole" => "clusterroles",
-        "ClusterRoleBinding" => "clusterrolebindings",
-        "Role" => "roles",
-        _ => "rolebindings",
-    };
-
-    let wanted = object.clone();
-    reconcile(&app, RBAC, resource, &object, move |stored| {
-        if meta::annotation(stored, AUTO_UPDATE) == Some("false") {
-            return None;
-        }
-
-        let mut new = stored.clone();
-        if stored.get("roleRef").is_some() {
-            let mut subjects = meta::list_at(stored, &["subjects"]).to_vec();
-            let missing =
-                meta::list_at(&wanted, &["subjects"]).iter().filter(|subject| !subjects.contains(subject)).cloned();
-            let missing: Vec<Value> = missing.collect();
-            if missing.is_empty() {
-                return None;
-            }
-            subjects.extend(missing);
-            new["subjects"] = Value::Array(subjects);
-            return Some(new);
-        }
-
-        let rules =
-            |object: &Value| -> Vec<Rule> { meta::list_at(object, &["rules"]).iter().map(Rule::from_value).collect() };
-        let mut held = rules(stored);
-        let missing = covers(&held, &rules(&wanted)).err()?;
-        held.extend(missing);
-        new["rules"] = held.iter().map(Rule::to_value).collect();
-        Some(new)
-    })
-    .await
+    authentication_trust::publish(app).await?;
+    Ok(features)
 }

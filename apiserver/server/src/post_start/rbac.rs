@@ -1,0 +1,163 @@
+//! Keeps the bootstrap roles and bindings at the cluster's Kubernetes version.
+//!
+//! Rules and subjects are only added, so what an administrator has added stays, and masters of different versions do not fight.
+//! What a higher version adds is granted before that version is stored, so that no master enforces a permission which its
+//! clients cannot have yet. Every server then repeats that when it sees the version, which is what serves a version that was
+//! stored in another way.
+//!
+//! The exception is a [switched rule](xebec_apiserver_core::internal::SwitchedRule), which is taken away while its gate is off.
+
+use super::bootstrap::{AUTO_UPDATE, RBAC, RETRY_PAUSE};
+use super::{reconcile, update};
+use crate::app::App;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::Value;
+use std::sync::Arc;
+use xebec_api::internal::{Features, Release};
+use xebec_api::{Status, meta};
+use xebec_apiserver_core::internal::{bootstrap_policy, switched_rules};
+use xebec_apiserver_core::rbac::{Rule, covers};
+
+/// Roles and bindings reconciled concurrently. Each takes several store requests; in sequence they delay a restart by seconds.
+const AT_A_TIME: usize = 16;
+
+/// Creates and repairs all roles and bindings.
+pub(super) async fn repair_all(app: &Arc<App>, features: Features) -> Result<(), Status> {
+    repair_each(app, bootstrap_policy(features.release)).await?;
+    switch_rules(app, features).await
+}
+
+/// Grants what `to` has beyond `from`.
+pub async fn extend_policy(app: &Arc<App>, from: Release, to: Release) -> Result<(), Status> {
+    if to <= from {
+        return Ok(());
+    }
+
+    let before = bootstrap_policy(from);
+    let mut changed = bootstrap_policy(to);
+    changed.retain(|object| !before.contains(object));
+    repair_each(app, changed).await
+}
+
+/// Follows the version for ever, from the features for which the policy is in place.
+pub(super) async fn follow(app: &Arc<App>, mut in_place: Features) {
+    let registry = &app.objects.registry;
+    let mut changes = registry.changes();
+    loop {
+        let features = registry.features();
+        if features == in_place {
+            if changes.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+
+        match change(app, in_place, features).await {
+            Ok(()) => in_place = features,
+            Err(status) => {
+                tracing::warn!(
+                    code = status.code,
+                    message = status.message,
+                    "failed to update bootstrap roles; retrying"
+                );
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn change(app: &Arc<App>, from: Features, to: Features) -> Result<(), Status> {
+    extend_policy(app, from.release, to.release).await?;
+    switch_rules(app, to).await
+}
+
+async fn repair_each(app: &Arc<App>, objects: Vec<Value>) -> Result<(), Status> {
+    stream::iter(objects).map(Ok).try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), object)).await
+}
+
+async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
+    let resource = match meta::kind(&object) {
+        "ClusterRole" => "clusterroles",
+        "ClusterRoleBinding" => "clusterrolebindings",
+        "Role" => "roles",
+        _ => "rolebindings",
+    };
+
+    let wanted = object.clone();
+    reconcile(&app, RBAC, resource, &object, move |stored| completed(stored, &wanted)).await
+}
+
+async fn switch_rules(app: &Arc<App>, features: Features) -> Result<(), Status> {
+    for switched in switched_rules() {
+        let is_on = features.is_on(&switched.gate);
+        let role = &switched.role;
+        let wanted = |stored: &Value| if is_on { completed(stored, role) } else { without_rules(stored, role) };
+
+        match update(app, (RBAC, "clusterroles", ""), role, wanted).await {
+            // It was deleted since this server's start.
+            Err(status) if status.code == 404 => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+fn rules(role: &Value) -> Vec<Rule> {
+    meta::list_at(role, &["rules"]).iter().map(Rule::from_value).collect()
+}
+
+/// A role with the rules that it lacks, or a binding with the subjects; `None` if it stays as it is.
+fn completed(stored: &Value, wanted: &Value) -> Option<Value> {
+    if meta::annotation(stored, AUTO_UPDATE) == Some("false") {
+        return None;
+    }
+
+    let mut new = stored.clone();
+    if stored.get("roleRef").is_some() {
+        let held = meta::list_at(stored, &["subjects"]);
+        let missing: Vec<_> = meta::list_at(wanted, &["subjects"]).iter().filter(|one| !held.contains(one)).collect();
+        if missing.is_empty() {
+            return None;
+        }
+        new["subjects"] = held.iter().chain(missing).cloned().collect();
+        return Some(new);
+    }
+
+    let mut held = rules(stored);
+    let missing = covers(&held, &rules(wanted)).err()?;
+    held.extend(missing);
+    new["rules"] = held.iter().map(Rule::to_value).collect();
+    Some(new)
+}
+
+/// A role without exactly the rules of `unwanted`; `None` if it stays as it is.
+fn without_rules(stored: &Value, unwanted: &Value) -> Option<Value> {
+    let unwanted = rules(unwanted);
+    let held = rules(stored);
+    if meta::annotation(stored, AUTO_UPDATE) == Some("false") || !held.iter().any(|rule| unwanted.contains(rule)) {
+        return None;
+    }
+
+    let mut new = stored.clone();
+    new["rules"] = held.iter().filter(|rule| !unwanted.contains(rule)).map(Rule::to_value).collect();
+    Some(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_switched_rule_comes_and_goes_and_leaves_the_others() {
+        let own = Rule::from_value(&json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]})).to_value();
+        let stored = json!({"metadata": {}, "rules": [own]});
+
+        for switched in switched_rules() {
+            assert_eq!(without_rules(&stored, &switched.role), None);
+            let granted = completed(&stored, &switched.role).unwrap();
+            assert_eq!(completed(&granted, &switched.role), None);
+            assert_eq!(without_rules(&granted, &switched.role).as_ref(), Some(&stored));
+        }
+    }
+}
