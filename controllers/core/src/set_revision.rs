@@ -6,12 +6,11 @@ use k8s_openapi::{
     api::{apps::v1::ControllerRevision, core::v1::PodTemplateSpec},
     apimachinery::pkg::{apis::meta::v1::ObjectMeta, runtime::RawExtension},
 };
-use serde::Deserialize as _;
 use serde_json::json;
 
 use crate::{
     action::Action,
-    internal::deployment::template_hash,
+    internal::{deployment::template_hash, templates},
     meta::{self, Object},
 };
 
@@ -102,5 +101,5 @@ fn patch_of(template: &PodTemplateSpec) -> serde_json::Value {
 
 /// A revision's template. Its JSON differs by the writer: up to v1.33 it has `creationTimestamp: null`.
 pub(crate) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    PodTemplateSpec::deserialize(&revision.data.as_ref()?.0["spec"]["template"]).ok()
+    templates::decode_pod_template(&revision.data.as_ref()?.0["spec"]["template"])
 }

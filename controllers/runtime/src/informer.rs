@@ -8,7 +8,10 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
 use xebec_client::{Cache, ObjectKey, cache::Cached};
-use xebec_controllers_core::meta::{self, Object};
+use xebec_controllers_core::{
+    internal::templates,
+    meta::{self, Object},
+};
 
 use crate::{
     execute::PendingWrite,
@@ -102,6 +105,14 @@ impl<K: Cached + Object> Informer<K> {
             Some(version) => *self.seen.borrow() >= version || gone(),
             None => gone(),
         }
+    }
+}
+
+impl<K: Cached + Object + Serialize> Informer<K> {
+    /// An object to make others from: its [`templates`] carry the fields that our types lack. It may be newer than the cached one.
+    pub(crate) fn with_templates(&self, key: &ObjectKey) -> Option<Arc<K>> {
+        let stored: Value = serde_json::from_str(&self.cache.json(key)?).ok()?;
+        templates::decode(&stored).map(Arc::new)
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) static REPLICA_SET: Controller = Controller {
     keys: |context| context.informers.replica_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
-        let Some(owner) = informers.replica_sets.get(key) else { return Vec::new() };
+        let Some(owner) = informers.replica_sets.with_templates(key) else { return Vec::new() };
         let related = siblings(informers, &owner);
         replicaset::reconcile(&observe_pods(informers, owner, related, failure))
     }),
@@ -52,7 +52,7 @@ pub(crate) static REPLICATION_CONTROLLER: Controller = Controller {
     keys: |context| context.informers.replication_controllers.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
-        let Some(owner) = informers.replication_controllers.get(key) else { return Vec::new() };
+        let Some(owner) = informers.replication_controllers.with_templates(key) else { return Vec::new() };
         replicaset::reconcile(&observe_pods(informers, owner, Vec::new(), failure))
     }),
     concurrent: true,
@@ -98,8 +98,10 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
     keys: |context| context.informers.deployments.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
-        let Some(deployment) = informers.deployments.get(key) else { return Vec::new() };
-        let replica_sets = informers.replica_sets.claimable_by(&*deployment);
+        let Some(deployment) = informers.deployments.with_templates(key) else { return Vec::new() };
+        let claimable = informers.replica_sets.claimable_by(&*deployment);
+        let replica_sets: Vec<_> =
+            claimable.iter().filter_map(|set| informers.replica_sets.with_templates(&ObjectKey::of(&**set))).collect();
         let pods = replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect();
 
         let observed = deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() };

@@ -55,7 +55,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let mut backoff = context.term.lock().daemon_backoffs.remove(key).unwrap_or_default();
-        let Some(set) = informers.daemon_sets.get(key) else { return Vec::new() };
+        let Some(set) = informers.daemon_sets.with_templates(key) else { return Vec::new() };
 
         let observed = daemonset::Observed {
             pods: informers.pods.claimable_by(&*set),
@@ -112,7 +112,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
     keys: |context| context.informers.stateful_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
-        let Some(set) = informers.stateful_sets.get(key) else { return Vec::new() };
+        let Some(set) = informers.stateful_sets.with_templates(key) else { return Vec::new() };
         let observed = statefulset::Observed {
             pods: informers.pods.claimable_by(&*set),
             volume_claims: informers.claims.namespace(&key.namespace),
@@ -153,7 +153,7 @@ pub(crate) static JOB: Controller = Controller {
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let mut backoff = context.term.lock().job_backoffs.remove(key).unwrap_or_default();
-        let Some(job) = informers.jobs.get(key) else { return Vec::new() };
+        let Some(job) = informers.jobs.with_templates(key) else { return Vec::new() };
 
         let observed = job::Observed { pods: informers.pods.claimable_by(&*job), job, failure, now: Timestamp::now() };
         let mut actions = job::reconcile(&observed, &mut backoff);
@@ -214,7 +214,7 @@ pub(crate) static CRON_JOB: Controller = Controller {
     keys: |context| context.informers.cron_jobs.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
-        let Some(cron_job) = informers.cron_jobs.get(key) else { return Vec::new() };
+        let Some(cron_job) = informers.cron_jobs.with_templates(key) else { return Vec::new() };
         let jobs = informers.jobs.controlled_by(&*cron_job);
         cron_job::reconcile(&cron_job::Observed { cron_job, jobs, failure, now: Timestamp::now() })
     }),
