@@ -5,6 +5,8 @@
 //!
 //! A claim's name is generated, so it is found by its owner and its `pod-claim-name` annotation, not by the pod's
 //! status. A restart between the two writes therefore creates no second claim.
+//!
+//! The claim for a pod's extended resources is the scheduler's to create, and is deleted here with the others.
 
 pub mod reservations;
 
@@ -18,6 +20,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
 };
 use serde_json::json;
+use xebec_api::internal::EXTENDED_CLAIM;
 
 use crate::{Action, batch::Batch, meta};
 
@@ -30,6 +33,12 @@ pub fn templates_of(pod: &Pod) -> impl Iterator<Item = (&str, &str)> {
     entries.filter_map(|entry| Some((entry.name.as_str(), entry.resource_claim_template_name.as_deref()?)))
 }
 
+/// Whether a pod has, or is to get, a claim of its own.
+#[doc(hidden)]
+pub fn has_own_claims(pod: &Pod) -> bool {
+    templates_of(pod).next().is_some() || reservations::extended_claim_of(pod).is_some()
+}
+
 /// Creates the missing claims and records them in the pod's status; deletes them once the pod has terminated. `claims`
 /// are those that the pod owns, and `templates` those of its namespace.
 #[must_use]
@@ -39,8 +48,9 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
     let generated = |entry: &str| by_entry.get(entry).copied();
 
     if reservations::is_done(pod) {
-        let live =
-            templates_of(pod).filter_map(|(entry, _)| generated(entry)).filter(|claim| !meta::is_deleting(&***claim));
+        let extended = claims.iter().filter(|claim| meta::annotation(&***claim, EXTENDED_CLAIM) == Some("true"));
+        let own = templates_of(pod).filter_map(|(entry, _)| generated(entry)).chain(extended);
+        let live = own.filter(|claim| !meta::is_deleting(&***claim));
         return live.map(|claim| Action::delete(&**claim)).collect();
     }
     if meta::is_deleting(pod) {
@@ -115,5 +125,18 @@ mod tests {
         assert!(reconcile(&pod(&status), &claims, &templates).is_empty());
         let done = reconcile(&pod(&json!({ "phase": "Succeeded" })), &claims, &templates);
         assert_eq!(printed(&done), ["delete resourceclaims.resource.k8s.io p-gpu-x"]);
+    }
+
+    #[test]
+    fn the_claim_for_extended_resources_is_used_by_its_pod_and_deleted_when_that_terminates() {
+        let claims = [parse(json!({ "metadata": { "name": "x", "annotations": { EXTENDED_CLAIM: "true" } } }))];
+        let pod = |phase: &str| -> Arc<Pod> {
+            parse(json!({ "status": { "phase": phase, "extendedResourceClaimStatus": { "resourceClaimName": "x" } } }))
+        };
+
+        let running = pod("Running");
+        assert!(has_own_claims(&running) && reservations::claims_of(&running).contains("x"));
+        assert!(reconcile(&running, &claims, &[]).is_empty());
+        assert_eq!(printed(&reconcile(&pod("Failed"), &claims, &[])), ["delete resourceclaims.resource.k8s.io x"]);
     }
 }

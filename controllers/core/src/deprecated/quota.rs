@@ -21,7 +21,13 @@ pub struct Observed {
 
 impl Observed {
     fn complete(&self, unlisted: Vec<GroupResource>) -> internal::Observed {
-        internal::Observed { quota: self.quota.clone(), found: self.found.clone(), now: self.now, unlisted }
+        internal::Observed {
+            quota: self.quota.clone(),
+            found: self.found.clone(),
+            now: self.now,
+            unlisted,
+            classes: Vec::new(),
+        }
     }
 }
 

@@ -5,6 +5,9 @@
 //!
 //! A resource that could not be listed keeps its stored usage, since zero would admit writes beyond the limit. The key
 //! is requeued for it, and for the time at which a pod stops counting, which causes no watch event.
+//!
+//! Devices are always counted under their extended names too. An API server without that feature drops the implicit names, and has
+//! no class with an explicit one.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +17,9 @@ use k8s_openapi::{
     apimachinery::pkg::api::resource::Quantity as WireQuantity,
 };
 use serde_json::{Map, Value, json};
-use xebec_api::pod_resources::{Amounts, amounts};
-use xebec_api::quota::{count_name, ends_using, limits, sum};
+use xebec_api::internal::Accounting;
+use xebec_api::pod_resources::{Amounts, add, amounts};
+use xebec_api::quota::{count_name, ends_using, limits};
 use xebec_api::{GroupResource, Quantity, quantity::Format};
 
 use crate::{
@@ -54,6 +58,8 @@ pub struct Observed {
     pub found: Vec<(GroupResource, Found)>,
     /// The resources that could not be listed. They keep their stored usage, and are tried again.
     pub unlisted: Vec<GroupResource>,
+    /// The DeviceClasses, if a ResourceClaim was found.
+    pub classes: Vec<Value>,
     /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
@@ -62,7 +68,7 @@ pub struct Observed {
 #[must_use]
 pub fn need(quota: &Value, resource: &GroupResource) -> Option<Need> {
     let hard = amounts(quota.pointer("/spec/hard"));
-    let mut names = hard.keys().filter(|name| limits(name, resource)).peekable();
+    let mut names = hard.keys().filter(|name| Accounting::may_limit(name, resource)).peekable();
     names.peek()?;
     let scoped =
         ["/spec/scopes", "/spec/scopeSelector"].iter().any(|path| quota.pointer(path).is_some_and(|v| !v.is_null()));
@@ -107,14 +113,25 @@ fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
         .flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses).flatten())
 }
 
+impl Observed {
+    /// The listed objects of a resource.
+    pub fn objects(&self, group: &str, plural: &str) -> &[Value] {
+        match self.found.iter().find(|(resource, _)| resource.group == group && resource.resource == plural) {
+            Some((_, Found::Objects(objects))) => objects,
+            _ => &[],
+        }
+    }
+}
+
 /// Stores the sum if it is another one.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let Observed { quota, unlisted, .. } = observed;
     let hard = amounts(quota.pointer("/spec/hard"));
-    let mut used = amounts(quota.pointer("/status/used"));
-    used.retain(|name, _| hard.contains_key(name) && unlisted.iter().any(|resource| limits(name, resource)));
+    let claims = observed.objects("resource.k8s.io", "resourceclaims");
+    let accounting = Accounting::with_devices(&observed.classes, observed.objects("", "pods"), claims, observed.now);
 
+    let mut used = Amounts::new();
     let mut next_end: Option<Timestamp> = None;
     for (resource, found) in &observed.found {
         match found {
@@ -123,7 +140,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
                 used.extend(names.map(|name| (name.clone(), Quantity::from_i64(*number, Format::DecimalSi))));
             }
             Found::Objects(objects) => {
-                used.extend(sum(quota, resource, objects, observed.now));
+                add(&mut used, &accounting.sum(quota, resource, objects, observed.now));
                 if count_name(resource) == "count/pods" {
                     let ends = objects.iter().filter_map(ends_using).filter(|end| *end > observed.now);
                     next_end = next_end.into_iter().chain(ends).min();
@@ -131,6 +148,11 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             }
         }
     }
+
+    let mut frozen = amounts(quota.pointer("/status/used"));
+    let is_unlisted = |name: &str| unlisted.iter().any(|resource| Accounting::may_limit(name, resource));
+    frozen.retain(|name, _| hard.contains_key(name) && is_unlisted(name));
+    used.extend(frozen);
 
     let mut actions = Vec::new();
     let status = |list: &str| amounts(quota.pointer(&format!("/status/{list}")));
@@ -195,6 +217,7 @@ mod tests {
             found: vec![(core("pods"), Found::Objects(pods)), (core("secrets"), Found::Number(3))],
             now: Timestamp::UNIX_EPOCH,
             unlisted: Vec::new(),
+            classes: Vec::new(),
         };
         let actions = reconcile(&observed);
         let shown: Vec<_> = actions.iter().map(ToString::to_string).collect();
@@ -212,11 +235,31 @@ mod tests {
         let quota = json!({ "spec": { "hard": full }, "status": { "hard": full, "used": full } });
         let found = vec![(GroupResource::new("", "pods"), Found::Objects(Vec::new()))];
         let unlisted = vec![GroupResource::new("e.com", "widgets")];
-        let actions = reconcile(&Observed { quota, found, unlisted, now: Timestamp::UNIX_EPOCH });
+        let actions = reconcile(&Observed { quota, found, unlisted, classes: Vec::new(), now: Timestamp::UNIX_EPOCH });
         assert_eq!(
             crate::testing::written(&actions)["status"]["used"],
             json!({ "pods": "0", "count/widgets.e.com": "5" })
         );
+    }
+
+    #[test]
+    fn an_extended_resource_is_the_sum_of_pods_and_claims() {
+        let quota = json!({ "spec": { "hard": { "requests.example.com/gpu": "9" } } });
+        let claims = GroupResource::new("resource.k8s.io", "resourceclaims");
+        assert_eq!(need(&quota, &claims), Some(Need::Objects));
+
+        let pod = json!({ "spec": { "containers": [{ "resources": { "requests": { "example.com/gpu": "1" } } }] } });
+        let claim =
+            json!({ "spec": { "devices": { "requests": [{ "exactly": { "deviceClassName": "gpu", "count": 2 } }] } } });
+        let found = vec![(core("pods"), Found::Objects(vec![pod])), (claims, Found::Objects(vec![claim]))];
+        let mut observed =
+            Observed { quota, found, unlisted: Vec::new(), classes: Vec::new(), now: Timestamp::UNIX_EPOCH };
+        let used = |observed: &Observed| crate::testing::written(&reconcile(observed))["status"]["used"].clone();
+        assert_eq!(used(&observed), json!({ "requests.example.com/gpu": "1" }));
+
+        let class = json!({ "metadata": { "name": "gpu" }, "spec": { "extendedResourceName": "example.com/gpu" } });
+        observed.classes.push(class);
+        assert_eq!(used(&observed), json!({ "requests.example.com/gpu": "3" }));
     }
 
     #[test]

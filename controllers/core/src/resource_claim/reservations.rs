@@ -21,7 +21,13 @@ pub fn is_done(pod: &Pod) -> bool {
 /// The names of a pod's claims, as far as they exist yet.
 pub fn claims_of(pod: &Pod) -> BTreeSet<&str> {
     let statuses = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
-    named_claims(pod).chain(statuses.filter_map(|status| status.resource_claim_name.as_deref())).collect()
+    let generated = statuses.filter_map(|status| status.resource_claim_name.as_deref());
+    named_claims(pod).chain(generated).chain(extended_claim_of(pod)).collect()
+}
+
+/// The claim that the scheduler has made for a pod's extended resources.
+pub(super) fn extended_claim_of(pod: &Pod) -> Option<&str> {
+    Some(pod.status.as_ref()?.extended_resource_claim_status.as_ref()?.resource_claim_name.as_str())
 }
 
 fn named_claims(pod: &Pod) -> impl Iterator<Item = &str> {

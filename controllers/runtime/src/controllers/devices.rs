@@ -26,13 +26,13 @@ use crate::{
 /// When to look again at a pod that the cache lacks. After a relist, its deletion would cause no event.
 const UNCACHED_POD_RECHECK: Duration = Duration::from_secs(10);
 
-/// The ResourceClaims that pods ask for by template.
+/// The ResourceClaims that pods ask for by template, and the deletion of all that they own.
 pub(crate) static RESOURCE_CLAIM: Controller = Controller {
     name: "resourceclaim-controller",
     synced: synced!(pods, resource_claims, claim_templates),
     wake: |context, queue| {
         context.informers.pods.feed_with(queue, |pod| {
-            resource_claim::templates_of(pod).next().map(|_| ObjectKey::of(pod)).into_iter().collect()
+            resource_claim::has_own_claims(pod).then(|| ObjectKey::of(pod)).into_iter().collect()
         });
         context.informers.resource_claims.feed_with(queue, |claim| owner_key(claim, "Pod").into_iter().collect());
         let informers = Arc::downgrade(&context.informers);
@@ -48,7 +48,11 @@ pub(crate) static RESOURCE_CLAIM: Controller = Controller {
         let informers = &context.informers;
         let Some(pod) = informers.pods.get(key) else { return Vec::new() };
         let claims = informers.resource_claims.controlled_by(&*pod);
-        resource_claim::reconcile(&pod, &claims, &informers.claim_templates.namespace(&key.namespace))
+
+        let names: BTreeSet<&str> = resource_claim::templates_of(&pod).map(|(_, name)| name).collect();
+        let template = |name: &str| informers.claim_templates.with_templates(&ObjectKey::new(&key.namespace, name));
+        let templates: Vec<_> = names.into_iter().filter_map(template).collect();
+        resource_claim::reconcile(&pod, &claims, &templates)
     }),
     concurrent: true,
 };

@@ -133,18 +133,28 @@ fn count<'a>(
                 Err(error) => return Err(error),
             };
 
-            let items = match list["items"].take() {
-                Value::Array(items) => items,
-                _ => Vec::new(),
-            };
+            let items = take_items(&mut list);
             let rest = list["metadata"]["remainingItemCount"].as_i64().unwrap_or(0);
             let number = i64::try_from(items.len()).unwrap_or(i64::MAX).saturating_add(rest);
             found.push((resource, if need == Need::Number { Found::Number(number) } else { Found::Objects(items) }));
         }
 
-        let mut actions = quota::reconcile(&quota::Observed { quota, found, unlisted, now: Timestamp::now() });
+        let mut observed = quota::Observed { quota, found, unlisted, classes: Vec::new(), now: Timestamp::now() };
+        if !observed.objects("resource.k8s.io", "resourceclaims").is_empty() {
+            let classes = Resource::of::<k8s_openapi::api::resource::v1::DeviceClass>();
+            observed.classes = take_items(&mut read(classes.path(None, None, None)).await?);
+        }
+
+        let mut actions = quota::reconcile(&observed);
         actions.push(Action::Wake { after: RECOUNT_PERIOD });
         Ok(actions)
     }
     .boxed()
+}
+
+fn take_items(list: &mut Value) -> Vec<Value> {
+    match list["items"].take() {
+        Value::Array(items) => items,
+        _ => Vec::new(),
+    }
 }
