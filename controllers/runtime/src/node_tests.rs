@@ -115,3 +115,16 @@ async fn a_change_of_taint_does_not_restart_a_toleration() {
         assert_eq!(fake.of("pods").len(), pods_left);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_heartbeats_the_cache_lacks_is_not_marked() {
+    let is_unreachable = |node: &Value| node["status"]["conditions"][0]["status"] == "Unknown";
+    let fake = Fake::new();
+    put_nodes(&fake, &["alive", "dead"]);
+    let _cluster = start(&fake, &["node-lifecycle-controller"]);
+    pass(&fake, 2, &["alive", "dead"]).await;
+
+    fake.hold(true);
+    pass(&fake, 50, &["alive"]).await;
+    assert_eq!(fake.of("nodes").iter().map(is_unreachable).collect::<Vec<_>>(), [false, true]);
+}

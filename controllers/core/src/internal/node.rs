@@ -84,6 +84,12 @@ impl Observed {
         }
     }
 
+    /// Whether this reconcile would mark the node unreachable.
+    #[must_use]
+    pub fn has_fallen_silent(&self) -> bool {
+        self.deadline() <= self.now && reported_readiness(&self.node) != Some(ConditionStatus::Unknown.as_str())
+    }
+
     /// Whether the node is not ready, or is about to be marked so.
     #[must_use]
     pub fn is_unhealthy(&self) -> bool {

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::{
+    coordination::v1::Lease,
+    core::v1::{Node, Pod},
+};
 use kube::{Api, api::ObjectMeta};
 use tokio::time::Instant;
 use xebec_api::typed::enums::ConditionStatus;
@@ -25,6 +28,7 @@ use crate::{
     engine::{Controller, Decide},
     execute::Executor,
     indexes::{NODE, TERMINATED},
+    informers::NODE_LEASES,
 };
 
 /// How long computed zone states are reused, so that many unhealthy nodes do not each count all nodes.
@@ -51,11 +55,7 @@ pub(crate) static LIFECYCLE: Controller = Controller {
         });
     },
     keys: |context| context.informers.nodes.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let mut actions = registration_events(context, key);
-        actions.extend(monitor_node(context, key));
-        actions
-    }),
+    decide: Decide::Live(|context, executor, key| monitor_node(context, executor, key).boxed()),
     concurrent: true,
 };
 
@@ -80,10 +80,29 @@ fn registration_events(context: &Context, key: &ObjectKey) -> Vec<Action> {
     removed.into_iter().chain(added).collect()
 }
 
-fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
+async fn monitor_node(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
+    // Read before the heartbeat, so that a renewal which arrives in between counts as one that the cache lacked.
+    let lease = context.informers.leases.get(&ObjectKey::new(NODE_LEASES, &key.name));
+    let observed = observe_node(context, key);
+
+    // A lagging cache makes every node seem silent, so the API server is asked before one is marked.
+    if observed.as_ref().is_some_and(node::Observed::has_fallen_silent) {
+        let stored = Api::<Lease>::namespaced(executor.client.clone(), NODE_LEASES).get_opt(&key.name).await?;
+        let cached = lease.and_then(|lease| lease.metadata.resource_version.clone());
+        if stored.is_some_and(|stored| stored.metadata.resource_version != cached) {
+            return Ok(vec![Action::Wake { after: context.settings.node_monitor_period }]);
+        }
+    }
+
+    let mut actions = registration_events(context, key);
+    actions.extend(observed.into_iter().flat_map(|observed| reconcile_node(context, key, observed)));
+    Ok(actions)
+}
+
+fn observe_node(context: &Context, key: &ObjectKey) -> Option<node::Observed> {
     let informers = &context.informers;
     let settings = &context.settings;
-    let Some(node) = informers.nodes.get(key) else { return Vec::new() };
+    let node = informers.nodes.get(key)?;
 
     let now = Timestamp::now();
     let mut heard = informers.last_heartbeat(&key.name, now);
@@ -94,18 +113,21 @@ fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
 
     let grace =
         if node::reported_readiness(&node).is_some() { settings.node_grace } else { settings.node_startup_grace };
-    let mut observed = node::Observed { heard, eviction: Eviction::Hold, pods: Vec::new(), node, grace, now };
+    Some(node::Observed { heard, eviction: Eviction::Hold, pods: Vec::new(), node, grace, now })
+}
+
+fn reconcile_node(context: &Context, key: &ObjectKey, mut observed: node::Observed) -> Vec<Action> {
     if !observed.is_unhealthy() {
         return node::reconcile(&observed);
     }
 
-    observed.pods = informers.pods.indexed(NODE, &key.name);
-    let (eviction, wait) = eviction(context, &observed.node, now);
+    observed.pods = context.informers.pods.indexed(NODE, &key.name);
+    let (eviction, wait) = eviction(context, &observed.node, observed.now);
     observed.eviction = eviction;
 
     let mut actions = node::reconcile(&observed);
     // Zone states change with other nodes' heartbeats, which enqueue nothing.
-    actions.push(Action::Wake { after: wait.min(settings.node_monitor_period) });
+    actions.push(Action::Wake { after: wait.min(context.settings.node_monitor_period) });
     actions
 }
 
