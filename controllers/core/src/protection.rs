@@ -46,17 +46,20 @@ pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Ac
         // In a foreground deletion such a pod waits for its own claim.
         let is_shut_down = pod.metadata.deletion_grace_period_seconds == Some(0);
         let holds_own = !is_shut_down && is_ephemeral_of(claim, meta::uid(&**pod));
-
-        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        let is_mounted = volumes.any(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
-            (Some(source), _) => source.claim_name == meta::name(claim),
-            (None, Some(_)) => holds_own && format!("{}-{}", meta::name(&**pod), volume.name) == meta::name(claim),
-            (None, None) => false,
-        });
-        is_mounted && !pods::node_name(pod).is_empty()
+        mounts(pod, claim, holds_own) && !pods::node_name(pod).is_empty()
     };
 
     keep(claim, CLAIM, || pods.iter().any(uses))
+}
+
+/// Whether a pod names a claim. The claim of an ephemeral volume counts only if it is the pod's own.
+pub(crate) fn mounts(pod: &Pod, claim: &PersistentVolumeClaim, is_own: bool) -> bool {
+    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.any(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
+        (Some(source), _) => source.claim_name == meta::name(claim),
+        (None, Some(_)) => is_own && format!("{}-{}", meta::name(pod), volume.name) == meta::name(claim),
+        (None, None) => false,
+    })
 }
 
 /// Keeps a volume for its claim.

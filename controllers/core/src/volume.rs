@@ -31,6 +31,7 @@ use xebec_api::typed::{
     volume::{BOUND_BY_CONTROLLER, CLASS_BETA, held_by, mismatch},
 };
 
+use crate::internal::unused_claim::CONDITION as UNUSED;
 use crate::{action::Action, meta};
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
@@ -261,7 +262,8 @@ fn awaits_resizer(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> O
     let bytes = |size: &Quantity| size.0.parse::<xebec_api::Quantity>().ok().map(|size| size.as_f64());
     let requested = bytes(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?)?;
     let capacity = bytes(volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?)?;
-    Some(requested > capacity && claim.status.as_ref()?.conditions.as_ref().is_none_or(Vec::is_empty))
+    let mut conditions = claim.status.as_ref()?.conditions.iter().flatten();
+    Some(requested > capacity && conditions.all(|condition| condition.type_ == UNUSED))
 }
 
 fn lose(claim: &PersistentVolumeClaim, reason: &'static str, message: &str) -> Vec<Action> {

@@ -1,14 +1,18 @@
 use std::{sync::Arc, time::Duration};
 
+use http::Request;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use xebec_api::typed::{
     enums::{ClaimPhase, VolumePhase},
     volume::held_by,
 };
-use xebec_client::ObjectKey;
+use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action, ephemeral_volume, meta, protection,
+    Action, Resource, ephemeral_volume,
+    internal::{templates, unused_claim},
+    meta, protection,
     volume::{self, ClaimObserved, VolumeObserved},
 };
 use xebec_failpoints::control_loops::Bug;
@@ -139,15 +143,28 @@ pub(crate) static EPHEMERAL: Controller = Controller {
         });
     },
     keys: |context| context.informers.pods_with_own_reconcile(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let Some(pod) = informers.pods.get(key).filter(|pod| ephemeral_volume::has_any(pod)) else { return Vec::new() };
-        let claims = informers.claims.namespace(&key.namespace);
-        let known = claims.iter().map(|claim| meta::name(&**claim).to_owned()).collect();
-        ephemeral_volume::reconcile(&pod, &known)
-    }),
+    decide: Decide::Live(|context, executor, key| Box::pin(create_ephemeral_claims(context, executor, key))),
     concurrent: true,
 };
+
+async fn create_ephemeral_claims(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
+    let informers = &context.informers;
+    let Some(pod) = informers.pods.get(key).filter(|pod| ephemeral_volume::has_any(pod)) else { return Ok(Vec::new()) };
+    let claims = informers.claims.namespace(&key.namespace);
+    let known = claims.iter().map(|claim| meta::name(&**claim).to_owned()).collect();
+    if ephemeral_volume::reconcile(&pod, &known).is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // The cache has no JSON of pods, and so lacks the unknown fields of their claim templates.
+    let path = Resource::of::<Pod>().path(Some(&key.namespace), Some(&key.name), None);
+    let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
+    let stored: serde_json::Value = match executor.client.request(request).await {
+        Err(error) if failure::is_not_found(&error) => return Ok(Vec::new()),
+        response => response?,
+    };
+    Ok(templates::decode::<Pod>(&stored).map(|pod| ephemeral_volume::reconcile(&pod, &known)).unwrap_or_default())
+}
 
 /// Claims that pods use.
 pub(crate) static CLAIM_PROTECTION: Controller = Controller {
@@ -159,6 +176,12 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
             let names = protection::claims_of(pod).into_iter();
             names.map(|name| ObjectKey::new(meta::namespace(pod), name)).collect()
         });
+
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.cluster_roles.feed_with(queue, move |role| match informers.upgrade() {
+            Some(informers) if meta::name(role) == unused_claim::ROLE => informers.claims.keys(),
+            _ => Vec::new(),
+        });
     },
     keys: |context| context.informers.claims.keys(),
     decide: Decide::Live(|context, executor, key| Box::pin(protect_claim(context, executor, key))),
@@ -167,13 +190,19 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
 
 async fn protect_claim(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
     let Some(claim) = context.informers.claims.get(key) else { return Ok(Vec::new()) };
-    let mut action = protection::keep_claim(&claim, &context.informers.pods.indexed(CLAIM, &key.to_string()));
+    let users = context.informers.pods.indexed(CLAIM, &key.to_string());
+    let mut action = protection::keep_claim(&claim, &users);
 
     // The volume's data may be deleted with the claim, and the cache may lack a pod that has just got its node.
     if action.is_some() && meta::is_deleting(&*claim) {
         let api: kube::Api<Pod> = kube::Api::namespaced(executor.client.clone(), &key.namespace);
         let pods: Vec<_> = api.list(&ListParams::default()).await?.items.into_iter().map(Arc::new).collect();
         action = protection::keep_claim(&claim, &pods).or(Some(Action::Wake { after: POD_RECHECK }));
+    }
+
+    let role = context.informers.cluster_roles.get(&ObjectKey::cluster(unused_claim::ROLE));
+    if action.is_none() && role.is_some_and(|role| unused_claim::is_on(&role)) {
+        action = unused_claim::reconcile(&claim, &users, Timestamp::now());
     }
     Ok(action.into_iter().collect())
 }
