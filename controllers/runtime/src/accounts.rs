@@ -60,6 +60,9 @@ pub(crate) fn account(controller: &str) -> Option<&str> {
         "serviceaccount-controller" => "service-account-controller",
         "garbage-collector-controller" => "generic-garbage-collector",
         "certificatesigningrequest-controller" => "certificate-controller",
+        "kube-apiserver-serving-clustertrustbundle-publisher-controller" => {
+            "kube-apiserver-serving-clustertrustbundle-publisher"
+        }
         "daemonset-controller" => "daemon-set-controller",
         "horizontal-pod-autoscaler-controller" => "horizontal-pod-autoscaler",
         "stale-disruption-controller" => "disruption-controller",

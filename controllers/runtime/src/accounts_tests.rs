@@ -40,6 +40,8 @@ const EXPECTED: &str = "
     service-cidrs-controller: patch servicecidrs
     volumeattributesclass-protection-controller: update volumeattributesclasses
     resource-claim-controller: create resourceclaims, patch pods/status
+    device-taint-eviction-controller: patch pods/status, delete pods, patch devicetaintrules/status
+    kube-apiserver-serving-clustertrustbundle-publisher: create clustertrustbundles
     namespace-controller: deletecollection configmaps, update namespaces/status, update namespaces/finalize
     generic-garbage-collector: get configmaps, delete configmaps
     certificate-controller: create subjectaccessreviews, update certificatesigningrequests/approval
@@ -70,7 +72,8 @@ fn rules(account: &str) -> Vec<Vec<&'static str>> {
         "token-cleaner" => (NAMESPACED_ROLES, format!("role kube-system/system:controller:{account}")),
         _ => (CONTROLLER_ROLES, format!("role {account}")),
     };
-    let lines = text.lines().skip_while(|line| *line != role).skip(1).take_while(|line| !line.starts_with("role "));
+    let is_role = |line: &str| line.split(" since=").next() == Some(role.as_str());
+    let lines = text.lines().skip_while(|line| !is_role(line)).skip(1).take_while(|line| !line.starts_with("role "));
     let lines = lines.map(|line| if line.trim() == "events" { "core | events | create patch update" } else { line });
     lines.map(|line| line.split('|').map(str::trim).collect()).collect()
 }
@@ -142,6 +145,10 @@ fn populate_tokens_and_devices(fake: &Fake) {
     put(fake, "resourceclaimtemplates", "a/gpu", json!({ "spec": { "spec": {} } }));
     let claims = json!([{ "name": "gpu", "resourceClaimTemplateName": "gpu" }]);
     put(fake, "pods", "a/devices", json!({ "spec": { "containers": [], "resourceClaims": claims } }));
+
+    fake.serve_later_kinds(true);
+    crate::later_tests::put_pod_with_device(fake);
+    crate::later_tests::put_evicting_rule(fake);
 }
 
 fn populate(fake: &Fake) {

@@ -3,13 +3,14 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::internal::{
     autoscaler::ScaleHistory,
-    csr, daemonset, job,
+    csr, daemonset, device_taint, job,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},
     node_cidr,
 };
@@ -58,6 +59,10 @@ pub(crate) struct Term {
     pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,
     /// For each pod that tolerates its node's taints for a limited time: the pod's UID, and when it is evicted.
     pub(crate) eviction_deadlines: HashMap<ObjectKey, (String, Instant)>,
+    /// For each pod that a device's taint evicts.
+    pub(crate) device_timers: HashMap<ObjectKey, DeviceTimer>,
+    /// By the UID of a DeviceTaintRule.
+    pub(crate) rule_tallies: HashMap<String, device_taint::Tally>,
     pub(crate) daemon_backoffs: HashMap<ObjectKey, daemonset::Backoff>,
     pub(crate) released_ranges: node_cidr::Released,
     /// The UID of each Node that has had its RegisteredNode Event.
@@ -65,6 +70,15 @@ pub(crate) struct Term {
     /// The last known state of each Node that has attachments, which outlives its deletion.
     pub(crate) attached_nodes: HashMap<ObjectKey, Arc<Node>>,
     pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
+}
+
+/// When a pod is evicted for a device's taint.
+pub(crate) struct DeviceTimer {
+    pub(crate) uid: String,
+    /// By the taint's own time.
+    pub(crate) due: Timestamp,
+    /// The same by the monotonic clock.
+    pub(crate) deadline: Instant,
 }
 
 impl Term {
@@ -78,6 +92,8 @@ impl Term {
             attaching: HashMap::new(),
             unneeded: HashMap::new(),
             eviction_deadlines: HashMap::new(),
+            device_timers: HashMap::new(),
+            rule_tallies: HashMap::new(),
             daemon_backoffs: HashMap::new(),
             released_ranges: node_cidr::Released::default(),
             registered_nodes: HashMap::new(),

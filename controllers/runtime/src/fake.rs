@@ -33,6 +33,8 @@ pub(crate) struct State {
     history: Vec<(u64, String, String)>,
     version: u64,
     held: bool,
+    /// Whether discovery lists the stable kinds of Kubernetes 1.37.
+    serves_later_kinds: bool,
 }
 
 /// The server. Clones share it.
@@ -71,6 +73,10 @@ impl Fake {
         if !held {
             self.delivered.send_replace(length);
         }
+    }
+
+    pub(crate) fn serve_later_kinds(&self, is_served: bool) {
+        self.state.lock().serves_later_kinds = is_served;
     }
 
     pub(crate) fn put(&self, plural: &str, namespace: &str, object: Value) -> Value {
@@ -141,7 +147,7 @@ impl Fake {
         let body = body.collect().await.expect("bodies in memory are whole").to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let path: Vec<&str> = parts.uri.path().trim_matches('/').split('/').collect();
-        if let Some(document) = discovery(&path) {
+        if let Some(document) = discovery(&path, self.read(|state| state.serves_later_kinds)) {
             return reply(&document);
         }
         let (group, rest) = if path[0] == "api" { ("core", &path[2..]) } else { (path[1], &path[3..]) };
@@ -268,13 +274,21 @@ fn verb(method: &Method, name: Option<&str>, query: &str) -> &'static str {
     }
 }
 
-/// Discovery lists ConfigMaps and ReplicationControllers only.
-fn discovery(path: &[&str]) -> Option<Value> {
+/// Discovery lists ConfigMaps and ReplicationControllers only. The later kinds are found only in their groups' own documents.
+fn discovery(path: &[&str], serves_later_kinds: bool) -> Option<Value> {
     let resource = |name: &str, kind: &str| json!({ "name": name, "singularName": "", "kind": kind, "namespaced": true, "verbs": ["list", "watch", "delete"] });
     match path {
         ["apis"] => Some(json!({ "groups": [] })),
         ["api", "v1"] => Some(json!({ "groupVersion": "v1", "resources":
             [resource("configmaps", "ConfigMap"), resource("replicationcontrollers", "ReplicationController")] })),
+        ["apis", group, "v1"] => {
+            let later = [
+                resource("devicetaintrules", "DeviceTaintRule"),
+                resource("clustertrustbundles", "ClusterTrustBundle"),
+            ];
+            let resources = if serves_later_kinds { later.to_vec() } else { Vec::new() };
+            Some(json!({ "groupVersion": format!("{group}/v1"), "resources": resources }))
+        }
         _ => None,
     }
 }

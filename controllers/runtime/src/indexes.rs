@@ -6,12 +6,13 @@ use k8s_openapi::api::{
     certificates::v1::CertificateSigningRequest,
     core::v1::{ConfigMap, Pod, Service},
     discovery::v1::EndpointSlice,
+    resource::v1::{ResourceClaim, ResourceSlice},
 };
 use xebec_controllers_core::{
     disruption,
     endpoint::SERVICE_NAME,
     ephemeral_volume,
-    internal::job,
+    internal::{device_taint, job},
     meta::{self, Object},
     network_policy, pods, protection,
     resource_claim::{self, reservations},
@@ -33,6 +34,8 @@ pub(crate) const LABEL: &str = "label";
 pub(crate) const CLAIM: &str = "claim";
 /// Pods by the keys of their ResourceClaims.
 pub(crate) const RESOURCE_CLAIM_USER: &str = "resource-claim";
+/// ResourceSlices by their pool, and ResourceClaims by the pools of their devices; see [`pool_key`].
+pub(crate) const POOL: &str = "device-pool";
 /// Terminated pods, under this same word.
 pub(crate) const TERMINATED: &str = "terminated";
 /// The pods of [`if_needs_own_reconcile`], under this same word.
@@ -79,6 +82,19 @@ pub(crate) fn by_resource_claim(pod: &Pod) -> Vec<String> {
     reservations::claims_of(pod).iter().map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
 }
 
+/// A driver's name has no slash, so the value is unambiguous.
+pub(crate) fn pool_key(driver: &str, pool: &str) -> String {
+    format!("{driver}/{pool}")
+}
+
+pub(crate) fn by_pool(slice: &ResourceSlice) -> Vec<String> {
+    vec![pool_key(&slice.spec.driver, &slice.spec.pool.name)]
+}
+
+pub(crate) fn by_allocated_pool(claim: &ResourceClaim) -> Vec<String> {
+    device_taint::allocated(claim).iter().map(|device| pool_key(&device.driver, &device.pool)).collect()
+}
+
 pub(crate) fn if_terminated(pod: &Pod) -> Vec<String> {
     pods::is_terminated(pod).then(|| TERMINATED.to_owned()).into_iter().collect()
 }
@@ -91,7 +107,7 @@ pub(crate) fn by_user(request: &CertificateSigningRequest) -> Vec<String> {
 /// new leader would otherwise decode all pods for each of them.
 pub(crate) fn if_needs_own_reconcile(pod: &Pod) -> Vec<String> {
     let is_picked = ephemeral_volume::has_any(pod)
-        || resource_claim::templates_of(pod).next().is_some()
+        || resource_claim::has_own_claims(pod)
         || job::is_tracked(pod)
         || disruption::is_target(pod);
     if is_picked { vec![NEEDS_OWN_RECONCILE.to_owned()] } else { Vec::new() }

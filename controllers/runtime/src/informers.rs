@@ -22,7 +22,7 @@ use k8s_openapi::api::{
     networking::v1::{NetworkPolicy, ServiceCIDR},
     policy::v1::PodDisruptionBudget,
     rbac::v1::ClusterRole,
-    resource::v1::{ResourceClaim, ResourceClaimTemplate},
+    resource::v1::{ResourceClaim, ResourceClaimTemplate, ResourceSlice},
     storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
@@ -36,7 +36,10 @@ use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
     Action, Resource, bootstrap_signer, disruption,
     endpoint::MANAGED_BY,
-    internal::node,
+    internal::{
+        later_kinds::{ClusterTrustBundle, DeviceTaintRule},
+        node, templates,
+    },
     legacy_token, local_volume,
     meta::{self, Object},
     protection, selector, service_account, token, unknown_fields,
@@ -45,12 +48,15 @@ use xebec_controllers_core::{
 use crate::{
     execute::PendingWrite,
     first_seen::FirstSeen,
-    indexes::{self, ATTRIBUTES_CLASS, CLAIM, CONTROLLER, LABEL, NODE, POLICY, SERVICE, TERMINATED, USER, VOLUME},
+    indexes::{
+        self, ATTRIBUTES_CLASS, CLAIM, CONTROLLER, LABEL, NODE, POLICY, POOL, SERVICE, TERMINATED, USER, VOLUME,
+    },
     informer::{AnyInformer, Informer},
+    later_informer::LaterInformer,
 };
 
 /// Namespace of the nodes' Leases.
-const NODE_LEASES: &str = "kube-node-lease";
+pub(crate) const NODE_LEASES: &str = "kube-node-lease";
 /// How long a new leader waits for its caches.
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(30);
 /// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
@@ -92,6 +98,9 @@ pub(crate) struct Informers {
     pub(crate) attributes_classes: Arc<Informer<VolumeAttributesClass>>,
     pub(crate) resource_claims: Arc<Informer<ResourceClaim>>,
     pub(crate) claim_templates: Arc<Informer<ResourceClaimTemplate>>,
+    pub(crate) resource_slices: Arc<Informer<ResourceSlice>>,
+    pub(crate) taint_rules: Arc<LaterInformer<DeviceTaintRule>>,
+    pub(crate) trust_bundles: Arc<LaterInformer<ClusterTrustBundle>>,
     pub(crate) attachments: Arc<Informer<VolumeAttachment>>,
     pub(crate) csi_drivers: Arc<Informer<CSIDriver>>,
     pub(crate) network_policies: Arc<Informer<NetworkPolicy>>,
@@ -122,6 +131,8 @@ struct Watched {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     All,
+    /// All, but none while the resource is not served in the cache's version.
+    WhileServed,
     Name(&'static str),
     Namespace(&'static str),
 }
@@ -143,10 +154,20 @@ impl InformerFactory<'_> {
         self.of(self.caches.all(self.client, self.stop), Scope::All, indexes)
     }
 
+    fn later<K: Cached + Object + Serialize>(&mut self) -> Arc<LaterInformer<K>>
+    where
+        <K as k8s_openapi::Resource>::Scope: 'static,
+    {
+        let informer = LaterInformer::<K>::start(self.client, self.stop);
+        let cache = Arc::clone(&informer.objects);
+        self.kinds.push(Watched { resource: Resource::of::<K>(), scope: Scope::WhileServed, cache });
+        informer
+    }
+
     fn config_maps(&mut self, scope: Scope, indexes: &[Index<ConfigMap>]) -> Arc<Informer<ConfigMap>> {
         let client = self.client.clone();
         let builder = match scope {
-            Scope::All => Cache::builder(Api::all(client)),
+            Scope::All | Scope::WhileServed => Cache::builder(Api::all(client)),
             Scope::Name(name) => Cache::builder(Api::all(client)).fields(&format!("metadata.name={name}")),
             Scope::Namespace(namespace) => Cache::builder(Api::namespaced(client, namespace)),
         };
@@ -181,6 +202,9 @@ const POD_INDEXES: [Index<Pod>; 7] = [
     (TERMINATED, indexes::if_terminated),
     (indexes::NEEDS_OWN_RECONCILE, indexes::if_needs_own_reconcile),
 ];
+
+const RESOURCE_CLAIM_INDEXES: [Index<ResourceClaim>; 2] =
+    [(CONTROLLER, indexes::by_controller), (POOL, indexes::by_allocated_pool)];
 
 impl Informers {
     /// Starts every cache. They run until `stop`.
@@ -224,8 +248,11 @@ impl Informers {
             token_tracking: open.config_maps(Scope::Name(legacy_token::TRACKING_CONFIG_MAP), &[]),
             service_cidrs: open.all(&[]),
             attributes_classes: open.all(&[]),
-            resource_claims: open.all(&[(CONTROLLER, indexes::by_controller)]),
+            resource_claims: open.all(&RESOURCE_CLAIM_INDEXES),
             claim_templates: open.all(&[]),
+            resource_slices: open.all(&[(POOL, indexes::by_pool)]),
+            taint_rules: open.later(),
+            trust_bundles: open.later(),
             attachments: open.all::<VolumeAttachment>(&[
                 (NODE, |attachment| vec![attachment.spec.node_name.clone()]),
                 (VOLUME, |attachment| attachment.spec.source.persistent_volume_name.iter().cloned().collect()),
@@ -262,15 +289,17 @@ impl Informers {
 
     fn cache_of(&self, resource: &Resource, key: &ObjectKey) -> Option<&dyn AnyInformer> {
         let holds_it = |kind: &&Watched| match kind.scope {
-            Scope::All => true,
+            Scope::All | Scope::WhileServed => true,
             Scope::Name(name) => name == key.name,
             Scope::Namespace(namespace) => namespace == key.namespace,
         };
         self.kinds.iter().filter(|kind| kind.resource == *resource).find(holds_it).map(|kind| &*kind.cache)
     }
 
-    /// Adds to a write the fields of its object that our types do not know.
+    /// Adds to a write the fields that our types do not know: those of its object, and those of the template that it is made from.
     pub(crate) fn keep_unknown_fields(&self, action: &mut Action) {
+        templates::expand(action);
+
         let is_patch = matches!(action, Action::Patch { .. });
         let (Action::Update { target, subresource, body } | Action::Patch { target, subresource, body }) = action
         else {

@@ -22,6 +22,9 @@ pub(crate) fn lookup_of(controller: &str) -> Option<Lookup> {
         "cronjob-controller" => |all, key| reference(&all.cron_jobs, key),
         "daemonset-controller" => |all, key| reference(&all.daemon_sets, key),
         "deployment-controller" => |all, key| reference(&all.deployments, key),
+        "device-taint-eviction-controller" => {
+            |all, key| reference(&all.pods, key).or_else(|| reference(&all.taint_rules.objects, key))
+        }
         "job-controller" => |all, key| reference(&all.jobs, key),
         "serviceaccount-controller" | "namespace-controller" => |all, key| reference(&all.namespaces, key),
         "network-policy-controller" => |all, key| reference(&all.network_policies, key),
@@ -54,6 +57,7 @@ pub(crate) fn lookup_of(controller: &str) -> Option<Lookup> {
         "service-lb-controller"
         | "node-lb-controller"
         | "garbage-collector-controller"
+        | "kube-apiserver-serving-clustertrustbundle-publisher-controller"
         | "node-ipam-controller"
         | "terminated-pod-controller" => |_, _| None,
         _ => return None,

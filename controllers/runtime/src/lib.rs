@@ -30,6 +30,9 @@ mod informer;
 mod informers;
 mod injected_bugs;
 mod key_objects;
+mod later_informer;
+#[cfg(test)]
+mod later_tests;
 mod metrics;
 #[cfg(test)]
 mod node_tests;

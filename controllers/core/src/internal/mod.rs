@@ -1,5 +1,5 @@
-//! The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice
-//! (docs/compatibility.md).
+//! The newer controllers, and the complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change
+//! without notice (docs/compatibility.md).
 
 pub mod attach_detach;
 pub mod autoscaler;
@@ -7,8 +7,13 @@ pub mod cron_job;
 pub mod csr;
 pub mod daemonset;
 pub mod deployment;
+pub mod device_taint;
 pub mod job;
+pub mod later_kinds;
 pub mod namespace;
 pub mod node;
 pub mod node_cidr;
 pub mod quota;
+pub mod templates;
+pub mod trust_bundle;
+pub mod unused_claim;

@@ -17,7 +17,12 @@ use x509_parser::{
 };
 use xebec_api::typed::pod_cidr;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, internal::csr, meta, node_load_balancer::foreign_ingress};
+use xebec_controllers_core::{
+    Action,
+    internal::{csr, trust_bundle},
+    meta,
+    node_load_balancer::foreign_ingress,
+};
 
 use super::synced;
 use crate::{
@@ -25,6 +30,31 @@ use crate::{
     engine::{Controller, Decide},
     execute::Executor,
     indexes::USER,
+};
+
+/// The ClusterTrustBundle with the CA of the API servers, while that kind is stable. Its one key is the signer.
+pub(crate) static TRUST_BUNDLE: Controller = Controller {
+    name: "kube-apiserver-serving-clustertrustbundle-publisher-controller",
+    synced: |_| Box::pin(async {}),
+    wake: |context, queue| {
+        let bundles = &context.informers.trust_bundles;
+        bundles.objects.feed_with(queue, |bundle| {
+            let is_own = bundle.spec.signer_name.as_deref() == Some(trust_bundle::SIGNER);
+            if is_own { vec![ObjectKey::cluster(trust_bundle::SIGNER)] } else { Vec::new() }
+        });
+
+        let queue = queue.clone();
+        bundles.on_served(move || queue.add(ObjectKey::cluster(trust_bundle::SIGNER)));
+    },
+    keys: |_| vec![ObjectKey::cluster(trust_bundle::SIGNER)],
+    decide: Decide::Cached(|context, _, _| {
+        let bundles = &context.informers.trust_bundles;
+        match &context.settings.root_ca {
+            Some(root_ca) if bundles.is_served() => trust_bundle::reconcile(root_ca, &bundles.objects.list()),
+            _ => Vec::new(),
+        }
+    }),
+    concurrent: false,
 };
 
 /// Approves, signs and cleans up CertificateSigningRequests.

@@ -6,6 +6,7 @@ mod autoscaler;
 pub(crate) mod certificates;
 mod cloud;
 mod cluster;
+mod device_taints;
 mod devices;
 mod disruption;
 mod network;
@@ -54,6 +55,7 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &cluster::NAMESPACE,
     &cluster::GARBAGE,
     &certificates::CERTIFICATES,
+    &certificates::TRUST_BUNDLE,
     &cluster::AGGREGATION,
     &sets::DAEMON_SET,
     &sets::STATEFUL_SET,
@@ -75,6 +77,7 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &policies::DNS_SERVICE,
     &devices::RESOURCE_CLAIM,
     &devices::RESERVATIONS,
+    &device_taints::EVICTION,
     &cloud::NODES,
     &cloud::SERVICES,
     &cloud::NODE_LOAD_BALANCER,
