@@ -12,6 +12,7 @@
 pub mod codec;
 pub mod cron;
 mod deprecated;
+mod device_quota;
 pub mod feature_gates;
 mod features;
 pub mod field;
@@ -44,6 +45,7 @@ pub use status::Status;
 pub mod internal {
     pub mod declared_features;
 
+    pub use crate::device_quota::{Accounting, EXTENDED_CLAIM};
     pub use crate::features::{Feature, Features, GateSettings};
     pub use crate::release::{NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
     pub use crate::resource::releases::{Lifecycle, all_resources, group_versions_of, resources_of};

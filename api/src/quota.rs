@@ -26,7 +26,7 @@ const OF_PODS: [&str; 9] = [
 /// Between a StorageClass and what is limited of it.
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 /// The suffix after the name of a DeviceClass.
-const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
+pub(crate) const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
 /// Devices in one allocation. A request for all devices is charged this many.
 const ALLOCATED_DEVICES_MAX: i64 = 32;
 
@@ -59,12 +59,12 @@ pub fn limits(name: &str, resource: &GroupResource) -> bool {
     special || name == plural && COUNTED_BARE.contains(&plural)
 }
 
-fn is_resource_claims(resource: &GroupResource) -> bool {
+pub(crate) fn is_resource_claims(resource: &GroupResource) -> bool {
     resource.group == "resource.k8s.io" && resource.resource == "resourceclaims"
 }
 
 /// `requests.nvidia.com/gpu`: of resources that are not Kubernetes' own, only requests are limited.
-fn is_extended(name: &str) -> bool {
+pub(crate) fn is_extended(name: &str) -> bool {
     name.starts_with("requests.") && name.contains('/') && !name.contains("kubernetes.io/")
 }
 

@@ -54,6 +54,7 @@ pub use xebec_cel as cel;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::admission::claim_status::{StatusPermission, claim_status_permissions};
     pub use crate::admission::pod_certificates::{check_certificate_start, unmounted_signer};
     pub use crate::cluster_version::{Master, feature_changes, master_blocker, node_blocker, rehearse_object};
     pub use crate::conversion::stored_versions::to_storage_version;
@@ -62,6 +63,7 @@ pub mod internal {
     pub use crate::openapi::document::{v2_document, v3_document, v3_paths};
     pub use crate::patch::apply::as_sent;
     pub use crate::patch::apply::versions::{Version, Versions, across_versions};
+    pub use crate::rbac::bootstrap::{SwitchedRule, objects_of as bootstrap_policy, switched_rules};
     pub use crate::registry::descriptor::default_status;
     pub use crate::registry::hooks::{Hooks, Termination, hooks};
     pub use crate::registry::write::WriteRules;

@@ -294,7 +294,13 @@ impl Registry {
     }
 
     /// Applies `--feature-gates` and `--emulated-version`. No version in the store replaces the latter.
-    pub fn with_flags(self, settings: GateSettings, emulated: Option<Release>) -> Self {
+    pub fn with_flags(mut self, settings: GateSettings, emulated: Option<Release>) -> Self {
+        // The control loops honour DeviceTaintRules while this version is served.
+        let newest = Features { release: Release::NEWEST, settings };
+        if !newest.is_on("DRADeviceTaints") || !newest.is_on("DRADeviceTaintRules") {
+            self.by_name.remove("resource.k8s.io/v1/devicetaintrules");
+        }
+
         let features = Features { release: emulated.unwrap_or(Release::OLDEST), settings };
         self.served.send_replace(Served { features, revision: if emulated.is_some() { i64::MAX } else { 0 } });
         self

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod controllers;
+mod device_taints;
 mod devices;
 mod node;
 mod scheduler;
@@ -59,7 +60,11 @@ pub(super) fn rows() -> Vec<Row> {
             Ok(Box::new(Extreme { objects: ordinary(), kinds: node::KINDS, feed: node::feed }))
         }),
         row("devices", "the same for the scheduler's device allocator", || {
-            Ok(Box::new(Extreme { objects: with_devices(), kinds: devices::KINDS, feed: devices::feed }))
+            let feed = |cluster: &Cluster| {
+                devices::feed(cluster);
+                device_taints::feed(cluster);
+            };
+            Ok(Box::new(Extreme { objects: with_devices(), kinds: devices::KINDS, feed }))
         }),
     ]
 }

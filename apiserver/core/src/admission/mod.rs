@@ -7,6 +7,7 @@
 mod always_pull;
 mod attributes;
 mod bound_pod;
+pub(crate) mod claim_status;
 mod connect;
 mod devices;
 mod external_ips;

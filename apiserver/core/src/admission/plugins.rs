@@ -33,6 +33,7 @@ impl Plugins {
     /// The Status that rejects the request.
     pub fn mutate(self, snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value) -> Result<(), Status> {
         namespace::lifecycle(snapshot, request)?;
+        devices::stamp_taints(request, object);
         node::taint_new(request, object);
         limits::default_limits(snapshot, request, object);
         if !self.skip_service_account {

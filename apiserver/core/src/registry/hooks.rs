@@ -7,6 +7,7 @@ use xebec_api::internal::{Features, Release};
 use xebec_api::{GroupVersionKind, Status, meta};
 
 use super::{ResourceDescriptor, prepare};
+use crate::admission::quota::drop_unenforced_usage;
 use crate::context::RequestContext;
 use crate::conversion::Conversion;
 use crate::request::Propagation;
@@ -56,6 +57,10 @@ pub struct Hooks {
     pub has_unowned_spec: bool,
     /// Whether its `spec` never changes, and is stored with fields that a served version lacks.
     pub keeps_stored_spec: bool,
+    /// Whether a PUT needs a resourceVersion in this version, although its kind's strategy does not say so.
+    pub is_update_conditional: bool,
+    /// Drops what is behind a feature gate, but is no field of its own.
+    pub drop_gated: fn(&mut Value, Features),
 
     /// The fields of `metadata` that a write to the status may change.
     pub status_metadata: &'static [&'static str],
@@ -135,6 +140,8 @@ const D: Hooks = Hooks {
     is_heartbeat: false,
     has_unowned_spec: false,
     keeps_stored_spec: false,
+    is_update_conditional: false,
+    drop_gated: |_, _| {},
     status_metadata: &["annotations", "finalizers", "labels"],
     unowned_by_status: None,
     default_status: None,
@@ -164,6 +171,9 @@ pub(crate) fn of_built_in(gvk: &GroupVersionKind) -> &'static Hooks {
     match gvk.group.as_str() {
         "" => of_core(&gvk.kind),
         "apps" | "batch" | "autoscaling" => of_workload(&gvk.kind, &gvk.version),
+        "resource.k8s.io" if gvk.kind == "DeviceTaintRule" && gvk.version == "v1" => {
+            &Hooks { is_update_conditional: true, returns_deleted: true, ..STATUS_ONLY }
+        }
         group => of_other(group.trim_end_matches(".k8s.io"), &gvk.kind),
     }
 }
@@ -189,7 +199,8 @@ fn of_core(kind: &str) -> &'static Hooks {
         "Service" => {
             &Hooks { name_gate: Some(RELAXED_SERVICE_NAMES), later_warnings: warnings::external_ips, ..RETURNED }
         }
-        "ServiceAccount" | "PersistentVolumeClaim" | "PodTemplate" | "ResourceQuota" => &RETURNED,
+        "ServiceAccount" | "PersistentVolumeClaim" | "PodTemplate" => &RETURNED,
+        "ResourceQuota" => &Hooks { drop_gated: drop_unenforced_usage, ..RETURNED },
         // As a Job, it leaves its pods behind, as it did before there was a garbage collector.
         "ReplicationController" => &Hooks { default_propagation: Some(Propagation::Orphan), ..D },
         "Event" => &Hooks { qualifies_finalizers: false, is_collected: false, ..D },

@@ -86,13 +86,7 @@ fn workload_strategy(kind: &str) -> &'static Strategy {
 
 fn infrastructure_strategy(kind: &str) -> &'static Strategy {
     match kind {
-        "Ingress" | "ResourceSlice" | "DeviceClass" => &SPEC,
-        "DeviceTaintRule" => &Strategy {
-            warnings: |_, _| {
-                vec!["this rule has no effect: Xebec does not implement the feature DRADeviceTaintRules".into()]
-            },
-            ..SPEC
-        },
+        "Ingress" | "ResourceSlice" | "DeviceClass" | "DeviceTaintRule" => &SPEC,
         "IngressClass" => &Strategy { default: defaults::ingress_class, ..SPEC },
         "NetworkPolicy" => &Strategy { default: defaults::network_policy, ..SPEC },
         "IPAddress" => &Strategy { name: validate::ip_address_name, ..D },

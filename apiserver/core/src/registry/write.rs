@@ -168,6 +168,7 @@ impl<'a> WriteRules<'a> {
     /// Drops the fields that are not served, and returns the errors that the canonical form would hide.
     fn screen(self, new: &mut Value, old: Option<&Value>) -> Vec<field::Error> {
         let Some(ty) = self.descriptor.built_in_type() else { return Vec::new() };
+        (hooks(self.descriptor).drop_gated)(new, self.features);
         let refused = validate::drop_unserved(self.features, ty, new, old);
         [refused, validate::operation(self.features, "sent", new, &Value::Null)].concat()
     }

@@ -281,7 +281,7 @@ fn domain_prefixed_path(value: &Cursor<'_>) {
     });
 }
 
-fn driver_name(name: &Cursor<'_>) {
+pub(super) fn driver_name(name: &Cursor<'_>) {
     if name.str().len() > DRIVER_NAME_BYTES_MAX {
         name.too_long(DRIVER_NAME_BYTES_MAX);
     }

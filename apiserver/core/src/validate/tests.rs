@@ -8,6 +8,7 @@ use crate::context::{User, test_context};
 use crate::registry::write::WriteRules;
 use crate::registry::{ResourceDescriptor, StatusRule};
 
+mod devices;
 mod later_pods;
 mod releases;
 

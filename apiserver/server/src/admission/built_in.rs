@@ -53,6 +53,10 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
         return Ok(());
     }
 
+    if admitted.resource.group == "resource.k8s.io" {
+        Box::pin(super::devices::validate(request, admitted, object)).await?;
+    }
+
     if admitted.resource.group == "certificates.k8s.io" && admitted.resource.resource == "podcertificaterequests" {
         // Boxed, so that the futures of all other writes stay small.
         Box::pin(check_requested_signer(request, attributes, object)).await?;

@@ -7,6 +7,7 @@ mod built_in;
 mod conditions;
 mod config_file;
 mod configuration;
+mod devices;
 mod equivalent;
 mod freshness;
 mod lookups;

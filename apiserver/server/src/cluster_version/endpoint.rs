@@ -5,9 +5,10 @@ use super::imported_objects;
 use super::rehearsal::rehearse;
 use crate::app::App;
 use crate::http::{Reply, json_reply};
-use crate::post_start::live_masters;
+use crate::post_start::{extend_policy, live_masters};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
+use std::sync::Arc;
 use xebec_api::Status;
 use xebec_api::internal::{Features, Release};
 use xebec_apiserver_core::internal::{feature_changes, master_blocker, node_blocker};
@@ -20,7 +21,7 @@ const PARAMETERS: [&str; 5] = ["version", "dryRun", "continue", "force", "timeou
 const BLOCKERS_SHOWN_MAX: usize = 10;
 
 /// Serves an authorized request.
-pub async fn serve(app: &App, method: &Method, query: &str) -> Result<Reply, Status> {
+pub async fn serve(app: &Arc<App>, method: &Method, query: &str) -> Result<Reply, Status> {
     let body = match *method {
         Method::GET => {
             super::refresh(app).await?;
@@ -36,7 +37,7 @@ pub async fn serve(app: &App, method: &Method, query: &str) -> Result<Reply, Sta
     Ok(json_reply(StatusCode::OK, &body))
 }
 
-async fn change(app: &App, query: &str) -> Result<Value, Status> {
+async fn change(app: &Arc<App>, query: &str) -> Result<Value, Status> {
     // A misspelt `dryRun` must not change the version.
     let mut names = query.split('&').filter(|pair| !pair.is_empty()).filter_map(|pair| pair.split('=').next());
     if let Some(unknown) = names.find(|name| !PARAMETERS.contains(name)) {
@@ -76,6 +77,7 @@ async fn change(app: &App, query: &str) -> Result<Value, Status> {
                 imported_objects::convert_for(app, target).await?;
             }
             if target != stored.release {
+                Box::pin(extend_policy(app, stored.release, target)).await?;
                 super::replace(app, stored, target).await?;
             }
         }

@@ -13,6 +13,7 @@ mod event_expiry;
 mod flow_control;
 mod pod_certificates;
 mod policy_status;
+mod rbac;
 mod service_cidr;
 mod storage_migration;
 
@@ -25,6 +26,7 @@ pub use event_expiry::expire_events;
 pub use flow_control::run_flow_control;
 pub use pod_certificates::expire_pod_certificate_requests;
 pub use policy_status::run_policy_status_controller;
+pub use rbac::extend_policy;
 pub use service_cidr::run_service_cidrs;
 pub use storage_migration::migrate_storage_versions;
 

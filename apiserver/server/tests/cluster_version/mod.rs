@@ -1,5 +1,6 @@
 //! The cluster's Kubernetes version: raising and lowering it, the rehearsal, and what follows it.
 
+mod devices;
 mod first;
 
 use super::world::{Api, World, eventually};

@@ -18,6 +18,7 @@ use xebec_controllers_core::{
     ephemeral_volume, garbage,
     internal::{
         attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
+        templates, unused_claim,
     },
     legacy_token, local_volume, meta, network_policy, node_load_balancer, node_ttl, pod_gc, protection,
     replicaset::{self, Replicating},
@@ -47,6 +48,9 @@ fn workloads(cluster: &Cluster, pods: &[Arc<Pod>]) {
     };
     cluster.check("deployment", || deployment::reconcile(&observed, |_| false));
     cluster.check("deployment collision", || deployment::reconcile(&observed, |_| true));
+    for stored in cluster.untyped("Deployment") {
+        cluster.check("templates", || templates::decode::<Deployment>(stored).expect("a client decodes it"));
+    }
     replicas(cluster, cluster.first::<ReplicaSet>(), pods);
     replicas(cluster, cluster.first::<ReplicationController>(), pods);
 
@@ -162,7 +166,8 @@ fn scaling(cluster: &Cluster, pods: &[Arc<Pod>]) {
         let found =
             vec![(GroupResource::new("", "pods"), quota::Found::Objects(cluster.untyped("Pod").cloned().collect()))];
         let unlisted = vec![GroupResource::new("", "secrets")];
-        cluster.check("quota", || quota::reconcile(&quota::Observed { quota, found, unlisted, now: NOW }));
+        let observed = quota::Observed { quota, found, unlisted, classes: Vec::new(), now: NOW };
+        cluster.check("quota", || quota::reconcile(&observed));
     }
 }
 
@@ -239,6 +244,7 @@ fn storage(cluster: &Cluster, pods: &[Arc<Pod>]) {
     }
     let observed = volume::VolumeObserved { volume: volume.clone(), claim: Some(claim.clone()) };
     cluster.check("volume", || volume::reconcile_volume(&observed));
+    cluster.check("unused claim", || unused_claim::reconcile(&claim, pods, NOW));
     cluster.check("protection", || (protection::keep_claim(&claim, pods), protection::keep_volume(&volume)));
     cluster.check("provisioning", || local_volume::provision(&claim, &cluster.first(), Some(&node)));
     cluster.check("reclaiming", || local_volume::reclaim(&volume, Some(&node)));

@@ -63,15 +63,6 @@ fn a_gated_field_is_dropped_before_its_release_and_stays_where_it_is_stored() {
 }
 
 #[test]
-fn the_field_of_a_missing_feature_is_refused_by_name() {
-    let class = object("resource.k8s.io/v1", "DeviceClass", json!({"extendedResourceName": "example.com/gpu"}));
-
-    assert_eq!(create_in(OLDEST, class.clone()).unwrap()["spec"], json!({}));
-    let message = create_in(NEWEST, class).unwrap_err().message;
-    assert!(message.ends_with("Xebec does not implement the feature DRAExtendedResource"), "{message}");
-}
-
-#[test]
 fn a_field_of_a_later_release_is_unknown_before_it() {
     let sent = pod(json!({"volumes": [{"name": "v", "emptyDir": {"mode": 448}}]}));
     let unknown = |release| later_fields(release, &meta::gvk(&sent).unwrap(), &sent);
