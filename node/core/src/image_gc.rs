@@ -1,10 +1,13 @@
 //! Which images go when the disk fills up (upstream `pkg/kubelet/images/image_gc_manager.go`): those unused for longest,
 //! until enough is free.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 
 /// An image that is newer than this stays: the pod it was pulled for may not have started yet.
-const AGE_MIN: SignedDuration = SignedDuration::from_mins(2);
+#[doc(hidden)]
+pub const AGE_MIN: SignedDuration = SignedDuration::from_mins(2);
 
 /// When images are collected, in percent of the file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +29,16 @@ pub struct Unused {
     pub since: Timestamp,
     /// When a container used it last, if the agent saw that.
     pub used: Option<Timestamp>,
+}
+
+impl Unused {
+    /// Whether it has been unused for longer than `age_max` (KEP-4210). What happened before the agent saw it is not known, so
+    /// the time counts from then at the earliest.
+    #[doc(hidden)]
+    pub fn is_expired(&self, age_max: Duration, now: Timestamp) -> bool {
+        let age = now.duration_since(self.used.unwrap_or(self.since));
+        Duration::try_from(age).is_ok_and(|age| age > age_max)
+    }
 }
 
 /// The images to remove, in order.
@@ -83,5 +96,17 @@ mod tests {
         assert_eq!(collected(150), ["never"]);
         assert_eq!(collected(100), ["never", "early"]);
         assert_eq!(collected(0), ["never", "early", "late"]);
+    }
+
+    #[test]
+    fn an_image_expires_after_its_last_use_or_else_after_it_was_first_seen() {
+        let at = |hours: i64| Timestamp::from_second(hours * 3600).unwrap();
+        let is_expired = |(since, used): (i64, Option<i64>)| {
+            let image = Unused { id: "i".into(), size_bytes: 1, since: at(since), used: used.map(at) };
+            image.is_expired(Duration::from_hours(5), at(10))
+        };
+
+        let images = [(0, None), (0, Some(4)), (0, Some(5)), (6, None), (20, None)];
+        assert_eq!(images.map(is_expired), [true, true, false, false, false]);
     }
 }

@@ -5,4 +5,4 @@ pub mod runtime;
 mod settings;
 
 pub use self::settings::Settings;
-pub use crate::{flags::Flags, run::run};
+pub use crate::{flags::Flags, kubelet::image_gc::ImageCollector, run::run};

@@ -1,4 +1,4 @@
-//! Removing unused images before they fill the disk.
+//! Removing unused images: after a time, and before they fill the disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,19 +21,50 @@ const PERIOD: Duration = Duration::from_secs(300);
 /// When an image was first seen, and last in use.
 type Seen = BTreeMap<String, (Timestamp, Option<Timestamp>)>;
 
-/// Collects images until the agent ends. `sandbox_image` always stays.
-pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image: String) {
-    let mut seen = Seen::new();
-    loop {
-        if let Err(error) = collect(&kubelet, policy, &sandbox_image, &mut seen).await {
-            tracing::warn!(%error, "failed to garbage-collect images");
-            kubelet.node_warning("ImageGCFailed", error.to_string());
-        }
+/// The garbage collector of images, with what it has seen of them since the agent started.
+#[derive(Clone, Debug)]
+pub struct ImageCollector {
+    thresholds: Option<Policy>,
+    age_max: Option<Duration>,
+    sandbox_image: String,
+    seen: Seen,
+}
 
-        tokio::select! {
-            () = kubelet.stop.cancelled() => return,
-            () = tokio::time::sleep(PERIOD) => {}
+impl ImageCollector {
+    /// Images go when the disk's usage crosses the `thresholds`, or when they have been unused for `age_max`. The
+    /// `sandbox_image` always stays.
+    pub fn new(thresholds: Option<Policy>, age_max: Option<Duration>, sandbox_image: String) -> Self {
+        Self { thresholds, age_max, sandbox_image, seen: Seen::new() }
+    }
+
+    /// Collects images until the agent ends.
+    pub async fn run(mut self, kubelet: Arc<Kubelet>) {
+        loop {
+            if let Err(error) = self.collect(&kubelet).await {
+                tracing::warn!(%error, "failed to garbage-collect images");
+                kubelet.node_warning("ImageGCFailed", error.to_string());
+            }
+
+            tokio::select! {
+                () = kubelet.stop.cancelled() => return,
+                () = tokio::time::sleep(PERIOD) => {}
+            }
         }
+    }
+
+    /// One collection. Expired images go first, since that may free enough.
+    ///
+    /// # Errors
+    /// The runtime failed to list the images, or to remove one.
+    pub async fn collect(&mut self, kubelet: &Kubelet) -> Result<(), RuntimeError> {
+        let unused = unused(kubelet, &self.sandbox_image, &mut self.seen).await?;
+        let now = kubelet.settings.clock.now();
+        let (expired, others): (Vec<Unused>, Vec<Unused>) =
+            unused.into_iter().partition(|image| self.age_max.is_some_and(|age_max| image.is_expired(age_max, now)));
+
+        let removed = remove(kubelet, expired.into_iter().map(|image| image.id).collect(), "age").await;
+        let Some(thresholds) = self.thresholds else { return removed };
+        removed.and(free_space(kubelet, thresholds, others).await)
     }
 }
 
@@ -53,11 +84,11 @@ pub(super) async fn remove_ended_containers(kubelet: &Kubelet) -> Result<(), Run
 /// Removes every image that no pod uses, to relieve disk pressure.
 pub(super) async fn remove_all_unused(kubelet: &Kubelet) -> Result<(), RuntimeError> {
     let kept = kubelet.settings.sandbox_image.as_deref().unwrap_or_default();
-    remove(kubelet, unused(kubelet, kept, &mut Seen::new()).await?.into_iter().map(|image| image.id).collect()).await
+    let ids = unused(kubelet, kept, &mut Seen::new()).await?.into_iter().map(|image| image.id).collect();
+    remove(kubelet, ids, "space").await
 }
 
-async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen) -> Result<(), RuntimeError> {
-    let unused = unused(kubelet, kept, seen).await?;
+async fn free_space(kubelet: &Kubelet, policy: Policy, unused: Vec<Unused>) -> Result<(), RuntimeError> {
     let Some(path) = kubelet.settings.runtime.image_dir().await? else { return Ok(()) };
     let (size, free) = machine::disk(&path);
     let ids = image_gc::collect(policy, size, free, unused, kubelet.settings.clock.now());
@@ -70,15 +101,18 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
         );
     }
 
-    remove(kubelet, ids).await
+    remove(kubelet, ids, "space").await
 }
 
-/// Removes all that it can, and returns the first error.
-async fn remove(kubelet: &Kubelet, ids: Vec<String>) -> Result<(), RuntimeError> {
+/// Removes all that it can, and returns the first error. The `reason` is upstream's label: `age` or `space`.
+async fn remove(kubelet: &Kubelet, ids: Vec<String>, reason: &str) -> Result<(), RuntimeError> {
     let mut result = Ok(());
     for id in ids {
-        tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
+        tracing::info!(image = id, reason, "removing an unused image");
         let removed = kubelet.settings.runtime.remove_image(&id).await;
+        if removed.is_ok() {
+            kubelet.counters.count("kubelet_image_garbage_collected_total", &[("reason", reason)]);
+        }
         result = result.and(removed.and_then(|()| kubelet.puller.update(|records| records.forget(&id))));
     }
     result

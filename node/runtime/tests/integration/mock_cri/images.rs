@@ -1,7 +1,15 @@
-//! Image pulls.
+//! Image pulls and garbage collection.
 
+use std::{sync::Arc, time::Duration};
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use xebec_node::{credentials::NodeCredentials, internal::Settings};
+use xebec_node::{
+    credentials::NodeCredentials,
+    internal::{ImageCollector, Settings},
+    kubelet::Clock,
+};
 use xebec_node_core::eviction::{Policy, Signal, Threshold};
 
 use crate::mock_cri::{Machine, pod, wait};
@@ -97,4 +105,32 @@ async fn disk_pressure_frees_what_ended_pods_have_and_spares_the_images_of_pods_
     let removed = || machine.state.lock().sent::<xebec_proto::internal::cri::RemoveImageRequest>("RemoveImage");
     super::wait("an image is removed", || !removed().is_empty()).await;
     assert_eq!(removed().remove(0).image.unwrap().image, "id-job:1");
+}
+
+/// The machine's clock, ahead by a time that the test sets.
+#[derive(Default)]
+struct ClockAhead(Mutex<Duration>);
+
+impl Clock for ClockAhead {
+    fn now(&self) -> Timestamp {
+        Timestamp::now() + *self.0.lock()
+    }
+}
+
+#[tokio::test]
+async fn only_an_image_that_stays_unused_for_the_maximum_age_is_removed() {
+    let machine = Machine::new();
+    machine.state.lock().images.extend(["old:1", "pause:1"].map(String::from));
+    let clock = Arc::new(ClockAhead::default());
+    let agent = machine.start_with(Settings { clock: clock.clone(), ..machine.settings() });
+    agent.run(&pod("p", json!({}))).await;
+
+    let mut collector = ImageCollector::new(None, Some(Duration::from_hours(1)), "pause:1".into());
+    collector.collect(&agent.kubelet).await.unwrap();
+    machine.state.lock().images.push("new:1".into());
+    *clock.0.lock() = Duration::from_hours(2);
+    collector.collect(&agent.kubelet).await.unwrap();
+
+    let removed = machine.state.lock().sent::<xebec_proto::internal::cri::RemoveImageRequest>("RemoveImage");
+    assert_eq!(removed.into_iter().map(|request| request.image.unwrap().image).collect::<Vec<_>>(), ["id-old:1"]);
 }
