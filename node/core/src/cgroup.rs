@@ -6,11 +6,7 @@ use std::str::FromStr;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_api::typed::enums::QosClass;
 
-use crate::{
-    pod,
-    resources::{self, CPU_PERIOD_MICROS},
-    validate::path_component,
-};
+use crate::{pod, resources, validate::path_component};
 
 /// The QoS classes, as `status.qosClass` names them.
 pub const QOS_CLASSES: [&str; 3] = ["Guaranteed", "Burstable", "BestEffort"];
@@ -137,49 +133,6 @@ impl Limits {
             pids: larger(self.pids, other.pids),
         }
     }
-
-    /// Shares from 2 to 262144 as a cgroup v2 weight from 1 to 10000.
-    fn cpu_weight(self) -> i64 {
-        1 + (self.cpu_shares - 2) * 9999 / 262_142
-    }
-
-    /// The interface files and their values. A file's name begins with its controller.
-    pub fn files(self, version: Version) -> Vec<(&'static str, String)> {
-        let mut files = match version {
-            Version::V1 => vec![
-                ("cpu.shares", self.cpu_shares.to_string()),
-                ("cpu.cfs_quota_us", or(self.cpu_quota_micros, "-1")),
-                ("memory.limit_in_bytes", or(self.memory_bytes, "-1")),
-            ],
-            Version::V2 => vec![
-                ("cpu.weight", self.cpu_weight().to_string()),
-                ("cpu.max", format!("{} {CPU_PERIOD_MICROS}", or(self.cpu_quota_micros, "max"))),
-                ("memory.max", or(self.memory_bytes, "max")),
-            ],
-        };
-        files.push(("pids.max", or(self.pids, "max")));
-        files
-    }
-
-    /// The same settings as properties of a slice (systemd.resource-control(5)).
-    pub fn systemd_properties(self, version: Version) -> Vec<String> {
-        let (weight, memory) = match version {
-            Version::V1 => (format!("CPUShares={}", self.cpu_shares), "MemoryLimit"),
-            Version::V2 => (format!("CPUWeight={}", self.cpu_weight()), "MemoryMax"),
-        };
-        // systemd stores whole percents; rounding up keeps the pod's quota above its containers'.
-        let percent = |quota: i64| format!("{}%", (quota.saturating_mul(100) - 1) / CPU_PERIOD_MICROS + 1);
-        vec![
-            weight,
-            format!("CPUQuota={}", self.cpu_quota_micros.map(percent).unwrap_or_default()),
-            format!("{memory}={}", or(self.memory_bytes, "infinity")),
-            format!("TasksMax={}", or(self.pids, "infinity")),
-        ]
-    }
-}
-
-fn or(limit: Option<i64>, unlimited: &str) -> String {
-    limit.map_or_else(|| unlimited.to_owned(), |limit| limit.to_string())
 }
 
 #[cfg(test)]
@@ -221,17 +174,5 @@ mod tests {
         let own = limits(json!({"containers": open, "resources": {"limits": {"memory": "8Mi"}}}));
         assert_eq!((own.cpu_quota_micros, own.memory_bytes), (None, Some(8 << 20)));
         assert_eq!(own.widened(expected), Limits { cpu_shares: 768, ..own });
-    }
-
-    #[test]
-    fn limits_are_written_in_each_interface() {
-        let limits = Limits { cpu_quota_micros: Some(10_500), pids: Some(7), ..Limits::weighted(1000) };
-        let values = |version| limits.files(version).into_iter().map(|(_, value)| value).collect::<Vec<_>>();
-        assert_eq!(values(Version::V1), ["1024", "10500", "-1", "7"]);
-        assert_eq!(values(Version::V2), ["39", "10500 100000", "max", "7"]);
-        assert_eq!(
-            limits.systemd_properties(Version::V2),
-            ["CPUWeight=39", "CPUQuota=11%", "MemoryMax=infinity", "TasksMax=7"]
-        );
     }
 }

@@ -11,13 +11,12 @@ use k8s_openapi::{
 use serde_json::{Value, json};
 use xebec_api::pod_resources;
 
-use crate::pod;
+use crate::{internal::cgroup::CpuPeriod, pod};
 
 /// Length of a CPU quota period, in microseconds.
 pub const CPU_PERIOD_MICROS: i64 = 100_000;
 const CPU_SHARES_MIN: i64 = 2;
 const CPU_SHARES_MAX: i64 = 262_144;
-const CPU_QUOTA_MICROS_MIN: i64 = 1_000;
 
 /// What a container's cgroup gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -142,7 +141,7 @@ pub fn pod_limit(pod: &Pod, name: &str) -> Option<i64> {
 
 /// The CFS quota for a limit in thousandths of a CPU.
 pub fn cpu_quota_micros(milli: i64) -> i64 {
-    (milli.saturating_mul(CPU_PERIOD_MICROS) / 1000).max(CPU_QUOTA_MICROS_MIN)
+    CpuPeriod::default().quota_micros(milli)
 }
 
 pub(crate) fn cpu_shares(milli: i64) -> i64 {

@@ -12,10 +12,14 @@ use xebec_api::typed::enums::QosClass;
 use xebec_node_core::{
     cgroup::{Driver, Limits, Name, QOS_CLASSES, Version},
     huge_pages::{self, PageSize},
+    internal::{
+        cgroup::{Config, Policy},
+        memory_qos::{MemoryControls, Parents, Protection},
+    },
     pod,
 };
 
-use crate::process;
+use crate::{process, stats::host::number};
 
 /// How a node's cgroups are managed.
 #[derive(Clone, Debug)]
@@ -39,21 +43,25 @@ pub(crate) struct PodCgroup<'a> {
     pub(crate) uid: &'a str,
     pub(crate) qos_class: &'a str,
     pub(crate) limits: Limits,
+    pub(crate) memory: MemoryControls,
 }
 
 pub(crate) struct Cgroups {
     pub(crate) options: CgroupOptions,
+    pub(crate) policy: Policy,
     driver: Driver,
     version: Version,
     root: Name,
     /// What has been written, so that nothing is written twice.
-    applied: Mutex<HashMap<Name, Limits>>,
+    applied: Mutex<HashMap<Name, Config>>,
     /// CPU shares of the Burstable pods by UID; their sum is the weight of the class.
     burstable: parking_lot::Mutex<HashMap<String, i64>>,
+    /// Protected memory by pod UID, which the cgroups above a pod must have too.
+    protected: parking_lot::Mutex<HashMap<String, Protection>>,
 }
 
 impl Cgroups {
-    pub(crate) fn new(options: CgroupOptions, driver: Driver, root: &str) -> Self {
+    pub(crate) fn new(options: CgroupOptions, driver: Driver, root: &str, policy: Policy) -> Self {
         let version = crate::kernel::cgroup_version(&options.mount);
         let root = match &options.systemd_root {
             Some(systemd_root) if driver == Driver::Systemd => Name::root(systemd_root),
@@ -61,7 +69,16 @@ impl Cgroups {
         };
 
         tracing::info!(?driver, ?version, root = root.path(driver), "cgroup driver selected");
-        Self { options, driver, version, root, applied: Mutex::default(), burstable: Default::default() }
+        Self {
+            options,
+            policy,
+            driver,
+            version,
+            root,
+            applied: Mutex::default(),
+            burstable: Default::default(),
+            protected: Default::default(),
+        }
     }
 
     /// The `cgroup_parent` of a pod's sandbox.
@@ -110,35 +127,49 @@ impl Cgroups {
     /// Creates a pod's cgroup and those above it, and writes the settings that changed.
     pub(crate) async fn apply(&self, pod: PodCgroup<'_>) -> io::Result<()> {
         let _timer = crate::metrics::CGROUP_MANAGER.start(&[("operation_type", "update")]);
-        self.set(self.root.clone(), self.options.all_pods).await?;
+        if let Some(protection) = pod.memory.protection {
+            self.protected.lock().insert(pod.uid.to_owned(), protection);
+        }
+        self.limit_root().await?;
 
         match QosClass::parse(pod.qos_class) {
-            Some(QosClass::BestEffort) => self.set(self.root.class(pod.qos_class), Limits::weighted(0)).await?,
+            Some(QosClass::BestEffort) => {
+                self.set(self.root.class(pod.qos_class), Limits::weighted(0), MemoryControls::default()).await?;
+            }
             Some(QosClass::Burstable) => {
                 self.burstable.lock().insert(pod.uid.to_owned(), pod.limits.cpu_shares);
                 self.weigh_burstable().await?;
             }
             _ => {}
         }
-        self.set(self.root.pod(pod.qos_class, pod.uid), pod.limits).await
+        self.set(self.root.pod(pod.qos_class, pod.uid), pod.limits, pod.memory).await
+    }
+
+    fn parents(&self) -> Parents {
+        self.policy.memory_qos.of_parents(self.protected.lock().values().copied())
+    }
+
+    async fn limit_root(&self) -> io::Result<()> {
+        self.set(self.root.clone(), self.options.all_pods, self.parents().root).await
     }
 
     async fn weigh_burstable(&self) -> io::Result<()> {
         let cpu_milli = self.burstable.lock().values().sum::<i64>().saturating_mul(1000) / 1024;
-        self.set(self.root.class("Burstable"), Limits::weighted(cpu_milli)).await
+        self.set(self.root.class("Burstable"), Limits::weighted(cpu_milli), self.parents().burstable).await
     }
 
-    async fn set(&self, name: Name, limits: Limits) -> io::Result<()> {
+    async fn set(&self, name: Name, limits: Limits, memory: MemoryControls) -> io::Result<()> {
+        let config = Config { limits, cpu_period: self.policy.cpu_period, memory };
         let mut applied = self.applied.lock().await;
-        if applied.get(&name) == Some(&limits) {
+        if applied.get(&name) == Some(&config) {
             return Ok(());
         }
 
         match self.driver {
-            Driver::Cgroupfs => self.write(&name, limits)?,
+            Driver::Cgroupfs => self.write(&name, config)?,
             Driver::Systemd => {
                 let slice = name.slice();
-                let properties = limits.systemd_properties(self.version);
+                let properties = config.systemd_properties(self.version);
                 let command = ["set-property", "--runtime", slice.as_str()].into_iter();
                 self.systemctl(command.chain(properties.iter().map(String::as_str))).await?;
                 if !applied.contains_key(&name) {
@@ -147,7 +178,7 @@ impl Cgroups {
             }
         }
 
-        applied.insert(name, limits);
+        applied.insert(name, config);
         Ok(())
     }
 
@@ -167,8 +198,26 @@ impl Cgroups {
         hierarchy.join(name.path(self.driver).trim_start_matches('/'))
     }
 
-    fn write(&self, name: &Name, limits: Limits) -> io::Result<()> {
-        for (file, value) in limits.files(self.version) {
+    /// Cgroup v1 has the period and the quota in two files, and after each write their ratio must cover those of the children.
+    /// So the quota is lifted while the period changes.
+    fn write_v1_period(&self, name: &Name) -> io::Result<()> {
+        let dir = self.dir(&self.hierarchy("cpu"), name);
+        self.create(&dir, "cpu")?;
+
+        let period = self.policy.cpu_period.micros().unsigned_abs();
+        if number(&dir.join("cpu.cfs_period_us")) != Some(period) {
+            fs::write(dir.join("cpu.cfs_quota_us"), "-1")?;
+            fs::write(dir.join("cpu.cfs_period_us"), period.to_string())?;
+        }
+        Ok(())
+    }
+
+    fn write(&self, name: &Name, config: Config) -> io::Result<()> {
+        if self.version == Version::V1 && config.limits.cpu_quota_micros.is_some() {
+            self.write_v1_period(name)?;
+        }
+
+        for (file, value) in config.files(self.version) {
             let controller = file.split('.').next().unwrap_or_default();
             let dir = self.dir(&self.hierarchy(controller), name);
             let written = self.create(&dir, controller).and_then(|()| fs::write(dir.join(file), &value));
@@ -219,6 +268,11 @@ impl Cgroups {
             dirs.iter().filter(|dir| dir.exists()).try_for_each(fs::remove_dir)?;
         }
 
+        let was_protected = self.protected.lock().remove(uid).is_some();
+        if was_protected {
+            self.limit_root().await?;
+        }
+
         let was_burstable = self.burstable.lock().remove(uid).is_some();
         if was_burstable { self.weigh_burstable().await } else { Ok(()) }
     }
@@ -226,6 +280,8 @@ impl Cgroups {
 
 #[cfg(test)]
 mod tests {
+    use xebec_node_core::internal::cgroup::CpuPeriod;
+
     use super::*;
 
     fn cgroups(dir: &Path, driver: Driver) -> Cgroups {
@@ -238,11 +294,12 @@ mod tests {
             pod_pids: None,
             systemctl: process::script(dir, "systemctl", r#"echo "$@" >> "$0.log""#),
         };
-        Cgroups::new(options, driver, "/n")
+        Cgroups::new(options, driver, "/n", Policy::default())
     }
 
     fn burstable(uid: &str) -> PodCgroup<'_> {
-        PodCgroup { uid, qos_class: "Burstable", limits: Limits { pids: Some(9), ..Limits::weighted(1000) } }
+        let limits = Limits { pids: Some(9), ..Limits::weighted(1000) };
+        PodCgroup { uid, qos_class: "Burstable", limits, memory: MemoryControls::default() }
     }
 
     #[test]
@@ -291,5 +348,40 @@ mod tests {
             ]
         );
         assert!(log.starts_with("set-property --runtime kubepods.slice CPUWeight=79 CPUQuota= MemoryMax=1073741824"));
+    }
+
+    #[tokio::test]
+    async fn on_v1_another_period_has_a_file_of_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        for controller in ["cpu", "memory", "pids"] {
+            fs::create_dir(dir.path().join(controller)).unwrap();
+        }
+        let mut cgroups = cgroups(dir.path(), Driver::Cgroupfs);
+        cgroups.version = Version::V1;
+        cgroups.policy.cpu_period = CpuPeriod::new(std::time::Duration::from_millis(10)).unwrap();
+
+        let limits = Limits { cpu_quota_micros: Some(5_000), ..Limits::weighted(500) };
+        cgroups.apply(PodCgroup { limits, ..burstable("a") }).await.unwrap();
+
+        let read = |file: &str| fs::read_to_string(dir.path().join("cpu/n/burstable/poda").join(file)).unwrap();
+        assert_eq!(["cpu.cfs_quota_us", "cpu.cfs_period_us"].map(read), ["5000", "10000"]);
+    }
+
+    #[tokio::test]
+    async fn the_cgroups_above_a_pod_have_its_protection_until_it_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cgroups = cgroups(dir.path(), Driver::Cgroupfs);
+        cgroups.policy.memory_qos.protects_requests = true;
+        let spec = serde_json::json!({"spec": {"containers": [{"resources": {"requests": {"memory": "8Ki"}}}]}});
+        let memory = cgroups.policy.memory_qos.of_pod(&serde_json::from_value(spec).unwrap());
+        let read = |path: &str| fs::read_to_string(dir.path().join(path)).unwrap();
+
+        cgroups.apply(PodCgroup { memory, ..burstable("a") }).await.unwrap();
+        assert_eq!(["n/memory.min", "n/burstable/memory.low", "n/burstable/poda/memory.low"].map(read), ["8192"; 3]);
+
+        // Unlike a cgroup, a plain directory cannot be removed with its files.
+        fs::remove_dir_all(dir.path().join("n/burstable/poda")).unwrap();
+        cgroups.remove("a").await.unwrap();
+        assert_eq!(["n/memory.min", "n/burstable/memory.low"].map(read), ["0"; 2]);
     }
 }

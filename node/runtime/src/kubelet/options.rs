@@ -35,7 +35,7 @@ impl Kubelet {
                 if options.driver.is_some() && options.driver != driver {
                     tracing::warn!("--cgroup-driver is overridden by the driver that the runtime reports");
                 }
-                Cgroups::new(options, driver.unwrap_or(Driver::Cgroupfs), &settings.cgroup_root)
+                Cgroups::new(options, driver.unwrap_or(Driver::Cgroupfs), &settings.cgroup_root, settings.cgroup_policy)
             });
             Ok(Detected { host: Host { ip: self.host_ip(), runtime_name: info.name.clone() }, cgroups, info })
         };
