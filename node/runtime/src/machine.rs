@@ -51,7 +51,8 @@ pub fn swap_bytes() -> i64 {
     i64::try_from(meminfo("SwapTotal:")).unwrap_or(i64::MAX)
 }
 
-/// Memory in use that the kernel cannot reclaim, in bytes.
+/// Memory in use that the kernel cannot reclaim, in bytes. Preallocated huge pages are part of it even while they are free,
+/// so eviction does not count on them.
 pub fn memory_used_bytes() -> u64 {
     meminfo("MemTotal:").saturating_sub(meminfo("MemAvailable:"))
 }

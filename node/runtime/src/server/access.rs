@@ -68,6 +68,12 @@ mod tests {
     }
 
     #[test]
+    fn node_logs_need_the_log_subresource_and_no_other_opens_them() {
+        let permission = Permission::of(&Method::GET, &["logs"]).unwrap();
+        assert_eq!((permission, permission.broader()), (Permission { verb: "get", subresource: "log" }, None));
+    }
+
+    #[test]
     fn tunnels_and_streams_need_create_on_the_proxy_subresource() {
         let create = Some(Permission { verb: "create", subresource: "proxy" });
         assert_eq!(Permission::of(&Method::CONNECT, &["stats"]), create);

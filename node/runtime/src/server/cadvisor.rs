@@ -1,10 +1,10 @@
 //! `/metrics/cadvisor`: the container metrics that dashboards and alerts read, under cAdvisor's names and labels.
 
 use jiff::Timestamp;
-use xebec_node_core::{pod, resources};
+use xebec_node_core::{internal::cgroup::Policy, pod};
 
 use super::{exposition::Exposition, metrics::start_seconds};
-use crate::stats::{Container, PodStats, Snapshot};
+use crate::stats::{Container, PodStats, Snapshot, stalls::Stalls};
 
 /// The order of an interface's counters.
 const NETWORK_COUNTERS: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
@@ -15,14 +15,15 @@ const DISK_COUNTERS: [&str; 4] = ["reads_bytes", "writes_bytes", "reads", "write
 pub(super) const ROOT_LABELS: [(&str, &str); 6] =
     [("container", ""), ("id", "/"), ("image", ""), ("name", ""), ("namespace", ""), ("pod", "")];
 
-pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Exposition {
+pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64, policy: Policy) -> Exposition {
     let mut metrics = Exposition::at(snapshot.time);
     metrics.add("machine_cpu_cores", &[], cores as f64);
     metrics.add("machine_memory_bytes", &[], memory_bytes as f64);
+    add_stalls(&mut metrics, &ROOT_LABELS, &snapshot.stalls);
 
     for stats in &snapshot.pods {
         for each in &stats.containers {
-            container(&mut metrics, stats, each, memory_bytes, snapshot.time);
+            container(&mut metrics, stats, each, memory_bytes, policy, snapshot.time);
         }
 
         for interface in &stats.interfaces {
@@ -45,6 +46,7 @@ fn container(
     of_pod: &PodStats,
     container: &Container,
     machine_memory_bytes: i64,
+    policy: Policy,
     now: Timestamp,
 ) {
     let pod = &*of_pod.pod;
@@ -60,7 +62,7 @@ fn container(
         ("pod", pod::name(pod)),
     ];
 
-    let limits = resources::cgroup(pod, spec, machine_memory_bytes);
+    let limits = policy.container(pod, spec, machine_memory_bytes);
     let mut values = vec![
         ("cpu_usage_seconds_total", stats.usage.cpu_nanoseconds as f64 / 1e9),
         ("memory_working_set_bytes", stats.usage.memory_bytes as f64),
@@ -73,7 +75,7 @@ fn container(
         ("last_seen", now.as_second() as f64),
         ("fs_usage_bytes", stats.layer_bytes as f64),
         ("spec_cpu_shares", limits.cpu_shares as f64),
-        ("spec_cpu_period", resources::CPU_PERIOD_MICROS as f64),
+        ("spec_cpu_period", policy.cpu_period.micros() as f64),
         ("spec_memory_limit_bytes", limits.memory_limit_bytes as f64),
     ];
     values.extend(start_seconds(pod, &spec.name).map(|seconds| ("start_time_seconds", seconds)));
@@ -90,6 +92,7 @@ fn container(
     for (name, value) in values {
         metrics.add(&format!("container_{name}"), &labels, value);
     }
+    add_stalls(metrics, &labels, &container.stalls);
 
     for (device, values) in &container.disk_io {
         let labels = [&labels[..], &[("device", device)]].concat();
@@ -99,12 +102,21 @@ fn container(
     }
 }
 
+fn add_stalls(metrics: &mut Exposition, labels: &[(&str, &str)], stalls: &Stalls) {
+    for (resource, psi) in &stalls.0 {
+        for (kind, stall) in [("stalled", psi.full), ("waiting", psi.some)] {
+            let name = format!("container_pressure_{resource}_{kind}_seconds_total");
+            metrics.add(&name, labels, stall.total_micros as f64 / 1e6);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::stats::host::Interface;
+    use crate::stats::{host::Interface, stalls::tests::of_io};
 
     #[test]
     fn a_limited_container_has_throttling_and_its_pod_network_counters() {
@@ -116,7 +128,7 @@ mod tests {
         let interfaces = vec![Interface { name: "eth0".into(), received: [9, 0, 0, 0], transmitted: [0, 0, 0, 4] }];
         let stats =
             PodStats { pod, cgroup: "/g".into(), containers: vec![container], interfaces, ..PodStats::default() };
-        let text = render(&Snapshot { pods: vec![stats], ..Snapshot::default() }, 2, 1 << 30).text();
+        let text = render(&Snapshot { pods: vec![stats], ..Snapshot::default() }, 2, 1 << 30, Policy::default()).text();
         for line in [
             r#"container_cpu_cfs_throttled_seconds_total{container="c",id="/g/1f",image="i",name="1f",namespace="d",pod="p"} 1.5 0"#,
             r#"container_network_transmit_packets_dropped_total{id="/g",interface="eth0",namespace="d",pod="p"} 4 0"#,
@@ -124,5 +136,19 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "{line} in {text}");
         }
+    }
+
+    #[test]
+    fn pressure_metrics_exist_only_for_what_the_kernel_reports() {
+        let text = render(&Snapshot { stalls: of_io(), ..Snapshot::default() }, 2, 1 << 30, Policy::default()).text();
+
+        let labels = r#"{container="",id="/",image="",name="",namespace="",pod=""}"#;
+        assert_eq!(
+            text.lines().filter(|line| line.starts_with("container_pressure")).collect::<Vec<_>>(),
+            [
+                format!("container_pressure_io_stalled_seconds_total{labels} 0.5 0"),
+                format!("container_pressure_io_waiting_seconds_total{labels} 2.5 0"),
+            ]
+        );
     }
 }

@@ -48,7 +48,8 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
         ["probes"] => kubelet.counters.expose("prober_", &mut metrics),
         ["cadvisor"] => {
             let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-            metrics = cadvisor::render(&*context.stats.snapshot(kubelet).await?, cores, machine::memory_bytes());
+            let snapshot = context.stats.snapshot(kubelet).await?;
+            metrics = cadvisor::render(&snapshot, cores, machine::memory_bytes(), kubelet.settings.cgroup_policy);
             add_usage(&mut metrics, "container", &cadvisor::ROOT_LABELS, &[&node_usage()]);
         }
         ["resource"] => {

@@ -6,6 +6,7 @@
 mod access;
 mod cadvisor;
 mod exposition;
+mod log_query;
 mod log_socket;
 mod logs;
 mod metrics;
@@ -33,8 +34,8 @@ use xebec_client::{
 };
 use xebec_pki::{ServerTls, server_config};
 
-pub(crate) use self::exposition::Counters;
-use crate::{Error, bootstrap::Identities, internal::Flags, kubelet::Kubelet};
+pub(crate) use self::{exposition::Counters, node_logs::LogAccess};
+use crate::{Error, bootstrap::Identities, config_file, internal::Flags, kubelet::Kubelet};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;
@@ -50,9 +51,6 @@ const KEEPALIVE_PROBES: u32 = 4;
 /// How often a missing serving certificate is looked for.
 const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
 
-/// What `/logs/` serves.
-const LOG_DIR: &str = "/var/log";
-
 pub(crate) type Body = BoxBody<Bytes, std::io::Error>;
 
 /// With what the server shows itself.
@@ -62,6 +60,23 @@ pub(crate) struct ServerIdentity {
     pub(crate) common_name: String,
 }
 
+/// What the flags decide about responses.
+pub(crate) struct Options {
+    config: serde_json::Value,
+    cluster_cidrs: Vec<ipnet::IpNet>,
+    log_access: LogAccess,
+}
+
+impl Options {
+    pub(crate) fn of(flags: &Flags) -> Result<Self, Error> {
+        Ok(Self {
+            config: config_file::effective(flags),
+            cluster_cidrs: flags.cluster_cidrs(),
+            log_access: flags.log_access()?,
+        })
+    }
+}
+
 /// What requests are served with.
 pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
@@ -69,6 +84,7 @@ pub(crate) struct Context {
     tunnels: ConnectionShares,
     cluster_cidrs: Vec<ipnet::IpNet>,
     stats: stats::Sampler,
+    node_logs: node_logs::NodeLogs,
     /// The `KubeletConfiguration` in effect.
     config: serde_json::Value,
 }
@@ -85,8 +101,7 @@ pub(crate) async fn run(
     listener: TcpListener,
     kubelet: Arc<Kubelet>,
     identity: ServerIdentity,
-    kubelet_config: serde_json::Value,
-    cluster_cidrs: Vec<ipnet::IpNet>,
+    options: Options,
     client: kube::Client,
     stop: CancellationToken,
 ) {
@@ -118,8 +133,9 @@ pub(crate) async fn run(
         kubelet,
         reviewer: Reviewer::new(client),
         stats: stats::Sampler::default(),
-        config: kubelet_config,
-        cluster_cidrs,
+        node_logs: node_logs::NodeLogs::new(options.log_access),
+        config: options.config,
+        cluster_cidrs: options.cluster_cidrs,
         tunnels: ConnectionShares::new(tunnel::TUNNELS_MAX),
     });
 
@@ -233,7 +249,9 @@ async fn answer(
             stats_response(context.stats.summary(&context.kubelet, is_brief).await.map(|summary| json(&summary)))
         }
         (&Method::GET, ["configz"]) => json(&serde_json::json!({"kubeletconfig": context.config})),
-        (&Method::GET, ["logs", rest @ ..]) => node_logs::serve(LOG_DIR.as_ref(), rest, request.uri().query()).await,
+        (&Method::GET, ["logs", rest @ ..]) => {
+            context.node_logs.serve(rest, request.uri().query().unwrap_or_default()).await
+        }
         (&Method::GET, ["pods" | "runningpods"]) => metrics::pods(&context.kubelet),
         (&Method::GET, ["containerLogs", namespace, pod, container]) => {
             logs::serve(&context.kubelet, namespace, pod, container, request).await

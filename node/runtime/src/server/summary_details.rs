@@ -1,4 +1,4 @@
-//! The parts of `/stats/summary` beyond CPU and the working set: file systems, volumes, network and processes.
+//! The parts of `/stats/summary` beyond CPU and the working set: file systems, volumes, network, processes and stalls.
 
 use serde_json::{Value, json};
 use xebec_node_core::pod;
@@ -8,6 +8,7 @@ use crate::{
     stats::{
         PodStats, Snapshot,
         host::{self, DiskUsage, FileSystem, Interface},
+        stalls::Stalls,
     },
 };
 
@@ -21,6 +22,7 @@ pub(super) fn add(summary: &mut Value, snapshot: &Snapshot) {
     node["runtime"] = json!({"imageFs": fs(&time, snapshot.image_fs, images)});
     node["network"] = network(&time, &snapshot.interfaces);
     node["rlimit"] = json!({"time": time, "maxpid": machine::pids_max(), "curproc": host::processes()});
+    add_stalls(node, &snapshot.stalls, &time);
 
     for entry in summary["pods"].as_array_mut().into_iter().flatten() {
         if let Some(stats) = snapshot.pods.iter().find(|stats| entry["podRef"]["uid"] == pod::uid(&stats.pod)) {
@@ -37,6 +39,7 @@ fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str)
     entry["ephemeral-storage"] =
         fs(time, snapshot.node_fs, DiskUsage { bytes: usage.disk_bytes, inodes: usage.inodes });
     entry["process_stats"] = json!({"process_count": stats.processes});
+    add_stalls(entry, &stats.stalls, time);
 
     let volumes = stats.volumes.iter().map(|volume| {
         let mut entry = fs(time, volume.file_system, volume.used);
@@ -61,6 +64,7 @@ fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str)
             json!(state.and_then(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref()));
         entry["rootfs"] = fs(time, snapshot.image_fs, DiskUsage { bytes: own.layer_bytes, inodes: own.layer_inodes });
         entry["logs"] = fs(time, snapshot.node_fs, container.logs);
+        add_stalls(entry, &container.stalls, time);
         for (name, value) in [
             ("usageBytes", own.memory_usage_bytes),
             ("rssBytes", own.rss_bytes),
@@ -69,6 +73,17 @@ fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str)
         ] {
             entry["memory"][name] = value.into();
         }
+    }
+}
+
+fn add_stalls(entry: &mut Value, stalls: &Stalls, time: &str) {
+    for (resource, psi) in &stalls.0 {
+        // Only `io` has no other statistics.
+        let stats = &mut entry[*resource];
+        if stats.is_null() {
+            *stats = json!({"time": time});
+        }
+        stats["psi"] = json!(psi);
     }
 }
 
@@ -90,7 +105,7 @@ fn network(time: &str, interfaces: &[Interface]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stats::{Container, Volume};
+    use crate::stats::{Container, Volume, stalls::tests::of_io};
 
     #[test]
     fn ephemeral_storage_is_logs_layers_and_local_volumes() {
@@ -112,5 +127,20 @@ mod tests {
             "/network/rxBytes",
         ];
         assert_eq!(json!(paths.map(|path| summary["pods"][0].pointer(path))), json!([321, 20, "claim", 7]));
+    }
+
+    #[test]
+    fn the_node_its_pods_and_their_containers_have_the_stalls_that_were_measured() {
+        let container = Container { stalls: of_io(), ..Container::default() };
+        let pods = vec![PodStats { containers: vec![container], stalls: of_io(), ..PodStats::default() }];
+        let mut summary = json!({"pods": [{"podRef": {"uid": ""}, "containers": [{"name": ""}]}]});
+
+        add(&mut summary, &Snapshot { pods, stalls: of_io(), ..Snapshot::default() });
+
+        for entry in [&summary["node"], &summary["pods"][0], &summary["pods"][0]["containers"][0]] {
+            let some = json!({"total": 2_500_000, "avg10": 1.5, "avg60": 0.25, "avg300": 0.0});
+            assert_eq!(entry["io"]["psi"]["some"], some);
+            assert!(entry["io"]["time"].is_string() && entry["memory"]["psi"].is_null());
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod disk_usage;
 pub(crate) mod host;
+pub(crate) mod stalls;
 mod volumes;
 
 use std::{
@@ -15,8 +16,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{eviction::PodUsage, pod, validate::path_component};
 
-use self::host::{DiskUsage, FileSystem, Interface};
 pub(crate) use self::volumes::VolumeMeters;
+use self::{
+    host::{DiskUsage, FileSystem, Interface},
+    stalls::Stalls,
+};
 use crate::{
     internal::runtime::{ContainerStats, RuntimeError},
     kubelet::Kubelet,
@@ -33,6 +37,7 @@ pub(crate) struct Container {
     pub(crate) disk_io: BTreeMap<String, [u64; 4]>,
     pub(crate) swap_bytes: u64,
     pub(crate) oom_kills: u64,
+    pub(crate) stalls: Stalls,
     pub(crate) processes: u64,
 }
 
@@ -60,6 +65,7 @@ pub(crate) struct PodStats {
     pub(crate) processes: u64,
     /// Of the pod's cgroup, which is also charged for what exited containers left in a tmpfs.
     pub(crate) working_set_bytes: Option<u64>,
+    pub(crate) stalls: Stalls,
 }
 
 /// The part of a pod's disk usage that is on one file system.
@@ -107,6 +113,8 @@ pub(crate) struct Snapshot {
     pub(crate) node_fs: FileSystem,
     pub(crate) image_fs: FileSystem,
     pub(crate) images_bytes: u64,
+    /// Of the whole machine.
+    pub(crate) stalls: Stalls,
     pub(crate) interfaces: Vec<Interface>,
 }
 
@@ -127,6 +135,7 @@ impl Kubelet {
             node_fs: FileSystem::of(self.root_dir()),
             image_fs: runtime.image_dir().await?.map(|dir| FileSystem::of(&dir)).unwrap_or_default(),
             images_bytes: runtime.images().await?.iter().map(|image| image.size_bytes).sum(),
+            stalls: self.settings.cgroups.as_ref().map(|cgroups| Stalls::of(&cgroups.mount)).unwrap_or_default(),
             interfaces: host::interfaces("self"),
         })
     }
@@ -161,6 +170,7 @@ impl Kubelet {
                 cpu_stat: own.map(|dir| host::key_values(&dir.join("cpu.stat"))).unwrap_or_default(),
                 swap_bytes: memory.as_deref().map_or(0, host::swap_bytes),
                 oom_kills: memory.as_deref().map_or(0, host::oom_kills),
+                stalls: own.map(|dir| Stalls::of(dir)).unwrap_or_default(),
                 processes: own.map_or(0, |dir| host::processes_in(dir)),
             }
         };
@@ -180,6 +190,7 @@ impl Kubelet {
             containers,
             volumes,
             working_set_bytes: cgroup("memory").and_then(|dir| host::working_set_bytes(&dir)),
+            stalls: cgroup("cpu").map(|dir| Stalls::of(&dir)).unwrap_or_default(),
             interfaces: process.map(|pid| host::interfaces(&pid.to_string())).unwrap_or_default(),
             processes: cgroup("pids").and_then(|dir| host::number(&dir.join("pids.current"))).unwrap_or(0),
             pod,
