@@ -13,6 +13,7 @@ use crate::{
     config_file,
     internal::Flags,
     masters::{self, Discovered},
+    watchdog::Watchdog,
 };
 
 /// Hollow nodes that request their certificates concurrently.
@@ -78,7 +79,7 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
     }
 
     // Before the node waits for its certificate, so that a mistake shows at once.
-    flags.eviction_policy().and(flags.shutdown_grace())?;
+    flags.check()?;
     if flags.servers.is_empty() && flags.kubeconfig.is_none() {
         return Err(Error::flag("server", "either --server or --kubeconfig is required"));
     }
@@ -89,6 +90,11 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
     };
 
     let mut tasks: JoinSet<Result<(), Error>> = JoinSet::new();
+    // First, since a node that waits for its certificate is healthy.
+    if let Some(watchdog) = Watchdog::from_environment().map_err(|error| Error::io("systemd watchdog", error))? {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(watchdog.run()).map(|_| Ok(())));
+    }
+
     let discovered = (!flags.disable_master_discovery).then(|| Discovered::load(flags.data_dir.join("masters")));
     let servers = servers(&flags, discovered.clone(), &mut tasks, &stop)?;
     match flags.hollow {

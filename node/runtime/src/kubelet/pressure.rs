@@ -16,6 +16,7 @@ use crate::{
         DiskPart, PodStats,
         host::{self, FileSystem},
     },
+    watchdog,
 };
 
 /// Time between two measurements.
@@ -67,6 +68,7 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
 }
 
 async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {
+    let _pass = watchdog::begin_pass("eviction");
     let left = |capacity: u64, used: u64| Availability { available: capacity.saturating_sub(used), capacity };
     let memory = u64::try_from(machine::memory_bytes()).unwrap_or(0);
     let mut measured = BTreeMap::from([
