@@ -25,10 +25,17 @@ use k8s_openapi::api::{
 use xebec_api::typed::network_policy::Policy;
 
 use crate::{
+    allocation::Allocations,
     backoff::Backoff,
     byte_budget::{BuildError, ByteBudget},
+    cgroup::{Limits, Version},
+    cpu_policy::{NotEnoughCpus, StaticPolicy},
     egress,
     eviction::Threshold,
+    internal::{
+        cgroup::Config,
+        resource_managers::{Managers, Refusal},
+    },
     network_policy,
     proxy::{Options, Ruleset, ServicePort, UdpTarget, stale_flows},
 };
@@ -44,6 +51,35 @@ impl Backoff {
     #[deprecated(note = "use `next_after`")]
     pub fn next(&mut self, key: &str, now: Timestamp) {
         self.next_after(key, now, now);
+    }
+}
+
+impl Limits {
+    /// The interface files and their values. A file's name begins with its controller.
+    #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+    pub fn files(self, version: Version) -> Vec<(&'static str, String)> {
+        Config::from(self).files(version)
+    }
+
+    /// The same settings as properties of a slice (systemd.resource-control(5)).
+    #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+    pub fn systemd_properties(self, version: Version) -> Vec<String> {
+        Config::from(self).systemd_properties(version)
+    }
+}
+
+impl Allocations {
+    /// Gives a pod the exclusive CPUs that it is entitled to, unless it has them.
+    ///
+    /// # Errors
+    /// Too few are free.
+    #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+    pub fn assign_cpus(&mut self, pod: &Pod, policy: &StaticPolicy) -> Result<(), NotEnoughCpus> {
+        // The other refusals need options or managers that the released items cannot name.
+        match self.place(pod, Managers { cpus: Some(policy), ..Managers::default() }) {
+            Err(Refusal::Cpus(error)) => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 

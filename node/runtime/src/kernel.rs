@@ -1,10 +1,6 @@
 //! The kernel's CPUs, huge pages and swap accounting, and the settings that workloads expect of it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs, io,
-    path::Path,
-};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use xebec_node_core::{cgroup::Version, cpu_set::CpuSet, huge_pages::PageSize};
 
@@ -46,11 +42,6 @@ fn cpu_list(path: &str) -> io::Result<CpuSet> {
     fs::read_to_string(Path::new(CPUS_DIR).join(path))?.parse().map_err(io::Error::other)
 }
 
-/// The online CPUs, grouped by one of their topology lists, such as `thread_siblings_list`.
-pub(crate) fn cpu_groups(list: &str) -> io::Result<BTreeSet<CpuSet>> {
-    cpu_list("online")?.iter().map(|id| cpu_list(&format!("cpu{id}/topology/{list}"))).collect()
-}
-
 /// The number of online CPUs, whichever of them the agent itself may use.
 pub(crate) fn cpu_count() -> usize {
     let own = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -65,13 +56,18 @@ pub(crate) fn thermal_throttle_dirs() -> Vec<String> {
 
 /// The preallocated bytes of each size of huge page.
 pub(crate) fn huge_pages() -> BTreeMap<PageSize, i64> {
+    huge_pages_in(Path::new("/sys/kernel/mm/hugepages"))
+}
+
+/// As [`huge_pages`], from a directory of pools such as a NUMA node's.
+pub(crate) fn huge_pages_in(dir: &Path) -> BTreeMap<PageSize, i64> {
     let pool = |entry: fs::DirEntry| {
         let kibibytes = entry.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
         let size = PageSize::from_kibibytes(kibibytes);
         let pages = i64::try_from(number(&entry.path().join("nr_hugepages"))?).ok()?;
         Some((size, pages * size.bytes()))
     };
-    fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten().filter_map(pool).collect()
+    fs::read_dir(dir).into_iter().flatten().flatten().filter_map(pool).collect()
 }
 
 /// The cgroup version below `mount`.

@@ -1,4 +1,5 @@
-//! The PodResources API (KEP-606), from which monitoring agents and network plugins learn each container's devices and CPUs.
+//! The PodResources API (KEP-606), from which monitoring agents and network plugins learn each container's devices, CPUs
+//! and memory.
 
 use std::{
     collections::BTreeMap,
@@ -15,9 +16,11 @@ use tower::Service;
 use xebec_node_core::{
     cpu_policy::StaticPolicy,
     cpu_set::CpuSet,
-    devices::{DeviceIds, Inventory},
+    devices::DeviceIds,
+    internal::resource_managers::{DeviceNodes, Devices, MemoryPolicy, NumaMask},
     pod,
     resource_claims::Device,
+    resources::Amounts,
 };
 
 use crate::{
@@ -68,8 +71,9 @@ impl<S: Service<http::Request<B>>, B> Service<http::Request<B>> for V1Alpha1<S> 
 struct Lister(Arc<Kubelet>);
 
 impl Lister {
-    fn inventory(&self) -> Inventory {
-        self.0.settings.device_plugins.as_ref().map(|plugins| plugins.inventory()).unwrap_or_default()
+    fn memory(&self, uid: &str, container: &str) -> Vec<api::ContainerMemory> {
+        let allocations = self.0.settings.allocations.read();
+        allocations.memory_block(uid, container).map(|block| memory(&block.bytes, block.nodes)).unwrap_or_default()
     }
 
     fn claims(&self, pod: &Pod, container: &Container) -> Vec<api::DynamicResource> {
@@ -83,13 +87,14 @@ impl Lister {
         claims.collect()
     }
 
-    fn describe(&self, pod: &Pod, inventory: &Inventory) -> api::PodResources {
+    fn describe(&self, pod: &Pod, all: &Devices) -> api::PodResources {
         let uid = pod::uid(pod);
         let running = pod::containers(pod).filter(|container| !pod::runs_to_completion(pod, container));
         let containers = running.map(|container| api::ContainerResources {
             name: container.name.clone(),
             dynamic_resources: self.claims(pod, container),
-            devices: devices(&inventory.assigned(uid, &container.name)),
+            devices: devices(&all.inventory.assigned(uid, &container.name), &all.nodes),
+            memory: self.memory(uid, &container.name),
             cpu_ids: cpu_ids(self.0.settings.allocations.read().exclusive_cpus(uid, &container.name)),
         });
 
@@ -101,11 +106,28 @@ impl Lister {
     }
 }
 
-fn devices(by_resource: &BTreeMap<String, DeviceIds>) -> Vec<api::ContainerDevices> {
+fn devices(by_resource: &BTreeMap<String, DeviceIds>, nodes: &DeviceNodes) -> Vec<api::ContainerDevices> {
     let entries = by_resource.iter().flat_map(|(resource, ids)| {
-        ids.iter().map(|id| api::ContainerDevices { resource_name: resource.clone(), device_ids: vec![id.clone()] })
+        ids.iter().map(move |id| api::ContainerDevices {
+            resource_name: resource.clone(),
+            device_ids: vec![id.clone()],
+            topology: nodes.get(resource).and_then(|by_id| by_id.get(id)).copied().map(topology),
+        })
     });
     entries.collect()
+}
+
+fn memory(amounts: &Amounts, nodes: NumaMask) -> Vec<api::ContainerMemory> {
+    let entries = amounts.iter().map(|(resource, bytes)| api::ContainerMemory {
+        memory_type: resource.clone(),
+        size: bytes.unsigned_abs(),
+        topology: Some(topology(nodes)),
+    });
+    entries.collect()
+}
+
+fn topology(nodes: NumaMask) -> api::TopologyInfo {
+    api::TopologyInfo { nodes: nodes.ids().map(|id| api::NumaNode { id: id.into() }).collect() }
 }
 
 fn claim_resource(device: Device) -> api::ClaimResource {
@@ -128,9 +150,9 @@ impl PodResourcesLister for Lister {
         &self,
         _: Request<api::ListPodResourcesRequest>,
     ) -> tonic::Result<Response<api::ListPodResourcesResponse>> {
-        let inventory = self.inventory();
+        let all = self.0.devices();
         let active = self.0.pods().into_iter().filter(|pod| !pod::has_ended(pod));
-        let pod_resources = active.map(|pod| self.describe(&pod, &inventory)).collect();
+        let pod_resources = active.map(|pod| self.describe(&pod, &all)).collect();
         Ok(Response::new(api::ListPodResourcesResponse { pod_resources }))
     }
 
@@ -138,8 +160,11 @@ impl PodResourcesLister for Lister {
         &self,
         _: Request<api::AllocatableResourcesRequest>,
     ) -> tonic::Result<Response<api::AllocatableResourcesResponse>> {
+        let all = self.0.devices();
+        let by_node = self.0.settings.memory_policy.iter().flat_map(MemoryPolicy::allocatable);
         Ok(Response::new(api::AllocatableResourcesResponse {
-            devices: devices(self.inventory().allocatable()),
+            devices: devices(all.inventory.allocatable(), &all.nodes),
+            memory: by_node.flat_map(|(id, amounts)| memory(amounts, NumaMask::from_iter([*id]))).collect(),
             cpu_ids: cpu_ids(self.0.settings.cpu_policy.as_ref().map(StaticPolicy::allocatable).as_ref()),
         }))
     }
@@ -152,6 +177,6 @@ impl PodResourcesLister for Lister {
         let Some(pod) = self.0.pod(&pod_namespace, &pod_name) else {
             return Err(Status::not_found(format!("pod {pod_name} in namespace {pod_namespace} not found")));
         };
-        Ok(Response::new(api::GetPodResourcesResponse { pod_resources: Some(self.describe(&pod, &self.inventory())) }))
+        Ok(Response::new(api::GetPodResourcesResponse { pod_resources: Some(self.describe(&pod, &self.0.devices())) }))
     }
 }
