@@ -3,19 +3,14 @@
 //! A pod's spec says what it asks for. Everything else on the node, from admission to a container's restart, sees the pod with its
 //! allocated resources, so a resize that was not granted has no effect.
 
+mod placement;
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    actual::Actual,
-    cpu_policy::{NotEnoughCpus, StaticPolicy},
-    cpu_set::CpuSet,
-    internal::pod_level,
-    pod,
-    user_namespace::IdPool,
-};
+use crate::{actual::Actual, cpu_set::CpuSet, internal::{pod_level, resource_managers::Placement}, pod, user_namespace::IdPool};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -27,6 +22,8 @@ struct Allocation {
     applied_pod_resources: Option<ResourceRequirements>,
     /// By container name.
     cpus: BTreeMap<String, CpuSet>,
+    #[serde(skip_serializing_if = "Placement::is_empty")]
+    placement: Placement,
     first_host_id: Option<u32>,
     /// See [`crate::internal::plan::WorkerState::resized`].
     resized: BTreeMap<String, String>,
@@ -51,10 +48,9 @@ impl Allocations {
     /// The part that must be on disk. [`Self::restore`] finds the rest again, so starting an ordinary pod costs no write.
     #[must_use]
     pub fn checkpoint(&self) -> Self {
-        let kept = self
-            .pods
-            .iter()
-            .filter(|(_, own)| own.has_been_resized || own.first_host_id.is_some() || !own.cpus.is_empty());
+        let kept = self.pods.iter().filter(|(_, own)| {
+            own.has_been_resized || own.first_host_id.is_some() || !own.cpus.is_empty() || !own.placement.is_empty()
+        });
         Self { pods: kept.map(|(uid, own)| (uid.clone(), own.clone())).collect() }
     }
 
@@ -128,22 +124,12 @@ impl Allocations {
         own.has_been_resized = true;
     }
 
-    /// Gives a pod the exclusive CPUs that it is entitled to, unless it has them.
-    ///
-    /// # Errors
-    /// Too few are free.
-    pub fn assign_cpus(&mut self, pod: &Pod, policy: &StaticPolicy) -> Result<(), NotEnoughCpus> {
-        if !self.has_exclusive_cpus(pod::uid(pod)) {
-            self.entry(pod::uid(pod)).cpus = policy.assign(pod, &self.assigned_cpus())?;
-        }
-        Ok(())
-    }
-
     /// Takes back the CPUs of each pod that has one outside `allocatable`, as after a change of the reserved CPUs.
     pub fn restrict_cpus(&mut self, allocatable: &CpuSet) {
         for own in self.pods.values_mut() {
             if own.cpus.values().any(|cpus| !cpus.without(allocatable).is_empty()) {
                 own.cpus.clear();
+                own.placement = Placement::default();
             }
         }
     }

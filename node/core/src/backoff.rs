@@ -51,6 +51,14 @@ impl Backoff {
         entry.updated_at = now;
     }
 
+    /// Shortens the current delay of `key` to at most `delay_max` (KEP-5593).
+    #[doc(hidden)]
+    pub fn limit(&mut self, key: &str, delay_max: SignedDuration) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.delay = entry.delay.min(delay_max);
+        }
+    }
+
     /// The failure time last noted for `key`.
     pub fn last(&self, key: &str) -> Option<Timestamp> {
         self.entries.get(key).map(|entry| entry.updated_at)
@@ -88,5 +96,18 @@ mod tests {
         backoff.next_after("a", at(now + 601), at(now + 601));
         assert_eq!(backoff.wait("a", at(now + 601), at(now + 601)).unwrap().1, DELAY_FIRST);
         assert_eq!(backoff.wait("b", at(now), at(now)), None, "keys are independent");
+    }
+
+    #[test]
+    fn a_limit_caps_every_delay_even_the_first() {
+        for (limit, expected) in [(25, [10, 20, 25, 25]), (2, [2; 4])] {
+            let mut backoff = Backoff::default();
+            let delays = [0, 30, 60, 90].map(|now| {
+                backoff.next_after("a", at(now), at(now));
+                backoff.limit("a", SignedDuration::from_secs(limit));
+                backoff.wait("a", at(now), at(now)).unwrap().1.as_secs()
+            });
+            assert_eq!(delays, expected);
+        }
     }
 }

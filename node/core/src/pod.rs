@@ -10,7 +10,7 @@ pub use crate::deprecated::debugged;
 use crate::internal::restart_all;
 
 /// The priority of `system-cluster-critical`.
-const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;
+pub(crate) const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 /// What happens when a container ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 use futures::StreamExt as _;
 use tokio::process::Command;
 use xebec_machine::files::write_atomically;
+use xebec_node_core::internal::shutdown::Schedule;
 
 use crate::{kubelet::Kubelet, logind::Logind, process};
 
@@ -15,19 +16,10 @@ const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 /// The drop-in that raises logind's limit on delay locks, 5 s by default. The last name wins, and unattended-upgrades has one too.
 const LOGIND_DROP_IN: &str = "/etc/systemd/logind.conf.d/zz-xebec.conf";
 
-/// How long pods may delay a shutdown.
-#[derive(Clone, Copy, Debug)]
-pub struct ShutdownGrace {
-    /// For all pods.
-    pub total: Duration,
-    /// The last part of that, for critical pods.
-    pub critical: Duration,
-}
-
-pub(crate) async fn run(kubelet: Arc<Kubelet>, grace: ShutdownGrace) {
+pub(crate) async fn run(kubelet: Arc<Kubelet>, schedule: Schedule) {
     let work = async {
         loop {
-            let Err(error) = follow_logind(&kubelet, grace).await;
+            let Err(error) = follow_logind(&kubelet, &schedule).await;
             tracing::error!(%error, "failed to take a shutdown delay lock; pods will not be stopped gracefully");
             tokio::time::sleep(RETRY).await;
         }
@@ -35,16 +27,16 @@ pub(crate) async fn run(kubelet: Arc<Kubelet>, grace: ShutdownGrace) {
     kubelet.stop.run_until_cancelled(work).await;
 }
 
-async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Result<std::convert::Infallible> {
+async fn follow_logind(kubelet: &Arc<Kubelet>, schedule: &Schedule) -> io::Result<std::convert::Infallible> {
     let logind = Logind::connect().await?;
-    let limit = raise_delay_limit(&logind, grace.total).await?;
-    if limit < grace.total {
+    let limit = raise_delay_limit(&logind, schedule.total()).await?;
+    if limit < schedule.total() {
         tracing::error!(
             ?limit,
-            "failed to raise logind's InhibitDelayMaxSec; pods get less than --shutdown-grace-period"
+            "failed to raise logind's InhibitDelayMaxSec; pods get less than their shutdown grace period"
         );
     }
-    let grace = ShutdownGrace { total: grace.total.min(limit), critical: grace.critical.min(limit) };
+    let schedule = schedule.within(limit);
 
     // Subscribe first, so that the lock delays no shutdown that the agent does not see.
     let mut signals = logind.shutdown_signals().await?;
@@ -55,7 +47,7 @@ async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Resu
 
         if is_shutting_down {
             tracing::info!("the machine is shutting down; stopping pods");
-            kubelet.shut_down(grace).await;
+            kubelet.shut_down_in_stages(&schedule).await;
             drop(lock.take());
         } else {
             kubelet.set_node_state(|state| state.is_shutting_down = false);

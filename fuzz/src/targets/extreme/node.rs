@@ -20,6 +20,7 @@ use xebec_node_core::{
     byte_budget::ByteBudget,
     cgroup, dns, eviction,
     internal::{
+        cgroup::Config,
         env, files, plan, resize, resolv,
         security::{self, HostSecurity},
         status, termination,
@@ -74,7 +75,7 @@ fn admission(pod: &Pod, node: &Node, others: &[&Pod]) {
 
 /// What the pod and its first container are started with.
 fn configuration(cluster: &Cluster, pod: &Pod) {
-    let limits = cgroup::Limits::of_pod(pod, None);
+    let limits = Config::from(cgroup::Limits::of_pod(pod, None));
     for version in [cgroup::Version::V1, cgroup::Version::V2] {
         drop((limits.files(version), limits.systemd_properties(version)));
     }

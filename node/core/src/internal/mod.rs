@@ -2,12 +2,14 @@
 //! (docs/compatibility.md).
 
 pub mod certificate_files;
+pub mod cgroup;
 pub mod declared_features;
 pub mod device_health;
 pub mod env;
 pub mod extended_resources;
 pub mod files;
 pub mod health_reports;
+pub mod memory_qos;
 pub mod pem;
 pub mod plan;
 pub mod pod_addresses;
@@ -15,7 +17,9 @@ pub mod pod_certificate;
 pub mod pod_level;
 pub mod resize;
 pub mod resolv;
+pub mod resource_managers;
 pub mod restart_all;
 pub mod security;
+pub mod shutdown;
 pub mod status;
 pub mod termination;

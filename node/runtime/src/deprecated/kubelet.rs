@@ -1,13 +1,14 @@
 //! The released settings of a kubelet, and its constructors.
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc};
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Recorder};
 use xebec_node_core::{
-    cpu_policy::StaticPolicy, env::DownwardValues, huge_pages::PageSize, pod, resolv::Resolv, resources::Amounts,
-    security::HostSecurity, user_namespace::IdPool, validate::path_component,
+    cpu_policy::StaticPolicy, env::DownwardValues, huge_pages::PageSize, image_gc::Policy,
+    internal::shutdown::Schedule, pod, resolv::Resolv, resources::Amounts, security::HostSecurity,
+    user_namespace::IdPool, validate::path_component,
 };
 
 use super::{foreign_runtime::ForeignRuntime, runtime::Runtime};
@@ -224,6 +225,30 @@ impl Kubelet {
         };
         Self::start(settings, stop)
     }
+}
+
+/// How long pods may delay a shutdown.
+#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+#[derive(Clone, Copy, Debug)]
+pub struct ShutdownGrace {
+    /// For all pods.
+    pub total: Duration,
+    /// The last part of that, for critical pods.
+    pub critical: Duration,
+}
+
+impl Kubelet {
+    /// Rejects new pods from now on, and stops the running ones: critical pods last. Returns within `grace.total`.
+    #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+    pub async fn shut_down(&self, grace: ShutdownGrace) {
+        self.shut_down_in_stages(&Schedule::of_periods(grace.total, grace.critical)).await;
+    }
+}
+
+/// Collects images until the agent ends. `sandbox_image` always stays.
+#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image: String) {
+    internal::ImageCollector::new(Some(policy), None, sandbox_image).run(kubelet).await;
 }
 
 impl LogPaths {

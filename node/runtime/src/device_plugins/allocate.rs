@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use xebec_node_core::{devices::Choice, internal::extended_resources, pod};
-use xebec_proto::{
-    internal::cri,
-    v1beta1::{
+use xebec_proto::internal::cri;
+
+use super::{DevicePlugins, Plugin};
+use crate::{
+    kubelet::Kubelet,
+    proto::v1beta1::{
         AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
         PreStartContainerRequest, PreferredAllocationRequest,
     },
 };
-
-use super::{DevicePlugins, Plugin};
 
 /// Time for a plugin to respond (upstream's `KubeletPreStartContainerRPCTimeoutInSecs`).
 const RPC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,6 +41,7 @@ impl DevicePlugins {
     /// container gets the same devices.
     pub(crate) async fn allocate(
         &self,
+        kubelet: &Kubelet,
         pod: &Pod,
         spec: &Container,
         config: &mut cri::ContainerConfig,
@@ -49,7 +51,7 @@ impl DevicePlugins {
         for (resource, count) in requests {
             let plugin = self.plugins.lock().get(&resource).cloned();
             let mut plugin = plugin.ok_or_else(|| AllocateError::NotRegistered(resource.clone()))?;
-            let devices_ids = self.assign(&mut plugin, pod, &spec.name, &resource, count).await?;
+            let devices_ids = self.assign(kubelet, &mut plugin, pod, &spec.name, &resource, count).await?;
 
             let container_requests = vec![ContainerAllocateRequest { devices_ids: devices_ids.clone() }];
             let response = call(&resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
@@ -65,6 +67,7 @@ impl DevicePlugins {
 
     async fn assign(
         &self,
+        kubelet: &Kubelet,
         plugin: &mut Plugin,
         pod: &Pod,
         container: &str,
@@ -74,6 +77,7 @@ impl DevicePlugins {
         let _exclusive = self.allocation.lock().await;
         let choice =
             self.inventory.lock().choice(pod, container, resource, count).map_err(AllocateError::Unavailable)?;
+        let choice = kubelet.aligned_choice(pod, container, resource, choice).map_err(AllocateError::Unavailable)?;
         let picked = choice.pick(&preferred(plugin, resource, &choice).await?);
 
         let mut inventory = self.inventory.lock();

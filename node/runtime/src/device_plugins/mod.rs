@@ -16,7 +16,8 @@ use xebec_node_core::{
     devices::Inventory,
     internal::device_health::{self, ContainerHealth},
 };
-use xebec_proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
+
+use crate::proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
 
 pub(crate) use registration::{add_discovered, serve};
 

@@ -6,13 +6,13 @@ use tokio::net::UnixListener;
 use tonic::{Request, Response, Status, service::Routes};
 use xebec_node_core::devices::{self, Inventory};
 use xebec_proto::pluginregistration::PluginInfo;
-use xebec_proto::v1beta1::{
+
+use super::{DevicePlugins, Plugin};
+use crate::proto::v1beta1::{
     DevicePluginOptions, Empty, RegisterRequest,
     device_plugin_client::DevicePluginClient,
     registration_server::{Registration, RegistrationServer},
 };
-
-use super::{DevicePlugins, Plugin};
 use crate::{cri::unix_channel, grpc_socket, kubelet::Kubelet};
 
 /// The socket's name, which plugins have built in.
@@ -124,6 +124,7 @@ impl Registry {
 
         let mut lists = client.list_and_watch(Empty {}).await?.into_inner();
         while let Some(list) = lists.message().await? {
+            self.kubelet.set_device_nodes(resource, &list.devices);
             let devices: Vec<_> =
                 list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
             self.change_health(resource, |inventory| {

@@ -145,6 +145,9 @@ impl Kubelet {
         {
             predecessors.extend(self.make_fit(pod, node, &present)?);
         }
+        if !has_started(pod) {
+            self.admit_placement(pod, &present, &predecessors)?;
+        }
 
         admitted.insert(pod::uid(pod).to_owned());
         Ok(predecessors.into_iter().map(|other| pod::uid(other).to_owned()).collect())

@@ -10,13 +10,14 @@ mod environment;
 mod handle;
 mod hooks;
 mod http_get;
-mod image_gc;
+pub(crate) mod image_gc;
 mod images;
 mod logs;
 mod mirror;
 mod observe;
 mod options;
 mod orphans;
+mod placement;
 mod pod_files;
 mod pod_key;
 mod pod_resize;
@@ -51,19 +52,18 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, EventType, ObjectKey};
-use xebec_node_core::{labels, pod, static_pod};
+use xebec_node_core::{internal::resource_managers::DeviceNodes, labels, pod, static_pod};
 
 pub use allocation_store::AllocationStore;
 pub use archives::{CtrImporter, ImageImporter};
 use handle::Handle;
-pub use image_gc::collect_images;
 pub use logs::{LogPaths, rotate_logs};
 pub use pressure::evict_under_pressure;
 pub use terminate::NodeState;
 
 use self::{options::Detected, volume_certificates::CertificateWatches};
 #[allow(deprecated)]
-pub use crate::deprecated::kubelet::{HostOptions, Options, Parts, Settings};
+pub use crate::deprecated::kubelet::{HostOptions, Options, Parts, Settings, collect_images};
 use crate::{internal, restart, server::Counters, stats::VolumeMeters};
 
 /// The time, so that tests can pass their own.
@@ -114,6 +114,7 @@ pub struct Kubelet {
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
     pub(crate) volume_meters: VolumeMeters,
     certificate_watches: CertificateWatches,
+    device_nodes: Mutex<DeviceNodes>,
     /// Signals that a pod has freed resources, or taken exclusive CPUs.
     resources_changed: tokio::sync::watch::Sender<()>,
     /// The pods of the manifest files; `None` until those have been read.
@@ -134,6 +135,7 @@ impl Kubelet {
             settings,
             volume_meters: VolumeMeters::default(),
             certificate_watches: CertificateWatches::default(),
+            device_nodes: Mutex::default(),
             resources_changed: Default::default(),
             node_state: Default::default(),
             counters: Counters::default(),

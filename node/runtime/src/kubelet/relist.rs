@@ -27,6 +27,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
             () = tokio::time::sleep(if first { Duration::ZERO } else if idle { PERIOD_IDLE } else { PERIOD }) => {}
         }
         first = false;
+        let _pass = crate::watchdog::begin_pass("relist");
 
         // Dropping the previous timer records the interval.
         interval.replace(metrics::RELIST_INTERVAL.start(&[]));

@@ -9,7 +9,6 @@ use xebec_api::typed::enums::QosClass;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::{Actual, State},
-    cgroup::Limits,
     cpu_set::CpuSet,
     huge_pages::PageSize,
     internal::{
@@ -57,13 +56,13 @@ impl Kubelet {
 
     /// The CPUs that a container may run on: its own, or those that no container has. `None` without the static policy.
     pub(super) fn cpus(&self, pod: &Pod, container: &str) -> Option<CpuSet> {
-        let all = self.settings.cpu_policy.as_ref()?.all();
+        let policy = self.settings.cpu_policy.as_ref()?;
         let allocations = self.settings.allocations.read();
         Some(
             allocations
                 .exclusive_cpus(pod::uid(pod), container)
                 .cloned()
-                .unwrap_or_else(|| all.without(&allocations.assigned_cpus())),
+                .unwrap_or_else(|| policy.shared(&allocations.assigned_cpus())),
         )
     }
 
@@ -76,6 +75,9 @@ impl Kubelet {
         let admitted = self.admitted.lock();
         let refusal = if is_pinned && cpu_limits(desired).ne(cpu_limits(allocated)) {
             let message = "Resize is infeasible for Guaranteed Pods alongside CPU Manager policy \"static\"";
+            Some(Refusal { reason: "Infeasible", message: message.into() })
+        } else if self.changes_placed_memory(desired) {
+            let message = "Resize is infeasible for Guaranteed Pods alongside Memory Manager policy \"Static\"";
             Some(Refusal { reason: "Infeasible", message: message.into() })
         } else {
             let node = self.allocatable();
@@ -163,20 +165,9 @@ impl Worker {
 
     /// Brings the pod's CPUs and its cgroup in line with its allocation.
     pub(super) async fn enforce_allocation(&mut self, step: &Step) -> Result<(), RuntimeError> {
-        let assigned = self.assign_cpus(&step.pod);
+        let assigned = self.kubelet.place(&step.pod);
         self.pin_containers(step).await?;
         self.resize_pod(step).await.and(assigned).map_err(|error| RuntimeError::Failed(error.to_string()))
-    }
-
-    fn assign_cpus(&self, pod: &Pod) -> io::Result<()> {
-        let settings = &self.kubelet.settings;
-        let Some(policy) = &settings.cpu_policy else { return Ok(()) };
-        let had_cpus = settings.allocations.read().has_exclusive_cpus(&self.uid);
-        settings.allocations.update(|all| all.assign_cpus(pod, policy))?.map_err(io::Error::other)?;
-        if !had_cpus && settings.allocations.read().has_exclusive_cpus(&self.uid) {
-            self.kubelet.resources_changed.send_replace(());
-        }
-        Ok(())
     }
 
     async fn pin_containers(&mut self, step: &Step) -> Result<(), RuntimeError> {
@@ -195,12 +186,13 @@ impl Worker {
     /// The pod's cgroup grows before its containers do, and shrinks after them.
     pub(super) async fn limit_pod(&self, Step { pod, actual, .. }: &Step) -> io::Result<()> {
         let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
-        let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
+        let of = |pod: &Pod| cgroups.policy.pod_limits(pod, cgroups.options.pod_pids);
         let mut limits = of(&resize::as_running(pod, actual, &self.state.lock())).widened(of(pod));
         if self.kubelet.settings.allocations.read().has_exclusive_cpus(&self.uid) {
             limits.cpu_quota_micros = None;
         }
-        cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await?;
+        let memory = cgroups.policy.memory_qos.of_pod(pod);
+        cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits, memory }).await?;
 
         // Huge pages cannot be resized, and a running process must not lose those that it has mapped.
         if actual.sandbox().is_some() {

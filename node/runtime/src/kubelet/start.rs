@@ -86,6 +86,7 @@ impl Worker {
                 previous.and_then(|previous| previous.finished_at).unwrap_or(step.now),
                 step.now,
             );
+            state.backoff.limit(name, self.kubelet.settings.restart_delay_max);
         }
 
         let Err(failure) = started else {
@@ -234,7 +235,8 @@ impl Worker {
         let (container, inputs) = built.map_err(NotStarted::config)?;
         let mut container = container.map_err(NotStarted::config)?;
         if let Some(devices) = &self.kubelet.settings.device_plugins {
-            devices.allocate(&inputs.pod, &inputs.spec, &mut container).await.map_err(NotStarted::config)?;
+            let allocated = devices.allocate(&self.kubelet, &inputs.pod, &inputs.spec, &mut container).await;
+            allocated.map_err(NotStarted::config)?;
         }
         if let Some(resources) = &self.kubelet.settings.dynamic_resources {
             let ids = resources.cdi_ids(&inputs.pod, &inputs.spec).await.map_err(NotStarted::config)?;

@@ -7,10 +7,13 @@ use std::{
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{eviction::Pressure, internal::termination::Termination, pod};
+use xebec_node_core::{
+    eviction::Pressure,
+    internal::{shutdown::Schedule, termination::Termination},
+    pod,
+};
 
 use super::{Handle, Kubelet};
-use crate::ShutdownGrace;
 
 /// What the kubelet contributes to its Node's status, and admits pods by.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,15 +62,17 @@ impl Kubelet {
         }
     }
 
-    /// Rejects new pods from now on, and stops the running ones: critical pods last. Returns within `grace.total`.
-    pub async fn shut_down(&self, grace: ShutdownGrace) {
+    /// Rejects new pods from now on, and stops the running ones: the highest priorities last. Returns within the
+    /// schedule's total.
+    #[doc(hidden)]
+    pub async fn shut_down_in_stages(&self, schedule: &Schedule) {
         self.set_node_state(|state| state.is_shutting_down = true);
-        for (critical, time) in [(false, grace.total.saturating_sub(grace.critical)), (true, grace.critical)] {
+        for (priority, time) in schedule.stages() {
             let pods = self.active_pods();
-            let group = pods.iter().filter(|pod| pod::is_critical(pod) == critical);
+            let group = pods.iter().filter(|pod| schedule.stage_of(pod) == Some(priority));
             let stopped = join_all(group.map(|pod| self.terminate(pod::uid(pod), Termination::shutdown(time))));
             if tokio::time::timeout(time, stopped).await.is_err() {
-                tracing::warn!(critical, "pods have not stopped within the shutdown grace period");
+                tracing::warn!(priority, "pods have not stopped within the shutdown grace period");
             }
         }
         self.statuses_written(super::report::FLUSH_MAX).await;

@@ -6,6 +6,7 @@ mod images;
 mod lifecycle;
 mod node_duties;
 mod pod_fields;
+mod resource_managers;
 mod resources;
 mod runtime_config;
 mod server;

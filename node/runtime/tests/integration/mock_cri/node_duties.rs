@@ -4,11 +4,13 @@ use std::{fs, time::Duration};
 
 use serde_json::json;
 use xebec_node::{
-    ShutdownGrace,
     internal::Settings,
     kubelet::{PodUpdate, evict_under_pressure},
 };
-use xebec_node_core::eviction::{Policy, Signal, Threshold};
+use xebec_node_core::{
+    eviction::{Policy, Signal, Threshold},
+    internal::shutdown::Schedule,
+};
 
 use crate::mock_cri::{Machine, pod, wait};
 
@@ -44,14 +46,38 @@ async fn a_shutdown_stops_critical_pods_last_each_within_its_period() {
             ))
             .await;
     }
-    agent
-        .kubelet
-        .shut_down(ShutdownGrace { total: Duration::from_secs(500), critical: Duration::from_secs(100) })
-        .await;
+    agent.kubelet.shut_down_in_stages(&Schedule::of_periods(Duration::from_secs(500), Duration::from_secs(100))).await;
     assert_eq!(machine.state.lock().stops, [("ordinary".to_owned(), 400), ("critical".to_owned(), 100)]);
     assert_eq!([agent.status("critical", "/phase"), agent.status("critical", "/reason")], ["Failed", "Terminated"]);
     agent.send(&pod("new", json!({})));
     agent.expect("new", "/reason", "NodeShutdown").await;
+}
+
+#[tokio::test]
+async fn a_shutdown_by_priority_stops_each_stage_within_its_period() {
+    let machine = Machine::new();
+    let agent = machine.start();
+    for (name, priority) in [("high", 5000), ("low", -1), ("middle", 10)] {
+        let spec = json!({"priority": priority, "terminationGracePeriodSeconds": 900, "containers": [{"name": name}]});
+        agent.run(&pod(name, spec)).await;
+    }
+
+    let schedule = Schedule::parse(&["0=300", "10=200", "1000=100"].map(String::from)).unwrap();
+    agent.kubelet.shut_down_in_stages(&schedule).await;
+
+    assert_eq!(json!(machine.state.lock().stops), json!([["low", 300], ["middle", 200], ["high", 100]]));
+}
+
+#[tokio::test]
+async fn a_containers_back_off_has_the_nodes_maximum() {
+    let machine = Machine::new();
+    let restart_delay_max = jiff::SignedDuration::from_secs(7);
+    let agent = machine.start_with(Settings { restart_delay_max, ..machine.settings() });
+
+    agent.send(&pod("p", json!({"containers": [{"command": ["missing"]}]})));
+
+    let message = "back-off 7s restarting failed container=c pod=p_d(p)";
+    agent.expect("p", "/containerStatuses/0/state/waiting/message", message).await;
 }
 
 #[tokio::test]
