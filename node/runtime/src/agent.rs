@@ -17,7 +17,6 @@ use xebec_client::{Cache, Connection, Recorder};
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     cni,
-    image_gc::Policy,
     internal::security::HostSecurity,
     pod,
     pod_network::{Mode, Peer},
@@ -28,13 +27,12 @@ use crate::{
     DevicePlugins, Error,
     bootstrap::{self, CsrSpec, Identities},
     cgroups::CgroupOptions,
-    config_file,
     credentials::NodeCredentials,
     cri::CriRuntime,
     dra,
     hollow::HollowRuntime,
     internal::{Flags, Settings, runtime::Runtime},
-    kubelet::{CtrImporter, ImageImporter, Kubelet, collect_images, evict_under_pressure, rotate_logs},
+    kubelet::{CtrImporter, ImageImporter, Kubelet, evict_under_pressure, rotate_logs},
     machine::{self, Machine},
     masters::Discovered,
     network::Network,
@@ -159,6 +157,7 @@ pub(crate) async fn run(
         recorder: Some(Recorder::start(client.clone(), "kubelet", &name, stop.clone())),
         security: HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() },
         nodes: Some(nodes.clone()),
+        restart_delay_max: flags.restart_delay_max()?,
         ..Settings::new(name.clone(), address, flags.data_dir.clone(), runtime.clone(), volumes, objects)
     };
     if !hollow {
@@ -183,8 +182,7 @@ pub(crate) async fn run(
         listener,
         kubelet.clone(),
         server_identity(&flags, &addresses)?,
-        config_file::effective(&flags),
-        flags.cluster_cidrs(),
+        server::Options::of(&flags)?,
         client.clone(),
         stop.clone(),
     ));
@@ -197,17 +195,15 @@ pub(crate) async fn run(
     if let Some(importer) = importer {
         loops.spawn("image import", stop.clone(), move |stop| import_images(importer.clone(), stop));
     }
-    if !hollow && flags.image_gc_high_threshold < 100 {
-        let policy = Policy { high_percent: flags.image_gc_high_threshold, low_percent: flags.image_gc_low_threshold };
-        let sandbox_image = flags.pod_infra_container_image.clone();
-        loops.spawn("image GC", kubelet.clone(), move |kubelet| collect_images(kubelet, policy, sandbox_image.clone()));
+    if !hollow && let Some(collector) = flags.image_collector()? {
+        loops.spawn("image GC", kubelet.clone(), move |kubelet| collector.clone().run(kubelet));
     }
 
     if !hollow {
         let policy = flags.eviction_policy()?;
         loops.spawn("eviction", kubelet.clone(), move |kubelet| evict_under_pressure(kubelet, policy.clone()));
-        if let Some(grace) = flags.shutdown_grace()? {
-            loops.spawn("shutdown", kubelet.clone(), move |kubelet| shutdown::run(kubelet, grace));
+        if let Some(schedule) = flags.shutdown_schedule()? {
+            loops.spawn("shutdown", kubelet.clone(), move |kubelet| shutdown::run(kubelet, schedule.clone()));
         }
 
         if flags.pod_network != Mode::None {

@@ -20,6 +20,9 @@ macro_rules! fields {
     };
 }
 
+// After the macro, which it uses.
+mod opt_in;
+
 const FIELDS: &[Field] = fields! {
     "address" => address,
     "allowedUnsafeSysctls" => allowed_unsafe_sysctls,
@@ -30,6 +33,7 @@ const FIELDS: &[Field] = fields! {
     "containerLogMaxFiles" => container_log_max_files,
     "containerLogMaxSize" => container_log_max_bytes,
     "containerRuntimeEndpoint" => container_runtime_endpoint,
+    "enableSystemLogHandler" => enable_system_log_handler,
     "evictionHard" => eviction_hard,
     "evictionMaxPodGracePeriod" => eviction_max_pod_grace_period,
     "evictionMinimumReclaim" => eviction_minimum_reclaim,
@@ -72,17 +76,14 @@ fn fixed() -> Value {
         "cgroupsPerQOS": true,
         "cpuCFSQuota": true,
         "enableDebuggingHandlers": true,
-        "enableSystemLogHandler": true,
         "enforceNodeAllocatable": ["pods"],
         "healthzPort": 0,
-        "memoryManagerPolicy": "None",
         "mergeDefaultEvictionSettings": true,
         "readOnlyPort": 0,
         "registerNode": true,
         "rotateCertificates": true,
         "serializeImagePulls": false,
         "serverTLSBootstrap": true,
-        "topologyManagerPolicy": "none",
     })
 }
 
@@ -96,7 +97,8 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
     };
 
     for (key, value) in config {
-        match FIELDS.iter().find(|(name, ..)| name == key) {
+        match FIELDS.iter().chain(opt_in::FIELDS).find(|(name, ..)| name == key) {
+            Some(_) if opt_in::is_default(key, value) => {}
             Some((_, id, _)) if is_unset(value) || flags.given.0.iter().any(|given| given == id) => {}
             Some((_, id, copy)) => match parse(id, &flag_text(key, value)) {
                 Ok(parsed) => copy(&mut flags, &parsed),
@@ -136,6 +138,10 @@ fn check_fixed(path: &str, value: &Value, expected: &Value, errors: &mut Vec<Str
 
 /// A field's value as the value of its flag.
 fn flag_text(key: &str, value: &Value) -> String {
+    if let Some(text) = opt_in::flag_text(key, value) {
+        return text;
+    }
+
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let taint = |taint: &Value| {
         let part = |name: &str| taint[name].as_str().unwrap_or_default();
@@ -213,7 +219,8 @@ pub(crate) fn effective(flags: &Flags) -> Value {
     });
 
     let own = &flags.resources;
-    let resource_settings = json!({
+    let more_settings = json!({
+        "enableSystemLogHandler": flags.enable_system_log_handler != Some(false),
         "cpuManagerPolicy": own.cpu_manager_policy,
         "failSwapOn": own.fail_swap_on == Some(true),
         "memorySwap": {"swapBehavior": own.memory_swap_behavior},
@@ -223,7 +230,8 @@ pub(crate) fn effective(flags: &Flags) -> Value {
         "singleProcessOOMKill": own.single_process_oom_kill,
     });
 
-    for (key, value) in [settings, resource_settings].iter().filter_map(Value::as_object).flatten() {
+    let parts = [settings, more_settings, opt_in::effective(flags)];
+    for (key, value) in parts.iter().filter_map(Value::as_object).flatten() {
         if !value.is_null() {
             config[key] = value.clone();
         }
@@ -247,7 +255,7 @@ mod tests {
             apply(parse("", "").unwrap(), file.as_bytes()).map(drop)
         };
         assert_eq!(with_gates("RotateKubeletServerCertificate: true, MemoryQoS: false"), Ok(()));
-        assert!(with_gates("MemoryQoS: true").unwrap_err().contains("does not implement the feature MemoryQoS"));
+        assert!(with_gates("QOSReserved: true").unwrap_err().contains("does not implement the feature QOSReserved"));
     }
 
     #[test]
@@ -286,7 +294,7 @@ mod tests {
             providerID: p\nregisterWithTaints: [{key: k, effect: NoSchedule}]\nresolvConf: /c\nshutdownGracePeriod: 9s\n\
             shutdownGracePeriodCriticalPods: 8s\nstaticPodPath: /s\nsystemReserved: {memory: 9Mi}\ncpuManagerPolicy: static\nfailSwapOn: true\n\
             memorySwap: {swapBehavior: LimitedSwap}\nprotectKernelDefaults: true\nreservedSystemCPUs: 0-1\nseccompDefault: true\n\
-            singleProcessOOMKill: true";
+            singleProcessOOMKill: true\nenableSystemLogHandler: false";
         let config = read(parse("port", "").unwrap(), fields).unwrap();
         let given = xebec_yaml::read(fields.as_bytes()).unwrap().value;
         for (key, ..) in FIELDS.iter().filter(|(key, ..)| *key != "evictionHard") {

@@ -3,12 +3,19 @@
 use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{ArgMatches, Command, parser::ValueSource};
+use jiff::SignedDuration;
 use xebec_node_core::{
+    backoff,
     cgroup::Driver,
     eviction::{Policy, Signals, Threshold},
+    image_gc,
+    internal::shutdown::Schedule,
 };
 
-use crate::{Error, ShutdownGrace, hollow_watches::HollowFlags, resource_flags::ResourceFlags};
+use crate::{
+    Error, hollow_watches::HollowFlags, internal::ImageCollector, manager_flags::ManagerConfig,
+    resource_flags::ResourceFlags, server::LogAccess,
+};
 
 /// Flags of the node agent.
 #[derive(Debug, Clone, clap::Args)]
@@ -83,6 +90,13 @@ pub struct Flags {
     /// The last part of `--shutdown-grace-period`, in which critical pods are stopped.
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     pub shutdown_grace_period_critical_pods: GoDuration,
+    /// Stages of a shutdown, in place of `--shutdown-grace-period`: with `0=60,1000=20`, pods below the priority 1000 get
+    /// 60 seconds, and then the others 20.
+    #[arg(long, value_name = "STAGES", value_delimiter = ',')]
+    pub shutdown_grace_period_by_pod_priority: Vec<String>,
+    /// Longest wait of a container between its restarts, from 1s to 5m; 5m by default.
+    #[arg(long, value_name = "DURATION")]
+    pub max_container_restart_period: Option<GoDuration>,
     /// Directory, or one file, of static pod manifests.
     #[arg(long, value_name = "PATH")]
     pub pod_manifest_path: Option<PathBuf>,
@@ -200,6 +214,15 @@ pub struct Flags {
     /// Usage of the image file system, in percent, at which image garbage collection stops.
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_low_threshold: u8,
+    /// Time after which an unused image is removed, whatever the usage of its file system: more than 2m, or 0s for never.
+    #[arg(long, value_name = "DURATION", default_value = "0s")]
+    pub image_maximum_gc_age: GoDuration,
+    /// Serve the files in `/var/log` below the kubelet's `/logs/`; true by default.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub enable_system_log_handler: Option<bool>,
+    /// Also serve the journal, at `/logs/?query=SERVICE`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub enable_system_log_query: Option<bool>,
     /// Unsafe sysctls that pods may set, comma-separated: names, or prefixes such as `net.core.*`. Only namespaced
     /// sysctls can be allowed.
     #[arg(long, value_name = "SYSCTLS", value_delimiter = ',')]
@@ -235,6 +258,17 @@ pub struct Flags {
 }
 
 impl Flags {
+    /// Checks the values that depend neither on the machine nor on the cluster.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        self.eviction_policy()?;
+        self.shutdown_schedule()?;
+        self.restart_delay_max()?;
+        self.image_collector()?;
+        self.log_access()?;
+        self.resources.cgroup_policy()?;
+        ManagerConfig::parse(self).map(drop)
+    }
+
     /// The ranges of all pods, one for each IP family.
     pub(crate) fn cluster_cidrs(&self) -> Vec<ipnet::IpNet> {
         [self.cluster_cidr].into_iter().chain(self.secondary.cluster_cidr).collect()
@@ -261,7 +295,7 @@ impl Flags {
     }
 
     /// `None` if graceful shutdown is off.
-    pub(crate) fn shutdown_grace(&self) -> Result<Option<ShutdownGrace>, Error> {
+    pub(crate) fn shutdown_schedule(&self) -> Result<Option<Schedule>, Error> {
         let total = self.shutdown_grace_period.0;
         let critical = self.shutdown_grace_period_critical_pods.0;
         if critical > total {
@@ -270,7 +304,49 @@ impl Flags {
                 "it must not exceed --shutdown-grace-period",
             ));
         }
-        Ok((!total.is_zero()).then_some(ShutdownGrace { total, critical }))
+
+        let flag = "shutdown-grace-period-by-pod-priority";
+        let stages = &self.shutdown_grace_period_by_pod_priority;
+        let schedule = if stages.is_empty() {
+            Schedule::of_periods(total, critical)
+        } else if total.is_zero() {
+            Schedule::parse(stages).map_err(|reason| Error::flag(flag, reason))?
+        } else {
+            return Err(Error::flag(flag, "it cannot be combined with --shutdown-grace-period"));
+        };
+        Ok((!schedule.total().is_zero()).then_some(schedule))
+    }
+
+    pub(crate) fn restart_delay_max(&self) -> Result<SignedDuration, Error> {
+        let Some(GoDuration(period)) = self.max_container_restart_period else { return Ok(backoff::DELAY_MAX) };
+        let range = SignedDuration::from_secs(1)..=backoff::DELAY_MAX;
+        let valid = SignedDuration::try_from(period).ok().filter(|period| range.contains(period));
+        valid.ok_or_else(|| Error::flag("max-container-restart-period", "it must be between 1s and 300s"))
+    }
+
+    /// `None` if no image is ever collected.
+    pub(crate) fn image_collector(&self) -> Result<Option<ImageCollector>, Error> {
+        let age_max = Some(self.image_maximum_gc_age.0).filter(|age| !age.is_zero());
+        if age_max.is_some_and(|age| age <= image_gc::AGE_MIN.unsigned_abs()) {
+            return Err(Error::flag("image-maximum-gc-age", "it must be 0s or more than 2m, an image's minimum age"));
+        }
+
+        let high_percent = self.image_gc_high_threshold;
+        let thresholds =
+            (high_percent < 100).then_some(image_gc::Policy { high_percent, low_percent: self.image_gc_low_threshold });
+        let collector = ImageCollector::new(thresholds, age_max, self.pod_infra_container_image.clone());
+        Ok((thresholds.is_some() || age_max.is_some()).then_some(collector))
+    }
+
+    pub(crate) fn log_access(&self) -> Result<LogAccess, Error> {
+        match (self.enable_system_log_handler, self.enable_system_log_query) {
+            (Some(false), Some(true)) => {
+                Err(Error::flag("enable-system-log-query", "it needs --enable-system-log-handler"))
+            }
+            (Some(false), _) => Ok(LogAccess::Off),
+            (_, Some(true)) => Ok(LogAccess::FilesAndQueries),
+            _ => Ok(LogAccess::Files),
+        }
     }
 }
 
@@ -322,8 +398,42 @@ impl fmt::Display for GoDuration {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
     use super::*;
+
+    pub(crate) fn parse(words: &str) -> Flags {
+        let command = Flags::augment_args(Command::new("node").no_binary_name(true));
+        Flags::from_arg_matches(&command.try_get_matches_from(words.split_whitespace()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_value_outside_upstreams_range_names_its_flag() {
+        for words in [
+            "--image-maximum-gc-age=2m",
+            "--cpu-cfs-quota-period=999us",
+            "--cpu-cfs-quota-period=2s",
+            "--max-container-restart-period=500ms",
+            "--max-container-restart-period=301s",
+            "--memory-throttling-factor=0",
+            "--memory-throttling-factor=1.1",
+            "--enable-system-log-query --enable-system-log-handler=false",
+            "--shutdown-grace-period-by-pod-priority=0=9 --shutdown-grace-period=9s",
+        ] {
+            let flag = words.split(['=', ' ']).next().unwrap();
+            let error = parse(words).check().unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{flag}: ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn images_are_collected_by_age_even_if_never_by_usage() {
+        let is_collected = |words: &str| parse(words).image_collector().unwrap().is_some();
+
+        assert!(!is_collected("--image-gc-high-threshold=100"));
+        assert!(is_collected("--image-gc-high-threshold=100 --image-maximum-gc-age=1h"));
+    }
 
     #[test]
     fn a_duration_has_gos_syntax_or_that_of_earlier_releases() {

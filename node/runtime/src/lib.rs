@@ -32,6 +32,7 @@ mod kernel;
 pub mod kubelet;
 mod logind;
 mod machine;
+mod manager_flags;
 mod masters;
 mod metrics;
 mod network;
@@ -52,16 +53,18 @@ mod runtime_report;
 mod server;
 mod shutdown;
 mod stats;
+mod topology;
 pub mod volumes;
+mod watchdog;
 
 pub use bootstrap::BootstrapError;
 #[allow(deprecated)]
 pub use deprecated::{
     flags::{Flags, GivenFlags, run},
+    kubelet::ShutdownGrace,
     runtime,
 };
 pub use device_plugins::DevicePlugins;
 pub use flags::GoDuration;
 pub use network_policy::Enforcer;
 pub use run::Error;
-pub use shutdown::ShutdownGrace;

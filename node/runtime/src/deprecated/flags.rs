@@ -1,6 +1,6 @@
 //! The released command line of the node agent.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, Command, parser::ValueSource};
 use futures::future::BoxFuture;
@@ -262,6 +262,8 @@ impl Flags {
             eviction_pressure_transition_period: self.eviction_pressure_transition_period,
             shutdown_grace_period: self.shutdown_grace_period,
             shutdown_grace_period_critical_pods: self.shutdown_grace_period_critical_pods,
+            shutdown_grace_period_by_pod_priority: Vec::new(),
+            max_container_restart_period: None,
             pod_manifest_path: self.pod_manifest_path,
             device_plugin_dir: self.device_plugin_dir,
             container_runtime_endpoint: self.container_runtime_endpoint,
@@ -300,6 +302,9 @@ impl Flags {
             container_log_max_files: self.container_log_max_files,
             image_gc_high_threshold: self.image_gc_high_threshold,
             image_gc_low_threshold: self.image_gc_low_threshold,
+            image_maximum_gc_age: GoDuration(Duration::ZERO),
+            enable_system_log_handler: None,
+            enable_system_log_query: None,
             allowed_unsafe_sysctls: self.allowed_unsafe_sysctls,
             disable_proxy: self.disable_proxy,
             disable_dns: self.disable_dns,

@@ -2,12 +2,19 @@
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc};
 
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, Service};
 use xebec_client::{Cache, Recorder};
 use xebec_node_core::{
+    backoff,
     cpu_policy::StaticPolicy,
     huge_pages::PageSize,
-    internal::{resolv::Resolv, security::HostSecurity},
+    internal::{
+        cgroup,
+        resolv::Resolv,
+        resource_managers::{MemoryPolicy, TopologyManager},
+        security::HostSecurity,
+    },
     resources::Amounts,
     user_namespace::IdPool,
     validate::path_component,
@@ -98,6 +105,14 @@ pub struct Settings {
     pub allocations: AllocationStore,
     /// The CPU manager's policy, unless it is `none`.
     pub cpu_policy: Option<StaticPolicy>,
+    /// The memory manager's policy, unless it is `None`.
+    pub memory_policy: Option<MemoryPolicy>,
+    /// The topology manager, unless its policy is `none`.
+    pub topology_manager: Option<TopologyManager>,
+    /// The period of CPU quotas, and memory QoS.
+    pub cgroup_policy: cgroup::Policy,
+    /// The longest back-off between two starts of a container.
+    pub restart_delay_max: SignedDuration,
     /// The host IDs for user namespaces.
     pub id_pool: IdPool,
     /// The sizes that the kernel supports.
@@ -161,6 +176,10 @@ impl Settings {
             secondary_ip: None,
             allocations: AllocationStore::default(),
             cpu_policy: None,
+            memory_policy: None,
+            topology_manager: None,
+            cgroup_policy: cgroup::Policy::default(),
+            restart_delay_max: backoff::DELAY_MAX,
             id_pool: IdPool::default(),
             huge_page_sizes: Vec::new(),
             is_cgroup_v2: false,
