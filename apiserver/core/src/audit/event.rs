@@ -63,6 +63,12 @@ impl Event {
         self.fields["impersonatedUser"] = user.to_user_info();
     }
 
+    /// Records the verb of the constrained mode that allowed the impersonation.
+    #[doc(hidden)]
+    pub fn set_impersonation_constraint(&mut self, constraint: &str) {
+        self.fields["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
+    }
+
     /// Records the request's body, as far as the level allows.
     pub fn set_request_object(&mut self, object: Value) {
         let field = |name: &'static str| (name, meta::str_at(&object, &["metadata", name]));

@@ -1,11 +1,11 @@
 //! What the chain of authorizers is asked, what it decides, and both in the form of a SubjectAccessReview.
 
 use crate::User;
-use crate::rbac::{Attributes, Decision};
+use crate::rbac::{Attributes, Decision, forbidden_message};
 use crate::request::{Query, RequestInfo, Verb};
 use serde_json::{Value, json};
-use xebec_api::meta;
 use xebec_api::selector::{FieldSelector, LabelSelector, Operator};
+use xebec_api::{GroupResource, Status, meta};
 
 /// RBAC's attributes, and what only other authorizers look at.
 #[derive(Clone, Debug)]
@@ -90,6 +90,16 @@ impl<'a> AccessRequest<'a> {
         });
         requirements.collect()
     }
+}
+
+/// The 403 for a permission that the user lacks.
+pub fn forbidden(attributes: &Attributes<'_>, reason: &str) -> Status {
+    let resource = if attributes.resource_request {
+        GroupResource::new(attributes.api_group, attributes.resource)
+    } else {
+        GroupResource::default()
+    };
+    Status::forbidden(&resource, attributes.name, &forbidden_message(attributes, reason))
 }
 
 /// What an authorizer says.

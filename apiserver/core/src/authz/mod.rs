@@ -1,7 +1,8 @@
 //! The chain of authorizers: its requests, verdicts and configuration. RBAC and the node authorizer are in [`crate::rbac`].
 
-mod access;
+pub(crate) mod access;
 mod config;
+pub(crate) mod impersonation;
 mod review;
 
 pub use access::{AccessRequest, Effect, Verdict};

@@ -78,10 +78,12 @@ impl RequestAudit {
         Ok(())
     }
 
-    /// Records that the request acts as another user.
-    pub fn impersonates(&mut self, user: &User) {
-        if let Some(audited) = &mut self.0 {
-            audited.event.set_impersonated_user(user);
+    /// Records that the request acts as another user, and under which constraint.
+    pub fn impersonates(&mut self, user: &User, constraint: Option<&str>) {
+        let Some(audited) = &mut self.0 else { return };
+        audited.event.set_impersonated_user(user);
+        if let Some(constraint) = constraint {
+            audited.event.set_impersonation_constraint(constraint);
         }
     }
 

@@ -1,26 +1,52 @@
-//! Impersonation: a request acts as another user, if its own user has the verb `impersonate` on every part of that
-//! identity (apiserver `pkg/endpoints/filters/impersonation.go`).
+//! Impersonation: reads the identity from the headers, and asks the authorizers for what one of the modes requires.
+//!
+//! - The modes are tried in order until one allows the request. If none does, the first refusal is the response.
+//! - The mode that last allowed a user comes first, so that a client of the legacy verb costs a webhook no further reviews.
+//!   No decision is remembered.
+//! - Without the gate `ConstrainedImpersonation` there is only the legacy mode.
 
-use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, account, unescape_extra_key};
+use super::unescape_extra_key;
 use crate::authz::Authorizer;
+use crate::filters::Exchange;
 use http::{HeaderMap, HeaderName};
+use quick_cache::sync::Cache;
+use sha2::{Digest as _, Sha256};
 use xebec_api::Status;
 use xebec_apiserver_core::User;
-use xebec_apiserver_core::rbac::Attributes;
+use xebec_apiserver_core::authz::AccessRequest;
+use xebec_apiserver_core::internal::{
+    ImpersonationAttempt as Attempt, ImpersonationMode as Mode, Requirement, forbidden,
+};
 
 const PREFIX: &str = "impersonate-";
-const AUTHENTICATION: &str = "authentication.k8s.io";
+/// Users whose last mode is remembered.
+const LAST_MODES_MAX: usize = 10_000;
 
-/// The user that a request impersonates, if any. The headers are removed, so that no proxied backend acts on them.
+static ATTEMPTS: xebec_metrics::Counter = xebec_metrics::Counter::new(
+    "apiserver_impersonation_attempts_total",
+    "Requests that asked to impersonate a user, by the mode that allowed it",
+);
+
+/// The mode that last allowed each user to impersonate, by the digest of the name.
+pub(super) struct LastModes(Cache<Vec<u8>, Mode>);
+
+impl Default for LastModes {
+    fn default() -> Self {
+        Self(Cache::new(LAST_MODES_MAX))
+    }
+}
+
+/// The user that a request impersonates, if any, and the mode that allows it. The headers are removed, so that no proxied
+/// backend acts on them.
 ///
 /// # Errors
 /// 403 if `user` lacks a permission, 400 if the headers are malformed or name no user.
 pub async fn impersonate(
+    exchange: &Exchange,
     user: &User,
     headers: &mut HeaderMap,
-    authorizer: &Authorizer,
-) -> Result<Option<User>, Status> {
-    let mut target = take_target(headers)?;
+) -> Result<Option<(User, Mode)>, Status> {
+    let target = take_target(headers)?;
     if target == User::default() {
         return Ok(None);
     }
@@ -28,36 +54,85 @@ pub async fn impersonate(
         return Err(Status::bad_request("requested impersonation details without impersonating a user"));
     }
 
-    let on = |group, resource, namespace, name| {
-        Attributes::of_resource(user, "impersonate", group, resource, namespace, name)
-    };
-    let mut needed = vec![match target.service_account() {
-        Some((namespace, name)) => on("", "serviceaccounts", namespace, name),
-        None => on("", "users", "", &target.name),
-    }];
-    needed.extend(target.groups.iter().map(|group| on("", "groups", "", group)));
-    for (key, values) in &target.extra {
-        let extra = values.iter().map(|value| on(AUTHENTICATION, "userextras", "", value));
-        needed.extend(extra.map(|attributes| Attributes { subresource: key, ..attributes }));
+    // Boxed, to keep its state out of the future of every request.
+    let allowed = Box::pin(try_modes(exchange, user, &target)).await;
+    match &allowed {
+        Ok((_, mode)) => ATTEMPTS.inc(&[("decision", "allowed"), ("mode", mode.name())]),
+        Err(_) => ATTEMPTS.inc(&[("decision", "denied"), ("mode", "")]),
     }
-    if !target.uid.is_empty() {
-        needed.push(on(AUTHENTICATION, "uids", "", &target.uid));
+    allowed.map(Some)
+}
+
+async fn try_modes(exchange: &Exchange, user: &User, target: &User) -> Result<(User, Mode), Status> {
+    let app = &exchange.app;
+    let has_constraints = app.objects.registry.features().is_on("ConstrainedImpersonation");
+    let checker = Checker { authorizer: &app.authorizer, has_constraints };
+
+    let last_modes = &app.authenticator.last_modes.0;
+    let digest = Sha256::digest(user.name.as_bytes()).to_vec();
+    let last = last_modes.get(&digest);
+    let mut modes = if has_constraints { Mode::ALL.to_vec() } else { vec![Mode::Legacy] };
+    modes.sort_by_key(|mode| Some(*mode) != last);
+
+    let request = AccessRequest::of_request(user, &exchange.info, &exchange.query);
+    let mut first_refusal = None;
+    for mode in modes {
+        let Some(attempt) = Attempt::new(mode, &request, target) else { continue };
+        if let Err(refusal) = checker.check(&attempt).await {
+            first_refusal = first_refusal.or(Some(refusal));
+            continue;
+        }
+
+        if has_constraints && last != Some(mode) {
+            last_modes.insert(digest, mode);
+        }
+        return Ok((attempt.user(), mode));
+    }
+    Err(first_refusal.expect("the legacy mode applies to every identity"))
+}
+
+struct Checker<'a> {
+    authorizer: &'a Authorizer,
+    has_constraints: bool,
+}
+
+impl Checker<'_> {
+    async fn check(&self, attempt: &Attempt<'_>) -> Result<(), Status> {
+        if let Some(action) = attempt.action() {
+            self.require(&action).await?;
+        }
+
+        for requirement in attempt.identity() {
+            let (wildcard, each) = match requirement {
+                Requirement::Permissions { wildcard, each } => (wildcard, each),
+                Requirement::Refused(status) => return Err(status),
+            };
+            if let Some(wildcard) = wildcard
+                && self.require(&attempt.access(wildcard)).await.is_ok()
+            {
+                continue;
+            }
+            for attributes in each {
+                self.require(&attempt.access(attributes)).await?;
+            }
+        }
+        Ok(())
     }
 
-    for attributes in &needed {
-        authorizer.check_attributes(attributes).await?;
-    }
+    async fn require(&self, access: &AccessRequest<'_>) -> Result<(), Status> {
+        let verdict = self.authorizer.authorize(access).await;
+        if verdict.is_allowed() {
+            return Ok(());
+        }
 
-    if target.groups.is_empty()
-        && let Some((namespace, name)) = target.service_account()
-    {
-        target.groups = account::user(namespace, name, "").groups;
+        let reason = match (verdict.error.as_str(), verdict.reason.as_str()) {
+            ("", reason) => reason.to_owned(),
+            (error, _) if !self.has_constraints => return Err(Status::internal_error(error)),
+            (error, "") => error.to_owned(),
+            (error, reason) => format!("{error}: {reason}"),
+        };
+        Err(forbidden(&access.attributes, &reason))
     }
-    let implied = if target.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
-    if !target.in_group(implied) && !target.in_group(UNAUTHENTICATED) {
-        target.groups.push(implied.to_owned());
-    }
-    Ok(Some(target))
 }
 
 fn take_target(headers: &mut HeaderMap) -> Result<User, Status> {

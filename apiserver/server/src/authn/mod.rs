@@ -30,6 +30,7 @@ use crate::objects::Objects;
 use crate::{Error, flags::Flags};
 use certificate::{ClientCas, Issuer};
 use http::{HeaderMap, HeaderName};
+use impersonate::LastModes;
 use issuer_discovery::IssuerDiscovery;
 use jws::Jws;
 use keys::{VerifyingKey, read_verifying_keys};
@@ -86,6 +87,7 @@ pub struct Authenticator {
     static_tokens: TokenFile,
     webhook: Option<TokenWebhook>,
     settings: Settings,
+    last_modes: LastModes,
     objects: Arc<Objects>,
 }
 
@@ -115,6 +117,7 @@ impl Authenticator {
             webhook: TokenWebhook::new(&own.webhook, egress)?,
             settings: Settings::new(flags, egress)?,
             accepts_bootstrap_tokens: own.enable_bootstrap_token_auth,
+            last_modes: LastModes::default(),
             issuers,
             request_header,
             keys,

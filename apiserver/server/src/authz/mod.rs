@@ -15,11 +15,12 @@ use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use xebec_api::{GroupResource, Status};
+use xebec_api::Status;
 use xebec_apiserver_core::authz::{AccessRequest, Effect, Verdict};
+use xebec_apiserver_core::internal::forbidden;
 use xebec_apiserver_core::rbac::{
     Attributes, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap, find_escalation,
-    forbidden_message, holds_only_foreign_lock,
+    holds_only_foreign_lock,
 };
 use xebec_apiserver_core::request::{Query, RequestInfo};
 use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
@@ -202,11 +203,5 @@ fn enforce(attributes: &Attributes<'_>, verdict: &Verdict) -> Result<(), Status>
     if !verdict.error.is_empty() {
         return Err(Status::internal_error(&verdict.error));
     }
-
-    let resource = if attributes.resource_request {
-        GroupResource::new(attributes.api_group, attributes.resource)
-    } else {
-        GroupResource::default()
-    };
-    Err(Status::forbidden(&resource, attributes.name, &forbidden_message(attributes, &verdict.reason)))
+    Err(forbidden(attributes, &verdict.reason))
 }

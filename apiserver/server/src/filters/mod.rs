@@ -85,7 +85,7 @@ async fn authenticated(
     let received = jiff::Timestamp::now();
     let user = app.authenticator.authenticate(peer, &info.path, request.headers_mut()).await;
     audit.begin(exchange, received, user.as_ref(), &mut request).await?;
-    let user = user?;
+    let mut user = user?;
 
     let header_bytes =
         request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD_BYTES);
@@ -93,8 +93,10 @@ async fn authenticated(
     header_memory.grow_to(HEADER_COPIES * header_bytes.sum::<usize>())?;
 
     until_policy_is_read(app, &user).await?;
-    let impersonated = authn::impersonate(&user, request.headers_mut(), &app.authorizer).await?;
-    let user = impersonated.inspect(|target| audit.impersonates(target)).unwrap_or(user);
+    if let Some((target, mode)) = authn::impersonate(exchange, &user, request.headers_mut()).await? {
+        audit.impersonates(&target, mode.constraint());
+        user = target;
+    }
 
     if let Some(election) = nonresource::election_of(&info.path) {
         // An election is authorized as an update of the Lease that mirrors it.

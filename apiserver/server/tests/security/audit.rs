@@ -155,3 +155,21 @@ async fn a_body_that_only_the_handler_can_decode_is_recorded() {
         assert_eq!([&event["objectRef"]["name"], &event["requestObject"]["metadata"]["name"]], [name, name]);
     }
 }
+
+#[tokio::test]
+async fn an_event_names_the_constraint_of_an_impersonation() {
+    let world = World::new();
+    let log = format!("--audit-log-path={}", world.pki("audit.log").display());
+    let url = world.server_with(&[&policy_flag(&world), &log, "--emulated-version=1.36"]).await;
+    let admin = world.client(&url, Some("admin"));
+
+    for (id, groups, metadata) in [
+        ("constrained", &[][..], json!({"impersonationConstraint": "impersonate:user-info"})),
+        ("legacy", &["system:masters"][..], Value::Null),
+    ] {
+        tagged(&admin.as_user("bob", groups), id).get(SECRETS).await;
+        let event = last_event(&world, id, &["RequestReceived", "ResponseComplete"]).await;
+        assert_eq!(event["impersonatedUser"]["username"], "bob");
+        assert_eq!(event["authenticationMetadata"], metadata);
+    }
+}

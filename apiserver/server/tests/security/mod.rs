@@ -5,6 +5,7 @@ mod authentication;
 mod authorization;
 mod control_plane;
 mod encryption;
+mod impersonation;
 mod oidc;
 
 use crate::world::{Api, Mock, World};
