@@ -28,11 +28,16 @@ fn exported(out_dir: &Path) -> Result<(), Box<dyn Error>> {
 
 /// Compiled apart, since a package here has the name of the released one that it succeeds.
 fn internal(out_dir: &Path) -> Result<(), Box<dyn Error>> {
-    let descriptors = protox::compile(sources("internal")?, ["internal"])?;
     fs::create_dir_all(out_dir)?;
+    for source in sources("internal")? {
+        // Tests serve the small interfaces. Nothing serves CRI, whose server would only cost time to compile.
+        let has_server = !source.ends_with("cri.proto");
+        let descriptors = protox::compile([source], ["internal"])?;
 
-    let builder = tonic_prost_build::configure().out_dir(out_dir).build_server(false);
-    Ok(builder.bytes(".").compile_fds(descriptors)?)
+        let builder = tonic_prost_build::configure().out_dir(out_dir).build_server(has_server);
+        builder.bytes(".").compile_fds(descriptors)?;
+    }
+    Ok(())
 }
 
 fn sources(dir: &str) -> io::Result<Vec<PathBuf>> {

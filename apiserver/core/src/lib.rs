@@ -56,6 +56,7 @@ pub use xebec_cel as cel;
 pub mod internal {
     pub use crate::admission::claim_status::{StatusPermission, claim_status_permissions};
     pub use crate::admission::pod_certificates::{check_certificate_start, unmounted_signer};
+    pub use crate::authn::external_signer::{SignerViolation, check_key_id, signing_key_id, token_seconds_max};
     pub use crate::authz::access::forbidden;
     pub use crate::authz::impersonation::{Attempt as ImpersonationAttempt, Mode as ImpersonationMode, Requirement};
     pub use crate::cluster_version::{Master, feature_changes, master_blocker, node_blocker, rehearse_object};

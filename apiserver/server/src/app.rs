@@ -3,7 +3,7 @@
 use crate::admission::{Policies, WebhookConfigurations};
 use crate::aggregation::Aggregator;
 use crate::audit::Auditor;
-use crate::authn::{Authenticator, SigningKey};
+use crate::authn::Authenticator;
 use crate::authz::Authorizer;
 use crate::batching;
 use crate::cluster_version::{DeprecatedUse, VersionFlags};
@@ -48,8 +48,6 @@ pub struct Settings {
     pub min_watch_seconds: u64,
     /// Deadline of a request that is not long-running.
     pub request_timeout: Duration,
-    /// Longest lifetime of a ServiceAccount token in seconds; 0: no bound.
-    pub max_token_seconds: u64,
     /// The feature gates, and the version if it is not the cluster's.
     pub version: VersionFlags,
     /// Where the control plane's status is read from.
@@ -66,8 +64,6 @@ pub struct App {
     pub authorizer: Arc<Authorizer>,
     /// Auditing, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
-    /// Signs ServiceAccount tokens.
-    pub signing_key: SigningKey,
     /// Opens outgoing connections.
     pub egress: Egress,
     /// Derived from the flags at start.
@@ -108,9 +104,7 @@ pub struct App {
 impl App {
     /// An API server that is not bootstrapped yet.
     pub fn new(parts: AppParts) -> Self {
-        let AppParts {
-            objects, authenticator, authorizer, auditor, signing_key, egress, settings, fairness, stop, ..
-        } = parts;
+        let AppParts { objects, authenticator, authorizer, auditor, egress, settings, fairness, stop, .. } = parts;
         let converter = Arc::new(Converter::new(egress.clone()));
         objects.set_converter(&converter);
 
@@ -119,7 +113,6 @@ impl App {
             authenticator,
             authorizer,
             auditor,
-            signing_key,
             egress,
             settings,
             bodies: BodyBudget::default(),
@@ -185,8 +178,6 @@ pub struct AppParts {
     pub authorizer: Arc<Authorizer>,
     /// Auditing, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
-    /// Signs ServiceAccount tokens.
-    pub signing_key: SigningKey,
     /// Opens outgoing connections.
     pub egress: Egress,
     /// Derived from the flags at start.

@@ -47,12 +47,15 @@ pub struct Flags {
     /// Issuer of ServiceAccount tokens; the first one signs, all are accepted.
     #[arg(long, value_delimiter = ',', default_value = "https://kubernetes.default.svc.cluster.local")]
     pub service_account_issuer: Vec<String>,
-    /// Keys (PEM: public, private or certificates) that verify ServiceAccount tokens; may be repeated.
-    #[arg(long, required = true)]
-    pub service_account_key_file: Vec<PathBuf>,
-    /// Private key that signs ServiceAccount tokens.
+    /// Keys (PEM: public, private or certificates) that verify ServiceAccount tokens; may be repeated. Required without --service-account-signing-endpoint.
     #[arg(long)]
-    pub service_account_signing_key_file: PathBuf,
+    pub service_account_key_file: Vec<PathBuf>,
+    /// Private key that signs ServiceAccount tokens. Required without --service-account-signing-endpoint.
+    #[arg(long)]
+    pub service_account_signing_key_file: Option<PathBuf>,
+    /// Unix socket of an external signer of ServiceAccount tokens, as a path or as @NAME. It replaces both key files.
+    #[arg(long, value_name = "SOCKET")]
+    pub service_account_signing_endpoint: Option<String>,
     /// Audiences of the API server (default: the first issuer).
     #[arg(long, value_delimiter = ',')]
     pub api_audiences: Vec<String>,

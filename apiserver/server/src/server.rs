@@ -3,7 +3,7 @@
 use crate::aggregation::{Aggregator, follow_api_services};
 use crate::app::{App, AppParts, Settings};
 use crate::audit::Auditor;
-use crate::authn::{Authenticator, SigningKey};
+use crate::authn::Authenticator;
 use crate::authz::Authorizer;
 use crate::cache::Caches;
 use crate::egress::Egress;
@@ -149,10 +149,9 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     let caches = Caches::new(Arc::clone(&store), background.clone());
     let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
 
-    let signing_key = SigningKey::read(&flags.service_account_signing_key_file)?;
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
     let address = SocketAddr::new(advertise_address, port);
-    let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;
+    let authenticator = Authenticator::new(flags, address, Arc::clone(&objects), &egress)?;
 
     let pod_security =
         flags.admission_control_config_file.as_deref().map(crate::admission::read_pod_security).transpose();
@@ -170,7 +169,6 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         node_ports: port_range(&flags.service_node_port_range)?,
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
-        max_token_seconds: flags.service_account_max_token_expiration_seconds,
         version: flags.version.clone(),
         control_plane: crate::nonresource::ControlPlane::new(&Flags {
             tls_cert_file: flags.serving.cert_file(flags)?,
@@ -183,7 +181,6 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         authenticator,
         authorizer: Arc::new(Authorizer::new(&flags.authorization, &egress)?),
         auditor: Auditor::new(&flags.audit, &egress)?,
-        signing_key,
         egress,
         settings,
         fairness: Fairness::new(flags),

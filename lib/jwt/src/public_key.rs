@@ -86,7 +86,9 @@ impl PublicKey {
         if keys.is_empty() { Err(Error::NoKey) } else { Ok(keys) }
     }
 
-    fn from_spki(spki: &[u8]) -> Option<Self> {
+    /// Reads a SubjectPublicKeyInfo in DER.
+    #[doc(hidden)]
+    pub fn from_spki(spki: &[u8]) -> Option<Self> {
         let (body, _) = der::read(spki, SEQUENCE)?;
         let (identifier, rest) = der::read(body, SEQUENCE)?;
         let (bits, _) = der::read(rest, BIT_STRING)?;

@@ -9,3 +9,9 @@ pub mod cri {
     #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
     include!(concat!(env!("OUT_DIR"), "/internal/runtime.v1.rs"));
 }
+
+/// The external signer of ServiceAccount tokens, from `internal/external_jwt.proto`.
+pub mod external_jwt {
+    #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
+    include!(concat!(env!("OUT_DIR"), "/internal/v1.rs"));
+}

@@ -44,9 +44,14 @@ impl<'a> Jws<'a> {
         meta::str_at(&self.header, &["alg"])
     }
 
+    /// The header's `kid`, or the empty string.
+    pub(super) fn key_id(&self) -> &str {
+        meta::str_at(&self.header, &["kid"])
+    }
+
     /// Whether the header names this key, or none.
     pub(super) fn may_use_key(&self, id: &str) -> bool {
-        [id, ""].contains(&meta::str_at(&self.header, &["kid"]))
+        [id, ""].contains(&self.key_id())
     }
 
     /// Whether one of the ServiceAccount keys signed it. The key decides the algorithm; the header must agree.

@@ -9,23 +9,33 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
+use tokio::time::Instant;
 use xebec_jwt::{Components, PublicKey, Signer};
 
 /// Valid signatures that a key remembers.
 const VERIFIED_MAX: usize = 4096;
+
+/// All keys that verify tokens.
+pub struct KeySet {
+    pub(super) keys: Vec<VerifyingKey>,
+    /// When they are fetched again, if they are an external signer's.
+    pub(super) refresh_at: Option<Instant>,
+}
 
 /// A public key with its `kid`.
 #[derive(Clone, Debug)]
 pub struct VerifyingKey {
     pub(super) id: String,
     pub(super) key: PublicKey,
+    /// Whether issuer discovery lists it.
+    pub(super) is_published: bool,
     /// The digests of a message and of its valid signature.
     verified: Arc<Cache<Vec<u8>, ()>>,
 }
 
 impl VerifyingKey {
-    fn new(key: PublicKey) -> Self {
-        Self { id: key.id(), key, verified: Arc::new(Cache::new(VERIFIED_MAX)) }
+    pub(super) fn new(key: PublicKey) -> Self {
+        Self { id: key.id(), key, is_published: true, verified: Arc::new(Cache::new(VERIFIED_MAX)) }
     }
 
     /// Whether this key signed the message. A client sends one token many times, so a valid signature is remembered. Expiry

@@ -4,6 +4,7 @@ mod account;
 mod bearer;
 mod bootstrap_token;
 mod certificate;
+mod external_signer;
 mod flags;
 mod impersonate;
 mod issuer_discovery;
@@ -15,17 +16,17 @@ mod oidc;
 mod request_header;
 mod settings;
 mod token;
+mod token_keys;
 mod webhook;
 
 pub use certificate::ClientCertificate;
 pub use flags::AuthenticationFlags;
 pub use impersonate::impersonate;
-pub use keys::SigningKey;
-pub use token::{Audiences, Binding, Claims, ObjectName, sign};
+pub use token::{Audiences, Binding, Claims, ObjectName};
 
 use crate::config_file::file_error;
 use crate::egress::Egress;
-use crate::http::Peer;
+use crate::http::{Peer, Reply};
 use crate::objects::Objects;
 use crate::{Error, flags::Flags};
 use certificate::{ClientCas, Issuer};
@@ -33,13 +34,13 @@ use http::{HeaderMap, HeaderName};
 use impersonate::LastModes;
 use issuer_discovery::IssuerDiscovery;
 use jws::Jws;
-use keys::{VerifyingKey, read_verifying_keys};
 use request_header::RequestHeaderFlags;
 use settings::Settings;
 use sha2::{Digest as _, Sha256};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use token_keys::TokenKeys;
 use webhook::TokenWebhook;
 use xebec_api::Status;
 use xebec_apiserver_core::User;
@@ -82,8 +83,9 @@ pub struct Authenticator {
     /// The names and headers of front proxies.
     pub request_header: RequestHeaderFlags,
     /// The OIDC discovery documents of the ServiceAccount issuer.
-    pub issuer_discovery: Option<IssuerDiscovery>,
-    keys: Vec<VerifyingKey>,
+    issuer_discovery: Option<IssuerDiscovery>,
+    /// Signs and verifies ServiceAccount tokens.
+    pub token_keys: TokenKeys,
     static_tokens: TokenFile,
     webhook: Option<TokenWebhook>,
     settings: Settings,
@@ -93,25 +95,16 @@ pub struct Authenticator {
 
 impl Authenticator {
     /// Reads the files that the flags name. `address` is the server's advertised address.
-    pub fn new(
-        flags: &Flags,
-        signer: &SigningKey,
-        address: SocketAddr,
-        objects: Arc<Objects>,
-        egress: &Egress,
-    ) -> Result<Self, Error> {
+    pub fn new(flags: &Flags, address: SocketAddr, objects: Arc<Objects>, egress: &Egress) -> Result<Self, Error> {
         let own = &flags.authentication;
-        let mut keys = vec![signer.public.clone()];
-        for path in &flags.service_account_key_file {
-            keys.extend(read_verifying_keys(path)?);
-        }
+        let token_keys = TokenKeys::new(flags)?;
 
         let issuers = flags.service_account_issuer.clone();
         let issuer = issuers.first().cloned().unwrap_or_default();
         let request_header = own.request_header.validated()?;
         Ok(Self {
             client_cas: ClientCas::load(&flags.client_ca_file, request_header.requestheader_client_ca_file.as_deref())?,
-            issuer_discovery: IssuerDiscovery::new(&issuer, own.service_account_jwks_uri.as_deref(), address, &keys)?,
+            issuer_discovery: IssuerDiscovery::new(&issuer, own.service_account_jwks_uri.as_deref(), address)?,
             audiences: if flags.api_audiences.is_empty() { vec![issuer] } else { flags.api_audiences.clone() },
             static_tokens: own.token_auth_file.as_deref().map(read_token_file).transpose()?.unwrap_or_default(),
             webhook: TokenWebhook::new(&own.webhook, egress)?,
@@ -120,14 +113,22 @@ impl Authenticator {
             last_modes: LastModes::default(),
             issuers,
             request_header,
-            keys,
+            token_keys,
             objects,
         })
     }
 
-    /// Applies changes of `--authentication-config`, for ever.
+    /// Applies changes of `--authentication-config` and of an external signer's keys, for ever.
     pub async fn reload(&self) {
-        self.settings.reload().await;
+        tokio::join!(self.settings.reload(), self.token_keys.follow());
+    }
+
+    /// The issuer's discovery document at `path`, if there is one.
+    pub async fn discovery_document(&self, path: &str) -> Result<Option<Reply>, Status> {
+        match &self.issuer_discovery {
+            Some(discovery) => discovery.serve(path, &self.token_keys).await,
+            None => Ok(None),
+        }
     }
 
     /// Determines the user, and removes the credentials from `headers`, so that no proxied backend receives them.
@@ -215,7 +216,8 @@ impl Authenticator {
         audiences: &[String],
         now: i64,
     ) -> Result<Option<(User, Vec<String>)>, Status> {
-        let claims = token::verify(jws, &self.keys, now);
+        let set = self.token_keys.verifying(jws.key_id()).await?;
+        let claims = token::verify(jws, &set.keys, now);
         let Ok(claims) = claims.inspect_err(|error| tracing::debug!(error, "ServiceAccount token rejected")) else {
             return Ok(None);
         };
@@ -234,7 +236,8 @@ impl Authenticator {
         }
         match jws {
             Some(jws) if jws.claim("iss") == legacy_token::ISSUER => {
-                legacy_token::user(&self.objects, &self.keys, token, jws).await
+                let set = self.token_keys.verifying(jws.key_id()).await?;
+                legacy_token::user(&self.objects, &set.keys, token, jws).await
             }
             Some(jws) => Ok(self.settings.oidc_user(jws, now).await),
             None if self.accepts_bootstrap_tokens => bootstrap_token::user(&self.objects, token, now).await,

@@ -1,9 +1,9 @@
-//! Bound ServiceAccount tokens: claims, signing, and the checks that need no stored objects.
+//! Bound ServiceAccount tokens: claims, and the checks that need no stored objects.
 
 use super::jws::Jws;
-use super::keys::{SigningKey, VerifyingKey};
+use super::keys::VerifyingKey;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Clock skew tolerated in `nbf`, in seconds.
 const SKEW_SECONDS: i64 = 10;
@@ -87,12 +87,6 @@ impl From<Audiences> for Vec<String> {
     fn from(audiences: Audiences) -> Self {
         audiences.0
     }
-}
-
-/// Signs claims.
-pub fn sign(key: &SigningKey, claims: &Claims) -> Result<String, xebec_jwt::Error> {
-    let header = json!({"alg": key.signer.name, "kid": key.public.id});
-    key.signer.token(header.to_string(), json!(claims).to_string())
 }
 
 /// Checks the signature, validity period and subject of a token whose issuer is this cluster.

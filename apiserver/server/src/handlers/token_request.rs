@@ -3,7 +3,7 @@
 use super::body::Payload;
 use super::{ResourceRequest, respond};
 use crate::admission::Admission;
-use crate::authn::{Audiences, Binding, Claims, ObjectName, sign};
+use crate::authn::{Audiences, Binding, Claims, ObjectName};
 use crate::cache::Entry;
 use crate::http::Reply;
 use http::StatusCode;
@@ -35,7 +35,9 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let account = objects.live("", "serviceaccounts", namespace, name).await?;
     let (account, _) = account.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
 
-    let lifetime = lifetime(request, &token_request)?;
+    let wanted = lifetime(&token_request)?;
+    let seconds_max = request.app.authenticator.token_keys.seconds_max().await?;
+    let lifetime = bounded(wanted, seconds_max);
     let mut audiences: Vec<String> = meta::list_at(&token_request, &["spec", "audiences"])
         .iter()
         .filter_map(|audience| audience.as_str().map(str::to_owned))
@@ -65,7 +67,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
 
     let claims = Claims {
         aud: Audiences(audiences.clone()),
-        exp: now + if is_extended { bounded(request, LIFETIME_SECONDS_EXTENDED) } else { lifetime },
+        exp: now + if is_extended { bounded(LIFETIME_SECONDS_EXTENDED, seconds_max) } else { lifetime },
         iat: now,
         nbf: now,
         iss: request.app.authenticator.issuers.first().cloned().unwrap_or_default(),
@@ -73,7 +75,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         sub: format!("system:serviceaccount:{namespace}:{name}"),
         kubernetes: binding,
     };
-    let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error.to_string()))?;
+    let token = request.app.authenticator.token_keys.sign(&claims).await?;
     let end =
         jiff::Timestamp::from_second(now + lifetime).map_err(|error| Status::internal_error(&error.to_string()))?;
 
@@ -85,10 +87,13 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     token_request["status"] = json!({"token": token, "expirationTimestamp": time::format_time(end)});
 
     request.recorder.warn_all(warnings);
+    if lifetime < wanted {
+        request.recorder.warn(format!("requested expiration of {wanted} seconds shortened to {lifetime} seconds"));
+    }
     respond::value(request, StatusCode::CREATED, &token_request)
 }
 
-fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Status> {
+fn lifetime(token_request: &Value) -> Result<i64, Status> {
     let wanted = meta::i64_at(token_request, &["spec", "expirationSeconds"]).unwrap_or(LIFETIME_SECONDS_DEFAULT);
     let invalid = |why: &str| {
         let error = field::Error::invalid(&field::Path::new("spec.expirationSeconds"), wanted, why);
@@ -101,11 +106,11 @@ fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Sta
     if wanted > LIFETIME_SECONDS_MAX {
         return invalid("may not specify a duration larger than 2^32 seconds");
     }
-    Ok(bounded(request, wanted))
+    Ok(wanted)
 }
 
-fn bounded(request: &ResourceRequest, wanted: i64) -> i64 {
-    let bound = i64::try_from(request.app.settings.max_token_seconds).unwrap_or(i64::MAX);
+fn bounded(wanted: i64, seconds_max: u64) -> i64 {
+    let bound = i64::try_from(seconds_max).unwrap_or(i64::MAX);
     if bound > 0 { wanted.min(bound) } else { wanted }
 }
 

@@ -26,6 +26,9 @@ async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
             "poststarthook/rbac/bootstrap-roles",
             if app.bootstrapped() { Ok(()) } else { Err("not finished") },
         ));
+        if let Some(has_keys) = app.authenticator.token_keys.has_external_keys() {
+            checks.push(("external-jwt-signer", if has_keys { Ok(()) } else { Err("it has not given its keys") }));
+        }
         checks.push(("shutdown", if app.draining.is_cancelled() { Err("process is shutting down") } else { Ok(()) }));
     }
     checks

@@ -59,7 +59,7 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
 
     let headers = request.headers();
     let path = info.path.trim_end_matches('/');
-    if let Some(reply) = app.authenticator.issuer_discovery.as_ref().and_then(|issuer| issuer.serve(path)) {
+    if let Some(reply) = app.authenticator.discovery_document(path).await? {
         return Ok(reply);
     }
 

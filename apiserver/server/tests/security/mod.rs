@@ -5,6 +5,7 @@ mod authentication;
 mod authorization;
 mod control_plane;
 mod encryption;
+mod external_signer;
 mod impersonation;
 mod oidc;
 

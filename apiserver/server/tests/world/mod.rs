@@ -110,7 +110,8 @@ impl World {
         self.start(&[]).await
     }
 
-    async fn start(&self, flags: &[&str]) -> String {
+    /// As [`Self::starting_server`], with more flags.
+    pub async fn start(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
         tokio::spawn(run_on(self.flags(flags).expect("valid flags"), listener, self.stop.clone()));
@@ -129,6 +130,15 @@ impl World {
 
     fn flags(&self, flags: &[&str]) -> Result<Flags, clap::Error> {
         let path = |name: &str| self.pki(name).display().to_string();
+        let key_files = [
+            format!("--service-account-key-file={}", path("sa.pub")),
+            format!("--service-account-signing-key-file={}", path("sa.key")),
+        ];
+        let mut flags = flags.to_vec();
+        if !flags.iter().any(|flag| flag.starts_with("--service-account-signing-endpoint")) {
+            flags.extend(key_files.iter().map(String::as_str));
+        }
+
         let cli = Cli::try_parse_from(
             [
                 "apiserver",
@@ -138,15 +148,13 @@ impl World {
                 &format!("--tls-cert-file={}", path("apiserver.crt")),
                 &format!("--tls-private-key-file={}", path("apiserver.key")),
                 &format!("--client-ca-file={}", path("ca.crt")),
-                &format!("--service-account-key-file={}", path("sa.pub")),
-                &format!("--service-account-signing-key-file={}", path("sa.key")),
                 &format!("--kubelet-client-certificate={}", path("apiserver-kubelet-client.crt")),
                 &format!("--kubelet-client-key={}", path("apiserver-kubelet-client.key")),
                 "--shutdown-grace-seconds=0",
             ]
             .iter()
             .chain(&self.initial_version_flag)
-            .chain(flags),
+            .chain(&flags),
         );
         cli.map(|cli| cli.flags)
     }

@@ -1,0 +1,103 @@
+//! Where the keys of ServiceAccount tokens are: in files, or with an external signer.
+
+use super::external_signer::{ExternalSigner, SignerError};
+use super::keys::{KeySet, SigningKey, read_verifying_keys};
+use super::token::Claims;
+use crate::Error;
+use crate::flags::Flags;
+use serde_json::json;
+use std::sync::Arc;
+use xebec_api::Status;
+
+/// Signs tokens, and has the keys that verify them.
+pub struct TokenKeys(Source);
+
+enum Source {
+    Files { signing: Box<SigningKey>, verifying: Arc<KeySet>, seconds_max: u64 },
+    External(Box<ExternalSigner>),
+}
+
+impl TokenKeys {
+    /// Reads the files. An external signer is not asked yet.
+    pub(super) fn new(flags: &Flags) -> Result<Self, Error> {
+        let invalid = |flag, reason: &str| Error::Flag { flag, reason: reason.to_owned() };
+        let seconds_max = flags.service_account_max_token_expiration_seconds;
+        let signing_file = flags.service_account_signing_key_file.as_deref();
+
+        if let Some(endpoint) = &flags.service_account_signing_endpoint {
+            if signing_file.is_some() || !flags.service_account_key_file.is_empty() {
+                let reason = "cannot be used with --service-account-signing-key-file or --service-account-key-file";
+                return Err(invalid("service-account-signing-endpoint", reason));
+            }
+            return Ok(Self(Source::External(Box::new(ExternalSigner::new(endpoint, seconds_max)?))));
+        }
+
+        let required = |flag| invalid(flag, "is required without --service-account-signing-endpoint");
+        let signing_file = signing_file.ok_or_else(|| required("service-account-signing-key-file"))?;
+        if flags.service_account_key_file.is_empty() {
+            return Err(required("service-account-key-file"));
+        }
+
+        let signing = Box::new(SigningKey::read(signing_file)?);
+        let mut keys = vec![signing.public.clone()];
+        for path in &flags.service_account_key_file {
+            keys.extend(read_verifying_keys(path)?);
+        }
+        Ok(Self(Source::Files { signing, verifying: Arc::new(KeySet { keys, refresh_at: None }), seconds_max }))
+    }
+
+    /// Whether the external signer has given its keys. `None` if there is none.
+    pub fn has_external_keys(&self) -> Option<bool> {
+        match &self.0 {
+            Source::Files { .. } => None,
+            Source::External(signer) => Some(signer.has_keys()),
+        }
+    }
+
+    /// Keeps an external signer's keys current, for ever. Returns at once without one.
+    pub(super) async fn follow(&self) {
+        if let Source::External(signer) = &self.0 {
+            signer.follow().await;
+        }
+    }
+
+    /// The keys to verify a token with, whose header has this `kid`. It may be empty.
+    ///
+    /// # Errors
+    /// 503 while there are none: a 401 would make clients discard valid tokens.
+    pub(super) async fn verifying(&self, id: &str) -> Result<Arc<KeySet>, Status> {
+        match &self.0 {
+            Source::Files { verifying, .. } => Ok(Arc::clone(verifying)),
+            // Boxed, to keep its state out of the future of every request.
+            Source::External(signer) => Box::pin(signer.keys(id)).await.map_err(|_| {
+                Status::service_unavailable("the external token signer has not given its keys yet")
+                    .with_retry_after_seconds(1)
+            }),
+        }
+    }
+
+    /// The longest lifetime of a token in seconds; 0 is no bound.
+    pub async fn seconds_max(&self) -> Result<u64, Status> {
+        match &self.0 {
+            Source::Files { seconds_max, .. } => Ok(*seconds_max),
+            Source::External(signer) => signer.seconds_max().await.map_err(not_signed),
+        }
+    }
+
+    /// A token with these claims.
+    pub async fn sign(&self, claims: &Claims) -> Result<String, Status> {
+        let claims = json!(claims).to_string();
+        match &self.0 {
+            Source::Files { signing, .. } => {
+                let header = json!({"alg": signing.signer.name, "kid": signing.public.id});
+                let token = signing.signer.token(header.to_string(), claims);
+                token.map_err(|error| Status::internal_error(&error.to_string()))
+            }
+            Source::External(signer) => Box::pin(signer.sign(&claims)).await.map_err(not_signed),
+        }
+    }
+}
+
+fn not_signed(error: SignerError) -> Status {
+    Status::internal_error(&format!("failed to generate token: {error}"))
+}
