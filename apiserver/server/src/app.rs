@@ -64,6 +64,8 @@ pub struct App {
     pub authorizer: Arc<Authorizer>,
     /// Auditing, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
+    /// Begins the spans of requests, if there is a tracing configuration.
+    pub tracer: Option<xebec_traces::Tracer>,
     /// Opens outgoing connections.
     pub egress: Egress,
     /// Derived from the flags at start.
@@ -113,6 +115,7 @@ impl App {
             authenticator,
             authorizer,
             auditor,
+            tracer: parts.tracer,
             egress,
             settings,
             bodies: BodyBudget::default(),
@@ -178,6 +181,8 @@ pub struct AppParts {
     pub authorizer: Arc<Authorizer>,
     /// Auditing, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
+    /// Begins the spans of requests, if there is a tracing configuration.
+    pub tracer: Option<xebec_traces::Tracer>,
     /// Opens outgoing connections.
     pub egress: Egress,
     /// Derived from the flags at start.

@@ -278,6 +278,7 @@ impl CommandLine {
             enable_priority_and_fairness: self.enable_priority_and_fairness,
             endpoint_reconciler_type: self.endpoint_reconciler_type,
             kubelet_insecure_tls: self.kubelet_insecure_tls,
+            tracing_config_file: None,
             version: internal::VersionFlags::default(),
         }
     }

@@ -154,6 +154,9 @@ pub struct Flags {
     /// Do not verify the kubelets' serving certificates, which kubeadm leaves self-signed. Logs and exec can then be intercepted.
     #[arg(long, default_value = "false", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub(crate) kubelet_insecure_tls: bool,
+    /// TracingConfiguration file: the OpenTelemetry collector that gets spans, and the share of requests that are sampled.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tracing_config_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) version: crate::cluster_version::VersionFlags,
 }

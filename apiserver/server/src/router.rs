@@ -80,6 +80,7 @@ pub async fn route(exchange: &Exchange, user: User, mut request: Request<Incomin
     request.extensions_mut().insert(Arc::clone(peer));
 
     if let Some(backend) = app.aggregator.route(app, info).await? {
+        xebec_traces::propagate(request.headers_mut());
         return Box::pin(backend.proxy(exchange, &user, request)).await;
     }
     if !info.is_resource {

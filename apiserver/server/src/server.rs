@@ -8,7 +8,7 @@ use crate::authz::Authorizer;
 use crate::cache::Caches;
 use crate::egress::Egress;
 use crate::encryption::Encryption;
-use crate::filters::Fairness;
+use crate::filters::{Fairness, read_tracing_config};
 use crate::flags::Flags;
 use crate::http::serve;
 use crate::objects::Objects;
@@ -176,11 +176,18 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         }),
     };
 
+    let traces = flags.tracing_config_file.as_deref().map(|path| read_tracing_config(path, address)).transpose()?;
+    let (tracer, exporter) = traces.unzip();
+    if let Some(exporter) = exporter {
+        tokio::spawn(background.clone().run_until_cancelled_owned(exporter.run()));
+    }
+
     Ok(App::new(AppParts {
         objects,
         authenticator,
         authorizer: Arc::new(Authorizer::new(&flags.authorization, &egress)?),
         auditor: Auditor::new(&flags.audit, &egress)?,
+        tracer,
         egress,
         settings,
         fairness: Fairness::new(flags),

@@ -15,6 +15,7 @@ mod proxying;
 mod security;
 mod silence;
 mod strictness;
+mod traces;
 mod watch_cache;
 mod webhooks;
 mod world;

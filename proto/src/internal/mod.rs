@@ -15,3 +15,9 @@ pub mod external_jwt {
     #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
     include!(concat!(env!("OUT_DIR"), "/internal/v1.rs"));
 }
+
+/// OpenTelemetry's export of traces, from `internal/otlp.proto`.
+pub mod otlp {
+    #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
+    include!(concat!(env!("OUT_DIR"), "/internal/opentelemetry.proto.collector.trace.v1.rs"));
+}

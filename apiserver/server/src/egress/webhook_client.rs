@@ -130,7 +130,13 @@ impl WebhookClient {
             .body(Bytes::from(body.to_string()));
 
         let failed = |why: &dyn std::fmt::Display| EgressError::Failed(format!("Post {url:?}: {why}"));
-        let response = self.send(request.map_err(|error| failed(&error))?, timeout, RESPONSE_BYTES_MAX).await;
+        let mut request = request.map_err(|error| failed(&error))?;
+
+        let mut span = xebec_traces::child(xebec_traces::SpanKind::Client, "webhook");
+        span.set("server.address", request.uri().host().unwrap_or_default());
+        span.propagate(request.headers_mut());
+        let response = self.send(request, timeout, RESPONSE_BYTES_MAX).await;
+        span.end(response.as_ref().err());
         let response = response.map_err(|error| failed(&error))?;
 
         // Neither message quotes the body: the author of a configuration must not read what any URL responds.

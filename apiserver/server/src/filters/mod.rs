@@ -1,11 +1,13 @@
-//! The filters that every request passes, in order: deadline, authentication, audit, impersonation, priority and
-//! fairness, authorization. Behind them the router picks a handler.
+//! The filters that every request passes, in order: deadline, authentication, audit, tracing, impersonation,
+//! priority and fairness, authorization. Behind them the router picks a handler.
 
 mod deadline;
 mod fairness;
 mod max_in_flight;
+mod traces;
 
 pub use fairness::Fairness;
+pub use traces::read_tracing_config;
 
 use crate::app::App;
 use crate::audit::RequestAudit;
@@ -79,13 +81,27 @@ async fn authenticated(
     audit: &mut RequestAudit,
     mut request: Request<Incoming>,
 ) -> Result<Reply, Status> {
-    let Exchange { app, peer, info, query, recorder, .. } = exchange;
+    let Exchange { app, peer, info, .. } = exchange;
 
     // The audit event begins before a failed authentication is returned, so that failures are audited too.
     let received = jiff::Timestamp::now();
     let user = app.authenticator.authenticate(peer, &info.path, request.headers_mut()).await;
     audit.begin(exchange, received, user.as_ref(), &mut request).await?;
-    let mut user = user?;
+    let user = user?;
+
+    let span = traces::begin(exchange, &user, &request, received);
+    let result = span.scope(std::pin::pin!(as_user(exchange, audit, user, request))).await;
+    traces::end(span, &result);
+    result
+}
+
+async fn as_user(
+    exchange: &Exchange,
+    audit: &mut RequestAudit,
+    mut user: User,
+    mut request: Request<Incoming>,
+) -> Result<Reply, Status> {
+    let Exchange { app, info, query, recorder, .. } = exchange;
 
     let header_bytes =
         request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD_BYTES);

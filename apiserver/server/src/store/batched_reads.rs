@@ -44,7 +44,12 @@ impl BatchedReads {
         if key.len() > KEY_BYTES_MAX {
             return Ok(self.store.get(key).await?.0);
         }
-        let mut found = self.join(key).await.map_err(|_| StoreError::Unavailable("a read was aborted".into()))??;
+
+        let span = xebec_traces::child(xebec_traces::SpanKind::Client, super::RANGE_SPAN);
+        let found = self.join(key).await.unwrap_or_else(|_| Err(StoreError::Unavailable("a read was aborted".into())));
+        span.end(found.as_ref().err());
+
+        let mut found = found?;
         // Here, so that a slow or failing decryption holds up no other request.
         if let Some(kv) = &mut found {
             kv.decrypt(&self.store.encryption).await?;

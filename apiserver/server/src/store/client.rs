@@ -4,7 +4,7 @@ use super::attempt::within_timeout;
 use super::batched_commits::BatchedCommits;
 use super::epoch::Epoch;
 use super::txn::{found, op};
-use super::{NO_SPACE, StoreError, Timeouts};
+use super::{NO_SPACE, RANGE_SPAN, StoreError, Timeouts};
 use crate::encryption::Encryption;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
@@ -23,6 +23,7 @@ use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use xebec_proto::etcdserverpb::request_op::Request as Op;
 use xebec_proto::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse, StatusRequest, TxnRequest};
 use xebec_store_write_coalescing::CoalescingStream;
+use xebec_traces::SpanKind;
 
 /// Largest message accepted from the store, in bytes; a page of 500 objects of 1.5 MiB would be more, so pages are small.
 pub(super) const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -272,9 +273,12 @@ impl Store {
 
     async fn range_encrypted(&self, request: RangeRequest) -> Result<Page, StoreError> {
         let deadline = Instant::now() + self.timeouts.request();
+        let span = xebec_traces::child(SpanKind::Client, RANGE_SPAN);
         let answer =
-            self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await?;
-        let page = page(answer);
+            self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await;
+        span.end(answer.as_ref().err());
+
+        let page = page(answer?);
         self.saw(page.revision);
         Ok(page)
     }

@@ -1,14 +1,15 @@
 //! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
 
-use super::StoreError;
 use super::attempt::{Attempt, send_alone};
 use super::client::{Kv, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
 use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
 use super::write_outcome::WriteOutcome;
+use super::{StoreError, TXN_SPAN};
 use tokio::time::Instant;
 use tonic::Status;
 use xebec_proto::etcdserverpb::{TxnRequest, TxnResponse};
+use xebec_traces::SpanKind;
 
 /// When the attempts of a commit are sent.
 #[derive(Clone, Copy)]
@@ -61,7 +62,12 @@ impl Store {
         for (key, value) in &mut txn.puts {
             *value = self.encryption.encrypt(key, value)?;
         }
-        let mut outcome = self.commit_stored(&txn, timing).await?;
+
+        let span = xebec_traces::child(SpanKind::Client, TXN_SPAN);
+        let outcome = self.commit_stored(&txn, timing).await;
+        span.end(outcome.as_ref().err());
+
+        let mut outcome = outcome?;
         if let Outcome::Failed(current) = &mut outcome {
             for kv in current.iter_mut().flatten() {
                 kv.decrypt(&self.encryption).await?;

@@ -22,6 +22,9 @@ pub use watch::{StoreEvent, StoreWatch, WatchItem};
 
 /// etcd's message for a write under its NOSPACE alarm.
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+/// The spans of a read and of a commit, each with its retries and its wait for a batch.
+const RANGE_SPAN: &str = "etcdserverpb.KV/Range";
+const TXN_SPAN: &str = "etcdserverpb.KV/Txn";
 
 /// Failure of a store request, by what the caller may do next.
 #[derive(Debug, Clone, thiserror::Error)]
