@@ -172,3 +172,21 @@ async fn the_token_webhook_is_asked_once_per_token_and_fails_closed() {
     assert_eq!(whoami(&bearer(&anonymous, "failing")).await, Err(401));
     assert!(!is_valid_for(&world.client(&url, Some("admin")), "good", &["vault"]).await);
 }
+
+#[tokio::test]
+async fn a_certificate_gives_its_user_one_uid_or_is_rejected() {
+    let world = World::new();
+    let cluster_ca = std::fs::read_to_string(world.pki("ca.crt")).unwrap();
+    write(&world, "ca.crt", cluster_ca + include_str!("testdata/uid-ca.pem"));
+    for (name, certificate) in
+        [("one", include_str!("testdata/one-uid.pem")), ("two", include_str!("testdata/two-uids.pem"))]
+    {
+        write(&world, &format!("{name}.crt"), certificate);
+        write(&world, &format!("{name}.key"), include_str!("testdata/uid-key.pem"));
+    }
+    let url = world.server().await;
+
+    let user = whoami(&world.client(&url, Some("one"))).await.unwrap();
+    assert_eq!([&user["username"], &user["uid"]], ["dana", "7"]);
+    assert_eq!(whoami(&world.client(&url, Some("two"))).await, Err(401));
+}
