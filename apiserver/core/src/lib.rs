@@ -70,5 +70,6 @@ pub mod internal {
     pub use crate::registry::descriptor::default_status;
     pub use crate::registry::hooks::{Hooks, Termination, hooks};
     pub use crate::registry::write::WriteRules;
+    pub use crate::request::accept::{PageForm, negotiate_page};
     pub use crate::validate::gated::later_fields;
 }

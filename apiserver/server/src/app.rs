@@ -52,6 +52,8 @@ pub struct Settings {
     pub version: VersionFlags,
     /// Where the control plane's status is read from.
     pub control_plane: crate::nonresource::ControlPlane,
+    /// The flags and the time of the start.
+    pub zpages: crate::nonresource::Zpages,
 }
 
 /// An API server.

@@ -1,4 +1,4 @@
-//! The command line of `xebec apiserver`, with upstream's names.
+//! The command line of `xebec apiserver`, with upstream's names. `/flagz` shows the serialized fields, so none may hold a secret.
 
 use crate::runtime_config::{self, Setting};
 use crate::serving::ServingFlags;
@@ -9,7 +9,7 @@ use xebec_apiserver_core::admission::Plugins;
 
 /// Flags of the API server. Names and meanings are kube-apiserver's; authentication and authorization cannot be
 /// switched off.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub struct Flags {
     /// Address to listen on.
     #[arg(long, default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
@@ -100,6 +100,7 @@ pub struct Flags {
     pub kubelet_certificate_authority: Option<PathBuf>,
     /// API aggregation.
     #[command(flatten)]
+    #[serde(flatten)]
     pub aggregation: crate::AggregationFlags,
     /// Added to --max-mutating-requests-inflight, the requests executed at once; priority levels share them.
     #[arg(long, default_value_t = 400)]
@@ -121,17 +122,22 @@ pub struct Flags {
     pub shutdown_grace_seconds: u64,
     /// Optional authenticators.
     #[command(flatten)]
+    #[serde(flatten)]
     pub authentication: crate::authn::AuthenticationFlags,
     /// The chain of authorizers.
     #[command(flatten)]
+    #[serde(flatten)]
     pub authorization: crate::authz::AuthorizationFlags,
     /// Auditing.
     #[command(flatten)]
+    #[serde(flatten)]
     pub audit: crate::audit::AuditFlags,
     /// Encryption at rest.
     #[command(flatten)]
+    #[serde(flatten)]
     pub encryption: crate::encryption::EncryptionFlags,
     #[command(flatten)]
+    #[serde(flatten)]
     pub(crate) serving: ServingFlags,
     /// Time after its last change at which an Event is deleted, such as 1h0m0s.
     #[arg(long, default_value = "1h", value_parser = duration)]
@@ -158,10 +164,12 @@ pub struct Flags {
     #[arg(long, value_name = "FILE")]
     pub(crate) tracing_config_file: Option<PathBuf>,
     #[command(flatten)]
+    #[serde(skip)]
     pub(crate) version: crate::cluster_version::VersionFlags,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum EndpointReconciler {
     /// They are the API servers that hold a lease.
     Lease,

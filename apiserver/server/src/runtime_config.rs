@@ -48,6 +48,12 @@ impl FromStr for Setting {
     }
 }
 
+impl serde::Serialize for Setting {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&format!("{}={}", self.key, self.is_enabled))
+    }
+}
+
 /// `alpha`, `beta` or `ga`.
 pub(crate) fn maturity(resource: &Resource) -> &'static str {
     ["alpha", "beta"].into_iter().find(|stage| resource.version.contains(stage)).unwrap_or("ga")

@@ -170,6 +170,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
         version: flags.version.clone(),
+        zpages: crate::nonresource::Zpages::new(flags),
         control_plane: crate::nonresource::ControlPlane::new(&Flags {
             tls_cert_file: flags.serving.cert_file(flags)?,
             ..flags.clone()

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use xebec_pki::{TlsPolicy, TlsVersion};
 
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args, serde::Serialize)]
 pub(crate) struct ServingFlags {
     /// Directory with apiserver.crt and apiserver.key, used without --tls-cert-file and --tls-private-key-file.
     #[arg(long)]

@@ -143,6 +143,36 @@ pub fn negotiate_output(
     Err(NegotiationError::NotAcceptable(OBJECT_MEDIA.into()))
 }
 
+/// The form of `/flagz` or `/statusz`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageForm {
+    Text,
+    /// In this version of `config.k8s.io`.
+    Object {
+        media: MediaType,
+        version: &'static str,
+    },
+}
+
+/// Chooses the form of a page whose object is of this kind. A client gets the object only if it names kind and version.
+pub fn negotiate_page(accept: &str, kind: &str) -> Option<PageForm> {
+    if accept.trim().is_empty() {
+        return Some(PageForm::Text);
+    }
+
+    clauses(accept).iter().filter(|clause| clause.quality > 0).find_map(|clause| {
+        let param = |key: &str| clause.params.iter().find(|(k, _)| *k == key).map_or("", |(_, v)| *v);
+        let media = match (clause.name, param("as"), param("g"), param("v")) {
+            ("text/plain" | "text/*" | "*/*", "", "", "") => return Some(PageForm::Text),
+            ("application/json" | "application/*" | "*/*", ..) => MediaType::Json,
+            ("application/yaml", ..) => MediaType::Yaml,
+            _ => return None,
+        };
+        let version = ["v1beta1", "v1alpha1"].into_iter().find(|version| *version == param("v"))?;
+        (param("as") == kind && param("g") == "config.k8s.io").then_some(PageForm::Object { media, version })
+    })
+}
+
 fn transform_of(kind: &str, group: &str, version: &str, tables: bool) -> Option<Transform> {
     if kind.is_empty() {
         return Some(Transform::None);
@@ -233,5 +263,15 @@ mod tests {
     fn unknown_bodies_are_refused() {
         assert_eq!(negotiate_input("application/json; charset=utf-8"), Ok(MediaType::Json));
         assert!(negotiate_input("text/plain").is_err());
+    }
+
+    #[test]
+    fn a_page_is_text_unless_its_own_kind_is_asked_for() {
+        let form = |accept: &str| negotiate_page(accept, "Flagz");
+        let yaml = PageForm::Object { media: MediaType::Yaml, version: "v1beta1" };
+
+        assert_eq!(["", "*/*", "application/json, text/plain"].map(form), [Some(PageForm::Text); 3]);
+        assert_eq!(form("application/yaml;g=config.k8s.io;v=v1beta1;as=Flagz"), Some(yaml));
+        assert_eq!(["application/json", "application/json;g=config.k8s.io;v=v1beta1;as=Statusz"].map(form), [None; 2]);
     }
 }

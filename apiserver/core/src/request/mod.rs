@@ -1,6 +1,6 @@
 //! What a request asks for: its place in the URL space, its options and the media type it wants back.
 
-mod accept;
+pub(crate) mod accept;
 mod info;
 mod log_options;
 mod options;

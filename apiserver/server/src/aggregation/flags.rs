@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Flags of API aggregation.
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args, serde::Serialize)]
 pub struct AggregationFlags {
     /// Client certificate (PEM) presented to aggregated API servers, signed by --requestheader-client-ca-file. Without it they
     /// treat proxied requests as anonymous.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use xebec_apiserver_core::config_file::parse_duration;
 
 /// Whether a request waits for its audit events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Mode {
     /// Events are queued, and dropped if the queue is full.
     Batch,
@@ -16,7 +17,7 @@ pub enum Mode {
 }
 
 /// Flags of auditing.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub struct AuditFlags {
     /// Audit policy file: which requests are recorded, and in how much detail.
     #[arg(long)]

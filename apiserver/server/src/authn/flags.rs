@@ -6,10 +6,11 @@ use super::webhook::TokenWebhookFlags;
 use std::path::PathBuf;
 
 /// Flags of the optional authenticators. None of them turns authentication off.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub struct AuthenticationFlags {
     /// Front proxies.
     #[command(flatten)]
+    #[serde(flatten)]
     pub request_header: RequestHeaderFlags,
     /// CSV file of static bearer tokens: token,user,uid,"group1,group2". Read at start only.
     #[arg(long)]
@@ -19,9 +20,11 @@ pub struct AuthenticationFlags {
     pub enable_bootstrap_token_auth: bool,
     /// OIDC issuers.
     #[command(flatten)]
+    #[serde(flatten)]
     pub oidc: OidcFlags,
     /// The token webhook.
     #[command(flatten)]
+    #[serde(flatten)]
     pub webhook: TokenWebhookFlags,
     /// URL of the key set in the issuer discovery document [default: /openid/v1/jwks at the advertised address].
     #[arg(long)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use xebec_apiserver_core::User;
 
 /// Flags of request-header authentication.
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args, serde::Serialize)]
 pub struct RequestHeaderFlags {
     /// CA (PEM) of front proxies, which may name the user in request headers. Must differ from --client-ca-file.
     #[arg(long)]

@@ -15,7 +15,7 @@ use xebec_apiserver_core::User;
 use xebec_apiserver_core::authn::config::{Anonymous, AuthenticationConfig};
 
 /// Flags of OIDC authentication.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub struct OidcFlags {
     /// AuthenticationConfiguration file with OIDC issuers and anonymous paths. Reloaded when it changes.
     #[arg(long, conflicts_with_all = [

@@ -15,7 +15,7 @@ use xebec_apiserver_core::config_file::parse_duration;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of webhook token authentication.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub struct TokenWebhookFlags {
     /// Kubeconfig file of a webhook that authenticates the bearer tokens that no other authenticator accepts.
     #[arg(long)]

@@ -10,7 +10,7 @@ use xebec_apiserver_core::authz::{AccessRequest, AuthorizerConfig, Verdict, Webh
 use xebec_apiserver_core::config_file::parse_duration;
 
 /// Flags of authorization. None of them turns it off.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
 pub struct AuthorizationFlags {
     /// Authorizers, in the order in which they are asked: Node, RBAC, Webhook, AlwaysDeny.
     #[arg(long, value_delimiter = ',', default_value = "Node,RBAC")]

@@ -28,7 +28,7 @@ const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 const PROBE_TICK: Duration = Duration::from_secs(1);
 
 /// Flags of encryption at rest.
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args, serde::Serialize)]
 pub struct EncryptionFlags {
     /// EncryptionConfiguration file: which resources are encrypted in the store, and with which keys.
     #[arg(long)]

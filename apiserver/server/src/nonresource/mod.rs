@@ -1,15 +1,17 @@
-//! Paths that are no resources: health, metrics, version, discovery, OpenAPI, elections.
+//! Paths that are no resources: health, metrics, version, flags and status, discovery, OpenAPI, elections.
 
 mod control_plane;
 mod discovery;
 mod health;
 mod leaderships;
 mod openapi;
+mod zpages;
 
 pub use control_plane::ControlPlane;
 pub use health::health;
 pub use leaderships::{election_of, leadership};
 pub use openapi::LastDocument;
+pub use zpages::Zpages;
 
 use crate::app::App;
 use crate::cluster_version;
@@ -64,9 +66,11 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
     }
 
     match path {
-        "" => Ok(root(&Discovery::now(app).await?)),
+        "" => Ok(root(app, &Discovery::now(app).await?)),
         "/version" => Ok(version(app)),
         control_plane::PATH => app.settings.control_plane.serve(&app.objects.store.timeouts).await,
+        zpages::FLAGZ if zpages::paths(app).contains(&zpages::FLAGZ) => zpages::flagz(app, headers),
+        zpages::STATUSZ if zpages::paths(app).contains(&zpages::STATUSZ) => zpages::statusz(app, headers),
         "/metrics" => metrics(app),
         "/metrics/slis" => Ok(health::slis(app).await),
         "/api" | "/apis" => Discovery::now(app).await?.groups(path, headers),
@@ -81,8 +85,9 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
     }
 }
 
-fn root(discovery: &Discovery) -> Reply {
+fn root(app: &App, discovery: &Discovery) -> Reply {
     let mut paths: Vec<String> = ROOT_PATHS.iter().map(|path| (*path).to_owned()).collect();
+    paths.extend(zpages::paths(app).into_iter().map(str::to_owned));
     paths.extend(discovery.paths());
     paths.sort();
     json_reply(StatusCode::OK, &json!({"paths": paths}))

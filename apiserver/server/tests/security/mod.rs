@@ -8,6 +8,7 @@ mod encryption;
 mod external_signer;
 mod impersonation;
 mod oidc;
+mod zpages;
 
 use crate::world::{Api, Mock, World};
 use http::StatusCode;
