@@ -3,8 +3,9 @@
 use super::read::{revision_of, scope, selectable, too_large};
 use super::{ResourceRequest, projection, respond};
 use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
-use crate::http::{Reply, bytes_reply};
-use crate::watch::{Framing, WatchPlan, body};
+use crate::http::websocket::is_websocket;
+use crate::http::{Reply, accepts_gzip, bytes_reply};
+use crate::watch::{Framing, WatchPlan, body, compressed};
 use bytes::Bytes;
 use http::StatusCode;
 use prometheus_client::metrics::gauge::Gauge;
@@ -80,7 +81,16 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
 
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
     *reply.body_mut() = body(plan);
-    Ok(reply)
+    Ok(if is_compressed(request, &options) { compressed(reply) } else { reply })
+}
+
+/// Only a watch that replaces a list is compressed, as the list would have been.
+fn is_compressed(request: &ResourceRequest, options: &ListOptions) -> bool {
+    options.send_initial_events == Some(true)
+        && options.allow_watch_bookmarks
+        && accepts_gzip(&request.headers)
+        && !is_websocket(&request.headers)
+        && request.app.objects.registry.features().is_on("WatchListCompression")
 }
 
 /// Restricts the cursor to one index key, so that the watch skips events that it cannot match.

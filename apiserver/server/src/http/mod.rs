@@ -15,6 +15,8 @@ pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
 pub use error::{status_reply, status_reply_to};
 pub use listener::{Peer, serve};
 pub use metrics::{Metrics, Outcome, RequestLabels};
-pub use reply::{Body, Reply, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply, to_json};
+pub use reply::{
+    Body, Reply, accepts_gzip, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply, to_json,
+};
 pub use throttle::Throttle;
 pub use upgrade::Upgrade;

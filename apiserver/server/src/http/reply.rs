@@ -63,7 +63,7 @@ pub fn text_reply(status: StatusCode, text: impl Into<Bytes>) -> Reply {
 }
 
 /// Whether the client accepts a compressed body.
-pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     let codings = headers.get(http::header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
     codings.is_some_and(|codings| codings.split(',').any(|coding| coding.trim().starts_with("gzip")))
 }

@@ -1,5 +1,6 @@
 //! What the watch cache speeds up stays correct: selective reads, pages, and updates that start from its copy.
 
+mod compression;
 mod partial_updates;
 mod projection;
 
