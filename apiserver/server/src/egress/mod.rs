@@ -5,6 +5,7 @@
 //! needs one. Masters need no route to the pod network: a pod is reached through its node's agent (HTTP CONNECT).
 //! Pods outlive that agent, and while it is down another node's is asked.
 
+mod balancer;
 mod ca_leaf;
 mod connection;
 mod proxy;
@@ -108,6 +109,16 @@ impl Egress {
 
     /// Connects to a ready endpoint of a Service, or to the name of an ExternalName Service.
     pub async fn service(&self, service: &ServiceReference, tls: &Tls) -> Result<Connection, EgressError> {
+        self.service_at(service, None, tls).await
+    }
+
+    /// As [`Self::service`]. The address `preferred` is tried first, if it is a ready endpoint's.
+    async fn service_at(
+        &self,
+        service: &ServiceReference,
+        preferred: Option<&Endpoint>,
+        tls: &Tls,
+    ) -> Result<Connection, EgressError> {
         let found = self.objects.cached("", "services", &service.namespace, &service.name).await?;
         let found = found.ok_or_else(|| EgressError::Failed(format!("service {:?} not found", service.name)))?;
         if meta::str_at(&found, &["spec", "type"]) == "ExternalName" {
@@ -115,11 +126,14 @@ impl Egress {
             return self.connect(&endpoint, Some(tls)).await;
         }
 
+        let mut candidates = self.endpoints(&found, &service.port.to_string()).await?;
+        if let Some(preferred) = preferred {
+            candidates.sort_by_key(|one| one.endpoint.host != preferred.host || one.endpoint.port != preferred.port);
+        }
+
         let mut failure = EgressError::Failed("no endpoint was tried".into());
         let mut without_agent = Vec::new();
-        for candidate in
-            self.endpoints(&found, &service.port.to_string()).await?.into_iter().take(ENDPOINT_ATTEMPTS_MAX)
-        {
+        for candidate in candidates.into_iter().take(ENDPOINT_ATTEMPTS_MAX) {
             let Some(connection) = self.through_own_node(&candidate.endpoint).await else {
                 without_agent.push(candidate.endpoint);
                 continue;

@@ -1,5 +1,6 @@
 //! HTTPS requests to one configured server, over pooled connections, bounded in time and size.
 
+use super::balancer::Balancer;
 use super::{Connection, Egress, EgressError, ServiceReference, Tls, tls};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -56,10 +57,11 @@ impl tower::Service<Uri> for Connector {
             }
 
             let endpoint = Endpoint::direct(uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
-            let tls = Tls::new(config, &endpoint.host);
             let connection = match &service {
-                Some(service) => egress.service(service, &tls).await?,
-                None => egress.proxy.connect(&endpoint).await?.secure(&tls).await?,
+                Some(service) => {
+                    egress.service_at(service, Some(&endpoint), &Tls::new(config, &service.server_name())).await?
+                }
+                None => egress.proxy.connect(&endpoint).await?.secure(&Tls::new(config, &endpoint.host)).await?,
             };
             Ok(TokioIo::new(connection))
         })
@@ -82,6 +84,7 @@ pub enum ClientConfigError {
 pub struct WebhookClient {
     client: Client<Connector, Full<Bytes>>,
     url: String,
+    balancer: Option<Arc<Balancer>>,
 }
 
 impl WebhookClient {
@@ -95,7 +98,8 @@ impl WebhookClient {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
 
         let is_plain_http = url.starts_with("http://");
-        Self { client: builder.build(Connector { egress: egress.clone(), service, config, is_plain_http }), url }
+        let client = builder.build(Connector { egress: egress.clone(), service, config, is_plain_http });
+        Self { client, url, balancer: None }
     }
 
     /// A client of a `WebhookClientConfig`: `url` or `service`, and `caBundle`. It presents no client certificate.
@@ -117,7 +121,8 @@ impl WebhookClient {
         let service = ServiceReference::from_value(reference);
         let path = meta::str_at(reference, &["path"]).trim_start_matches('/');
         let url = format!("https://{}:{}/{path}", service.server_name(), service.port);
-        Ok(Self::new(egress, url, Some(service), config))
+        let balancer = Some(Arc::new(Balancer::new(egress.clone(), service.clone())));
+        Ok(Self { balancer, ..Self::new(egress, url, Some(service), config) })
     }
 
     /// Posts JSON, and returns the JSON of a successful response.
@@ -175,11 +180,15 @@ impl WebhookClient {
     /// Sends a request with an absolute URL, and reads the whole response.
     pub async fn send(
         &self,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
         timeout: Duration,
         response_bytes_max: usize,
     ) -> Result<Response<Bytes>, EgressError> {
         let exchange = async {
+            if let Some(balancer) = &self.balancer {
+                balancer.direct(&mut request).await;
+            }
+
             let response = self.client.request(request.map(Full::new)).await;
             let (head, body) = response.map_err(|error| EgressError::of(error_or_cause(&error)))?.into_parts();
             let body = Limited::new(body, response_bytes_max).collect().await.map_err(|error| {

@@ -1,5 +1,7 @@
 //! Admission webhooks, against a mock whose behaviour the path chooses.
 
+mod later_releases;
+
 use crate::guards::{HERE, admin, node_with_service, pod};
 use crate::world::{Api, Mock, Received, World, json_response};
 use crate::{MAPS, map};
