@@ -71,5 +71,6 @@ pub mod internal {
     pub use crate::registry::hooks::{Hooks, Termination, hooks};
     pub use crate::registry::write::WriteRules;
     pub use crate::request::accept::{PageForm, negotiate_page};
+    pub use crate::request::unsafe_deletion::is_unsafe_deletion;
     pub use crate::validate::gated::later_fields;
 }

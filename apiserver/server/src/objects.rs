@@ -133,12 +133,10 @@ impl Objects {
 
     /// A stored value in the version served.
     pub async fn decode(&self, served: &ServedResource, key: String, kv: &Kv) -> Result<Stored, Status> {
-        let unreadable = |error| Status::internal_error(&format!("the stored object cannot be read: {error}"));
-        let converted = to_storage_version(&kv.value, &served.storage).map_err(unreadable)?;
-        let mut object = codec::decode_any(converted.as_deref().unwrap_or(&kv.value)).map_err(unreadable)?;
+        let (mut object, is_converted) = decode_stored(served, &kv.value)?;
         meta::set_resource_version(&mut object, kv.mod_revision.unsigned_abs());
 
-        let needs_migration = converted.is_some()
+        let needs_migration = is_converted
             || (served.descriptor.custom.is_some() && meta::api_version(&object) != served.storage.api_version());
         let object = self.serve(served, object).await?;
         Ok(Stored {
@@ -422,6 +420,14 @@ impl Objects {
             .preferred(group, resource)
             .ok_or_else(|| Status::internal_error(&format!("{resource}.{group} is not served")))
     }
+}
+
+/// A stored value in the storage version, and whether it had to be converted to that.
+pub fn decode_stored(served: &ServedResource, stored: &Bytes) -> Result<(Value, bool), Status> {
+    let unreadable = |error| Status::internal_error(&format!("the stored object cannot be read: {error}"));
+    let converted = to_storage_version(stored, &served.storage).map_err(unreadable)?;
+    let object = codec::decode_any(converted.as_deref().unwrap_or(stored)).map_err(unreadable)?;
+    Ok((object, converted.is_some()))
 }
 
 fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Result<Entry, String> {

@@ -4,6 +4,7 @@ pub(crate) mod accept;
 mod info;
 mod log_options;
 mod options;
+pub(crate) mod unsafe_deletion;
 
 pub use accept::{
     MediaType, NegotiationError, Transform, Wanted, negotiate_discovery, negotiate_input, negotiate_output,

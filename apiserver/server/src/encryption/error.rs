@@ -12,6 +12,21 @@ pub enum EncryptionError {
     Decrypt { key: String, source: ProviderError },
 }
 
+impl EncryptionError {
+    /// Whether the same keys would fail again. A KMS plugin's failure may pass, and its error does not say.
+    pub fn is_permanent(&self) -> bool {
+        let Self::Decrypt { source, .. } = self else { return false };
+        matches!(
+            source,
+            ProviderError::NotConfigured(_)
+                | ProviderError::Corrupt
+                | ProviderError::Envelope(_)
+                | ProviderError::UnknownKeyType
+                | ProviderError::Size { .. }
+        )
+    }
+}
+
 /// Why one provider failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProviderError {

@@ -2,18 +2,25 @@
 
 use super::body::Payload;
 use super::read::collect;
+use super::unsafe_delete::delete_unreadable;
 use super::{ResourceRequest, list_body, options_status, respond};
 use crate::http::{Reply, json_reply};
 use crate::storage::{Deleted, delete_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::internal::is_unsafe_deletion;
 use xebec_apiserver_core::registry::deletion;
 use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions, Verb};
 
 /// DELETE of one object.
 pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
-    let options = options(request, payload)?;
+    let (options, is_unsafe) = options(request, payload)?;
+    if is_unsafe {
+        let status = Box::pin(delete_unreadable(request, options.dry_run)).await?;
+        return Ok(json_or_protobuf(request, &status));
+    }
+
     let descriptor = &request.served.descriptor;
     request.recorder.warn_all(deletion::warning(descriptor, &options).map(str::to_owned));
     let deleted = delete_object(request, &request.info.name, &options).await?;
@@ -35,19 +42,24 @@ fn json_or_protobuf(request: &ResourceRequest, status: &Status) -> Reply {
         .unwrap_or_else(|_| json_reply(StatusCode::OK, &status.to_value()))
 }
 
-fn options(request: &ResourceRequest, payload: &Payload) -> Result<DeleteOptions, Status> {
-    if payload.bytes.is_empty() {
-        return DeleteOptions::from_query(&request.query).map_err(options_status);
-    }
-
+/// The options, and whether they ask to delete an unreadable object.
+fn options(request: &ResourceRequest, payload: &Payload) -> Result<(DeleteOptions, bool), Status> {
     let gvk = GroupVersionKind::new("", "v1", "DeleteOptions");
-    let (body, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
-    DeleteOptions::from_body(&body).map_err(options_status)
+    let body = if payload.bytes.is_empty() { None } else { Some(payload.object_of(&gvk, FieldValidation::Ignore)?.0) };
+    let options = match &body {
+        Some(body) => DeleteOptions::from_body(body),
+        None => DeleteOptions::from_query(&request.query),
+    };
+    let options = options.map_err(options_status)?;
+
+    let is_unsafe = request.app.objects.registry.features().is_on("AllowUnsafeMalformedObjectDeletion")
+        && is_unsafe_deletion(request.info.verb, &request.query, body.as_ref())?;
+    Ok((options, is_unsafe))
 }
 
 /// DELETE of a collection: what is listed is deleted one by one.
 pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
-    let options = options(request, payload)?;
+    let (options, _) = options(request, payload)?;
     let list = ListOptions::parse(&request.query, false).map_err(options_status)?;
     let listed = collect(request, &list).await?;
     request.recorder.warn_all(deletion::warning(&request.served.descriptor, &options).map(str::to_owned));

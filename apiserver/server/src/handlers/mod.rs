@@ -17,6 +17,7 @@ mod reviews;
 mod scale;
 mod tables;
 mod token_request;
+mod unsafe_delete;
 mod update;
 mod watch;
 mod yaml;

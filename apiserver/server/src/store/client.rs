@@ -177,7 +177,7 @@ impl Store {
     }
 
     /// Reads several keys, linearizably: one result for each, not yet decrypted.
-    pub(super) async fn get_encrypted(&self, keys: &[&str]) -> Result<Vec<Option<Kv>>, StoreError> {
+    pub async fn get_encrypted(&self, keys: &[&str]) -> Result<Vec<Option<Kv>>, StoreError> {
         let range = |key: &str| RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..Default::default() };
         // A Range costs the store less than a transaction.
         if let [key] = keys {

@@ -1,8 +1,8 @@
 //! Constrained impersonation, with RBAC.
 
-use super::{RBAC, SECRETS, bearer, secret, whoami};
+use super::{SECRETS, bearer, grant, secret, whoami};
 use crate::guards::{HERE, pod};
-use crate::world::{Api, World, eventually};
+use crate::world::{Api, World};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -16,22 +16,6 @@ fn rule(verb: &str, group: &str, resource: &str, names: &[&str]) -> Value {
 /// The permission to call [`whoami`] in a mode.
 fn reviewing(mode: &str) -> Value {
     rule(&format!("impersonate-on:{mode}:create"), AUTHENTICATION, "selfsubjectreviews", &[])
-}
-
-/// Gives a user these rules everywhere, and waits until they are in effect.
-async fn grant(admin: &Api, user: &str, mut rules: Vec<Value>) {
-    let name = uuid::Uuid::new_v4().to_string();
-    let marker = format!("/{name}");
-    rules.push(json!({"verbs": ["get"], "nonResourceURLs": [marker]}));
-    admin.create(&format!("{RBAC}/clusterroles"), &json!({"metadata": {"name": name}, "rules": rules})).await;
-    let binding = json!({"metadata": {"name": name}, "roleRef": {"kind": "ClusterRole", "name": name},
-        "subjects": [{"kind": "User", "name": user}]});
-    admin.create(&format!("{RBAC}/clusterrolebindings"), &binding).await;
-
-    let review = json!({"spec": {"user": user, "nonResourceAttributes": {"verb": "get", "path": marker}}});
-    let reviews = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-    eventually("the binding is in effect", async || admin.create(reviews, &review).await["status"]["allowed"] == true)
-        .await;
 }
 
 /// The server's URL, the administrator and alice.

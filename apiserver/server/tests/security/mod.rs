@@ -8,9 +8,10 @@ mod encryption;
 mod external_signer;
 mod impersonation;
 mod oidc;
+mod unsafe_deletion;
 mod zpages;
 
-use crate::world::{Api, Mock, World};
+use crate::world::{Api, Mock, World, eventually};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -47,6 +48,22 @@ async fn whoami(api: &Api) -> Result<Value, u16> {
         (StatusCode::CREATED, review) => Ok(review["status"]["userInfo"].clone()),
         (code, _) => Err(code.as_u16()),
     }
+}
+
+/// Gives a user these rules everywhere, and waits until they are in effect.
+async fn grant(admin: &Api, user: &str, mut rules: Vec<Value>) {
+    let name = uuid::Uuid::new_v4().to_string();
+    let marker = format!("/{name}");
+    rules.push(json!({"verbs": ["get"], "nonResourceURLs": [marker]}));
+    admin.create(&format!("{RBAC}/clusterroles"), &json!({"metadata": {"name": name}, "rules": rules})).await;
+    let binding = json!({"metadata": {"name": name}, "roleRef": {"kind": "ClusterRole", "name": name},
+        "subjects": [{"kind": "User", "name": user}]});
+    admin.create(&format!("{RBAC}/clusterrolebindings"), &binding).await;
+
+    let review = json!({"spec": {"user": user, "nonResourceAttributes": {"verb": "get", "path": marker}}});
+    let reviews = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    eventually("the binding is in effect", async || admin.create(reviews, &review).await["status"]["allowed"] == true)
+        .await;
 }
 
 /// A Secret whose value is `classified`.
