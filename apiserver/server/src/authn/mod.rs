@@ -170,7 +170,7 @@ impl Authenticator {
             Issuer::ClientCa if identity.common_name.is_empty() => Ok(None),
             Issuer::ClientCa => Ok(Some(User {
                 name: identity.common_name.clone(),
-                uid: self.certificate_uid(certificate)?,
+                uid: certificate.uid.clone().ok_or_else(unauthorized)?,
                 groups: identity.organizations.clone(),
                 extra: [("authentication.kubernetes.io/credential-id".into(), vec![certificate.credential_id.clone()])]
                     .into(),
@@ -180,14 +180,6 @@ impl Authenticator {
             }
             Issuer::FrontProxyCa | Issuer::Ambiguous => Err(unauthorized()),
         }
-    }
-
-    fn certificate_uid(&self, certificate: &ClientCertificate) -> Result<String, Status> {
-        let has_none = certificate.uid.as_deref() == Some("");
-        if has_none || !self.objects.registry.features().is_on("AllowParsingUserUIDFromCertAuth") {
-            return Ok(String::new());
-        }
-        certificate.uid.clone().ok_or_else(unauthorized)
     }
 
     /// The user of a token that is valid for one of `audiences`, and the audiences that it is valid for.
