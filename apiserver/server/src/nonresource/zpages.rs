@@ -123,8 +123,13 @@ fn flag_values(flags: &Flags) -> Result<BTreeMap<String, String>, String> {
     let switched: Vec<String> = switched.map(|gate| format!("{gate}=false")).collect();
     values.insert("feature-gates".to_owned(), switched.join(","));
 
-    let emulated = flags.version.emulated_version.map(|release| release.to_string());
-    values.insert("emulated-version".to_owned(), emulated.unwrap_or_default());
+    for (flag, release) in [
+        ("emulated-version", flags.version.emulated_version),
+        ("initial-kubernetes-version", Some(flags.version.initial())),
+        ("imported-kubernetes-version", flags.version.imported()),
+    ] {
+        values.insert(flag.to_owned(), release.map(|release| release.to_string()).unwrap_or_default());
+    }
     Ok(values)
 }
 
@@ -144,14 +149,15 @@ fn text(value: &Value) -> String {
 /// Flags name the files that hold secrets. Only a URL can hold one itself: before its host, or in its query.
 fn without_credentials(value: &str) -> String {
     let (scheme, rest) = value.split_at(value.find("://").map_or(0, |at| at + "://".len()));
-    // The store's endpoints may lack a scheme.
-    let (user, rest) = match rest.rsplit_once('@') {
-        Some((user, host)) if !scheme.is_empty() || user.contains(':') => ("CLASSIFIED@", host),
-        _ => ("", rest),
+    let (rest, query) = match rest.split_once('?') {
+        Some((location, _)) if !scheme.is_empty() => (location, "?CLASSIFIED"),
+        _ => (rest, ""),
     };
-    match rest.split_once('?') {
-        Some((location, _)) if !scheme.is_empty() => format!("{scheme}{user}{location}?CLASSIFIED"),
-        _ => format!("{scheme}{user}{rest}"),
+
+    // The store's endpoints may lack a scheme.
+    match rest.rsplit_once('@') {
+        Some((user, host)) if !scheme.is_empty() || user.contains(':') => format!("{scheme}CLASSIFIED@{host}{query}"),
+        _ => format!("{scheme}{rest}{query}"),
     }
 }
 
@@ -186,7 +192,7 @@ mod tests {
     fn values_are_in_gos_notation_and_without_credentials() {
         let shown = values(&[
             "--etcd-servers=https://a:hidden@s1:2379,a:hidden@s2,s3",
-            "--service-account-jwks-uri=https://keys.test/jwks?signature=hidden",
+            "--service-account-jwks-uri=https://keys.test/jwks?signature=hidden@hidden",
             "--service-account-signing-endpoint=@signer",
             "--runtime-config=api/alpha=false",
             "--feature-gates=HPAGeneration=false",
