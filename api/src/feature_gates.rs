@@ -41,7 +41,7 @@ mod tests {
 
         assert_eq!(check_flag("NodeSwap=true,WatchList=false"), Err(Error::AlwaysOn("WatchList".into())));
         assert_eq!(check_flag("GangScheduling=true"), Err(Error::NotImplemented("GangScheduling".into())));
-        assert_eq!(check_flag("KubeletTracing=true"), Err(Error::NotImplemented("KubeletTracing".into())));
+        assert_eq!(check_flag("WinOverlay=true"), Err(Error::NotImplemented("WinOverlay".into())));
         assert_eq!(check_flag("Typo=false"), Err(Error::Unknown("Typo".into())));
         assert_eq!(check_flag("NodeSwap"), Err(Error::Syntax("NodeSwap".into())));
     }

@@ -177,13 +177,17 @@ pub(super) fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xe
         tls_cert_file: file("apiserver.crt"),
         tls_private_key_file: file("apiserver.key"),
         client_ca_file: file("ca.crt"),
-        service_account_key_file: vec![file("sa.pub")],
-        service_account_signing_key_file: file("sa.key"),
         service_cluster_ip_range: service_ranges.collect::<Vec<_>>().join(","),
         kubelet_client_certificate: Some(file("apiserver-kubelet-client.crt")),
         kubelet_client_key: Some(file("apiserver-kubelet-client.key")),
         kubelet_certificate_authority: Some(file("ca.crt")),
     });
+    if flags.service_account_signing_endpoint.is_none() {
+        set_unless_overridden!(flags, overrides, {
+            service_account_key_file: vec![file("sa.pub")],
+            service_account_signing_key_file: Some(file("sa.key")),
+        });
+    }
     // A certificate directory from before API aggregation has no front-proxy CA.
     if file("front-proxy-ca.crt").exists() {
         let one = |value: &str| vec![value.to_owned()];

@@ -70,6 +70,14 @@ fn an_operators_flags_reach_their_component_and_take_precedence() {
 }
 
 #[test]
+fn an_external_token_signer_replaces_the_masters_key_files() {
+    let dir = master_dir();
+    let all = configure(&dir, &["--apiserver-arg=service-account-signing-endpoint=@signer"]).unwrap();
+    assert!(all.apiserver.service_account_key_file.is_empty());
+    assert_eq!(all.apiserver.service_account_signing_key_file, None);
+}
+
+#[test]
 fn a_flag_that_a_component_cannot_use_is_rejected_by_name() {
     let dir = master_dir();
     for (flag, expected) in [

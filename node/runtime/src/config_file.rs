@@ -109,6 +109,10 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
                     feature_gates::check_flag(&flag_text(key, value)).err().map(|error| format!("{key}: {error}")),
                 );
             }
+            None if key == "tracing" && value.is_object() => match xebec_yaml::internal::decode(value, key) {
+                Ok(config) => flags.tracing = Some(config),
+                Err(error) => errors.push(error.to_string()),
+            },
             None => check_fixed(key, value, &fixed[key], &mut errors),
         }
     }
@@ -183,6 +187,9 @@ pub(crate) fn effective(flags: &Flags) -> Value {
     let hard: Signals<Threshold> = flags.hard_thresholds();
     let duration = GoDuration::to_string;
     let mut config = fixed();
+    if let Some(tracing) = &flags.tracing {
+        config["tracing"] = json!(tracing);
+    }
     let settings = json!({
         "address": flags.address,
         "allowedUnsafeSysctls": flags.allowed_unsafe_sysctls,
@@ -300,6 +307,13 @@ mod tests {
         for (key, ..) in FIELDS.iter().filter(|(key, ..)| *key != "evictionHard") {
             assert!(config[key] == given[key] && !given[key].is_null(), "{key}: {}", config[key]);
         }
+    }
+
+    #[test]
+    fn tracing_reaches_configz_and_has_no_other_fields() {
+        let config = read(parse("port", "").unwrap(), "tracing: {samplingRatePerMillion: 9}").unwrap();
+        assert_eq!(config["tracing"], json!({"samplingRatePerMillion": 9}));
+        assert!(read(parse("port", "").unwrap(), "tracing: {rate: 9}").unwrap_err().contains("unknown field"));
     }
 
     #[test]

@@ -27,6 +27,9 @@ pub struct Flags {
     pub(crate) resources: ResourceFlags,
     #[command(flatten)]
     pub(crate) hollow_nodes: HollowFlags,
+    // Only the configuration file sets it.
+    #[arg(skip)]
+    pub(crate) tracing: Option<xebec_traces::Config>,
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub secondary: xebec_client::dual_stack::SecondaryFamily,

@@ -54,6 +54,7 @@ mod server;
 mod shutdown;
 mod stats;
 mod topology;
+mod traces;
 pub mod volumes;
 mod watchdog;
 

@@ -88,6 +88,7 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
         Some(name) => name.clone(),
         None => host_name()?,
     };
+    crate::traces::start(flags.tracing.as_ref(), &name, &stop)?;
 
     let mut tasks: JoinSet<Result<(), Error>> = JoinSet::new();
     // First, since a node that waits for its certificate is healthy.

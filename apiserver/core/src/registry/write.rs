@@ -11,6 +11,7 @@ use crate::context::RequestContext;
 use crate::metadata::{validate_finalizers, validate_metadata_in, validate_metadata_update};
 use crate::patch::{keep_times_if_unchanged, without_managed_fields};
 use crate::validate;
+use crate::warnings::webhook_rules::excluded_rule_warnings;
 
 /// A kind's rules in a cluster with certain features.
 #[derive(Clone, Copy)]
@@ -162,6 +163,7 @@ impl<'a> WriteRules<'a> {
     pub fn warnings(self, new: &Value, old: Option<&Value>) -> Vec<String> {
         let mut warnings = (self.descriptor.strategy.warnings)(new, old);
         warnings.extend((hooks(self.descriptor).later_warnings)(self.features.release, new, old));
+        warnings.extend(excluded_rule_warnings(&self.descriptor.resource, new, self.features));
         warnings
     }
 

@@ -3,6 +3,7 @@
 
 mod annotations;
 mod pod;
+pub(crate) mod webhook_rules;
 
 use std::collections::HashSet;
 

@@ -53,12 +53,12 @@ impl VersionFlags {
     }
 
     /// The version of a new cluster.
-    pub(super) fn initial(&self) -> Release {
+    pub(crate) fn initial(&self) -> Release {
         self.first.initial_kubernetes_version.or(self.emulated_version).unwrap_or(Release::NEWEST)
     }
 
     /// The version of data that has none recorded, if the operator knows it.
-    pub(super) fn imported(&self) -> Option<Release> {
+    pub(crate) fn imported(&self) -> Option<Release> {
         self.first.imported_kubernetes_version
     }
 

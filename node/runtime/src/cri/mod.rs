@@ -27,6 +27,7 @@ use crate::internal::runtime::{
     StreamRequest,
 };
 use crate::metrics;
+use crate::traces::TracedChannel;
 
 /// Bound on ordinary calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,8 +44,8 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// A runtime behind a CRI socket.
 pub struct CriRuntime {
-    runtime: RuntimeServiceClient<Channel>,
-    images: ImageServiceClient<Channel>,
+    runtime: RuntimeServiceClient<TracedChannel>,
+    images: ImageServiceClient<TracedChannel>,
 }
 
 impl CriRuntime {
@@ -58,7 +59,7 @@ impl CriRuntime {
         if !path.starts_with('/') {
             return Err(format!("{endpoint:?} is not a unix socket"));
         }
-        let channel = unix_channel(path.into());
+        let channel = TracedChannel(unix_channel(path.into()));
         Ok(Self {
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
             images: ImageServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX),

@@ -243,6 +243,7 @@ impl Flags {
             given: Given(self.given.ids),
             resources: self.given.resources,
             hollow_nodes: self.given.hollow,
+            tracing: None,
             eviction_hard: self.given.eviction_hard.with_defaults(self.eviction_hard),
             secondary: self.secondary,
             config: self.config,

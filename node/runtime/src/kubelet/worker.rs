@@ -181,8 +181,10 @@ impl Worker {
         loop {
             let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
             let span = self.span();
-            let caught = panics::catch(COMPONENT, Box::pin(self.step())).instrument(span).await;
+            let trace = crate::traces::pod_sync(&self.updates.borrow().pod, &self.uid);
+            let caught = trace.scope(panics::catch(COMPONENT, Box::pin(self.step()))).instrument(span).await;
             let stepped = caught.unwrap_or_else(|panic| Err(panic.into()));
+            trace.end(stepped.as_ref().err());
             drop(timer);
 
             let is_running = self
