@@ -10,7 +10,13 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
-use crate::{actual::Actual, cpu_set::CpuSet, internal::{pod_level, resource_managers::Placement}, pod, user_namespace::IdPool};
+use crate::{
+    actual::Actual,
+    cpu_set::CpuSet,
+    internal::{pod_level, resource_managers::Placement},
+    pod,
+    user_namespace::IdPool,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -11,7 +11,8 @@ const KEY: &str = "/registry/clusterversion";
 async fn world_with_data() -> World {
     let world = World::without_initial_version();
     let namespace = json!({"metadata": {"name": "kube-system", "uid": "1"}, "status": {"phase": "Active"}});
-    let stored = codec::encode_envelope(&GroupVersionKind::new("", "v1", "Namespace"), &namespace).expect("a Namespace encodes");
+    let stored =
+        codec::encode_envelope(&GroupVersionKind::new("", "v1", "Namespace"), &namespace).expect("a Namespace encodes");
     world.store("/registry/namespaces/kube-system", stored.into()).await;
     world
 }
