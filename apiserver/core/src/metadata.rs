@@ -261,7 +261,7 @@ mod tests {
         let owner =
             |name: &str| json!({"apiVersion": "v1", "kind": "K", "name": name, "uid": name, "controller": true});
         let object = json!({"metadata": {"ownerReferences": [owner("a"), owner("b")]}});
-        let errors = validate_owners(&object, &Path::root());
+        let errors = validate_owners(Release::OLDEST, &object, &Path::root());
         assert!(errors[0].detail.ends_with("K/a and K/b"), "{errors:?}");
     }
 }
