@@ -2,6 +2,8 @@
 //!
 //! Each finding is a sentence for the operator.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use xebec_api::internal::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, all_resources};
 use xebec_api::meta;
@@ -105,7 +107,7 @@ pub fn feature_changes(from: Features, to: Features) -> Vec<String> {
 
     if !missing.is_empty() {
         let names = missing.join(", ");
-        changes.push(format!("Kubernetes turns these on, but Xebec lacks them, and refuses their fields: {names}"));
+        changes.push(format!("Kubernetes turns these on, but Xebec lacks them: {names}"));
     }
     changes
 }
@@ -125,6 +127,7 @@ pub fn rehearse_object(descriptor: &ResourceDescriptor, object: &Value, from: Fe
         let violated = pod_template(object).and_then(|(pod, _)| newly_violated(pod, from.release, to.release));
         findings.extend(violated.map(|violated| format!("would violate {violated}")));
         findings.extend(deprecated_writers(descriptor, object, to.release));
+        findings.extend(device_findings(&descriptor.gvk.kind, object, from, to));
     }
 
     let name = match meta::namespace(object) {
@@ -132,6 +135,28 @@ pub fn rehearse_object(descriptor: &ResourceDescriptor, object: &Value, from: Fe
         namespace => format!("{namespace}/{}", meta::name(object)),
     };
     findings.iter().map(|finding| format!("{} {name} {finding}", descriptor.gvk.kind)).collect()
+}
+
+/// What is valid in both releases, and yet can stop a workload once a gate turns on.
+fn device_findings(kind: &str, object: &Value, from: Features, to: Features) -> Vec<String> {
+    let turns_on = |gate| !from.is_on(gate) && to.is_on(gate);
+
+    match kind {
+        "DeviceTaintRule" if turns_on("DRADeviceTaintRules") => {
+            match meta::str_at(object, &["spec", "taint", "effect"]) {
+                "NoExecute" => vec!["would take effect, and evict the pods that use its devices".to_owned()],
+                "NoSchedule" => vec!["would take effect, and keep new claims from its devices".to_owned()],
+                _ => Vec::new(),
+            }
+        }
+        "ResourceClaim" if turns_on("DRAResourceClaimGranularStatusAuthorization") => {
+            let devices = meta::list_at(object, &["status", "devices"]);
+            let drivers: BTreeSet<_> = devices.iter().map(|device| meta::str_at(device, &["driver"])).collect();
+            let finding = |driver| format!("has a status from {driver}, which would need resourceclaims/driver");
+            drivers.into_iter().take(FINDINGS_MAX).map(finding).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn deprecated_writers(descriptor: &ResourceDescriptor, object: &Value, release: Release) -> Vec<String> {
@@ -190,6 +215,21 @@ mod tests {
         let blocks = |master| [Release::OLDEST, Release::NEWEST].map(|target| master_blocker(master, target).is_some());
 
         assert_eq!([&old, &new, &fixed].map(blocks), [[false, true], [false, false], [true, false]]);
+    }
+
+    #[test]
+    fn raising_names_the_taint_rules_that_begin_to_evict_and_the_drivers_that_need_a_permission() {
+        let (oldest, newest) = (Features::of(Release::OLDEST), Features::of(Release::NEWEST));
+        let rule = |effect: &str| json!({"spec": {"taint": {"effect": effect}}});
+        let claim = json!({"status": {"devices": [{"driver": "gpu.example.com"}, {"driver": "gpu.example.com"}]}});
+
+        assert!(device_findings("DeviceTaintRule", &rule("NoExecute"), oldest, newest)[0].contains("evict"));
+        assert!(device_findings("DeviceTaintRule", &rule("None"), oldest, newest).is_empty());
+        assert!(device_findings("DeviceTaintRule", &rule("NoExecute"), newest, oldest).is_empty());
+        assert_eq!(
+            device_findings("ResourceClaim", &claim, oldest, newest),
+            ["has a status from gpu.example.com, which would need resourceclaims/driver"]
+        );
     }
 
     #[test]

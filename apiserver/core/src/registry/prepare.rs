@@ -25,7 +25,10 @@ pub(crate) fn pod(pod: &mut Value, ctx: &RequestContext) {
 pub(super) fn pod_with_features(features: Features, subresource: &str, new: &mut Value, old: Option<&Value>) {
     if subresource == "status" && features.release.is_at_least(37) {
         keep_if_absent(new, old, &["status", "resourceClaimStatuses"]);
-        keep_if_absent(new, old, &["status", "extendedResourceClaimStatus"]);
+        // The scheduler removes it after a failed attempt, since the next node may have a device plugin instead.
+        if old.is_some_and(|old| old["spec"]["nodeName"].is_string()) {
+            keep_if_absent(new, old, &["status", "extendedResourceClaimStatus"]);
+        }
     }
 
     if matches!(subresource, "" | "resize") && features.is_on(POD_LEVEL_DEFAULTING) {
