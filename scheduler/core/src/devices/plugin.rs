@@ -1,6 +1,6 @@
 //! A pod's claims at each extension point: waiting, filtering, scoring, deallocation and binding.
 
-use std::{cell::Cell, collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use k8s_openapi::api::{
     core::v1::{Pod, PodExtendedResourceClaimStatus},
@@ -16,7 +16,7 @@ use super::{
     pools::selects,
     requests::{AllocationError, Request, Resolver},
     search::{self, Pick},
-    steps::STEPS_PER_ATTEMPT_MAX,
+    steps::Budget,
 };
 use crate::{NodeInfo, PodInfo, Reason, Snapshot, Unfit};
 
@@ -147,7 +147,7 @@ pub(crate) struct PodClaims<'a> {
     requests: Vec<Request<'a>>,
     /// For a node without device plugins.
     own_requests: Vec<OwnRequest>,
-    steps_left: Cell<u64>,
+    budget: Budget,
 }
 
 impl<'a> PodClaims<'a> {
@@ -171,13 +171,13 @@ impl<'a> PodClaims<'a> {
                 requests.push(resolver.own_request(&claim, own).map_err(reason)?);
             }
         }
-        Ok(Self { inventory, claims, requests, own_requests, steps_left: Cell::new(STEPS_PER_ATTEMPT_MAX) })
+        Ok(Self { inventory, claims, requests, own_requests, budget: Budget::of_attempt() })
     }
 
     fn allocate(&self, node: &NodeInfo) -> Result<Vec<Pick<'_>>, AllocationError> {
         let needed =
             self.requests.iter().filter(|request| request.resource.as_ref().is_none_or(|name| node.lacks(name)));
-        search::allocate(self.inventory, needed.collect(), node, &self.steps_left)
+        search::allocate(self.inventory, needed.collect(), node, &self.budget)
     }
 
     pub(crate) fn refusal(&self, node: &NodeInfo) -> Option<Reason> {
@@ -206,7 +206,7 @@ impl<'a> PodClaims<'a> {
     /// Of the devices that provide one of the pod's extended resources on a node: how many are allocated, and how many there are.
     pub(crate) fn utilization(&self, resource: &str, node: &NodeInfo) -> Option<(i64, i64)> {
         let request = self.requests.iter().find(|request| request.resource.as_deref() == Some(resource))?;
-        search::count(self.inventory, request, node, &self.steps_left).ok()
+        search::count(self.inventory, request, node, &self.budget).ok()
     }
 
     fn own_claim(&self, pod: &PodInfo, picks: &[Pick<'_>], node: &NodeInfo) -> Option<OwnClaim> {
@@ -247,7 +247,7 @@ impl Snapshot {
     pub fn claim_plan(&self, pod: &Pod, node: &str) -> Option<ClaimPlan> {
         let Some(pod) = self.with_claims(pod) else { return Some(ClaimPlan::default()) };
         let node = self.node(node)?;
-        let claims = PodClaims::new(self, &pod).ok()?;
+        let claims = PodClaims { budget: Budget::of_repetition(), ..PodClaims::new(self, &pod).ok()? };
         let picks = claims.allocate(node).ok()?;
 
         let step = |&claim: &&Arc<ResourceClaim>| ClaimStep {

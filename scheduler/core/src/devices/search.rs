@@ -1,10 +1,7 @@
 //! A depth-first search for devices on one node. It finds upstream's solution: the first in the order of requests,
 //! alternatives and devices. Selectors are evaluated as it advances, so the first free device of a large pool costs little.
 
-use std::{
-    cell::{Cell, OnceCell},
-    collections::BTreeMap,
-};
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use xebec_api::Quantity;
 
@@ -13,7 +10,7 @@ use super::{
     ledger::Ledger,
     pools::{PoolDevice, Reachable},
     requests::{AllocationError, Alternative, DEVICES_PER_CLAIM_MAX, DEVICES_PER_POD_MAX, Request},
-    steps::{STEPS_PER_NODE_MAX, Steps},
+    steps::{Budget, Steps},
     taints,
 };
 use crate::snapshot::NodeInfo;
@@ -63,17 +60,17 @@ struct Search<'r> {
     steps: Steps<'r>,
 }
 
-/// Devices for all `requests`, at the expense of the attempt's `steps_left`.
+/// Devices for all `requests`, at the expense of `budget`.
 pub(super) fn allocate<'r>(
     inventory: &'r DeviceInventory,
     requests: Vec<&'r Request<'r>>,
     node: &NodeInfo,
-    steps_left: &Cell<u64>,
+    budget: &Budget,
 ) -> Result<Vec<Pick<'r>>, AllocationError> {
     if requests.is_empty() {
         return Ok(Vec::new());
     }
-    Search::run(inventory, requests, node, steps_left, Search::solve)
+    Search::run(inventory, requests, node, budget, Search::solve)
 }
 
 /// Of the devices that a request selects on a node: how many are allocated, and how many there are.
@@ -81,9 +78,9 @@ pub(super) fn count<'r>(
     inventory: &'r DeviceInventory,
     request: &'r Request<'r>,
     node: &NodeInfo,
-    steps_left: &Cell<u64>,
+    budget: &Budget,
 ) -> Result<(i64, i64), AllocationError> {
-    Search::run(inventory, Vec::new(), node, steps_left, |search| {
+    Search::run(inventory, Vec::new(), node, budget, |search| {
         let mut allocated = 0;
         let mut total = 0;
         for &device in &search.reachable.devices {
@@ -102,14 +99,14 @@ impl<'r> Search<'r> {
         inventory: &'r DeviceInventory,
         requests: Vec<&'r Request<'r>>,
         node: &NodeInfo,
-        steps_left: &Cell<u64>,
+        budget: &Budget,
         work: impl FnOnce(&mut Self) -> Result<T, AllocationError>,
     ) -> Result<T, AllocationError> {
         if inventory.is_past_deadline() {
             return Err(AllocationError::SearchTooLong);
         }
 
-        let granted = steps_left.get().min(STEPS_PER_NODE_MAX);
+        let granted = budget.left.get().min(budget.per_node);
         let mut search = Self {
             inventory,
             requests,
@@ -120,7 +117,7 @@ impl<'r> Search<'r> {
             steps: Steps::new(inventory, granted),
         };
         let result = work(&mut search);
-        steps_left.set(steps_left.get() - granted + search.steps.left());
+        budget.left.set(budget.left.get() - granted + search.steps.left());
         result
     }
 

@@ -257,6 +257,23 @@ fn a_distinct_attribute_keeps_requests_off_the_same_device() {
 }
 
 #[test]
+fn a_search_that_used_the_selector_results_of_another_node_can_be_repeated() {
+    let device = |name: String, index: u32| json!({"name": name, "attributes": {"index": {"int": index}}});
+    let loops = "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9].exists(x, ".repeat(3);
+    let expression = format!("{loops}device.attributes['{DRIVER}'].index == 1)))");
+    let selector = xebec_cel::DeviceSelector::compile(&expression).unwrap();
+    let (_, cost) = selector.matches_with_cost(DRIVER, &device("d".to_owned(), 0));
+
+    // Together they cost more than the steps of one node, and less than those of two.
+    let mut devices: Vec<_> = (0..2_200_000 / cost).map(|number| device(format!("d{number}"), 0)).collect();
+    devices.push(device("last".to_owned(), 1));
+    let snapshot = &mut cluster(0);
+    publish(snapshot, "devices", 1, json!({"allNodes": true, "devices": devices}));
+
+    assert_eq!(outcome(snapshot, asking(&[json!({"selectors": [{"cel": {"expression": expression}}]})])), "a=last");
+}
+
+#[test]
 fn a_selector_can_ask_for_a_shared_device() {
     let snapshot = &mut with_devices(json!([{"name": "exclusive"}, shared("shared", Value::Null)]));
     let selectors = json!([{"cel": {"expression": "device.allowMultipleAllocations"}}]);
