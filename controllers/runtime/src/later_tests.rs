@@ -83,6 +83,28 @@ async fn a_tolerated_device_taint_evicts_by_the_monotonic_clock_unless_it_is_rem
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_taint_that_only_the_cache_still_has_evicts_no_pod() {
+    // The toleration ends in 30 s.
+    let added = jiff::Timestamp::now() - Duration::from_secs(3570);
+    let slow = json!([{ "key": "slow", "effect": "NoExecute", "timeAdded": added.to_string() }]);
+    let fake = Fake::new();
+    put_pod_with_device(&fake);
+    put_slice(&fake, &slow);
+    let _cluster = start(&fake, &["device-taint-eviction-controller"]);
+    pass(5).await;
+
+    fake.hold(true);
+    put_slice(&fake, &json!([]));
+    pass(40).await;
+    assert!(fake.read(|state| state.audit.iter().any(|line| line.ends_with("get resource.k8s.io resourceslices"))));
+    assert_eq!(fake.of("pods").len(), 1);
+
+    put_slice(&fake, &slow);
+    pass(11).await;
+    assert!(fake.of("pods").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_trust_bundle_is_published_once_its_stable_version_is_served() {
     let fake = Fake::new();
     let _cluster = start(&fake, &[PUBLISHER]);

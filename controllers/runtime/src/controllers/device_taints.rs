@@ -1,21 +1,26 @@
 //! Eviction by the taints of devices.
+//!
+//! The caches decide when a pod is due. Each of them may lag, while the scheduler has already given the pod a device whose taint is
+//! gone. So the causes are read again from the API server before a pod is deleted.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::{
     core::v1::Pod,
     resource::v1::{ResourceClaim, ResourceSlice},
 };
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
-use xebec_client::ObjectKey;
+use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action,
+    Action, Resource,
     internal::{
-        device_taint::{self, STATUS_PERIOD},
+        device_taint::{self, Eviction, STATUS_PERIOD},
         later_kinds::DeviceTaintRule,
     },
-    meta,
+    meta::{self, Object},
     resource_claim::reservations,
 };
 
@@ -23,31 +28,32 @@ use super::synced;
 use crate::{
     context::{Context, DeviceTimer},
     engine::{Controller, Decide},
+    execute::Executor,
     indexes::{self, POOL, RESOURCE_CLAIM_USER},
     informers::Informers,
     work_queue::WorkQueue,
 };
 
+/// When to look again at a pod whose causes the API server has not confirmed.
+const STALE_CAUSE_RECHECK: Duration = Duration::from_secs(10);
+
 /// Pods whose devices have a `NoExecute` taint. Keys without a namespace are DeviceTaintRules, whose status it writes.
-pub(crate) static EVICTION: Controller =
-    Controller {
-        name: "device-taint-eviction-controller",
-        synced: synced!(pods, resource_claims, resource_slices),
-        wake: |context, queue| {
-            wake_pods(context, queue);
-            wake_rules(context, queue);
-        },
-        keys: |context| {
-            let informers = &context.informers;
-            let mut keys = holders(&informers.resource_claims.list());
-            keys.extend(informers.taint_rules.objects.keys());
-            keys
-        },
-        decide: Decide::Cached(|context, key, _| {
-            if key.namespace.is_empty() { report_rule(context, key) } else { evict_pod(context, key) }
-        }),
-        concurrent: true,
-    };
+pub(crate) static EVICTION: Controller = Controller {
+    name: "device-taint-eviction-controller",
+    synced: synced!(pods, resource_claims, resource_slices),
+    wake: |context, queue| {
+        wake_pods(context, queue);
+        wake_rules(context, queue);
+    },
+    keys: |context| {
+        let informers = &context.informers;
+        let mut keys = holders(&informers.resource_claims.list());
+        keys.extend(informers.taint_rules.objects.keys());
+        keys
+    },
+    decide: Decide::Live(|context, executor, key| Box::pin(reconcile(context, executor, key))),
+    concurrent: true,
+};
 
 fn wake_pods(context: &Arc<Context>, queue: &WorkQueue) {
     let informers = &context.informers;
@@ -138,10 +144,14 @@ fn slices_of(informers: &Informers, claims: &[Arc<ResourceClaim>]) -> Vec<Arc<Re
     pools.iter().flat_map(|pool| informers.resource_slices.indexed(POOL, pool)).collect()
 }
 
-fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
+async fn reconcile(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
+    if key.namespace.is_empty() { Ok(report_rule(context, key)) } else { evict_pod(context, executor, key).await }
+}
+
+async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
     let informers = &context.informers;
     let timer = context.term.lock().device_timers.remove(key);
-    let Some(pod) = informers.pods.get(key) else { return Vec::new() };
+    let Some(pod) = informers.pods.get(key) else { return Ok(Vec::new()) };
     let timer = timer.filter(|timer| timer.uid == meta::uid(&*pod));
 
     let claims = claims_of(informers, &pod);
@@ -149,7 +159,7 @@ fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
     let observed = device_taint::Observed { pod, claims, slices, rules: informers.taint_rules.objects.list() };
     let pod = &*observed.pod;
     let Some(eviction) = device_taint::eviction(&observed) else {
-        return timer.and_then(|_| device_taint::cancel(pod)).into_iter().collect();
+        return Ok(timer.and_then(|_| device_taint::cancel(pod)).into_iter().collect());
     };
 
     // The wall clock is read once for each due time, so that its jump evicts no pod that is waiting.
@@ -159,19 +169,51 @@ fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
         None => meta::until(now, eviction.due).unwrap_or(Duration::ZERO),
     };
 
-    let mut term = context.term.lock();
-    if left.is_zero() {
-        for rule in observed.rules.iter().filter(|rule| eviction.rules.contains(meta::name(&***rule))) {
-            term.rule_tallies.entry(meta::uid(&**rule).to_owned()).or_default().request(pod);
-        }
-    }
     if let Some(deadline) = Instant::now().checked_add(left) {
         let timer = DeviceTimer { uid: meta::uid(pod).to_owned(), due: eviction.due, deadline };
-        term.device_timers.insert(key.clone(), timer);
+        context.term.lock().device_timers.insert(key.clone(), timer);
     }
-    drop(term);
+    if !left.is_zero() {
+        return Ok(device_taint::evict(pod, left, now));
+    }
 
-    device_taint::evict(pod, left, now)
+    let stored = read_causes(executor, &observed.pod, &eviction).await?;
+    let Some(confirmed) = device_taint::eviction(&stored).filter(|confirmed| confirmed.due <= eviction.due) else {
+        return Ok(vec![Action::Wake { after: STALE_CAUSE_RECHECK }]);
+    };
+
+    for rule in stored.rules.iter().filter(|rule| confirmed.rules.contains(meta::name(&***rule))) {
+        context.term.lock().rule_tallies.entry(meta::uid(&**rule).to_owned()).or_default().request(pod);
+    }
+    Ok(device_taint::evict(pod, left, now))
+}
+
+async fn read_causes(executor: &Executor, pod: &Arc<Pod>, eviction: &Eviction) -> kube::Result<device_taint::Observed> {
+    let claims = read::<ResourceClaim>(executor, Some(meta::namespace(&**pod)), &eviction.claims).await?;
+    let slices = read::<ResourceSlice>(executor, None, &eviction.slices).await?;
+    let rules = read::<DeviceTaintRule>(executor, None, &eviction.rules).await?;
+    Ok(device_taint::Observed { pod: Arc::clone(pod), claims, slices, rules })
+}
+
+/// Those of the named objects that exist. A kind that is no longer served has none.
+async fn read<K: Object + DeserializeOwned>(
+    executor: &Executor,
+    namespace: Option<&str>,
+    names: &BTreeSet<String>,
+) -> kube::Result<Vec<Arc<K>>>
+where
+    <K as k8s_openapi::Resource>::Scope: 'static,
+{
+    let mut objects = Vec::new();
+    for name in names {
+        let path = Resource::of::<K>().path(namespace, Some(name.as_str()), None);
+        let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
+        match executor.client.request::<K>(request).await {
+            Err(error) if failure::is_not_found(&error) => {}
+            response => objects.push(Arc::new(response?)),
+        }
+    }
+    Ok(objects)
 }
 
 fn report_rule(context: &Context, key: &ObjectKey) -> Vec<Action> {

@@ -5,6 +5,8 @@
 //! `timeAdded`, or later by the shortest `tolerationSeconds` that the claim's allocation has recorded for it. Until then, removing
 //! the taint cancels the eviction. As for a node's taint, the pod gets the condition `DisruptionTarget` and is then deleted,
 //! whatever its disruption budget says.
+//!
+//! A node may publish a slice under any pool's name, so a slice that names a node evicts only that node's pods.
 
 mod rule_status;
 #[cfg(test)]
@@ -59,6 +61,10 @@ pub struct Eviction {
     pub due: Timestamp,
     /// The rules among the causes, by name.
     pub rules: BTreeSet<String>,
+    /// The slices among the causes, by name.
+    pub slices: BTreeSet<String>,
+    /// The claims with the tainted devices, by name.
+    pub claims: BTreeSet<String>,
 }
 
 /// The taint of a slice or a rule, as if its effect were `NoExecute`.
@@ -157,29 +163,46 @@ fn holds(pod: &Pod, claim: &ResourceClaim) -> bool {
 /// `None` if no taint evicts the pod.
 #[must_use]
 pub fn eviction(observed: &Observed) -> Option<Eviction> {
-    let mut of_slices: HashMap<DeviceId<'_>, Vec<Taint<'_>>> = HashMap::new();
+    let node = pods::node_name(&observed.pod);
+    let mut of_slices: HashMap<DeviceId<'_>, Vec<(Taint<'_>, &ResourceSlice)>> = HashMap::new();
     for (id, device, slice) in published(&observed.slices) {
+        if slice.spec.node_name.as_deref().is_some_and(|own| own != node) {
+            continue;
+        }
         for taint in device.taints.iter().flatten().filter(|taint| taint.effect == NO_EXECUTE) {
             let taint = Taint::new(&taint.key, taint.value.as_deref(), taint.time_added.as_ref(), meta::created(slice));
-            of_slices.entry(id).or_default().push(taint);
+            of_slices.entry(id).or_default().push((taint, slice));
         }
     }
 
     let mut times = Vec::new();
     let mut rules = BTreeSet::new();
-    let held = observed.claims.iter().filter(|claim| holds(&observed.pod, claim));
-    for device in held.flat_map(|claim| allocated(claim)) {
-        let id = identity(device);
-        times.extend(of_slices.get(&id).into_iter().flatten().filter_map(|taint| taint.due(device)));
+    let mut slices = BTreeSet::new();
+    let mut claims = BTreeSet::new();
+    for claim in observed.claims.iter().filter(|claim| holds(&observed.pod, claim)) {
+        let of_earlier_claims = times.len();
+        for device in allocated(claim) {
+            let id = identity(device);
+            for &(taint, slice) in of_slices.get(&id).into_iter().flatten() {
+                if let Some(due) = taint.due(device) {
+                    times.push(due);
+                    slices.insert(meta::name(slice).to_owned());
+                }
+            }
 
-        for rule in observed.rules.iter().filter(|rule| rule.spec.taint.effect == NO_EXECUTE && selects(rule, id)) {
-            if let Some(due) = Taint::of_rule(rule).due(device) {
-                times.push(due);
-                rules.insert(meta::name(&**rule).to_owned());
+            for rule in observed.rules.iter().filter(|rule| rule.spec.taint.effect == NO_EXECUTE && selects(rule, id)) {
+                if let Some(due) = Taint::of_rule(rule).due(device) {
+                    times.push(due);
+                    rules.insert(meta::name(&**rule).to_owned());
+                }
             }
         }
+
+        if times.len() > of_earlier_claims {
+            claims.insert(meta::name(&**claim).to_owned());
+        }
     }
-    Some(Eviction { due: times.into_iter().min()?, rules })
+    Some(Eviction { due: times.into_iter().min()?, rules, slices, claims })
 }
 
 /// Evicts a pod once no time is `left`.

@@ -72,6 +72,17 @@ fn only_a_pools_newest_generation_taints_and_only_with_no_execute() {
 }
 
 #[test]
+fn another_nodes_slice_under_the_same_pool_name_evicts_no_pod() {
+    for (node, due) in [("n", Some(100)), ("other", None)] {
+        let mut tainted = ResourceSlice::clone(&slice(1, &json!([taint(NO_EXECUTE)])));
+        tainted.spec.node_name = Some(node.to_owned());
+
+        let observed = Observed { slices: vec![Arc::new(tainted)], ..untainted(&json!([])) };
+        assert_eq!(due_second(&observed), due, "{node}");
+    }
+}
+
+#[test]
 fn a_rule_taints_what_it_selects_even_without_a_slice() {
     for (effect, selector, is_evicted) in [
         (NO_EXECUTE, json!({}), true),
