@@ -2,9 +2,10 @@
 //! `dropDisabledFields` of upstream's strategies).
 //!
 //! A write loses such a field. If Kubernetes has the feature on and Xebec lacks it, the write is refused instead, since
-//! its client counts on the field. Neither applies to a field that the stored object uses already, so that what another release
-//! stored stays.
+//! its client counts on the field. Neither applies if the stored object uses the field already, or another one of its gate: what
+//! another release stored stays, and the fields of one feature depend on each other.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use foldhash::{HashMap, HashMapExt as _};
@@ -98,22 +99,40 @@ struct Unserved {
     asks_nothing: bool,
 }
 
+/// What a stored object must use for a field to be kept.
+#[derive(PartialEq, Eq, Hash)]
+enum Usage {
+    Gate(&'static str),
+    Field(*const Route),
+}
+
+impl Unserved {
+    fn usage(&self) -> Usage {
+        match self.route.gate {
+            Gate::Named(name) if self.reason != Reason::LaterRelease => Usage::Gate(name),
+            _ => Usage::Field(std::ptr::from_ref(self.route)),
+        }
+    }
+}
+
 /// The walk through one object. The schema bounds its depth: no type on a route contains itself.
 struct Search<'a> {
+    routes: &'static Routes,
     features: Features,
     steps: Vec<Step<'a>>,
     found: Vec<Unserved>,
 }
 
 impl<'a> Search<'a> {
-    fn run(features: Features, ty: &'static Type, object: &'a Value) -> Vec<Unserved> {
-        let mut search = Self { features, steps: Vec::new(), found: Vec::new() };
+    fn run(routes: &'static Routes, features: Features, ty: &'static Type, object: &'a Value) -> Vec<Unserved> {
+        let mut search = Self { routes, features, steps: Vec::new(), found: Vec::new() };
         search.visit(ty, object);
         search.found
     }
 
     fn visit(&mut self, ty: &'static Type, value: &'a Value) {
-        for route in ROUTES.get(ty.name).into_iter().flatten() {
+        let routes = self.routes;
+        for route in routes.get(ty.name).into_iter().flatten() {
             let field = route.field;
             let child = if field.inline { value } else { &value[field.name] };
             if child.is_null() {
@@ -182,14 +201,22 @@ pub(crate) fn drop_unserved(
     new: &mut Value,
     stored: Option<&Value>,
 ) -> Vec<Error> {
-    let mut found = Search::run(features, ty, new);
+    drop_along(&ROUTES, features, ty, new, stored)
+}
+
+fn drop_along(
+    routes: &'static Routes,
+    features: Features,
+    ty: &'static Type,
+    new: &mut Value,
+    stored: Option<&Value>,
+) -> Vec<Error> {
+    let mut found = Search::run(routes, features, ty, new);
     if let Some(stored) = stored
         && !found.is_empty()
     {
-        let mut in_use: Vec<*const Route> =
-            Search::run(features, ty, stored).iter().map(|used| std::ptr::from_ref(used.route)).collect();
-        in_use.sort_unstable();
-        found.retain(|one| in_use.binary_search(&std::ptr::from_ref(one.route)).is_err());
+        let in_use: HashSet<Usage> = Search::run(routes, features, ty, stored).iter().map(Unserved::usage).collect();
+        found.retain(|one| !in_use.contains(&one.usage()));
     }
 
     let mut errors = Vec::new();
@@ -209,7 +236,7 @@ pub(crate) fn drop_unserved(
 /// The paths of an object's fields that a later release has added. To this release they are unknown fields.
 pub fn later_fields(release: Release, gvk: &GroupVersionKind, object: &Value) -> Vec<String> {
     let Some(ty) = built_in_schema().kind(gvk).filter(|_| release < Release::NEWEST) else { return Vec::new() };
-    let found = Search::run(Features::of(release), ty, object).into_iter();
+    let found = Search::run(&ROUTES, Features::of(release), ty, object).into_iter();
     found
         .filter(|one| one.reason == Reason::LaterRelease)
         .take(ERRORS_MAX)
@@ -220,7 +247,45 @@ pub fn later_fields(release: Release, gvk: &GroupVersionKind, object: &Value) ->
 /// The paths of an object's fields that `from` serves, and `to` does not. A status does not count, since it is
 /// reported and not asked for.
 pub(crate) fn lost_fields(from: Features, to: Features, ty: &'static Type, object: &Value) -> Vec<Path> {
-    let found = Search::run(to, ty, object).into_iter();
+    let found = Search::run(&ROUTES, to, ty, object).into_iter();
     let asked = found.filter(|one| !one.asks_nothing && !one.parent.starts_with("/status"));
     asked.filter(|one| one.route.reason(from).is_none()).map(|one| one.path).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn secret() -> &'static Type {
+        built_in_schema().kind(&GroupVersionKind::new("", "v1", "Secret")).unwrap()
+    }
+
+    /// As if two fields of a Secret were behind a gate that Xebec will never have.
+    static MISSING: LazyLock<Routes> = LazyLock::new(|| {
+        let mut own = Vec::new();
+        for field in &secret().fields {
+            if matches!(field.name, "type" | "immutable") {
+                own.push(Route { field, since: Release::OLDEST, gate: Gate::Named("WinOverlay") });
+            }
+        }
+        Routes::from_iter([(secret().name, own)])
+    });
+
+    /// What is left of a Secret, and the errors.
+    fn written(mut new: Value, stored: Option<&Value>) -> (Value, Vec<String>) {
+        let errors = drop_along(&MISSING, Features::of(Release::NEWEST), secret(), &mut new, stored);
+        (new, errors.iter().map(Error::to_string).collect())
+    }
+
+    #[test]
+    fn the_field_of_a_missing_feature_is_refused_by_name_unless_it_is_stored_or_asks_for_nothing() {
+        let asking = json!({"type": "Opaque"});
+        let (_, errors) = written(asking.clone(), None);
+        assert_eq!(errors, ["type: Forbidden: Xebec does not implement the feature WinOverlay"]);
+
+        assert_eq!(written(asking.clone(), Some(&asking)), (asking.clone(), Vec::new()));
+        assert_eq!(written(json!({"immutable": false}), None), (json!({}), Vec::new()));
+    }
 }

@@ -137,6 +137,19 @@ fn a_driver_reports_on_each_share_of_a_device() {
 }
 
 #[test]
+fn a_driver_reports_on_a_share_that_was_allocated_before_the_release_was_lowered() {
+    let result = json!({"request": "r", "driver": "a.com", "pool": "p", "device": "d", "shareID": SHARE});
+    let allocation = json!({"status": {"allocation": {"devices": {"results": [result]}}}});
+    let pending = create_in(NEWEST, claim(json!({}))).unwrap();
+    let allocated = update_in(NEWEST, &pending, "status", allocation).unwrap();
+
+    let device = json!({"driver": "a.com", "pool": "p", "device": "d", "shareID": SHARE});
+    let reported = update_in(OLDEST, &allocated, "status", json!({"status": {"devices": [device]}})).unwrap();
+
+    assert_eq!(reported["status"]["devices"][0]["shareID"], SHARE);
+}
+
+#[test]
 fn a_class_provides_only_what_is_an_extended_resource() {
     let class = |name: &str| object("resource.k8s.io/v1", "DeviceClass", json!({"extendedResourceName": name}));
 
