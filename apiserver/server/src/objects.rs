@@ -401,17 +401,28 @@ impl Objects {
 
     /// Objects of a resource from the key `start` on, as the store has them now, and the key at which more follow.
     pub async fn page(&self, served: &ServedResource, start: &str) -> Result<(Vec<Stored>, Option<String>), Status> {
+        let (kvs, next) = self.undecoded_page(served, start).await?;
+
+        let mut objects = Vec::new();
+        for kv in &kvs {
+            objects.push(self.decode(served, String::from_utf8_lossy(&kv.key).into_owned(), kv).await?);
+        }
+        Ok((objects, next))
+    }
+
+    /// As [`Self::page`], without decoding or converting the values.
+    pub async fn undecoded_page(
+        &self,
+        served: &ServedResource,
+        start: &str,
+    ) -> Result<(Vec<Kv>, Option<String>), Status> {
         let end = prefix_end(self.prefix_of(served).as_bytes());
         let page = self.store.list(start.as_bytes(), &end, PAGE_OBJECTS, 0).await?;
 
-        let mut objects = Vec::new();
-        for kv in &page.kvs {
-            objects.push(self.decode(served, String::from_utf8_lossy(&kv.key).into_owned(), kv).await?);
-        }
-
         // The last key's successor.
-        let next = objects.last().filter(|_| page.more).map(|last| format!("{}\0", last.key));
-        Ok((objects, next))
+        let last = page.kvs.last().filter(|_| page.more);
+        let next = last.map(|last| format!("{}\0", String::from_utf8_lossy(&last.key)));
+        Ok((page.kvs, next))
     }
 
     /// The preferred version of a built-in resource.

@@ -1,9 +1,15 @@
 //! Judges the stored objects by the rules of another release, a part in each request.
 
 use crate::app::App;
+use crate::crd_registry::CrdRegistry;
+use crate::objects::{Objects, decode_stored};
+use crate::registry::ServedResource;
+use crate::store::Kv;
+use serde_json::Value;
 use std::cmp::Reverse;
-use xebec_api::Status;
+use std::sync::Arc;
 use xebec_api::internal::Features;
+use xebec_api::{Status, meta};
 use xebec_apiserver_core::internal::rehearse_object;
 
 /// A request ends after the page that reaches this many objects, well within its deadline.
@@ -18,7 +24,7 @@ pub struct Part {
     pub next: Option<String>,
 }
 
-/// Judges the objects from the key `start` on. A custom resource is judged in its storage version, if that is served.
+/// Judges the objects from the key `start` on.
 pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> Result<Part, Status> {
     let objects = &app.objects;
     let crds = objects.current_crd_registry().await;
@@ -39,21 +45,35 @@ pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> R
             }
 
             let page;
-            (page, next) = match objects.page(served, &key).await {
-                // A conversion webhook that is down must not stop the change of the version.
-                Err(status) if served.conversion_webhook().is_some() => {
-                    let kind = &served.descriptor.gvk.kind;
-                    part.findings.push(format!("{kind} objects were not checked: {}", status.message));
-                    break;
-                }
-                result => result?,
-            };
-            for stored in page {
-                part.findings.extend(rehearse_object(&served.descriptor, &stored.object, from, to));
+            (page, next) = objects.undecoded_page(served, &key).await?;
+            for kv in page {
+                let (version, object) = read(objects, &crds, served, &kv).await?;
+                part.findings.extend(rehearse_object(&version.descriptor, &object, from, to));
                 part.checked += 1;
                 tokio::task::yield_now().await;
             }
         }
     }
     Ok(part)
+}
+
+/// An object, and the version of its resource that it is judged in.
+///
+/// One with a conversion webhook stays in the version in which it is stored. A webhook that is slow or down would use up the
+/// request's deadline, and so keep the cluster's version from changing.
+async fn read<'a>(
+    objects: &Objects,
+    crds: &'a CrdRegistry,
+    served: &'a ServedResource,
+    kv: &Kv,
+) -> Result<(&'a ServedResource, Value), Status> {
+    if served.conversion_webhook().is_none() {
+        let stored = objects.decode(served, String::from_utf8_lossy(&kv.key).into_owned(), kv).await?;
+        return Ok((served, stored.object));
+    }
+
+    let (object, _) = decode_stored(served, &kv.value)?;
+    let stored_in = meta::api_version(&object).rsplit('/').next().unwrap_or_default();
+    let version = crds.version(&served.descriptor.resource.to_string(), stored_in);
+    Ok((version.map_or(served, Arc::as_ref), object))
 }

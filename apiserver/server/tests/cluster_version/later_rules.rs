@@ -97,3 +97,28 @@ async fn a_rehearsal_names_a_custom_resource_that_the_later_release_rejects() {
     let (_, table) = api.with("accept", "application/json;as=Table;v=v1;g=meta.k8s.io").get(DEFINITIONS).await;
     assert_eq!(table["rows"][0]["cells"][2], "v1(storage)");
 }
+
+#[tokio::test]
+async fn a_rehearsal_needs_no_conversion_webhook() {
+    let world = World::new();
+    let api = cluster_at(&world, "1.35").await;
+    let version = |name: &str, size: Value| {
+        let schema = json!({"type": "object", "properties": {"size": size}});
+        json!({"name": name, "served": true, "storage": name == "v2", "schema": {"openAPIV3Schema": schema}})
+    };
+    let versions =
+        [version("v1", json!({"type": "number", "format": "float"})), version("v2", json!({"type": "string"}))];
+    let service = json!({"namespace": "default", "name": "absent", "port": 443});
+    let webhook = json!({"conversionReviewVersions": ["v1"], "clientConfig": {"service": service}});
+    let spec = json!({"group": "example.com", "scope": "Cluster", "names": {"plural": "widgets", "kind": "Widget"},
+        "versions": versions, "conversion": {"strategy": "Webhook", "webhook": webhook}});
+    api.create(DEFINITIONS, &json!({"metadata": {"name": "widgets.example.com"}, "spec": spec})).await;
+    eventually("widgets are served", async || api.get("/apis/example.com/v2/widgets").await.0 == StatusCode::OK).await;
+
+    let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "huge"}, "size": 1e39});
+    world.store("/registry/example.com/widgets/huge", widget.to_string().into()).await;
+
+    let report = put_version(&api, "version=1.37&dryRun=All").await.1;
+    let finding = report["objects"][0].as_str().unwrap_or_default();
+    assert!(finding.starts_with("Widget huge could not be created again"), "{report}");
+}
