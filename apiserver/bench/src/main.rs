@@ -11,6 +11,7 @@ mod objects;
 mod parity;
 mod processes;
 mod scale;
+mod version;
 
 use std::path::PathBuf;
 

@@ -17,6 +17,8 @@ const OWN_MANIFESTS: [&str; 4] = [
     "examples/notebook/crds",
     "xtask/clients/go/dra-driver/workload.yaml",
 ];
+/// Kinds and fields that the earlier versions do not all serve.
+const NEWEST_MANIFESTS: &str = "apiserver/bench/src/parity/newest.yaml";
 
 const SEQUENCES_DEFAULT: u64 = 40;
 
@@ -32,11 +34,15 @@ pub struct Flags {
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// The Kubernetes version that both sides serve
-    #[arg(long, value_name = "VERSION", default_value = "1.35")]
+    #[arg(long, value_name = "VERSION", default_value_t = newest_version())]
     emulated_version: String,
     /// Print every difference, not only those that fail the run
     #[arg(long)]
     verbose: bool,
+}
+
+fn newest_version() -> String {
+    format!("1.{}", stock::MINOR)
 }
 
 pub fn compare(flags: &Flags) -> Result<()> {
@@ -47,6 +53,9 @@ pub fn compare(flags: &Flags) -> Result<()> {
         flags.sequences.unwrap_or(if is_selective { flags.seed.is_some().into() } else { SEQUENCES_DEFAULT });
     if !is_selective {
         manifests.extend(OWN_MANIFESTS.map(|path| build::root().join(path)));
+        if flags.emulated_version == newest_version() {
+            manifests.push(build::root().join(NEWEST_MANIFESTS));
+        }
     }
 
     let xebec = build::xebec(Profile::Dev)?;

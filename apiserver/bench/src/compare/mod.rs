@@ -12,8 +12,9 @@ use std::{
 
 use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
+use xebec_api::internal::Release;
 
-use crate::{credentials::Credentials, objects::Constraint};
+use crate::{credentials::Credentials, objects::Constraint, version};
 use side::{Programs, Side};
 
 #[derive(Args)]
@@ -24,6 +25,9 @@ pub struct Flags {
     /// The directory of kube-apiserver and kube-scheduler; without it only Xebec is measured
     #[arg(long, requires = "etcd")]
     kubernetes: Option<PathBuf>,
+    /// The version that both sides serve [default: the newest that Xebec serves]
+    #[arg(long, value_name = "VERSION")]
+    kubernetes_version: Option<Release>,
     /// The groups of workloads to run
     #[arg(long, value_delimiter = ',', default_value = "pods,writes,watches,scheduling")]
     groups: Vec<Group>,
@@ -60,14 +64,15 @@ enum Measured {
 }
 
 pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
+    let release = version::choose(flags.kubernetes_version, &[xebec])?;
     let credentials = Credentials::create(dir)?;
     let stock = match (&flags.etcd, &flags.kubernetes) {
         (Some(etcd), Some(kubernetes)) => {
-            measure(Programs::Stock { etcd, kubernetes }, dir, &credentials, flags).await?
+            measure(Programs::Stock { etcd, kubernetes, release }, dir, &credentials, flags).await?
         }
         _ => Vec::new(),
     };
-    let ours = measure(Programs::Xebec(xebec), dir, &credentials, flags).await?;
+    let ours = measure(Programs::Xebec(xebec, release), dir, &credentials, flags).await?;
 
     println!("\n| Workload | Stock, per s | Xebec, per s | Ratio | Stock CPU, µs | Xebec CPU, µs | CPU ratio |");
     println!("|---|---|---|---|---|---|---|");

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
+use xebec_api::internal::Release;
 use xebec_client::Connection;
 
 use super::{Figure, Measured};
@@ -17,6 +18,7 @@ use crate::{
     load::{Length, drive},
     objects::named,
     processes::{Process, command, cpu_time, settle},
+    version,
 };
 
 /// Requests in flight.
@@ -25,23 +27,39 @@ pub const CLIENTS: usize = 32;
 const CONNECTIONS: usize = 4;
 pub const PODS: &str = "/api/v1/namespaces/bench/pods";
 
+/// A side's programs, and the Kubernetes version that they serve.
 #[derive(Clone, Copy)]
 pub enum Programs<'a> {
-    Stock { etcd: &'a Path, kubernetes: &'a Path },
-    Xebec(&'a Path),
+    Stock { etcd: &'a Path, kubernetes: &'a Path, release: Release },
+    Xebec(&'a Path, Release),
 }
 
 impl Programs<'_> {
     fn name(self) -> &'static str {
-        if matches!(self, Self::Xebec(_)) { "xebec" } else { "stock" }
+        if matches!(self, Self::Xebec(..)) { "xebec" } else { "stock" }
+    }
+
+    pub fn release(self) -> Release {
+        match self {
+            Self::Stock { release, .. } | Self::Xebec(_, release) => release,
+        }
     }
 
     /// The command of a component, such as `store`, `apiserver` or `scheduler`.
     pub fn command(self, component: &str, flags: &[(&str, &str)]) -> Command {
         match self {
-            Self::Xebec(xebec) => command(xebec, Some(component), flags),
+            Self::Xebec(xebec, release) => {
+                // Unlike the flag, the variable does not stop a build that knows no versions.
+                let mut ours = command(xebec, Some(component), flags);
+                ours.env("XEBEC_INITIAL_KUBERNETES_VERSION", release.to_string());
+                ours
+            }
             Self::Stock { etcd, .. } if component == "store" => command(etcd, None, flags),
-            Self::Stock { kubernetes, .. } => command(kubernetes.join(format!("kube-{component}")), None, flags),
+            Self::Stock { kubernetes, release, .. } => {
+                let mut stock = command(kubernetes.join(format!("kube-{component}")), None, flags);
+                stock.arg(format!("--emulated-version={release}"));
+                stock
+            }
         }
     }
 
@@ -93,7 +111,7 @@ impl<'a> Side<'a> {
         programs: Programs<'a>,
         dir: &Path,
         credentials: &Credentials,
-        flags: &[&str],
+        flags: &[String],
     ) -> Result<Self> {
         let ports = xebec_machine::free_ports(3);
         let kubeconfig =
@@ -133,6 +151,8 @@ impl<'a> Side<'a> {
         }
 
         let api = self.api(0);
+        version::require(api, self.programs.release()).await?;
+
         for namespace in ["bench", "watched"] {
             api.create("/api/v1/namespaces", named("v1", "Namespace", namespace).to_string()).await?;
             let accounts = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
@@ -163,7 +183,7 @@ impl<'a> Side<'a> {
         let health = format!("127.0.0.1:{}", xebec_machine::free_ports(1)[0]);
         let mut flags = vec![("kubeconfig", kubeconfig.as_str())];
         match self.programs {
-            Programs::Xebec(_) => flags.push(("health-address", &health)),
+            Programs::Xebec(..) => flags.push(("health-address", &health)),
             // Its default of 50 requests a second would be all that is measured.
             Programs::Stock { .. } => {
                 flags.extend([("secure-port", "0"), ("kube-api-qps", "5000"), ("kube-api-burst", "5000")]);

@@ -4,6 +4,7 @@ mod manifests;
 mod mutations;
 mod response;
 mod sequences;
+mod stock_features;
 mod tally;
 mod writes;
 
@@ -17,9 +18,7 @@ use crate::{
     compare::side::{Programs, Side},
     credentials::Credentials,
 };
-
-/// Xebec lacks this admission plugin of 1.36, which emulation leaves on.
-const LATER_PLUGINS: &str = "--disable-admission-plugins=PodResizeValidator";
+use tally::Criteria;
 
 #[derive(Args)]
 pub struct Flags {
@@ -39,7 +38,7 @@ pub struct Flags {
     #[arg(long)]
     seed: u64,
     /// The Kubernetes version that both sides serve
-    #[arg(long, default_value_t = Release::OLDEST)]
+    #[arg(long, default_value_t = Release::NEWEST)]
     emulated_version: Release,
     /// Also print the differences that do not fail the run
     #[arg(long)]
@@ -49,20 +48,23 @@ pub struct Flags {
 pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     let seeds = flags.seed..flags.seed.checked_add(flags.sequences).context("--seed is too large")?;
     let credentials = Credentials::create(dir)?;
-    let programs = Programs::Stock { etcd: &flags.etcd, kubernetes: &flags.kubernetes };
-    let emulation = format!("--emulated-version={}", flags.emulated_version);
-    let stock = Side::start_with(programs, dir, &credentials, &[&emulation, LATER_PLUGINS]).await?;
-    let ours = Side::start_with(Programs::Xebec(xebec), dir, &credentials, &[&emulation]).await?;
+    let release = flags.emulated_version;
+    let criteria = Criteria { release, is_verbose: flags.verbose };
+
+    let programs = Programs::Stock { etcd: &flags.etcd, kubernetes: &flags.kubernetes, release };
+    let features = stock_features::flags(release);
+    let stock = Side::start_with(programs, dir, &credentials, &features).await?;
+    let ours = Side::start(Programs::Xebec(xebec, release), dir, &credentials).await?;
     let version = stock.api(0).get("/version").await?;
-    println!("stock: kube-apiserver {} {emulation}", meta::str_at(&version, &["gitVersion"]));
+    println!("stock: kube-apiserver {} at {release}, {}", meta::str_at(&version, &["gitVersion"]), features.join(" "));
 
     // The sequences come first: the manifests may hold anything, such as a default class.
     let mut result = Ok(());
     if !seeds.is_empty() {
-        result = sequences::compare([&stock, &ours], &credentials, dir, seeds, flags.verbose).await;
+        result = sequences::compare([&stock, &ours], &credentials, dir, seeds, criteria).await;
     }
     if !flags.manifests.is_empty() {
-        result = result.and(writes::compare([stock.api(0), ours.api(0)], &flags.manifests, flags.verbose).await);
+        result = result.and(writes::compare([stock.api(0), ours.api(0)], &flags.manifests, criteria).await);
     }
     result
 }

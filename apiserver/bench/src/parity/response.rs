@@ -11,13 +11,14 @@ use xebec_api::meta;
 use crate::api::Api;
 
 /// Fields whose value each server chooses by itself.
-const CHOSEN: [&str; 13] = [
+const CHOSEN: [&str; 14] = [
     // The client has another certificate for each server.
     "authentication.kubernetes.io/credential-id",
     "uid",
     "resourceVersion",
     "creationTimestamp",
     "time",
+    "timeAdded",
     "lastTransitionTime",
     "lastPhaseTransitionTime",
     "controller-uid",

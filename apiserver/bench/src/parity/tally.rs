@@ -3,15 +3,34 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
+use xebec_api::internal::Release;
 
 use super::response::{Aspect, Response};
 
 /// Differences that do not fail a run.
 const EXPLAINED: &str = include_str!("explained.txt");
 
-#[derive(Default)]
+/// Which differences fail a run, and which are printed.
+#[derive(Clone, Copy)]
+pub struct Criteria {
+    /// What both sides serve.
+    pub release: Release,
+    pub is_verbose: bool,
+}
+
+impl Criteria {
+    pub fn explains(self, line: &str) -> bool {
+        let own_release = format!("[{}] ", self.release);
+        let entries = EXPLAINED.lines().filter(|entry| !entry.is_empty() && !entry.starts_with('#'));
+        entries
+            .map(|entry| entry.strip_prefix(own_release.as_str()).unwrap_or(entry))
+            .filter(|entry| !entry.starts_with('['))
+            .any(|entry| entry.split(" ... ").all(|part| line.contains(part)))
+    }
+}
+
 pub struct Tally {
-    is_verbose: bool,
+    criteria: Criteria,
     cases: usize,
     accepted: usize,
     differences: BTreeMap<Aspect, usize>,
@@ -19,8 +38,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new(is_verbose: bool) -> Self {
-        Self { is_verbose, ..Self::default() }
+    pub fn new(criteria: Criteria) -> Self {
+        Self { criteria, cases: 0, accepted: 0, differences: BTreeMap::new(), unexplained: 0 }
     }
 
     pub fn record(&mut self, case: &str, (stock, ours): &(Response, Response)) {
@@ -30,9 +49,9 @@ impl Tally {
         *self.differences.entry(aspect).or_default() += 1;
 
         let line = format!("{aspect:?}: {case}: {sides}");
-        let fails = aspect.is_grave() && !is_explained(&line);
+        let fails = aspect.is_grave() && !self.criteria.explains(&line);
         self.unexplained += usize::from(fails);
-        if fails || self.is_verbose {
+        if fails || self.criteria.is_verbose {
             println!("{line}");
         }
     }
@@ -50,7 +69,17 @@ impl Tally {
     }
 }
 
-pub fn is_explained(line: &str) -> bool {
-    let mut entries = EXPLAINED.lines().filter(|entry| !entry.is_empty() && !entry.starts_with('#'));
-    entries.any(|entry| entry.split(" ... ").all(|part| line.contains(part)))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_of_one_release_explains_nothing_in_another() {
+        let warning = "spec.externalIPs is deprecated and may no longer be implemented in some clusters";
+        let line = format!("Warnings: create Service/web: only stock [299 - {warning:?}]; only xebec []");
+        let explains = |release| Criteria { release, is_verbose: false }.explains(&line);
+
+        assert!(explains(Release::OLDEST));
+        assert!(!explains(Release::NEWEST));
+    }
 }

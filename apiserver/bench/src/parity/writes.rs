@@ -8,7 +8,11 @@ use http::Method;
 use serde_json::Value;
 use xebec_api::meta;
 
-use super::{manifests, mutations, response::Response, tally::Tally};
+use super::{
+    manifests, mutations,
+    response::Response,
+    tally::{Criteria, Tally},
+};
 use crate::{
     api::{Api, JSON, JSON_PATCH, until},
     objects::named,
@@ -19,7 +23,8 @@ const NAMESPACE: &str = "default";
 /// Kinds without which others are not admitted. They are compared and stored first.
 const PREREQUISITES: [&str; 4] = ["CustomResourceDefinition", "ServiceAccount", "PriorityClass", "RuntimeClass"];
 /// Kinds that are never stored: the servers would call webhooks, or admit later objects by what their caches have seen so far.
-const DRY_RUN_ONLY: [&str; 7] = [
+/// Xebec's would also carry out a migration.
+const DRY_RUN_ONLY: [&str; 8] = [
     "APIService",
     "MutatingWebhookConfiguration",
     "ValidatingWebhookConfiguration",
@@ -27,17 +32,18 @@ const DRY_RUN_ONLY: [&str; 7] = [
     "MutatingAdmissionPolicyBinding",
     "LimitRange",
     "ResourceQuota",
+    "StorageVersionMigration",
 ];
 /// Time for a new CRD to appear in discovery.
 const DISCOVERY_WAIT: Duration = Duration::from_secs(10);
 
 /// Fails if a write shows a difference without an explanation.
-pub async fn compare(apis: [&Api; 2], manifests: &[PathBuf], is_verbose: bool) -> Result<()> {
+pub async fn compare(apis: [&Api; 2], manifests: &[PathBuf], criteria: Criteria) -> Result<()> {
     let mut objects = manifests::read(manifests)?;
     objects.insert(0, named("v1", "ServiceAccount", "default"));
     objects.sort_by_key(|object| !PREREQUISITES.contains(&meta::kind(object)));
 
-    let mut tally = Tally::new(is_verbose);
+    let mut tally = Tally::new(criteria);
     for object in &objects {
         compare_object(apis, object, &mut tally).await?;
     }

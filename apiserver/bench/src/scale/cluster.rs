@@ -22,6 +22,7 @@ use crate::{
     compare::side::Programs,
     credentials::{Credentials, connect},
     processes::{Process, command},
+    version,
 };
 
 pub const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
@@ -68,7 +69,9 @@ impl Cluster {
         let servers: Vec<_> = masters.iter().map(|master| masters::url(master.api_port)).collect();
         let kubeconfig = credentials.kubeconfig(&servers[0], "bench", "system:masters")?;
         for server in servers.chunks(1) {
-            Api(connect(&kubeconfig, server).await?.client()?).until_ready().await?;
+            let master = Api(connect(&kubeconfig, server).await?.client()?);
+            master.until_ready().await?;
+            version::require(&master, programs.release()).await?;
         }
 
         let api = Api(connect(&kubeconfig, &servers).await?.with_ping_timeout(PING_TIMEOUT).client()?);

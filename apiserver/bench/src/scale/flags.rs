@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum, value_parser};
+use xebec_api::internal::Release;
 
 use super::workload::Workload;
 
@@ -25,6 +26,9 @@ pub struct Flags {
     /// Another `xebec` whose masters run the phase `pods`, under the same hollow nodes
     #[arg(long, value_name = "BINARY")]
     pub against: Option<PathBuf>,
+    /// The version that all sides serve [default: the newest that both builds serve]
+    #[arg(long, value_name = "VERSION")]
+    pub kubernetes_version: Option<Release>,
     /// How often each side runs the phase `pods`; the sides alternate, and the table has medians
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..))]
     pub turns: u8,

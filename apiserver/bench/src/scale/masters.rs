@@ -8,11 +8,7 @@ use std::{
 use anyhow::Result;
 
 use super::stock;
-use crate::{
-    compare::side::Programs,
-    credentials::Credentials,
-    processes::{Process, command},
-};
+use crate::{compare::side::Programs, credentials::Credentials, processes::Process};
 
 const MASTERS: usize = 3;
 /// The default range is enough for only 256 nodes.
@@ -36,16 +32,15 @@ pub fn start(programs: Programs<'_>, dir: &Path, credentials: &Credentials, argu
     let members: Vec<_> = masters.iter().map(|master| format!("{}={}", master.name, url(master.peer_port))).collect();
     let members = members.join(",");
 
-    let Programs::Xebec(xebec) = programs else {
+    if matches!(programs, Programs::Stock { .. }) {
         stock::start(programs, &mut masters, &members, dir, credentials)?;
         return Ok(masters);
-    };
+    }
 
     for master in &mut masters {
         let health_ports = xebec_machine::free_ports(2);
-        let mut command = command(
-            xebec,
-            Some("master"),
+        let mut command = programs.command(
+            "master",
             &[
                 ("name", &master.name),
                 ("cert-dir", &credentials.file("")),

@@ -18,8 +18,9 @@ mod workload;
 use std::{path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
+use xebec_api::internal::Release;
 
-use crate::compare::side::Programs;
+use crate::{compare::side::Programs, version};
 use cluster::Cluster;
 pub use flags::Flags;
 use flags::Phase;
@@ -29,6 +30,7 @@ use workload::REPLICAS;
 struct Benchmark<'a> {
     /// The build that is measured. It also runs the hollow nodes of every side, so that all have the same work.
     xebec: &'a Path,
+    release: Release,
     dir: &'a Path,
     flags: &'a Flags,
 }
@@ -37,15 +39,21 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     let has_pods = flags.phases().contains(&Phase::Pods);
     ensure!(has_pods || (flags.against.is_none() && flags.turns == 1), "--against and --turns need the phase `pods`");
 
+    let mut builds = vec![xebec];
+    if let Some(against) = flags.against.as_deref() {
+        ensure!(against.is_file(), "--against: {} is not a file", against.display());
+        builds.push(against);
+    }
+    let release = version::choose(flags.kubernetes_version, &builds)?;
+
     let mut others = Vec::new();
     if let Some(against) = &flags.against {
-        ensure!(against.is_file(), "--against: {} is not a file", against.display());
-        others.push(("against", Programs::Xebec(against)));
+        others.push(("against", Programs::Xebec(against, release)));
     }
 
     let mut smaller_stock = None;
     if has_pods && let (Some(etcd), Some(kubernetes)) = (&flags.etcd, &flags.kubernetes) {
-        let stock = ("stock", Programs::Stock { etcd, kubernetes });
+        let stock = ("stock", Programs::Stock { etcd, kubernetes, release });
         if flags.nodes <= flags.stock_nodes {
             others.push(stock);
         } else {
@@ -53,7 +61,7 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
         }
     }
 
-    let benchmark = Benchmark { xebec, dir, flags };
+    let benchmark = Benchmark { xebec, release, dir, flags };
     if !flags.phases().is_empty() {
         benchmark.compare(flags.nodes.into(), flags.phases(), &others).await?;
     }
@@ -61,7 +69,7 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
         benchmark.compare(flags.stock_nodes.into(), &[Phase::Pods], &[stock]).await?;
     }
     if let Some(length) = flags.soak {
-        soak::run(xebec, dir, length, flags.soak_rate).await?;
+        soak::run(xebec, release, dir, length, flags.soak_rate).await?;
     }
     Ok(())
 }
@@ -81,7 +89,7 @@ impl Benchmark<'_> {
 
             let phases: &[Phase] = if turn == self.flags.turns { phases } else { &[Phase::Pods] };
             let name = format!("xebec-{nodes}-{turn}");
-            let mut cluster = Cluster::start(Programs::Xebec(self.xebec), self.dir, &name, &[]).await?;
+            let mut cluster = Cluster::start(Programs::Xebec(self.xebec, self.release), self.dir, &name, &[]).await?;
             ours.figures.extend(self.run_phases(&mut cluster, nodes, phases).await?);
             losses += cluster.lost_nodes() + cluster.lost_leaderships()?;
         }

@@ -5,6 +5,7 @@ use std::{cell::Cell, collections::BTreeMap, path::Path, time::Duration};
 use anyhow::{Result, bail, ensure};
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
+use xebec_api::internal::Release;
 
 use super::{
     cluster::{Cluster, STALL_MAX},
@@ -38,11 +39,11 @@ struct Samples {
     disk: BTreeMap<String, Vec<f64>>,
 }
 
-pub async fn run(xebec: &Path, dir: &Path, length: Duration, rounds_per_minute: u32) -> Result<()> {
+pub async fn run(xebec: &Path, release: Release, dir: &Path, length: Duration, rounds_per_minute: u32) -> Result<()> {
     let minutes = u32::try_from(length.as_secs() / MINUTE.as_secs())?;
     ensure!(minutes > 0, "--soak must be at least 1m, and {SAMPLES_MIN}m to pass");
 
-    let mut cluster = Cluster::start(Programs::Xebec(xebec), dir, "soak", &[EVENT_TTL]).await?;
+    let mut cluster = Cluster::start(Programs::Xebec(xebec, release), dir, "soak", &[EVENT_TTL]).await?;
     cluster.join(xebec, NODES).await?;
     cluster.begin("soak")?;
 

@@ -1,5 +1,13 @@
 # Templates of the built-in kinds in sequences; template.rs has their notation. The least object of each must be valid.
 # Times are in 2020, and no number is in the range of node ports: see aliases.rs.
+# An entry with `since` is drawn only from that minor version on.
+
+# The node of all bound pods, by which a resize is admitted. It cannot resize init containers.
+node:
+  apiVersion: v1
+  kind: Node
+  metadata: {name: worker}
+  status: {allocatable: {cpu: 800m, memory: 4Gi}, declaredFeatures: [InPlacePodLevelResourcesVerticalScaling]}
 
 metadata:
   "labels?": {"tier?": {$one: [web, web, db]}, "team?": {$usually: [a, b, "not valid!"]}}
@@ -107,7 +115,7 @@ kinds:
           - name: app
             image: {$one: ["web:1", "web:2"]}
             resources: {$fixed: [{requests: {cpu: 100m}}, {}, {requests: {cpu: 1, memory: 1Gi}, limits: {cpu: 1, memory: 1Gi}}]}
-        nodeName: {$fixed: ["", n1]}
+        nodeName: {$fixed: ["", worker]}
         "activeDeadlineSeconds?": {$usually: [60, 30, 90]}
         schedulingGates: {$fixed: [[], [], [], [], [{name: example.com/gate}]]}
     subresources:
@@ -118,7 +126,7 @@ kinds:
           "startTime?": *time
           "conditions?": *conditions
           "containerStatuses?": [{name: app, image: web, imageID: a, ready: *flag, restartCount: 0, state: {$one: [{running: {}}, {waiting: {reason: Pulling}}]}}]
-      binding: {apiVersion: v1, kind: Binding, target: {name: n1}}
+      binding: {apiVersion: v1, kind: Binding, target: {name: worker}}
       eviction: {apiVersion: policy/v1, kind: Eviction}
       resize: {spec: {containers: [{name: app, resources: {requests: {cpu: {$one: [100m, 200m, 1]}}}}]}}
       ephemeralcontainers: {spec: {ephemeralContainers: {$some: [{name: debug, image: a}, {name: trace, image: b}]}}}
@@ -375,3 +383,80 @@ kinds:
         status:
           allocation: {devices: {results: [{request: a, driver: a.example.com, pool: a, device: {$usually: [a, b]}}]}}
           "reservedFor?": {$some: [{resource: pods, name: a, uid: a}, {resource: pods, name: b, uid: b}]}
+
+  - apiVersion: v1
+    kind: Pod
+    plural: pods
+    since: 36
+    object:
+      spec:
+        automountServiceAccountToken: false
+        resources: {requests: {cpu: 500m}, limits: {cpu: 2}}
+        initContainers: [{name: init, image: "init:1", resources: {requests: {cpu: 100m}}}]
+        containers: [{name: app, image: {$one: ["web:1", "web:2"]}, resources: {requests: {cpu: 100m}}}]
+        nodeName: {$fixed: ["", worker]}
+    subresources:
+      status:
+        status:
+          "allocatedResources?": {cpu: 500m}
+          "resources?": {requests: {cpu: {$one: [500m, 600m]}}}
+          "containerStatuses?":
+            - name: app
+              image: web
+              imageID: a
+              ready: *flag
+              restartCount: 0
+              allocatedResourcesStatus:
+                - {name: cpu, resources: [{resourceID: a, health: {$usually: [Healthy, Unhealthy, Other]}, "message?": text}]}
+      resize:
+        spec:
+          resources: {requests: {cpu: {$one: [500m, 600m, 1]}}}
+          initContainers: [{name: init, resources: {requests: {cpu: {$one: [100m, 100m, 200m]}}}}]
+
+  - apiVersion: v1
+    kind: Node
+    plural: nodes
+    clusterScoped: true
+    since: 36
+    object: {spec: {"unschedulable?": *flag}}
+    subresources:
+      status: {status: {declaredFeatures: {$one: [[First], [First, Second]]}}}
+
+  - apiVersion: resource.k8s.io/v1
+    kind: ResourceClaim
+    plural: resourceclaims
+    since: 36
+    object:
+      spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, capacity: {requests: {memory: 1Gi}}}}]}}
+    subresources:
+      status:
+        status:
+          allocation:
+            allocationTimestamp: "2020-01-01T00:00:00Z"
+            devices:
+              results:
+                - request: a
+                  driver: a.example.com
+                  pool: a
+                  device: a
+                  shareID: {$usually: [aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee, other]}
+                  consumedCapacity: {memory: 1Gi}
+                  bindingConditions: [Attached]
+                  bindingFailureConditions: [Failed]
+          "reservedFor?": [{resource: pods, name: a, uid: a}]
+
+  - apiVersion: autoscaling/v2
+    kind: HorizontalPodAutoscaler
+    plural: horizontalpodautoscalers
+    since: 37
+    object:
+      spec:
+        scaleTargetRef: *target
+        minReplicas: {$one: [1, 0]}
+        maxReplicas: 5
+        metrics: [{type: External, external: {metric: {name: queue}, target: {type: Value, value: "10"}}}]
+    subresources:
+      status:
+        status:
+          desiredReplicas: *count
+          "conditions?": [{type: ScaledToZero, status: *truth, lastTransitionTime: *time, "observedGeneration?": *count}]

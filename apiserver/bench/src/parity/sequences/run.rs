@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, future::join, stream};
 use http::Method;
 use serde_json::{Value, json};
-use xebec_api::meta;
+use xebec_api::{internal::Release, meta};
 
 use super::{
     built_in,
@@ -23,7 +23,7 @@ use crate::{
     objects::named,
     parity::{
         response::{Aspect, Response},
-        tally::is_explained,
+        tally::Criteria,
     },
 };
 
@@ -71,18 +71,19 @@ pub async fn compare(
     credentials: &Credentials,
     dir: &Path,
     seeds: Range<u64>,
-    is_verbose: bool,
+    criteria: Criteria,
 ) -> Result<()> {
-    let templates = xebec_yaml::read(KINDS.as_bytes())?.value;
+    let templates = templates_of(criteria.release)?;
     let webhook = webhooks::start(credentials).await?;
     for side in sides {
         side.api(0).create(WEBHOOK_CONFIGURATIONS, webhooks::observer(&webhook).to_string()).await?;
+        side.api(0).create("/api/v1/nodes", templates["node"].to_string()).await?;
     }
 
     let is_replay = seeds.end - seeds.start == 1;
     let run_one = async |(index, seed)| {
         let script = draw(seed, &templates, &webhook);
-        (seed, run(sides.map(|side| side.api(index)), &script, is_replay, is_verbose).await)
+        (seed, run(sides.map(|side| side.api(index)), &script, is_replay, criteria).await)
     };
     let mut outcomes = stream::iter(seeds.clone().enumerate()).map(run_one).buffer_unordered(SIDE_BY_SIDE);
 
@@ -110,6 +111,14 @@ pub async fn compare(
     Ok(())
 }
 
+/// `kinds.yaml` without the entries of later releases.
+fn templates_of(release: Release) -> Result<Value> {
+    let mut templates = xebec_yaml::read(KINDS.as_bytes())?.value;
+    let kinds = templates["kinds"].as_array_mut().context("kinds.yaml has no kinds")?;
+    kinds.retain(|kind| kind["since"].as_u64().is_none_or(|minor| minor <= u64::from(release.minor())));
+    Ok(templates)
+}
+
 fn draw(seed: u64, templates: &Value, webhook: &Value) -> Script {
     let mut script = Script::new(seed, templates["metadata"].clone());
     let mut namespace = named("v1", "Namespace", &script.id);
@@ -126,13 +135,13 @@ fn draw(seed: u64, templates: &Value, webhook: &Value) -> Script {
     script
 }
 
-async fn run(apis: [&Api; 2], script: &Script, is_replay: bool, is_verbose: bool) -> Outcome {
+async fn run(apis: [&Api; 2], script: &Script, is_replay: bool, criteria: Criteria) -> Outcome {
     let mut clients = apis.map(|api| Client::new(api, &script.id));
     let mut outcome = Outcome::default();
     let mut history = Vec::new();
     for (index, step) in script.steps.iter().enumerate() {
         let case = Case { seed: script.seed, index, step };
-        let (stock, ours) = match perform(&mut clients, step).await {
+        let (stock, ours) = match perform(&mut clients, step, criteria).await {
             Ok(responses) => responses,
             Err(error) => {
                 outcome.failed = 1;
@@ -141,7 +150,7 @@ async fn run(apis: [&Api; 2], script: &Script, is_replay: bool, is_verbose: bool
             }
         };
 
-        let goes_on = outcome.record(&case, (&stock, &ours), is_verbose);
+        let goes_on = outcome.record(&case, (&stock, &ours), criteria);
         history.push((case, stock, (!goes_on).then_some(ours)));
         if !goes_on {
             break;
@@ -157,13 +166,13 @@ async fn run(apis: [&Api; 2], script: &Script, is_replay: bool, is_verbose: bool
     outcome
 }
 
-async fn perform([stock, ours]: &mut [Client<'_>; 2], step: &Step) -> Result<(Response, Response)> {
+async fn perform([stock, ours]: &mut [Client<'_>; 2], step: &Step, criteria: Criteria) -> Result<(Response, Response)> {
     let started = Instant::now();
     loop {
         let (expected, actual) = join(stock.perform(step), ours.perform(step)).await;
         let (expected, actual) = (expected.context("stock")?, actual.context("xebec")?);
 
-        let is_open = |(aspect, sides): (Aspect, String)| aspect.is_grave() && !is_explained(&sides);
+        let is_open = |(aspect, sides): (Aspect, String)| aspect.is_grave() && !criteria.explains(&sides);
         let may_converge = matches!(step, Step::Converge(_)) && started.elapsed() < PATIENCE / 2;
         if !(may_converge && actual.difference_from(&expected).is_some_and(is_open)) {
             return Ok((expected, actual));
@@ -174,14 +183,14 @@ async fn perform([stock, ours]: &mut [Client<'_>; 2], step: &Step) -> Result<(Re
 
 impl Outcome {
     /// Counts a step. Returns whether the sequence can go on.
-    fn record(&mut self, case: &Case<'_>, (stock, ours): (&Response, &Response), is_verbose: bool) -> bool {
+    fn record(&mut self, case: &Case<'_>, (stock, ours): (&Response, &Response), criteria: Criteria) -> bool {
         self.steps += 1;
         self.rejected += usize::from(!stock.is_success());
         let Some((aspect, sides)) = ours.difference_from(stock) else { return true };
 
         let line = format!("{aspect:?}: {case}: {sides}");
-        let fails = aspect.is_grave() && !is_explained(&line);
-        if fails || is_verbose {
+        let fails = aspect.is_grave() && !criteria.explains(&line);
+        if fails || criteria.is_verbose {
             self.print(&format!("{}{line}", if fails { "" } else { "(allowed) " }));
         }
         if fails {
@@ -218,12 +227,20 @@ mod tests {
 
     #[test]
     fn a_seed_always_gives_the_same_steps() {
-        let templates = xebec_yaml::read(KINDS.as_bytes()).expect("the templates are YAML").value;
+        let templates = templates_of(Release::NEWEST).expect("the templates are YAML");
         let steps = |seed| draw(seed, &templates, &json!({})).steps;
 
         for seed in 0..50 {
             assert_eq!(steps(seed), steps(seed));
             assert!(steps(seed).iter().any(|step| matches!(step, Step::EventsUntil(_))), "seed {seed}");
         }
+    }
+
+    #[test]
+    fn only_a_later_release_has_the_entries_with_its_fields() {
+        let kinds = |release| templates_of(release).expect("the templates are YAML")["kinds"].to_string();
+
+        assert!(kinds(Release::NEWEST).contains("allocatedResourcesStatus"));
+        assert!(!kinds(Release::OLDEST).contains("allocatedResourcesStatus"));
     }
 }
