@@ -1,6 +1,7 @@
 //! Which scenarios a command runs.
 
 use anyhow::{Result, ensure};
+use xebec_api::internal::Release;
 
 use crate::scenario::{Family, Obstacles, SETUP_STEPS, Scenario};
 
@@ -21,6 +22,9 @@ pub struct Selection {
     /// Numbers of steps to leave out, as printed with a shrunk scenario
     #[arg(long, value_delimiter = ',', requires = "seed")]
     without: Vec<usize>,
+    /// The Kubernetes version of the API server and of the stock programs
+    #[arg(long, value_name = "VERSION", default_value_t = Release::OLDEST)]
+    pub emulated_version: Release,
     #[command(flatten)]
     pub obstacles: Obstacles,
 }
@@ -46,6 +50,7 @@ impl Selection {
                 seed,
                 without: self.without.clone(),
                 has_ties,
+                release: self.emulated_version,
                 obstacles: self.obstacles.of_seed(seed),
             })
             .collect())

@@ -5,7 +5,9 @@ use std::process::Command;
 /// Whether the run passed, and what it printed.
 fn simulate(arguments: &[&str]) -> (bool, String) {
     let program = env!("CARGO_BIN_EXE_xebec-parity-loops");
-    let output = Command::new(program).arg("simulate").args(arguments).output().expect("the program was built");
+    // The seeds below were found in this version.
+    let command = ["simulate", "--emulated-version=1.35"];
+    let output = Command::new(program).args(command).args(arguments).output().expect("the program was built");
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 

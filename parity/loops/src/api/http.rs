@@ -10,7 +10,8 @@ use hyper::body::Frame;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use xebec_api::{
-    Status, resource,
+    Status,
+    internal::resources_of,
     selector::{FieldSelector, LabelSelector},
 };
 use xebec_apiserver_core::{
@@ -93,7 +94,14 @@ fn route(writer: &mut Writer<'_>, head: &Parts, body: &[u8]) -> Result<Reply, St
         return Ok(Reply::Json(metrics::list(writer.store, &info, &selection.labels)?.to_string()));
     }
 
-    let kind = resource::find(&info.api_group, &info.api_version, &info.resource).ok_or_else(Status::path_not_found)?;
+    // It would be carried out.
+    if query.get("dryRun").is_some() {
+        return Err(bad_request("dry runs are not served"));
+    }
+
+    let kind = resources_of(writer.store.features.release)
+        .find(|kind| kind.plural == info.resource && kind.group == info.api_group && kind.version == info.api_version)
+        .ok_or_else(Status::path_not_found)?;
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(body).map_err(bad_request)? };
     let object = match info.verb {
         Verb::List => return Ok(list(writer.store, kind, &selection)),

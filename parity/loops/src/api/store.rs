@@ -11,7 +11,9 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use tokio::time::Instant;
 use xebec_api::{
-    Status, meta,
+    Status,
+    internal::Features,
+    meta,
     resource::{self, Resource},
 };
 use xebec_apiserver_core::admission::Snapshot;
@@ -23,7 +25,7 @@ pub type Kind = &'static Resource;
 /// 2020-01-02T00:00:30Z: the start of the logical clock and of a simulation.
 pub const EPOCH: Timestamp = Timestamp::constant(1_577_923_230, 0);
 
-/// The built-in kind of this name, in its newest version.
+/// The built-in kind of this name, in its newest version that every release serves.
 pub fn kind(name: &str) -> Kind {
     let versions = resource::resources().iter().filter(|resource| resource.kind == name);
     versions.min_by(|a, b| resource::preference(a.version, b.version)).expect("scenarios name built-in kinds")
@@ -90,6 +92,7 @@ pub struct Store {
     objects: BTreeMap<(&'static str, String, String), Arc<Value>>,
     pub scopes: BTreeMap<String, Scope>,
     pub silent_nodes: BTreeSet<String>,
+    pub(super) features: Features,
     pub(super) watches: Watches,
     pub(super) revision: u64,
     /// How long the current request has waited for a webhook.
@@ -106,11 +109,12 @@ pub(super) fn scope_of(object: &Value) -> &str {
 }
 
 impl Store {
-    pub fn new(clock: Clock) -> Self {
+    pub fn new(features: Features, clock: Clock) -> Self {
         Self {
             objects: BTreeMap::new(),
             scopes: BTreeMap::new(),
             silent_nodes: BTreeSet::new(),
+            features,
             watches: Watches::default(),
             revision: 1,
             webhook_wait: Duration::ZERO,

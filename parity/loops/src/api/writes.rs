@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use xebec_api::{
-    Status,
-    internal::{Features, Release},
-    meta,
-};
+use xebec_api::{Status, internal::Features, meta};
 use xebec_apiserver_core::{
     RequestContext, User,
     admission::{self, Operation, Request, quota},
@@ -25,9 +21,6 @@ use xebec_apiserver_core::{
 use super::{Kind, Store, kind, refusals::DAEMON_NODE, store::scope_of};
 use crate::driver::DRIVER;
 
-/// The stock programs emulate this release.
-const FEATURES: Features = Features::of(Release::OLDEST);
-
 type Written = Result<Arc<Value>, Status>;
 
 /// One client's writes.
@@ -41,7 +34,7 @@ fn descriptor(kind: Kind) -> ResourceDescriptor {
     ResourceDescriptor::new(kind.gvk(), kind.plural, kind.namespaced, status)
 }
 
-fn decode(descriptor: &ResourceDescriptor, mut sent: Value) -> Result<Value, Status> {
+fn decode(descriptor: &ResourceDescriptor, features: Features, mut sent: Value) -> Result<Value, Status> {
     meta::set_gvk(&mut sent, &descriptor.gvk);
     let decoded = descriptor.decode_owned(sent).map_err(Status::bad_request)?;
     // A misspelt field in a scenario would otherwise test nothing.
@@ -50,7 +43,7 @@ fn decode(descriptor: &ResourceDescriptor, mut sent: Value) -> Result<Value, Sta
     }
 
     let mut object = decoded.value;
-    descriptor.default(&mut object);
+    WriteRules::new(descriptor, features).default(&mut object);
     Ok(object)
 }
 
@@ -67,7 +60,7 @@ impl Writer<'_> {
 
     pub fn create(&mut self, kind: Kind, namespace: &str, sent: Value) -> Written {
         let descriptor = descriptor(kind);
-        let mut object = decode(&descriptor, sent)?;
+        let mut object = decode(&descriptor, self.store.features, sent)?;
         let namespace = if kind.namespaced { namespace } else { "" };
         let prefix = self.generate_name(&mut object, namespace);
         let name = meta::name(&object).to_owned();
@@ -83,7 +76,7 @@ impl Writer<'_> {
             ctx: &ctx,
         };
         admission::mutate(self.store, &request, &mut object)?;
-        WriteRules::new(&descriptor, FEATURES).before_create(&mut object, namespace, &ctx, 0)?;
+        WriteRules::new(&descriptor, self.store.features).before_create(&mut object, namespace, &ctx, 0)?;
         self.check_refusals(None, Some(&object))?;
         if self.store.get(kind, namespace, &name).is_ok() {
             return Err(Status::already_exists(&descriptor.resource, &name));
@@ -140,11 +133,11 @@ impl Writer<'_> {
     pub fn update(&mut self, old: &Arc<Value>, subresource: &str, sent: Value) -> Written {
         let kind = kind(meta::kind(old));
         let descriptor = descriptor(kind);
-        let mut new = decode(&descriptor, sent)?;
+        let mut new = decode(&descriptor, self.store.features, sent)?;
         check_update_preconditions(&descriptor, &new, old)?;
 
         meta::set_str(&mut new, "resourceVersion", meta::resource_version(old));
-        WriteRules::new(&descriptor, FEATURES).before_update(&mut new, old, subresource)?;
+        WriteRules::new(&descriptor, self.store.features).before_update(&mut new, old, subresource)?;
         self.check_refusals(Some(old), Some(&new))?;
         if new == **old {
             return Ok(Arc::clone(old));

@@ -60,7 +60,8 @@ enum Outcome {
 pub async fn run(flags: &Flags) -> Result<()> {
     let scenarios = flags.selection.scenarios(false)?;
     fs::create_dir_all(&flags.logs).with_context(|| format!("failed to create {}", flags.logs.display()))?;
-    let api = driver::start_cluster(Clock::Logical, stock::HEARTBEAT_PERIOD, flags.selection.obstacles)?;
+    let release = flags.selection.emulated_version;
+    let api = driver::start_cluster(release, Clock::Logical, stock::HEARTBEAT_PERIOD, flags.selection.obstacles)?;
     let attempts = Attempts::new(Arc::clone(&api), flags);
 
     let comparisons = scenarios.iter().map(async |scenario| {
@@ -70,7 +71,7 @@ pub async fn run(flags: &Flags) -> Result<()> {
         })
     });
     let outcomes = tokio::select! {
-        failed = stock::run(api, &flags.kubernetes, &flags.logs) => return failed,
+        failed = stock::run(api, release, &flags.kubernetes, &flags.logs) => return failed,
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
         outcomes = join_all(comparisons) => outcomes,
     };

@@ -15,6 +15,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::{net::TcpListener, process::Command};
+use xebec_api::internal::{Feature, Features, Release};
 
 use crate::{
     api::{Api, http as server},
@@ -24,9 +25,8 @@ use crate::{
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(8);
 const BODY_BYTES_MAX: usize = 3 << 20;
 
-const COMMON_FLAGS: [&str; 3] = ["--secure-port=0", "--emulated-version=1.35", GATES];
-/// The API server in memory has no watch-lists. The other gate is one that Xebec lacks.
-const GATES: &str = "--feature-gates=WatchListClient=false,NominatedNodeNameForExpectation=false";
+/// Gates that change what the stock programs write in a scenario. Each is turned off in the releases in which Xebec lacks it.
+const VISIBLE_GATES: [&str; 2] = ["NominatedNodeNameForExpectation", "StorageCapacityScoring"];
 const CONTROLLER_FLAGS: [&str; 15] = [
     // A node's TTL follows the number of nodes, and so of scenarios that run at once.
     "--controllers=*,-ttl-controller,-root-ca-certificate-publisher-controller,-validatingadmissionpolicy-status-controller",
@@ -48,8 +48,21 @@ const CONTROLLER_FLAGS: [&str; 15] = [
     "--concurrent-job-syncs=20",
 ];
 
+fn common_flags(release: Release) -> Vec<String> {
+    // The API server in memory has no watch-lists.
+    let mut gates = vec!["WatchListClient=false".to_owned()];
+    let missing = VISIBLE_GATES.into_iter().filter(|gate| Features::of(release).state(gate) == Feature::Missing);
+    gates.extend(missing.map(|gate| format!("{gate}=false")));
+
+    vec![
+        "--secure-port=0".to_owned(),
+        format!("--emulated-version={release}"),
+        format!("--feature-gates={}", gates.join(",")),
+    ]
+}
+
 /// Runs both programs, with their logs in `logs`. Returns only if one of them exits.
-pub async fn run(api: Api, programs: &Path, logs: &Path) -> Result<()> {
+pub async fn run(api: Api, release: Release, programs: &Path, logs: &Path) -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let kubeconfig = logs.join("kubeconfig");
     let contents = json!({
@@ -68,7 +81,7 @@ pub async fn run(api: Api, programs: &Path, logs: &Path) -> Result<()> {
     let run = async |name: &str, flags: &[&str], file_flag: &str, file: &Path| {
         let log = logs.join(format!("{name}.log"));
         let mut command = Command::new(programs.join(name));
-        command.args(COMMON_FLAGS).args(flags).arg(file_flag).arg(file);
+        command.args(common_flags(release)).args(flags).arg(file_flag).arg(file);
         command.env("TZ", "UTC").env("GOGC", "400").stderr(File::create(&log)?).kill_on_drop(true);
 
         let status = command.status().await.with_context(|| format!("failed to start {name}"))?;

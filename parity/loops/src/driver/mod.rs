@@ -15,8 +15,13 @@ use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use xebec_api::{Status, meta};
+use xebec_api::{
+    Status,
+    internal::{Features, Release},
+    meta,
+};
 use xebec_apiserver_core::{
+    internal::switched_rules,
     patch::PatchType,
     request::{DeleteOptions, Propagation},
 };
@@ -95,9 +100,13 @@ pub fn has_condition(object: &Value, condition_type: &str) -> bool {
 }
 
 /// An API server with what all scenarios share, and a task that renews the nodes' Leases.
-pub fn start_cluster(clock: Clock, heartbeat_period: Duration, obstacles: Obstacles) -> Result<Api> {
-    let mut store = Store::new(clock);
-    for object in objects::cluster() {
+pub fn start_cluster(release: Release, clock: Clock, heartbeat_period: Duration, obstacles: Obstacles) -> Result<Api> {
+    let features = Features::of(release);
+    // Nothing is authorized here, but our controllers learn from these roles which features are on.
+    let roles = switched_rules().into_iter().filter(|rule| features.is_on(&rule.gate)).map(|rule| rule.role);
+
+    let mut store = Store::new(features, clock);
+    for object in objects::cluster().into_iter().chain(roles) {
         Writer { store: &mut store, name: DRIVER }.create(kind(meta::kind(&object)), "", object)?;
     }
 

@@ -18,6 +18,7 @@ mod workloads;
 
 use clap::ValueEnum;
 use serde_json::json;
+use xebec_api::internal::Release;
 
 use builder::Builder;
 pub use step::{PodEvent, Step, Target};
@@ -88,6 +89,7 @@ pub struct Scenario {
     pub without: Vec<usize>,
     /// Whether it may have steps whose outcome upstream leaves to chance. They can be simulated, but not compared.
     pub has_ties: bool,
+    pub release: Release,
     pub obstacles: Obstacles,
 }
 
@@ -121,7 +123,7 @@ impl Scenario {
 
     /// The flags that select this scenario.
     pub fn flags(&self) -> Vec<String> {
-        let mut flags = vec![format!("--seed={}", self.seed)];
+        let mut flags = vec![format!("--seed={}", self.seed), format!("--emulated-version={}", self.release)];
         flags.extend(self.obstacles.refusals.then(|| "--refusals".to_owned()));
         flags.extend(self.obstacles.backlog.then(|| "--backlog".to_owned()));
         if !self.without.is_empty() {

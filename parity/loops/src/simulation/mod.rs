@@ -58,7 +58,8 @@ async fn settle(driver: &mut Driver, quiet: Duration) -> Result<()> {
 /// `timing` seeds the order of requests.
 pub fn record(scenario: &Scenario, timing: u64) -> Result<(Vec<Snapshot>, BTreeSet<String>)> {
     determinism::run(timing, Timestamp::now(), async || {
-        let api = driver::start_cluster(Clock::Logical, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
+        let api =
+            driver::start_cluster(scenario.release, Clock::Logical, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
         let mut driver = Driver::new(&api, 0);
         let network = Network::new(&api, SeededRng::new(timing));
         network.set_faults(Faults::delays(timing));
@@ -88,7 +89,7 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
     determinism::run(scenario.seed, EPOCH, async || {
         let started = Instant::now();
         let mut rng = SeededRng::new(scenario.seed).split();
-        let api = driver::start_cluster(Clock::Wall, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
+        let api = driver::start_cluster(scenario.release, Clock::Wall, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
         let network = Network::new(&api, rng.split());
         let mut driver = Driver::new(&api, 0);
 
