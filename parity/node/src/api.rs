@@ -28,11 +28,6 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Whether a request failed with 403.
-pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref::<kube::Error>(), Some(kube::Error::Api(status)) if status.code == 403)
-}
-
 impl Api {
     pub(crate) async fn connect(cluster: &Cluster) -> Result<Self> {
         let options =

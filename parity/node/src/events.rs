@@ -15,9 +15,6 @@ use crate::{
     node::{Node, SANDBOX},
 };
 
-/// More than any node has.
-const INFEASIBLE_CPUS: &str = "500";
-
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Create,
@@ -123,14 +120,7 @@ impl Event {
                 api.patch(&pod, &container_patch(container, "image", &json!(PAUSE_IMAGE))).await
             }
             Self::Resize { container, resources } => {
-                let patch = container_patch(container, "resources", resources);
-                match api.patch(&format!("{pod}/resize"), &patch).await {
-                    // The admission plugin PodResizeValidator keeps such a resize from both nodes.
-                    Err(error) if resources["requests"]["cpu"] == INFEASIBLE_CPUS && api::is_forbidden(&error) => {
-                        Ok(())
-                    }
-                    result => result,
-                }
+                api.patch(&format!("{pod}/resize"), &container_patch(container, "resources", resources)).await
             }
             Self::AddEphemeralContainer { target } => {
                 // SIGTERM races with the SIGKILL that the target's exit causes, so both give one code.
@@ -147,11 +137,11 @@ impl Event {
     }
 }
 
-/// New resources that keep the pod's QoS class.
+/// New resources that keep the pod's QoS class. None exceeds the node, since the API server would reject that.
 fn resizes(pod: &Value, container: &Value) -> Vec<Value> {
     let resources = &container["resources"];
     if pod["status"]["qosClass"] == "Guaranteed" {
-        let sizes = [json!({"cpu": "60m", "memory": "96Mi"}), json!({"cpu": INFEASIBLE_CPUS})];
+        let sizes = [json!({"cpu": "60m", "memory": "96Mi"}), json!({"cpu": "70m"})];
         sizes.map(|size| json!({"requests": size, "limits": size})).into()
     } else if resources["limits"]["cpu"].is_string() {
         vec![
@@ -160,7 +150,7 @@ fn resizes(pod: &Value, container: &Value) -> Vec<Value> {
             json!({"limits": {"memory": "48Mi"}}),
         ]
     } else if resources["requests"].is_object() {
-        vec![json!({"requests": {"cpu": "9m"}}), json!({"requests": {"cpu": INFEASIBLE_CPUS}})]
+        vec![json!({"requests": {"cpu": "9m"}}), json!({"requests": {"cpu": "20m"}})]
     } else {
         Vec::new()
     }

@@ -43,10 +43,6 @@ const KNOWN: &[Known] = &[
         row: "A pod that has ended keeps its `podIP`",
         matches: |path, _, stock| path.starts_with("status.podIP") && stock.is_empty(),
     },
-    Known {
-        row: "A downward API volume shows the allocated resources",
-        matches: |path, _, stock| path.contains("/downward/request].content") && stock == "500000",
-    },
 ];
 
 const NEW_SANDBOX: &str = "A new sandbox follows each container's restart policy";
