@@ -116,6 +116,17 @@ impl MemoryQos {
 }
 
 impl MemoryControls {
+    /// The larger of each setting. A pod has these during a resize: a lower limit waits while the usage is above it, and would
+    /// otherwise throttle the pod all that time.
+    #[must_use]
+    pub fn widened(self, other: Self) -> Self {
+        let protection = self.protection.zip(other.protection).map(|(own, other)| Protection {
+            min_bytes: own.min_bytes.max(other.min_bytes),
+            low_bytes: own.low_bytes.max(other.low_bytes),
+        });
+        Self { protection, high_bytes: self.high_bytes.max(other.high_bytes) }
+    }
+
     /// The interface files and their values.
     pub fn files(self) -> Vec<(&'static str, String)> {
         self.named(["memory.min", "memory.low", "memory.high"], "max")

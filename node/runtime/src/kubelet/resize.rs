@@ -187,11 +187,14 @@ impl Worker {
     pub(super) async fn limit_pod(&self, Step { pod, actual, .. }: &Step) -> io::Result<()> {
         let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
         let of = |pod: &Pod| cgroups.policy.pod_limits(pod, cgroups.options.pod_pids);
-        let mut limits = of(&resize::as_running(pod, actual, &self.state.lock())).widened(of(pod));
+        let running = resize::as_running(pod, actual, &self.state.lock());
+        let mut limits = of(&running).widened(of(pod));
         if self.kubelet.settings.allocations.read().has_exclusive_cpus(&self.uid) {
             limits.cpu_quota_micros = None;
         }
-        let memory = cgroups.policy.memory_qos.of_pod(pod);
+
+        let memory_qos = cgroups.policy.memory_qos;
+        let memory = memory_qos.of_pod(&running).widened(memory_qos.of_pod(pod));
         cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits, memory }).await?;
 
         // Huge pages cannot be resized, and a running process must not lose those that it has mapped.

@@ -5,7 +5,12 @@ use std::fs;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use xebec_node::{cgroups::CgroupOptions, internal::Settings};
-use xebec_node_core::{cgroup::Limits, cpu_policy::StaticPolicy, huge_pages::PageSize};
+use xebec_node_core::{
+    cgroup::Limits,
+    cpu_policy::StaticPolicy,
+    huge_pages::PageSize,
+    internal::{cgroup::Policy, memory_qos::MemoryQos},
+};
 use xebec_proto::internal::cri;
 
 use crate::{
@@ -196,6 +201,27 @@ async fn a_pods_cgroup_grows_before_its_containers_and_shrinks_after_them_and_it
     second.send(&sized_as_a_whole("1Gi"));
     second.expect("p", POD_MEMORY, "1Gi").await;
     assert_eq!((pod_limit(), machine.state.lock().created), (1 << 30, 1));
+}
+
+#[tokio::test]
+async fn a_lower_limit_throttles_a_pod_only_once_its_usage_is_below_it() {
+    let machine = Machine::new();
+    let file = |name: &str| machine.path("n/burstable/podp").join(name);
+    let throttled_at = || fs::read_to_string(file("memory.high")).unwrap().parse::<i64>().unwrap();
+    let limited = |memory: &str| pod("p", json!({"resources": {"limits": {"memory": memory}}}));
+    let memory_qos = MemoryQos { throttling_factor: Some(0.5), protects_requests: false };
+    let cgroup_policy = Policy { memory_qos, ..Policy::default() };
+    let agent = machine.start_with(Settings { cgroup_policy, ..with_cgroups(&machine) });
+    agent.run(&limited("8Gi")).await;
+
+    fs::write(file("memory.current"), (2_i64 << 30).to_string()).unwrap();
+    agent.send(&limited("1Gi"));
+    agent.expect("p", "/conditions/0/reason", "Error").await;
+    assert_eq!(throttled_at(), 4 << 30);
+
+    agent.send(&limited("6Gi"));
+    agent.expect("p", "/resources/limits/memory", "6Gi").await;
+    assert_eq!(throttled_at(), 3 << 30);
 }
 
 #[tokio::test]
