@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{NumaMask, Placement, Refusal, topology_manager::Demand};
 use crate::{
     devices::{Choice, DeviceIds, Inventory},
+    internal::extended_resources,
     pod,
 };
 
@@ -38,12 +39,14 @@ pub(crate) struct Reservation {
 }
 
 impl Devices {
-    /// The counts of the devices that a container still needs, without those that are known to have no NUMA node.
+    /// The counts of the devices that a container still needs from plugins, without those that are known to have no NUMA node.
     pub(super) fn requests(&self, pod: &Pod, container: &Container) -> Vec<(String, usize)> {
         let assigned = self.inventory.assigned(pod::uid(pod), &container.name);
         let mut requests = self.inventory.requests(container);
         requests.retain(|(resource, _)| {
-            !assigned.contains_key(resource) && self.nodes.get(resource).is_none_or(|nodes| !nodes.is_empty())
+            !assigned.contains_key(resource)
+                && !extended_resources::is_claimed(pod, resource)
+                && self.nodes.get(resource).is_none_or(|nodes| !nodes.is_empty())
         });
         requests
     }

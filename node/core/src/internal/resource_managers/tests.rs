@@ -330,6 +330,18 @@ fn a_pod_waits_for_leaving_pods_and_for_a_plugin_instead_of_being_rejected() {
 }
 
 #[test]
+fn a_resource_that_a_claim_provides_does_not_wait_for_its_former_plugin() {
+    let mut node = Node::new(1, "").with_gpus(&[("a", 0)]).aligned(TopologyPolicy::Restricted, Scope::Container, "");
+    node.devices.inventory.disconnect(GPU);
+    let mut pod = with_gpu("p", 2);
+    assert!(matches!(node.place(&pod), Err(Refusal::Devices(_))));
+
+    let status = json!({"extendedResourceClaimStatus": {"requestMappings": [{"resourceName": GPU}]}});
+    pod.status = serde_json::from_value(status).unwrap();
+    assert_eq!(node.place(&pod).unwrap(), "2-3");
+}
+
+#[test]
 fn a_placement_is_saved_beside_the_cpus_of_earlier_releases_and_ends_with_its_policy() {
     let mut node = Node::new(2, "").with_memory();
     node.allocations = serde_json::from_value(json!({"pods": {"old": {"cpus": {"c0": [2, 3]}}}})).unwrap();
