@@ -140,37 +140,22 @@ impl Kubelet {
 
         let mut predecessors: Vec<&Pod> = neighbors.leaving.iter().map(AsRef::as_ref).collect();
         predecessors.retain(|other| admit::refusal(pod, [*other]).is_some());
-        if !has_started(pod)
-            && let Some(node) = node
-        {
-            predecessors.extend(self.make_fit(pod, node, &present)?);
-        }
         if !has_started(pod) {
+            let victims = match node {
+                Some(node) => victims_for(pod, node, &present)?,
+                None => Vec::new(),
+            };
+            predecessors.extend(victims.iter().copied());
             self.admit_placement(pod, &present, &predecessors)?;
+
+            // Last, so that no pod ends for one that is rejected.
+            for victim in victims {
+                drop(self.terminate(pod::uid(victim), Termination::preemption()));
+            }
         }
 
         admitted.insert(pod::uid(pod).to_owned());
         Ok(predecessors.into_iter().map(|other| pod::uid(other).to_owned()).collect())
-    }
-
-    /// Preempts what a critical pod needs, and returns the victims.
-    fn make_fit<'a>(&self, pod: &Pod, node: &Node, others: &[&'a Pod]) -> Result<Vec<&'a Pod>, Denial> {
-        let Some(rejection) = admit::misfit(pod, node, others) else { return Ok(Vec::new()) };
-
-        let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
-        if pod::is_critical(pod)
-            && let Some(victims) = termination::preemption_victims(pod, others, fits)
-        {
-            for victim in &victims {
-                drop(self.terminate(pod::uid(victim), Termination::preemption()));
-            }
-            return Ok(victims);
-        }
-
-        Err(match admit::short_resource(pod, node, others) {
-            Some((resource, _)) => Denial { reason: format!("OutOf{resource}"), message: rejection.message },
-            None => rejection.into(),
-        })
     }
 
     pub(super) fn neighbors(&self, pod: &Pod, admitted: &HashSet<String>) -> Neighbors {
@@ -188,4 +173,21 @@ impl Kubelet {
     pub(super) fn has_stopped(&self, uid: &str) -> bool {
         self.workers.lock().get(uid).is_none_or(|handle| pod::has_ended(&handle.pod_for_admission()))
     }
+}
+
+/// Those of the `others` that must be preempted for a pod to fit. Only a critical pod preempts.
+fn victims_for<'a>(pod: &Pod, node: &Node, others: &[&'a Pod]) -> Result<Vec<&'a Pod>, Denial> {
+    let Some(rejection) = admit::misfit(pod, node, others) else { return Ok(Vec::new()) };
+
+    let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
+    if pod::is_critical(pod)
+        && let Some(victims) = termination::preemption_victims(pod, others, fits)
+    {
+        return Ok(victims);
+    }
+
+    Err(match admit::short_resource(pod, node, others) {
+        Some((resource, _)) => Denial { reason: format!("OutOf{resource}"), message: rejection.message },
+        None => rejection.into(),
+    })
 }

@@ -133,6 +133,23 @@ async fn a_placement_outlives_the_agent_and_a_pod_that_cannot_be_aligned_is_reje
 }
 
 #[tokio::test]
+async fn a_critical_pod_that_cannot_be_aligned_preempts_no_other() {
+    let machine = Machine::new();
+    let node = json!({"metadata": {"name": "n"}, "status": {"allocatable": {"memory": "3Gi"}}});
+    let nodes = Some(xebec_client::Cache::fixed([serde_json::from_value(node).unwrap()]));
+    let agent = machine.start_with(Settings { nodes, ..on_two_nodes(&machine) });
+    agent.run(&guaranteed("ordinary", json!({"cpu": "500m", "memory": "1Gi"}))).await;
+
+    let mut critical = guaranteed("critical", json!({"cpu": "500m", "memory": "3Gi"}));
+    critical.spec.as_mut().unwrap().priority = Some(2_000_000_000);
+    agent.send(&critical);
+    agent.expect("critical", "/reason", "TopologyAffinityError").await;
+
+    agent.run(&pod("later", json!({}))).await;
+    assert_eq!(agent.status("ordinary", "/reason"), Value::Null);
+}
+
+#[tokio::test]
 async fn cpus_and_memory_come_from_the_node_of_the_device() {
     let machine = Machine::new();
     let dir = machine.path("plugins");
