@@ -130,12 +130,7 @@ pub fn pod_limits(pod: &Pod) -> Amounts {
 
 /// A pod's limit of a resource; `None` if any of its containers may use an unlimited amount.
 pub fn pod_limit(pod: &Pod, name: &str) -> Option<i64> {
-    // Upstream adds the earlier sidecars' limits to an init container's, so none after the first sidecar counts as unlimited.
-    let init_containers = pod::spec(pod).init_containers.as_deref().unwrap_or_default();
-    let mut groups = init_containers.split_inclusive(pod::is_sidecar);
-    let mut containers = pod::spec(pod).containers.iter().chain(groups.next().unwrap_or_default());
-
-    let is_limited = containers.all(|container| container_limit(pod, container, name).is_some());
+    let is_limited = pod::containers(pod).all(|container| container_limit(pod, container, name).is_some());
     if is_limited { pod_limits(pod).get(name).copied() } else { None }
 }
 
@@ -219,11 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn an_init_container_after_a_limited_sidecar_leaves_the_pod_limited() {
+    fn a_pod_is_limited_only_if_its_init_containers_are_too() {
         let resources = serde_json::json!({"limits": {"memory": "100"}});
         let sidecar = serde_json::json!({"name": "s", "restartPolicy": "Always", "resources": resources});
         let unlimited = serde_json::json!({"name": "i"});
-        for (init, expected) in [([&sidecar, &unlimited], Some(200)), ([&unlimited, &sidecar], None)] {
+        for (init, expected) in
+            [(vec![&sidecar], Some(200)), (vec![&sidecar, &unlimited], None), (vec![&unlimited, &sidecar], None)]
+        {
             let spec =
                 serde_json::json!({"initContainers": init, "containers": [{"name": "c", "resources": resources}]});
             let pod = serde_json::from_value(serde_json::json!({"spec": spec})).unwrap();
