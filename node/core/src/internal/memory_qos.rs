@@ -8,7 +8,7 @@ use xebec_api::typed::enums::QosClass;
 use crate::{pod, resources};
 
 /// The smallest page. A kernel with larger ones rounds further down.
-const PAGE_BYTES: i64 = 4096;
+pub(super) const PAGE_BYTES: i64 = 4096;
 /// As `memory.high`: no throttling.
 const UNTHROTTLED: i64 = i64::MAX;
 

@@ -15,12 +15,15 @@ use xebec_api::pod_resources;
 
 use crate::{
     actual::Container,
-    internal::{plan::WorkerState, resize, status::Inputs},
+    internal::{memory_qos::PAGE_BYTES, plan::WorkerState, resize, status::Inputs},
     pod, resources,
 };
 
 /// The key of the pod-level resources in a container's record. Earlier releases skip it.
 const RECORD_KEY: &str = "pod";
+/// The CPU amounts that stand for a cgroup's least weight and least quota. Smaller ones have the same.
+const CPU_REQUEST_MILLI_MIN: i64 = 2;
+const CPU_LIMIT_MILLI_MIN: i64 = 10;
 
 /// The pod-level resources of a spec; empty if it has none.
 pub fn of(pod: &Pod) -> ResourceRequirements {
@@ -72,31 +75,45 @@ pub(crate) fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
 
 /// The pod's `status.resources`. Until it runs those are its totals, and then what its cgroup has.
 pub(crate) fn actual(inputs: &Inputs<'_>, is_running: bool) -> ResourceRequirements {
-    let totals = |pod: &Pod| {
-        let fields = resources::resource_fields(pod);
-        ResourceRequirements { requests: total(&fields, "requests"), limits: total(&fields, "limits"), claims: None }
-    };
     if !is_running {
-        return totals(inputs.pod);
+        totals(inputs.pod)
+    } else if resize::is_due(inputs.pod, inputs.actual, inputs.worker_state) {
+        in_cgroup(&resize::as_running(inputs.pod, inputs.actual, inputs.worker_state))
+    } else {
+        in_cgroup(inputs.pod)
+    }
+}
+
+/// The pod-level resources, with the amounts that a kubelet reads back from the pod's cgroup.
+fn in_cgroup(pod: &Pod) -> ResourceRequirements {
+    let ResourceRequirements { requests, limits, .. } = totals(pod);
+    let mut requests = requests.unwrap_or_default();
+    let mut shown = of(pod);
+
+    if let Some(cpu) = requests.remove("cpu")
+        && resources::milli_value(&cpu) > CPU_REQUEST_MILLI_MIN
+    {
+        shown.requests.get_or_insert_default().insert("cpu".to_owned(), cpu);
+    }
+    if let Some(memory) = requests.remove("memory") {
+        shown.requests.get_or_insert_default().entry("memory".to_owned()).or_insert(memory);
     }
 
-    let is_resizing = resize::is_due(inputs.pod, inputs.actual, inputs.worker_state);
-    let before = is_resizing.then(|| resize::as_running(inputs.pod, inputs.actual, inputs.worker_state));
-    let running = before.as_ref().unwrap_or(inputs.pod);
-    let ResourceRequirements { requests, limits, .. } = totals(running);
-
-    let mut shown = of(running);
-    for name in ["cpu", "memory"] {
-        if let Some(request) = requests.as_ref().and_then(|all| all.get(name)) {
-            shown.requests.get_or_insert_default().insert(name.to_owned(), request.clone());
-        }
-        if let Some(limit) = limits.as_ref().and_then(|all| all.get(name))
-            && resources::pod_limit(running, name).is_some()
-        {
-            shown.limits.get_or_insert_default().insert(name.to_owned(), limit.clone());
-        }
+    if let Some(cpu) = limits.unwrap_or_default().remove("cpu")
+        && resources::pod_limit(pod, "cpu").is_some_and(|milli| milli > CPU_LIMIT_MILLI_MIN)
+    {
+        shown.limits.get_or_insert_default().insert("cpu".to_owned(), cpu);
+    }
+    if let Some(bytes) = resources::pod_limit(pod, "memory") {
+        let whole_pages = resources::binary_quantity(bytes / PAGE_BYTES * PAGE_BYTES);
+        shown.limits.get_or_insert_default().insert("memory".to_owned(), whole_pages);
     }
     shown
+}
+
+fn totals(pod: &Pod) -> ResourceRequirements {
+    let fields = resources::resource_fields(pod);
+    ResourceRequirements { requests: total(&fields, "requests"), limits: total(&fields, "limits"), claims: None }
 }
 
 fn total(fields: &Value, list: &str) -> Option<BTreeMap<String, Quantity>> {

@@ -43,7 +43,7 @@ pub(super) fn all(
     let containers = containers_ready(inputs.pod, phase, mains, inits);
     let mut wanted = if phase.is_terminal() { Vec::new() } else { resizes(inputs) };
     wanted.extend([
-        Condition::plain(PodConditionType::PodReadyToStartContainers, inputs.actual.sandbox().is_some()),
+        sandbox_ready(inputs),
         initialized(inputs.pod, phase, mains, inits),
         pod_ready(inputs.pod, old, &containers),
         containers,
@@ -74,6 +74,21 @@ fn resizes(inputs: &Inputs<'_>) -> Vec<Condition> {
     conditions
 }
 
+fn sandbox_ready(inputs: &Inputs<'_>) -> Condition {
+    const NAME: PodConditionType = PodConditionType::PodReadyToStartContainers;
+    let sandboxes = &inputs.actual.sandboxes;
+    let message = match sandboxes.first() {
+        None => "no pod sandbox exists",
+        Some(_) if sandboxes.iter().filter(|sandbox| sandbox.ready).count() > 1 => {
+            "multiple pod sandboxes are ready and need to be reconciled"
+        }
+        Some(newest) if !newest.ready => "pod sandbox is not ready",
+        Some(newest) if newest.ips.is_empty() && !pod::host_network(inputs.pod) => "pod sandbox has no IP address",
+        Some(_) => return Condition::plain(NAME, true),
+    };
+    Condition::unmet(NAME, "PodSandboxNotReady", Some(message.to_owned()))
+}
+
 fn all_restarting(inputs: &Inputs<'_>, phase: PodPhase) -> Condition {
     let holds = !phase.is_terminal() && restart_all::is_in_progress(inputs.pod, inputs.actual, inputs.worker_state);
     let reason = match phase {
@@ -94,7 +109,7 @@ fn initialized(pod: &Pod, phase: PodPhase, mains: &[ContainerStatus], inits: &[C
         .map(|(spec, _)| spec.name.as_str())
         .collect();
 
-    let stays = restart_all::is_possible(pod) && NAME.find_true(pod).is_some();
+    let stays = NAME.find_true(pod).is_some();
     if phase == PodPhase::Succeeded {
         Condition { reason: Some("PodCompleted"), ..Condition::plain(NAME, true) }
     } else if incomplete.is_empty() || stays || mains.iter().any(|status| status.container_id.is_some()) {

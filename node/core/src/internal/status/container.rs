@@ -20,8 +20,10 @@ const POD_MESSAGES_BYTES_MAX: usize = 12 << 10;
 
 pub(super) fn status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
     let mounts: Vec<_> = spec.volume_mounts.iter().flatten().map(|mount| mount_status(inputs.details, mount)).collect();
+    let old = pod::container_status(inputs.pod, &spec.name);
     let mut status = ContainerStatus {
         name: spec.name.clone(),
+        restart_count: old.map_or(0, |old| old.restart_count),
         image: spec.image.clone().unwrap_or_default(),
         started: Some(false),
         allocated_resources_status: inputs.details.devices.get(&spec.name).map(device_health::resource_statuses),
@@ -29,14 +31,19 @@ pub(super) fn status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
         ..Default::default()
     };
     let Some(found) = inputs.actual.newest(&spec.name) else {
-        return ContainerStatus { state: Some(not_started(inputs, spec)), ..status };
+        let last_state = old.and_then(|old| old.last_state.clone());
+        return ContainerStatus { state: Some(not_started(inputs, spec)), last_state, ..status };
     };
 
     if !found.image.is_empty() {
         status.image.clone_from(&found.image);
     }
     status.image_id.clone_from(&found.image_id);
-    status.restart_count = i32::try_from(found.restart_count).unwrap_or(i32::MAX);
+
+    // The count does not fall when a later run is removed. That of a running container names its log, so it is the runtime's.
+    let count = i32::try_from(found.restart_count).unwrap_or(i32::MAX);
+    status.restart_count = if found.state == State::Running { count } else { count.max(status.restart_count) };
+
     status.container_id = Some(format!("{}://{}", inputs.host.runtime_name, found.id));
     status.user = inputs.details.users.get(&found.id).cloned().flatten();
     status.allocated_resources = spec.resources.as_ref().and_then(|allocated| allocated.requests.clone());

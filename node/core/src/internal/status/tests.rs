@@ -232,6 +232,72 @@ fn a_pod_shows_its_applied_resources_until_its_cgroup_has_the_allocated_ones() {
 }
 
 #[test]
+fn a_running_pod_shows_what_its_cgroup_can_hold_and_any_other_its_totals() {
+    let own = json!({"requests": {"cpu": "1m", "memory": "1M"}, "limits": {"cpu": "5m", "memory": "100M"}});
+    let mut pod = test_pod("Always", json!({}));
+    pod.spec.as_mut().unwrap().containers[0].resources = serde_json::from_value(own.clone()).unwrap();
+    let shown = |containers| json!(compute(&pod, true, containers, &WorkerState::default()).resources);
+
+    assert_eq!(shown(Vec::new()), own);
+    assert_eq!(
+        shown(vec![found("c", 0, State::Running, 0, "")]),
+        json!({"requests": {"memory": "1M"}, "limits": {"memory": "97656Ki"}})
+    );
+}
+
+#[test]
+fn a_pod_says_why_its_sandbox_is_not_ready() {
+    let pod = test_pod("Always", json!({}));
+    let sandbox = |ready: bool| Sandbox { id: "s".into(), attempt: 0, ready, created_at: at(0), ips: Vec::new() };
+    for (sandboxes, message) in [
+        (vec![], "no pod sandbox exists"),
+        (vec![sandbox(false)], "pod sandbox is not ready"),
+        (vec![sandbox(true)], "pod sandbox has no IP address"),
+        (vec![sandbox(true), sandbox(true)], "multiple pod sandboxes are ready and need to be reconciled"),
+    ] {
+        let status = pod_status(&Inputs {
+            pod: &pod,
+            intent: Intent::Run,
+            actual: &Actual::new(sandboxes, Vec::new()),
+            worker_state: &WorkerState::default(),
+            details: &Details::default(),
+            host: &Host::default(),
+            now: at(100),
+        });
+
+        let condition = json!(status)["conditions"][0].take();
+        assert_eq!(
+            [&condition["status"], &condition["reason"], &condition["message"]],
+            ["False", "PodSandboxNotReady", message]
+        );
+    }
+}
+
+#[test]
+fn a_pod_stays_initialized_when_its_sidecar_exits() {
+    let mut pod = test_pod("Always", json!({"conditions": [{"type": "Initialized", "status": "True"}]}));
+    let sidecars = json!([{"name": "side", "restartPolicy": "Always"}]);
+    pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(sidecars).unwrap();
+    let exited = Container { name: "side".into(), ..found("c", 0, State::Exited, 1, "") };
+
+    let status = compute(&pod, true, vec![exited], &WorkerState::default());
+    assert_eq!(summary(&status), "Pending PodInitializing x0 PodReadyToStartContainers,Initialized,PodScheduled");
+}
+
+#[test]
+fn a_removed_container_leaves_its_restart_count_and_its_last_state() {
+    let old = json!({"name": "a", "restartCount": 3, "lastState": {"terminated": {"exitCode": 7}}});
+    let pod = test_pod("Always", json!({"containerStatuses": [old]}));
+    let shown =
+        |containers| json!(compute(&pod, true, containers, &WorkerState::default()))["containerStatuses"][0].take();
+
+    let without_any = shown(Vec::new());
+    assert_eq!(without_any["restartCount"], 3);
+    assert_eq!(without_any["lastState"]["terminated"]["exitCode"], 7);
+    assert_eq!(shown(vec![found("c", 2, State::Exited, 7, "")])["restartCount"], 3);
+}
+
+#[test]
 fn the_qos_class_in_a_pods_status_wins_over_its_resources() {
     let class = |status| pod::qos_class(&test_pod("Always", status));
     assert_eq!([class(json!({})), class(json!({"qosClass": "Burstable"}))], ["BestEffort", "Burstable"]);
