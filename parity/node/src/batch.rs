@@ -159,8 +159,9 @@ impl Pair {
             }
         };
         if seen != self.seen {
-            self.has_reacted |=
-                self.seen[1].differences(&seen[1]).iter().any(|change| change.path.starts_with("status"));
+            // A kubelet reads a pod's cgroup one sync after the pod runs, which may be in the next step.
+            let is_reaction = |path: &str| path.starts_with("status") && !path.starts_with("status.resources.");
+            self.has_reacted |= self.seen[1].differences(&seen[1]).iter().any(|change| is_reaction(&change.path));
             self.seen = seen;
             self.seen_since = Instant::now();
         }

@@ -6,6 +6,10 @@ use crate::{api::items, events::Event, node::SANDBOX, snapshot::Difference};
 
 const NO_DATA: &str = "NoError [] [soa] []";
 const NO_NAME: &str = "NXDomain [] [soa] []";
+/// Where a snapshot has the `status.resources` of a pod that has ended.
+pub(crate) const ENDED_RESOURCES: &str = "status.resources.ended";
+/// Where it has a running pod's limits of the resources that one of its containers does not limit.
+pub(crate) const PARTIAL_LIMITS: &str = "status.resources.partialLimits";
 
 struct Known {
     /// How its row on the page begins.
@@ -43,7 +47,29 @@ const KNOWN: &[Known] = &[
         row: "A pod that has ended keeps its `podIP`",
         matches: |path, _, stock| path.starts_with("status.podIP") && stock.is_empty(),
     },
+    Known {
+        row: "A running pod's `status.resources` has no limit that its cgroup lacks",
+        matches: |path, ours, _| path.starts_with(PARTIAL_LIMITS) && ours.is_empty(),
+    },
+    Known {
+        row: "A running pod's `status.resources` has its exact CPU request",
+        matches: |path, ours, stock| {
+            path == "status.resources.requests.cpu" && through_cpu_weight(ours).is_some_and(|read| read == stock)
+        },
+    },
+    Known {
+        row: "A pod that has ended has its totals in `status.resources`",
+        matches: |path, _, _| path.starts_with(ENDED_RESOURCES),
+    },
 ];
+
+/// A request such as `100m`, as a kubelet reads it back from the `cpu.weight` of cgroup v2. It shows none for the least weight.
+fn through_cpu_weight(request: &str) -> Option<String> {
+    let milli: u64 = request.strip_suffix('m')?.parse().ok()?;
+    let steps = (milli * 1024 / 1000).saturating_sub(2) * 9999 / 262_142;
+    let shares = steps * 262_142 / 9999 + 2;
+    Some(if steps == 0 { String::new() } else { format!("{}m", (shares * 1000).div_ceil(1024)) })
+}
 
 const NEW_SANDBOX: &str = "A new sandbox follows each container's restart policy";
 
@@ -64,6 +90,13 @@ pub(crate) fn explain(difference: &Difference) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cpu_weight_holds_a_request_only_roughly() {
+        assert_eq!(through_cpu_weight("100m").unwrap(), "79m");
+        assert_eq!(through_cpu_weight("5m").unwrap(), "");
+        assert_eq!(through_cpu_weight(""), None);
+    }
 
     #[test]
     fn the_compatibility_page_has_each_known_difference() {

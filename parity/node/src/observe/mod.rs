@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::{
     api::{items, text},
     events::Event,
+    known,
     node::{Instance, Node, SANDBOX},
     snapshot::Snapshot,
 };
@@ -17,7 +18,7 @@ use crate::{
 /// Fails if a container exits meanwhile.
 pub(crate) async fn pod(node: &Node, seed: u64, pod: &Value, event: &Event) -> Result<Snapshot> {
     let mut snapshot = Snapshot::default();
-    snapshot.add_json("status".into(), &pod["status"]);
+    add_status(&mut snapshot, pod);
     add_journal(&mut snapshot, &fs::read_to_string(node.pod_dir(seed).join("journal/log"))?, event);
 
     let mut instances = node.instances(seed).await?;
@@ -46,7 +47,7 @@ pub(crate) async fn pod(node: &Node, seed: u64, pod: &Value, event: &Event) -> R
 /// Whether a status shows no work in progress.
 pub(crate) fn is_settled(pod: &Value) -> bool {
     let status = &pod["status"];
-    if ["Succeeded", "Failed"].contains(&text(&status["phase"])) {
+    if has_ended(status) {
         return true;
     }
 
@@ -57,6 +58,27 @@ pub(crate) fn is_settled(pod: &Value) -> bool {
         containers.iter().filter_map(|container| container["state"]["waiting"]["reason"].as_str()).collect();
     let has_started = status["phase"] == "Running" && waiting.is_empty();
     pod["metadata"]["deletionTimestamp"].is_null() && (has_started || waiting.contains(&"CreateContainerConfigError"))
+}
+
+fn has_ended(status: &Value) -> bool {
+    ["Succeeded", "Failed"].contains(&text(&status["phase"]))
+}
+
+/// The parts of `resources` that may differ get paths of their own, since a known difference sees only a path.
+fn add_status(snapshot: &mut Snapshot, pod: &Value) {
+    let mut status = pod["status"].clone();
+    if has_ended(&status) {
+        snapshot.add_json(known::ENDED_RESOURCES.into(), &status["resources"].take());
+    } else if status["phase"] == "Running" {
+        let containers = ["initContainers", "containers"].map(|list| items(&pod["spec"][list])).concat();
+        for name in ["cpu", "memory"] {
+            if containers.iter().any(|container| container["resources"]["limits"][name].is_null()) {
+                let limit = status["resources"]["limits"][name].take();
+                snapshot.add_json(format!("{}.{name}", known::PARTIAL_LIMITS), &limit);
+            }
+        }
+    }
+    snapshot.add_json("status".into(), &status);
 }
 
 fn add_journal(snapshot: &mut Snapshot, journal: &str, event: &Event) {
@@ -125,4 +147,30 @@ fn replacements(node: &Node, pod: &Value, instances: &[Instance]) -> Vec<(String
     add(&format!("-{}/kubepods/", node.host.name), "-NODE/");
     add(&format!("-{}/", node.host.name), "-NODE/");
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_running_pod_may_lack_only_the_limit_that_a_container_lacks() {
+        let spec = json!({"containers": [{"resources": {"limits": {"cpu": "1"}}}]});
+        let [ours, stock] =
+            [json!({}), json!({"limits": {"cpu": "1", "memory": "9007199254740988Ki"}})].map(|resources| {
+                let mut snapshot = Snapshot::default();
+                add_status(
+                    &mut snapshot,
+                    &json!({"spec": spec, "status": {"phase": "Running", "resources": resources}}),
+                );
+                snapshot
+            });
+
+        let mut differences = ours.differences(&stock);
+        differences.retain(|difference| known::explain(difference).is_none());
+        let paths: Vec<String> = differences.into_iter().map(|difference| difference.path).collect();
+        assert_eq!(paths, ["status.resources.limits.cpu"]);
+    }
 }
