@@ -17,6 +17,7 @@ checks!(
     node_create,
     node_update,
     node_resources,
+    declared_features,
     runtime_class,
     priority_class,
     priority_class_update,
@@ -61,6 +62,7 @@ fn node(node: &Cursor<'_>) {
 /// A Node is the one kind that is created with its status.
 fn node_create(node: &Cursor<'_>) {
     node_resources(&node.at("status"));
+    declared_features(&node.at("status"));
 }
 
 fn node_resources(status: &Cursor<'_>) {
@@ -68,6 +70,42 @@ fn node_resources(status: &Cursor<'_>) {
         for (name, amount) in amounts.entries() {
             resources::amount(&amount.with(amount.value, amounts.path.child(name)), name);
         }
+    }
+}
+
+/// Sorted, so that a scheduler can search them.
+fn declared_features(status: &Cursor<'_>) {
+    let mut previous = None;
+    for feature in status.each("declaredFeatures") {
+        let name = feature.str();
+        if previous == Some(name) {
+            feature.duplicate(name);
+        } else if previous > Some(name) {
+            feature.invalid("list must be sorted alphabetically");
+        }
+
+        if let Some(problem) = feature_name_problem(name) {
+            feature.invalid(format!("invalid feature name {name:?}: {problem}"));
+        }
+        previous = Some(name);
+    }
+}
+
+fn feature_name_problem(name: &str) -> Option<&'static str> {
+    let is_segment = |segment: &str| {
+        segment.starts_with(|first: char| first.is_ascii_alphabetic())
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+
+    if name.len() > 253 {
+        Some("must be no more than 253 characters")
+    } else if !name.starts_with(|first: char| first.is_ascii_uppercase()) || !name.split('/').all(is_segment) {
+        Some(
+            "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or \
+             MyFeature/mySubFeature), and contain only alphanumeric characters and slashes",
+        )
+    } else {
+        None
     }
 }
 

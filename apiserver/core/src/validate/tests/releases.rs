@@ -33,6 +33,20 @@ fn rehearsal(object: &Value, from: Release, to: Release) -> Vec<String> {
 }
 
 #[test]
+fn a_nodes_declared_features_are_sorted_names_without_repeats() {
+    let node = create_in(NEWEST, object("v1", "Node", json!({}))).unwrap();
+    let declare = |release, features: &[&str]| {
+        fields(update_in(release, &node, "status", json!({"status": {"declaredFeatures": features}})))
+    };
+
+    assert_eq!(declare(NEWEST, &["A", "B/part2"]), VALID);
+    for invalid in [["B", "A"], ["A", "A"], ["A", "b"], ["A", "B/"]] {
+        assert_eq!(declare(NEWEST, &invalid), ["status.declaredFeatures[1]"], "{invalid:?}");
+        assert_eq!(declare(OLDEST, &invalid), VALID);
+    }
+}
+
+#[test]
 fn an_ambiguous_address_is_rejected_later_but_its_stored_object_stays_changeable() {
     let policy = network_policy("10.0.0.1/8");
     let alias = pod(json!({"hostAliases": [{"ip": "::ffff:10.0.0.1", "hostnames": ["a"]}]}));

@@ -168,7 +168,8 @@ impl Plan<'_> {
         self.status.last_scale_time = Some(meta::wire_time(self.observed.now));
 
         self.past.is_scaled_to_zero = desired == 0;
-        if self.spec.min_replicas == Some(0) || reported_zero.is_some() {
+        // Upstream sets the condition at each rescale from 1.37, which is also when autoscalers get a generation.
+        if self.spec.min_replicas == Some(0) || reported_zero.is_some() || self.status.observed_generation.is_some() {
             self.report_zero();
         }
     }
