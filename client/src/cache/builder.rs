@@ -95,9 +95,19 @@ impl<K: Cached> CacheBuilder<K> {
     }
 }
 
+/// Several kinds accept a condition without a time, and serve it as `null`, which the types reject. Whoever may write a
+/// status must not be able to hide the object from every cache.
+fn decode<K: Cached>(json: &str) -> serde_json::Result<K> {
+    serde_json::from_str(json).or_else(|_| {
+        // Inside a string the quotes are escaped, so only fields match.
+        let dated = json.replace(r#""lastTransitionTime":null"#, r#""lastTransitionTime":"1970-01-01T00:00:00Z""#);
+        serde_json::from_str(&dated)
+    })
+}
+
 /// Decodes a reflector's objects into `cache`.
 fn sink<K: Cached>(cache: Cache<K>, transform: Option<Strip<K>>) -> Sink {
-    let decode = move |json: &str| match serde_json::from_str::<K>(json) {
+    let read = move |json: &str| match decode::<K>(json) {
         Ok(mut object) => {
             if let Some(strip) = &transform {
                 strip(&mut object);
@@ -114,20 +124,36 @@ fn sink<K: Cached>(cache: Cache<K>, transform: Option<Strip<K>>) -> Sink {
     Box::new(move |update| match update {
         Update::ListBegins => listed.clear(),
         Update::Listed(json) => {
-            let Some((key, object)) = decode(json) else { return };
+            let Some((key, object)) = read(json) else { return };
             let slot = cache.receive(&key, &object, json);
             listed.insert(key, slot);
         }
         Update::ListEnds => cache.replace_slots(std::mem::take(&mut listed)),
         Update::Applied(json) => {
-            let Some((key, object)) = decode(json) else { return };
+            let Some((key, object)) = read(json) else { return };
             let slot = cache.receive(&key, &object, json);
             cache.keep_decoded(&slot, &object);
             cache.change(key, Some(slot), &cache.0.feeds.lock());
         }
         Update::Deleted(json) => {
-            let Some((key, _)) = decode(json) else { return };
+            let Some((key, _)) = read(json) else { return };
             cache.remove(&key);
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Service;
+
+    use super::*;
+
+    #[test]
+    fn a_condition_without_a_time_does_not_hide_its_object() {
+        let condition = r#"{"type":"T","status":"True","reason":"R","message":"","lastTransitionTime":null}"#;
+        let service = format!(r#"{{"metadata":{{"name":"s"}},"status":{{"conditions":[{condition}]}}}}"#);
+
+        assert_eq!(decode::<Service>(&service).unwrap().metadata.name.as_deref(), Some("s"));
+        assert!(decode::<Service>(r#"{"spec":1}"#).is_err());
+    }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use futures::{StreamExt, stream};
 use http::Request;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::{Client, ResourceExt, core::PartialObjectMeta};
 use parking_lot::Mutex;
@@ -209,6 +209,13 @@ impl DiscoveredResources {
             }
         }
         Ok((remaining, failures))
+    }
+
+    /// The resources that matter while a namespace has pods: the pods, and the Jobs that may hold them.
+    pub(crate) fn pods_and_jobs(&self) -> Self {
+        let wanted = [Resource::of::<Pod>(), Resource::of::<Job>()];
+        let kinds = self.kinds.iter().filter(|kind| wanted.contains(&kind.resource)).cloned().collect();
+        Self { kinds, failures: self.failures.clone(), ..Self::default() }
     }
 
     /// The kinds that an `earlier` discovery did not have.

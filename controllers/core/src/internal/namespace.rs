@@ -82,14 +82,18 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         return actions;
     }
 
+    // Nobody would read the status of a namespace that goes now, and writing it would cost another list of every resource.
+    let is_empty = observed.remaining.is_empty() && observed.failures.is_empty();
+    let goes_now = is_empty && others.is_empty() && namespace.metadata.finalizers.iter().flatten().next().is_none();
+
     let status = status(observed, deletion_failure(observed));
-    if namespace.status.as_ref() != Some(&status) {
+    if !goes_now && namespace.status.as_ref() != Some(&status) {
         let mut copy = namespace.clone();
         copy.status = Some(status);
         actions.push(Action::update_status(&copy));
     }
 
-    if !observed.remaining.is_empty() || !observed.failures.is_empty() {
+    if !is_empty {
         let is_pods = |left: &&Remaining| left.resource.group.is_empty() && left.resource.plural == "pods";
         let pods_left = observed.remaining.iter().any(|left| is_pods(&left));
         let next = observed.remaining.iter().filter(|left| is_pods(left) || !pods_left);
@@ -335,6 +339,15 @@ mod tests {
             panic!("{:?}", reconcile(&seen))
         };
         assert_eq!(body["spec"]["finalizers"], json!(["example.com/mine"]));
+    }
+
+    #[test]
+    fn an_empty_namespace_gets_a_last_status_only_if_another_finalizer_keeps_it() {
+        let mut seen = observed(Vec::new());
+        assert!(matches!(reconcile(&seen)[..], [Action::Update { subresource: Some("status"), .. }]));
+
+        Arc::make_mut(&mut seen.namespace).spec.as_mut().unwrap().finalizers = Some(vec![FINALIZER.to_owned()]);
+        assert!(matches!(reconcile(&seen)[..], [Action::Update { subresource: Some("finalize"), .. }]));
     }
 
     #[test]

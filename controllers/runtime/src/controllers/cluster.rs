@@ -2,12 +2,14 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, Failure, cluster_role, internal::namespace, meta, service_account};
+use xebec_controllers_core::{Action, Failure, Resource, cluster_role, internal::namespace, meta, service_account};
 
 use super::synced;
 use crate::{
     context::Context,
+    discovery::DiscoveredResources,
     engine::{Controller, Decide},
     execute::Executor,
     garbage,
@@ -71,9 +73,9 @@ fn empty_namespace<'a>(
         }
 
         let listed = context.discovery.catalog(&executor.client).await?;
-        let (remaining, failures) = listed.contents(&executor.client, &key.name).await?;
-        let mut observed = namespace::Observed { namespace, remaining, failures, failure, now: Timestamp::now() };
         let pods = context.informers.pods.namespace(&key.name);
+        let (remaining, failures) = contents(&listed, executor, &key.name, !pods.is_empty()).await?;
+        let mut observed = namespace::Observed { namespace, remaining, failures, failure, now: Timestamp::now() };
         // A pod that has not been deleted yet, perhaps because that is refused, is not overdue.
         if observed.failure.is_none() && pods.iter().all(|pod| meta::is_deleting(&**pod)) {
             observed.failure = namespace::overdue_pods(&observed, &pods);
@@ -94,6 +96,23 @@ fn empty_namespace<'a>(
         Ok(actions)
     }
     .boxed()
+}
+
+/// What is left in a namespace, and what could not be listed. Nothing else is deleted or reported while pods remain, and each of
+/// their deletions brings the namespace back, so the dozens of other resources are listed only afterwards.
+async fn contents(
+    served: &DiscoveredResources,
+    executor: &Executor,
+    namespace: &str,
+    expects_pods: bool,
+) -> Result<(Vec<namespace::Remaining>, Vec<String>), kube::Error> {
+    if expects_pods {
+        let (remaining, failures) = served.pods_and_jobs().contents(&executor.client, namespace).await?;
+        if remaining.iter().any(|left| left.resource == Resource::of::<Pod>()) {
+            return Ok((remaining, failures));
+        }
+    }
+    served.contents(&executor.client, namespace).await
 }
 
 /// Objects whose owners are gone. Its keys are UIDs.
