@@ -1,6 +1,11 @@
-//! gRPC servers on unix sockets, for plugins on the node.
+//! gRPC on unix sockets, for plugins on the node.
 
-use std::{fs, io, os::unix::fs::DirBuilderExt as _, path::Path, time::Duration};
+use std::{
+    fs, io,
+    os::{fd::AsRawFd as _, unix::fs::DirBuilderExt as _},
+    path::Path,
+    time::Duration,
+};
 
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -15,6 +20,20 @@ use xebec_h2_authority::Rewriting;
 /// Open connections of one socket; further ones wait.
 const CONNECTIONS_MAX: usize = 512;
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
+/// The longest path that a socket address holds.
+const SOCKET_PATH_BYTES_MAX: usize = 107;
+
+/// Connects also to a socket whose path is too long for an address. A plugin chooses a name that fits below `/var/lib/kubelet`,
+/// but `--kubelet-dir` may be longer.
+pub(crate) async fn connect(socket: &Path) -> io::Result<UnixStream> {
+    if socket.as_os_str().len() > SOCKET_PATH_BYTES_MAX
+        && let (Some(dir), Some(name)) = (socket.parent(), socket.file_name())
+    {
+        let dir = fs::File::open(dir)?;
+        return UnixStream::connect(Path::new(&format!("/proc/self/fd/{}", dir.as_raw_fd())).join(name)).await;
+    }
+    UnixStream::connect(socket).await
+}
 
 /// Creates the socket's directory, and removes a socket that no process serves.
 pub(crate) async fn vacate(socket: &Path) -> io::Result<()> {
@@ -48,5 +67,21 @@ pub(crate) async fn serve(listener: UnixListener, routes: Routes) {
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_socket_is_reached_by_a_path_that_is_too_long_for_an_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let _listener = UnixListener::bind(dir.path().join("plugin.sock")).unwrap();
+        let link = dir.path().join("x".repeat(SOCKET_PATH_BYTES_MAX));
+        std::os::unix::fs::symlink(".", &link).unwrap();
+
+        assert!(UnixStream::connect(link.join("plugin.sock")).await.is_err());
+        connect(&link.join("plugin.sock")).await.unwrap();
     }
 }

@@ -12,7 +12,6 @@ use std::{
 
 use async_trait::async_trait;
 use hyper_util::rt::TokioIo;
-use tokio::net::UnixStream;
 use tonic::{
     Code,
     transport::{Channel, Endpoint},
@@ -83,7 +82,7 @@ impl CriRuntime {
 pub(crate) fn unix_channel(path: PathBuf) -> Channel {
     let dial = tower::service_fn(move |_: http::Uri| {
         let path = path.clone();
-        async move { UnixStream::connect(path).await.map(TokioIo::new) }
+        async move { crate::grpc_socket::connect(&path).await.map(TokioIo::new) }
     });
     // The address only fills the HTTP/2 authority, which a unix socket does not use.
     Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial)

@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::{net::UnixStream, sync::watch};
+use tokio::sync::watch;
 use tonic::{Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 use xebec_node_core::{
@@ -19,7 +19,7 @@ use xebec_node_core::{
 use xebec_proto::pluginregistration::PluginInfo;
 
 use super::{DraError, health::HealthWatch};
-use crate::{cri::unix_channel, proto::dra as api};
+use crate::{cri::unix_channel, grpc_socket, proto::dra as api};
 
 /// The services that the agent speaks, the preferred one first.
 const SERVICES: [&str; 2] = ["v1.DRAPlugin", "v1beta1.DRAPlugin"];
@@ -104,7 +104,7 @@ impl Drivers {
         let candidates: Vec<_> =
             self.instances.lock().iter().rev().filter(|each| each.driver == driver).cloned().collect();
         for instance in candidates {
-            if instance.registration.exists() && UnixStream::connect(&instance.endpoint).await.is_ok() {
+            if instance.registration.exists() && grpc_socket::connect(&instance.endpoint).await.is_ok() {
                 return Ok(instance);
             }
         }
