@@ -56,7 +56,7 @@ pub fn selectable(group: &str, kind: &str) -> &'static [&'static str] {
         ("certificates.k8s.io", "CertificateSigningRequest") => &["spec.signerName"],
         ("certificates.k8s.io", "ClusterTrustBundle") => &["spec.signerName"],
         ("certificates.k8s.io", "PodCertificateRequest") => &["spec.signerName", "spec.podName", "spec.nodeName"],
-        ("resource.k8s.io", "ResourceSlice") => &["spec.nodeName", "spec.driver"],
+        ("resource.k8s.io", "ResourceSlice") => &["spec.nodeName", "spec.driver", "spec.pool.name"],
         _ => &[],
     }
 }
@@ -167,6 +167,12 @@ mod tests {
         assert!(fits("metadata.name=a,status.podIPs=10.0.0.1", pod));
         assert!(fits("spec.unschedulable=false", json!({})));
         assert!(fits("spec.nodeName=", json!({"spec": {}})));
+    }
+
+    #[test]
+    fn a_resource_slice_is_selected_by_its_pool() {
+        let fields = of_stored("resource.k8s.io", "ResourceSlice", &json!({"spec": {"pool": {"name": "p"}}}));
+        assert_eq!(fields["spec.pool.name"], "p");
     }
 
     #[test]
