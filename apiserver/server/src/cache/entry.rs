@@ -112,7 +112,9 @@ impl Entry {
         let decode = || {
             let envelope = self.known_protobuf()?;
             let gvk = codec::decode_envelope(envelope).ok()?.gvk().ok()?;
-            let mut all = fields::of_stored(&gvk.group, &gvk.kind, &codec::decode_outline(envelope, &["podIPs"]).ok()?);
+            // These two hold the only selectable fields below an object's second level.
+            let outline = codec::decode_outline(envelope, &["podIPs", "pool"]).ok()?;
+            let mut all = fields::of_stored(&gvk.group, &gvk.kind, &outline);
             all.retain(|_, value| !value.is_empty());
             Some(all)
         };

@@ -93,3 +93,19 @@ async fn a_claim_is_charged_under_the_extended_resource_of_its_class() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_watch_cache_selects_slices_by_their_pool() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let slices = "/apis/resource.k8s.io/v1/resourceslices";
+    for name in ["a", "b"] {
+        let pool = json!({"name": name, "generation": 1, "resourceSliceCount": 1});
+        let spec = json!({"driver": "gpu.example.com", "allNodes": true, "pool": pool});
+        api.create(slices, &json!({"metadata": {"name": name}, "spec": spec})).await;
+    }
+
+    let (_, listed) = api.get(&format!("{slices}?fieldSelector=spec.pool.name%3Db")).await;
+    let names: Vec<_> = listed["items"].as_array().unwrap().iter().map(|slice| &slice["metadata"]["name"]).collect();
+    assert_eq!(names, ["b"]);
+}
