@@ -95,7 +95,7 @@ impl<K: Cached> CacheBuilder<K> {
     }
 }
 
-/// Several kinds accept a condition without a time, and serve it as `null`, which the types reject. Whoever may write a
+/// Several kinds accept a condition without a time, and serve it as `null`, which the types reject. A client that may write a
 /// status must not be able to hide the object from every cache.
 fn decode<K: Cached>(json: &str) -> serde_json::Result<K> {
     serde_json::from_str(json).or_else(|_| {

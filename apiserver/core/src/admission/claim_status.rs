@@ -70,7 +70,7 @@ pub fn claim_status_permissions(request: &Request<'_>, verb: &str, claim: &Value
     if new["allocation"] != old["allocation"] || new["reservedFor"] != old["reservedFor"] {
         needed.push(StatusPermission { verbs: vec![verb.to_owned()], driver: None });
     }
-    // The drivers' entries go with the allocation, whoever ends it.
+    // Any client that removes the allocation may remove the drivers' entries too.
     if new["allocation"].is_null() {
         return needed;
     }

@@ -82,7 +82,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         return actions;
     }
 
-    // Nobody would read the status of a namespace that goes now, and writing it would cost another list of every resource.
+    // A namespace that is finalized now needs no status, and writing one would cost another list of every resource.
     let is_empty = observed.remaining.is_empty() && observed.failures.is_empty();
     let goes_now = is_empty && others.is_empty() && namespace.metadata.finalizers.iter().flatten().next().is_none();
 

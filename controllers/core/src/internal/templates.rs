@@ -70,7 +70,7 @@ fn decode_with<K: Serialize + DeserializeOwned>(stored: &Value, templates: &[Str
 }
 
 /// Adds the fields that only `stored` has. All else keeps the form that our types give it, so that the same template has the same
-/// record whoever encoded it. The depth is bounded by that of our types.
+/// record from any encoder. The depth is bounded by that of our types.
 fn add_unknown(known: &mut Value, stored: &Value) {
     match (known, stored) {
         (Value::Object(known), Value::Object(stored)) => {
