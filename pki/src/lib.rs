@@ -22,6 +22,7 @@ mod private_key;
 mod reload;
 mod renewal;
 mod revocation;
+mod revoked_clients;
 mod seal;
 mod signer;
 mod tls;
@@ -51,6 +52,7 @@ pub use unverified::{self_signed_server_config, unverified_client_config, unveri
 #[doc(hidden)]
 pub mod internal {
     pub use crate::ecdsa::{PROVIDER, is_self_signed};
+    pub use crate::revoked_clients::{REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser};
 }
 
 use std::path::PathBuf;

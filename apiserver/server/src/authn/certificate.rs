@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
-use xebec_pki::{ClientCa, Identity};
+use xebec_pki::{CertificateSummary, ClientCa, Identity};
 
 /// The subject's attribute that Kubernetes reads as the user's UID.
 const UID_OID: &str = "1.3.6.1.4.1.57683.2";
@@ -20,6 +20,7 @@ pub struct ClientCertificate {
     pub(super) credential_id: String,
     /// Empty if the subject has none. `None` if it is malformed.
     pub(super) uid: Option<String>,
+    pub(super) summary: CertificateSummary,
     chain: Vec<CertificateDer<'static>>,
     /// Determined once per connection: it costs signature checks.
     issuer: OnceLock<Issuer>,
@@ -33,7 +34,8 @@ impl ClientCertificate {
             .ok()?;
         let credential_id = format!("X509SHA256={}", data_encoding::HEXLOWER.encode(&Sha256::digest(chain.first()?)));
         let uid = subject_uid(chain.first()?);
-        Some(Self { identity, credential_id, uid, chain: chain.to_vec(), issuer: OnceLock::new() })
+        let summary = CertificateSummary::from_der(chain.first()?).ok()?;
+        Some(Self { identity, credential_id, uid, summary, chain: chain.to_vec(), issuer: OnceLock::new() })
     }
 }
 

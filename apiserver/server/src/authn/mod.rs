@@ -14,6 +14,7 @@ mod keys;
 mod legacy_token;
 mod oidc;
 mod request_header;
+mod revocation;
 mod settings;
 mod token;
 mod token_keys;
@@ -35,6 +36,7 @@ use impersonate::LastModes;
 use issuer_discovery::IssuerDiscovery;
 use jws::Jws;
 use request_header::RequestHeaderFlags;
+use revocation::Revocations;
 use settings::Settings;
 use sha2::{Digest as _, Sha256};
 use std::net::SocketAddr;
@@ -79,6 +81,8 @@ pub struct Authenticator {
     pub audiences: Vec<String>,
     /// The CAs of users and of front proxies.
     pub client_cas: ClientCas,
+    /// The users' certificates that are rejected.
+    pub revocations: Revocations,
     accepts_bootstrap_tokens: bool,
     /// The names and headers of front proxies.
     pub request_header: RequestHeaderFlags,
@@ -111,6 +115,7 @@ impl Authenticator {
             settings: Settings::new(flags, egress)?,
             accepts_bootstrap_tokens: own.enable_bootstrap_token_auth,
             last_modes: LastModes::default(),
+            revocations: Revocations::default(),
             issuers,
             request_header,
             token_keys,
@@ -136,6 +141,10 @@ impl Authenticator {
     /// # Errors
     /// 401 for invalid credentials, and for none if anonymous requests are disabled.
     pub async fn authenticate(&self, peer: &Peer, path: &str, headers: &mut HeaderMap) -> Result<User, Status> {
+        if peer.certificate.is_some() && self.revocations.must_be_read_for(path) {
+            Box::pin(self.revocations.refresh(&self.objects)).await?;
+        }
+
         let from_certificate = peer.certificate.as_ref().map(|certificate| self.certificate_user(certificate, headers));
         let token = bearer::take_token(headers);
         let identity_headers: Vec<HeaderName> =
@@ -167,6 +176,7 @@ impl Authenticator {
         }
 
         match self.client_cas.issuer(certificate) {
+            Issuer::ClientCa if self.revocations.covers(certificate) => Err(unauthorized()),
             Issuer::ClientCa if identity.common_name.is_empty() => Ok(None),
             Issuer::ClientCa => Ok(Some(User {
                 name: identity.common_name.clone(),

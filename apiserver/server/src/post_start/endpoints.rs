@@ -99,7 +99,11 @@ async fn step(
         *lease = Some(register(app).await?);
     }
 
-    let (masters, ()) = tokio::try_join!(async { Ok(masters(app).await?) }, cluster_version::refresh(app))?;
+    let (masters, (), ()) = tokio::try_join!(
+        async { Ok(masters(app).await?) },
+        cluster_version::refresh(app),
+        app.authenticator.revocations.refresh(&app.objects),
+    )?;
     if published != Some(&masters.addresses) {
         publish(app, &masters.addresses).await?;
         tracing::debug!(?masters, "published the kubernetes Service's endpoints");

@@ -1,7 +1,7 @@
 //! Front proxies, and bearer tokens other than OIDC's.
 
 use super::{SECRETS, bearer, kubeconfig, whoami, write};
-use crate::world::{Api, Mock, World, json_response};
+use crate::world::{Api, Mock, World, eventually, json_response};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::StatusCode;
@@ -189,4 +189,19 @@ async fn a_certificate_gives_its_user_one_uid_or_is_rejected() {
     let user = whoami(&world.client(&url, Some("one"))).await.unwrap();
     assert_eq!([&user["username"], &user["uid"]], ["dana", "7"]);
     assert_eq!(whoami(&world.client(&url, Some("two"))).await, Err(401));
+}
+
+#[tokio::test]
+async fn a_revoked_certificate_is_rejected_by_a_running_server_and_at_once_by_a_new_one() {
+    let world = World::new();
+    let running = world.server().await;
+    let alice = world.client(&running, Some("alice"));
+    assert!(whoami(&alice).await.is_ok());
+
+    let revoked = json!({"users": {"alice": {"revokedUnixSeconds": i64::MAX, "laterKeys": []}}});
+    world.store("/registry/revokedclients", revoked.to_string().into()).await;
+
+    assert_eq!(whoami(&world.client(&world.server().await, Some("alice"))).await, Err(401));
+    eventually("the running server rejects it", async || whoami(&alice).await == Err(401)).await;
+    assert!(whoami(&world.client(&running, Some("admin"))).await.is_ok());
 }
