@@ -110,6 +110,8 @@ impl Advice {
                 "{name} has not finished joining: repeat `xebec join` on {}, or {replace}.",
                 member.address
             ));
+        } else if !survey.is_healthy(member) && seen.reports.get(&name).is_some_and(has_new_package) {
+            self.failures.push(format!("{name} is down, and has a new package: if it does not start, see \"A bad upgrade\" on the disaster recovery page."));
         } else if !survey.is_healthy(member) {
             self.failures.push(format!("{name} is down: start it, or {replace}."));
         } else if let Some(error) = seen.api_errors.get(&name) {
@@ -142,7 +144,10 @@ impl Advice {
         if let Some(error) = &report.virtual_ip_error {
             self.warnings.push(format!("{name} cannot hold the virtual IP: {error}."));
         }
-        if report.certificates_expire.is_some_and(|end| end.duration_since(now) < CERTIFICATES_WARNING) {
+        if report.certificates_expire.is_some_and(|end| end <= now) {
+            self.failures
+                .push(format!("{name} has a certificate or CA that has expired: run `xebec certs check` there."));
+        } else if report.certificates_expire.is_some_and(|end| end.duration_since(now) < CERTIFICATES_WARNING) {
             self.warnings
                 .push(format!("{name} has a certificate that ends within 90 days: run `xebec certs check` there."));
         }
@@ -202,6 +207,10 @@ impl Advice {
     }
 }
 
+fn has_new_package(report: &Report) -> bool {
+    report.program.as_ref().is_some_and(|program| program.is_replaced)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -247,6 +256,17 @@ mod tests {
         let advice = |states| advised(states, |seen| seen.is_restoring = true);
         assert!(advice("corrupt down down").contains("run it again"));
         assert!(advice("corrupt serving serving").contains("xebec restore --abandon"));
+    }
+
+    #[test]
+    fn a_stopped_upgrade_and_an_expired_ca_are_called_so() {
+        let program = crate::report::Program { run_id: "a".into(), installed_version: "2".into(), is_replaced: true };
+        let upgraded =
+            advised("serving down serving", |seen| seen.reports.get_mut("m2").unwrap().program = Some(program));
+        assert!(upgraded.contains("A bad upgrade") && !upgraded.contains("member remove"), "{upgraded}");
+
+        let expired = advised(HEALTHY, |seen| seen.reports.get_mut("m2").unwrap().certificates_expire = Some(seen.now));
+        assert!(expired.contains("has expired"), "{expired}");
     }
 
     #[test]

@@ -1,3 +1,5 @@
+//! For a cluster whose manifests are not [in the store](super::manifest_sync) yet, as during an upgrade.
+//!
 //! The manifests that were removed from a master's directory. A removal counts for the cluster, as an edit does: otherwise the
 //! copy on another master would bring back a deleted object, or fight the file that has replaced it.
 
@@ -36,6 +38,10 @@ impl Removals {
         for (_, file) in by_age.iter().rev().skip(REMOVALS_MAX) {
             self.0.remove(file);
         }
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
     }
 
     /// The master on which this copy of a file was removed, unless the copy is newer than that.

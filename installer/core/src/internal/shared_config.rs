@@ -1,5 +1,6 @@
 //! The parts of config.yaml that must be the same on all masters, since a client may reach any of them.
 //!
+//! This guards a cluster that has no [revision](super::config_revisions) in its store yet, as during an upgrade.
 //! Each master publishes digests of them. A change that only some masters have fails the configuration check, so it is neither
 //! reloaded nor restarted into. A difference that the masters already run with is only reported: refusing it would also stop the
 //! restarts that renew certificates.
