@@ -26,8 +26,8 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     #[command(flatten)]
-    Install(Box<commands::InstallerCommand>),
-    /// Create, list or delete the tokens with which machines join
+    Install(Box<xebec_installer::internal::Command>),
+    /// Create, prepare, list or delete the tokens with which machines join
     Token(commands::token::Token),
     #[command(flatten)]
     Task(Task),

@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use tokio_util::sync::CancellationToken;
 use xebec_installer::{
     commands::Location,
+    internal::{before_master_start, fall_back, wait_for_node_upgrade},
     machine::{
         Machine, NODE_BALANCER_PORT_BESIDE_MASTER,
         config::{CloudProvider, Config},
@@ -41,17 +42,29 @@ enum Service {
 }
 
 pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
-    let machine = Machine::load(&flags.location.config_dir)?;
-    machine.check_settings()?;
+    let dir = &flags.location.config_dir;
     match flags.service {
-        Service::Master => run_master(&machine, stop).await,
+        Service::Master => {
+            before_master_start(dir)?;
+            match run_master(dir, stop.clone()).await {
+                Err(error) if !stop.is_cancelled() && fall_back(dir, &format!("{error:#}"))? => restart(),
+                result => result,
+            }
+        }
         Service::MasterCheck => {
+            let machine = load(dir)?;
             // The operator's own file: the one that is merged from it may be out of date.
             let own = args::value(&machine.config.args.apiserver, ENCRYPTION_FLAG);
             master::check(&master_flags(&machine, &own.map_or_else(|| machine.encryption_config(), Into::into))?)
         }
-        Service::Node => Ok(xebec_node::internal::run(node_flags(&machine)?, stop).await?),
+        Service::Node => run_node(&load(dir)?, stop).await,
     }
+}
+
+fn load(dir: &Path) -> Result<Machine> {
+    let machine = Machine::load(dir)?;
+    machine.check_settings()?;
+    Ok(machine)
 }
 
 /// Checks the configuration file's `args` against each component's flags.
@@ -80,7 +93,8 @@ pub fn check_args(config: &Config) -> Result<()> {
     check::<shared_flags::Node>("node", &config.args.node)
 }
 
-async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
+async fn run_master(dir: &Path, stop: CancellationToken) -> Result<()> {
+    let machine = &load(dir)?;
     machine.check_address()?;
     let maintenance = Maintenance::prepare(machine)?;
 
@@ -101,12 +115,30 @@ async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
     result?;
 
     if end? == End::Restart && !stop.is_cancelled() {
-        // By the name that it was started with: after a package upgrade, the running file is deleted.
-        let mut args = env::args_os();
-        let program = args.next().context("this program has no name")?;
-        return Err(process::Command::new(program).args(args).exec()).context("failed to restart");
+        return restart();
     }
     Ok(())
+}
+
+async fn run_node(machine: &Machine, stop: CancellationToken) -> Result<()> {
+    let flags = node_flags(machine)?;
+    let upgrade = wait_for_node_upgrade(machine, flags.balancer_listen);
+    let agent_stop = stop.child_token();
+    let mut agent = Box::pin(xebec_node::internal::run(flags, agent_stop.clone()));
+
+    tokio::select! {
+        result = &mut agent => return Ok(result?),
+        () = upgrade => agent_stop.cancel(),
+    }
+    agent.await?;
+    if stop.is_cancelled() { Ok(()) } else { restart() }
+}
+
+/// By the name that it was started with: after a package upgrade, the running file is deleted.
+fn restart() -> Result<()> {
+    let mut args = env::args_os();
+    let program = args.next().context("this program has no name")?;
+    Err(process::Command::new(program).args(args).exec()).context("failed to restart")
 }
 
 fn master_flags(machine: &Machine, encryption_config: &Path) -> Result<master::Flags> {

@@ -85,7 +85,7 @@ impl Endpoint {
         let leaf = chain.first().context("apiserver.crt is empty")?.try_into()?;
         ensure!(
             rustls::client::verify_server_name(&leaf, &self.host.as_str().try_into()?).is_ok(),
-            "the API server's certificate does not name {}; add it to cluster.tlsSANs on every master, and run `xebec upgrade`",
+            "the API server's certificate does not name {}; add it to cluster.tlsSANs, and run `xebec config apply`",
             self.host
         );
         Ok(())

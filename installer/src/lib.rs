@@ -12,6 +12,7 @@ pub mod kubeconfig;
 pub mod machine;
 pub mod maintenance;
 mod manifests;
+mod node_upgrades;
 pub mod provision;
 mod role;
 #[cfg(test)]
@@ -24,4 +25,10 @@ pub use role::Role;
 #[doc(hidden)]
 pub mod internal {
     pub use xebec_api::internal::Release;
+
+    pub use crate::{
+        commands::command_line::Command,
+        machine::config_trial::{before_master_start, fall_back},
+        node_upgrades::wait_for_node_upgrade,
+    };
 }

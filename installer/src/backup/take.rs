@@ -71,7 +71,9 @@ async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<()>
         {
             return store_dir::export(&machine.store_dir(), path).await;
         }
-        return Err(error);
+        return Err(error.context(
+            "a backup needs a quorum; without one, see \"Save the data first\" on the disaster recovery page",
+        ));
     }
 
     let file = |name: &str| machine.cert_dir().join(name);

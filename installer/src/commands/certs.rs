@@ -10,6 +10,7 @@ use kube::{
     Api, ResourceExt as _,
     api::{ListParams, PostParams},
 };
+use serde_json::{Value, json};
 use xebec_installer_core::{
     encryption::{covers_secrets, readable_prefixes},
     plans::rotate::{self, Kinds, Observation, Step, Unfinished},
@@ -19,8 +20,8 @@ use xebec_pki::{CertificateSummary, KeyKind, Phase};
 
 use super::{
     CheckArgs, Location,
-    output::{PlanFlags, carry_out, table},
-    status,
+    output::{OutputFlags, PlanFlags, carry_out, columns},
+    revoke, status,
 };
 use crate::{
     machine::{
@@ -40,6 +41,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Secrets that may fail before one pass over them ends.
 const FAILED_REWRITES_MAX: usize = 3;
+const COLUMNS: [(&str, &str); 4] =
+    [("FILE", "file"), ("ENDS", "ends"), ("DAYS LEFT", "daysLeft"), ("ISSUER", "issuer")];
 
 /// Flags of `xebec certs`.
 #[derive(Args)]
@@ -53,7 +56,11 @@ pub struct Certs {
 #[derive(Subcommand)]
 enum Action {
     /// List this master's certificates and their ends
-    Check,
+    Check(OutputFlags),
+    /// Make the API servers reject a client certificate, or all that a user has so far
+    Revoke(revoke::Revoke),
+    /// List what was revoked
+    Revoked(OutputFlags),
     /// Replace all masters' certificates, restarting one master at a time; or finish an interrupted rotation
     Rotate {
         /// Also replace the CAs. Copies of admin.kubeconfig, and other client certificates of the old CA, stop working
@@ -73,10 +80,12 @@ enum Action {
 pub(super) async fn run(flags: Certs, check_args: CheckArgs) -> Result<()> {
     let machine = Machine::load_master(&flags.location.config_dir)?;
     match flags.action {
-        Action::Check => {
-            print!("{}", list(&machine)?);
+        Action::Check(output) => {
+            output.print_items(COLUMNS, &items(&machine)?);
             Ok(())
         }
+        Action::Revoke(flags) => flags.run(&machine).await,
+        Action::Revoked(output) => revoke::list(&machine, output).await,
         Action::Rotate { ca, service_account_key, encryption_key, plan } => {
             rotate(
                 &machine,
@@ -90,13 +99,17 @@ pub(super) async fn run(flags: Certs, check_args: CheckArgs) -> Result<()> {
 }
 
 pub(super) fn list(machine: &Machine) -> Result<String> {
+    Ok(columns(COLUMNS, &items(machine)?))
+}
+
+fn items(machine: &Machine) -> Result<Vec<Value>> {
     let now = Timestamp::now().as_second();
     let row = |(file, found): (String, CertificateSummary)| {
         let end = Timestamp::from_second(found.not_after_unix_seconds)?.strftime("%Y-%m-%d").to_string();
-        Ok([file, end, ((found.not_after_unix_seconds - now) / 86_400).to_string(), found.issuer])
+        let days_left = (found.not_after_unix_seconds - now) / 86_400;
+        Ok(json!({"file": file, "ends": end, "daysLeft": days_left, "issuer": found.issuer}))
     };
-    let rows: Vec<_> = machine.certificates()?.summaries()?.into_iter().map(row).collect::<Result<_>>()?;
-    Ok(table(["FILE", "ENDS", "DAYS LEFT", "ISSUER"], rows))
+    machine.certificates()?.summaries()?.into_iter().map(row).collect()
 }
 
 async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: CheckArgs) -> Result<()> {

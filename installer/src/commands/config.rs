@@ -9,17 +9,34 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use xebec_installer_core::{
+    advice::Advice,
     encryption::readable_prefixes,
-    internal::shared_config::{Difference, differences},
+    internal::{
+        config_rollout,
+        shared_config::{Difference, differences},
+    },
     settings::Settings,
 };
 
-use super::{CheckArgs, Location, install, output::one_line};
+use super::{
+    CheckArgs, Location,
+    config_apply::{self, Rollback, RolloutFlags},
+    config_show, install,
+    output::{OutputFlags, one_line},
+};
 use crate::{
     files,
     machine::{
-        Installation, Machine, SETTINGS_FILE, config_check, config_file::ConfigFile, encryption, keys::Keys,
-        named_files::NamedFiles, program, records::SETTINGS_KEY, shared_config, store_client::StoreClient, trial,
+        Installation, Machine, SETTINGS_FILE, config_check,
+        config_file::ConfigFile,
+        encryption,
+        keys::Keys,
+        named_files::NamedFiles,
+        program,
+        records::SETTINGS_KEY,
+        shared_config::{self, Revisions},
+        store_client::StoreClient,
+        trial,
     },
     provision::is_installed,
     wait::within,
@@ -43,6 +60,19 @@ pub struct ConfigFlags {
 enum Action {
     /// Check that the services would start with config.yaml, and that it agrees with the cluster
     Check,
+    /// On a master: show the cluster's configuration without its secrets, its revisions, and its manifests
+    Show {
+        /// An earlier revision to show [default: the current one]
+        revision: Option<u64>,
+        #[command(flatten)]
+        output: OutputFlags,
+    },
+    /// On a master: show how its files differ from the cluster's configuration
+    Diff(OutputFlags),
+    /// On a master: try its files here, make them the cluster's configuration, and restart the other masters into it
+    Apply(RolloutFlags),
+    /// On a master: apply an earlier revision of the cluster's configuration
+    Rollback(Rollback),
     /// Record the ranges and the domain in config.yaml as the cluster's. Existing pods and Services keep their addresses
     Adopt {
         /// Confirm that a range or the domain changes
@@ -55,6 +85,10 @@ pub(super) async fn run(flags: ConfigFlags, check_args: CheckArgs) -> Result<()>
     let dir = &flags.location.config_dir;
     match flags.action {
         Action::Check => println!("{}", check(dir, check_args).await.map_err(|error| anyhow!(one_line(&error)))?),
+        Action::Show { revision, output } => config_show::show(&Machine::load_master(dir)?, revision, output).await?,
+        Action::Diff(output) => config_show::diff(&Machine::load_master(dir)?, output).await?,
+        Action::Apply(flags) => config_apply::apply(&Machine::load_master(dir)?, flags, check_args).await?,
+        Action::Rollback(flags) => flags.run(&Machine::load_master(dir)?, check_args).await?,
         Action::Adopt { force } => adopt(&Machine::load(dir)?, force).await?,
     }
     Ok(())
@@ -78,7 +112,15 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     if !check_secrets(&machine).await? {
         return Ok("config.yaml is valid; the store does not respond, so the keys of its Secrets were not checked");
     }
-    check_shared(&machine).await?;
+
+    let keys = Keys::load(&machine)?;
+    match Revisions::read(&machine, &keys).await?.current {
+        None => check_shared(&machine).await?,
+        Some(current) if current != shared_config::digest(&shared_config::read(&machine), &keys) => {
+            return Ok("config.yaml is valid, and differs from the cluster's configuration; see `xebec config diff`");
+        }
+        Some(_) => {}
+    }
     Ok("config.yaml is valid, and agrees with the cluster")
 }
 
@@ -110,7 +152,7 @@ async fn check_before_installation(dir: &Path, check_args: CheckArgs) -> Result<
     Ok("config.yaml is valid; this machine is in no cluster")
 }
 
-/// Fails for a change that the other masters' files lack.
+/// Fails for a change that the other masters' files lack: without a revision in the store, nothing carries it to them.
 async fn check_shared(machine: &Machine) -> Result<()> {
     let published = within(STORE_TIMEOUT, shared_config::published(machine)).await?;
     let Some(running) = &published.running else { return Ok(()) };
@@ -122,8 +164,20 @@ async fn check_shared(machine: &Machine) -> Result<()> {
     }
 }
 
-/// What `xebec status` says of settings in which the masters already run differently.
-pub(super) async fn shared_differences(machine: &Machine) -> Vec<String> {
+/// What `xebec status` says of the masters' configurations.
+pub(super) async fn advice(machine: &Machine) -> Result<Advice> {
+    let current = Revisions::read(machine, &Keys::load(machine)?).await?.current;
+    let masters = shared_config::masters(&StoreClient::local(machine)?).await?;
+
+    let mut advice = config_rollout::advise(&masters, current.as_deref());
+    if current.is_none() {
+        advice.warnings.extend(shared_differences(machine).await);
+    }
+    Ok(advice)
+}
+
+/// The settings in which the masters already run differently.
+async fn shared_differences(machine: &Machine) -> Vec<String> {
     let published = within(STORE_TIMEOUT, shared_config::published(machine)).await.unwrap_or_default();
     let Ok(keys) = Keys::load(machine) else { return Vec::new() };
 

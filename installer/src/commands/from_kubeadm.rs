@@ -21,7 +21,6 @@ use super::{
     install,
     output::{carry_out, table},
     restore,
-    status::SECRETS_PATH,
 };
 use crate::{
     Role,
@@ -36,7 +35,9 @@ use crate::{
         source::Source,
     },
     machine::{
-        Machine, encryption, interface,
+        Machine,
+        encryption::{self, SECRETS_PATH},
+        interface,
         keys::Keys,
         kubernetes_version::IMPORTED_FLAG,
         preflight,

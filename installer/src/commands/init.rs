@@ -15,14 +15,16 @@ use super::{
     CheckArgs, from_kubeadm,
     install::{self, MachineFlags},
     join_node, kubernetes_version,
+    node_flags::NodeFlags,
     output::{PlanFlags, carry_out},
+    prepared::Prepared,
     token::{self, JoinRole},
 };
 use crate::{
     endpoint::Endpoint,
     files, kubeadm,
     machine::{
-        Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys,
+        Machine, config::CloudProvider, config_file::ConfigFile, containerd, interface, keys::Keys,
         kubernetes_version::INITIAL_FLAG, latency, named_files::NamedFiles, preflight,
     },
     manifests::ingress,
@@ -35,6 +37,11 @@ pub struct Init {
     pub(super) machine: MachineFlags,
     #[command(flatten)]
     pub(super) plan: PlanFlags,
+    #[command(flatten)]
+    node: NodeFlags,
+    /// The init.json of `xebec token prepare`: take its CA, and make its tokens valid instead of printing new ones
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["server", "from_kubeadm"])]
+    prepared: Option<PathBuf>,
     /// A further DNS name or address for the API servers' certificates, such as a load balancer's. Repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     tls_san: Vec<String>,
@@ -72,6 +79,7 @@ pub struct Init {
 }
 
 pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
+    flags.node.check(flags.machine.with_node)?;
     let will_write = !flags.plan.dry_run && xebec_machine::preflight::is_root();
     let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, will_write)?;
     if let Some(dir) = &flags.from_kubeadm
@@ -102,6 +110,12 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
         check_args(&machine.config)?;
         NamedFiles::read(&machine).require_for_master(with_node)?;
         install::check_no_data(&machine)?;
+        if let Some(prepared) = flags.prepared()? {
+            prepared.require_no_other_ca(&machine)?;
+        }
+        if with_node {
+            containerd::configure(&machine, flags.plan.dry_run).await?;
+        }
         preflight::check(&machine, true, with_node).await?;
         holder = interface::find_holder(machine.virtual_ip()).await?;
     }
@@ -120,21 +134,37 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
 }
 
 impl Init {
+    fn prepared(&self) -> Result<Option<Prepared>> {
+        self.prepared.as_deref().map(Prepared::read).transpose()
+    }
+
     pub(super) fn options(&self) -> Options {
         Options { with_node: self.machine.with_node, ingress: self.ingress, force: self.plan.force }
     }
 
     pub(super) async fn perform(&self, machine: &mut Machine, step: Step) -> Result<()> {
         match step {
-            Step::CreateKeys => Keys::load_or_create(machine).map(drop),
+            Step::CreateKeys => {
+                if let Some(prepared) = self.prepared()? {
+                    prepared.write_ca(machine)?;
+                }
+                Keys::load_or_create(machine).map(drop)
+            }
             Step::WriteInstallation => {
+                self.node.apply(machine)?;
                 machine.installation.master = Some(install::first_member(machine)?);
                 machine.save()
             }
             Step::WriteIngress => ingress::manifests(&self.ingress_image).install(machine),
             Step::StartMaster => self.start_master(machine).await,
-            Step::StartNode => join_node::beside_master(machine).await,
-            Step::CreateTokens => print_join_commands(machine, self.server.as_ref()).await,
+            Step::StartNode => {
+                self.node.apply(machine)?;
+                join_node::beside_master(machine).await
+            }
+            Step::CreateTokens => match self.prepared()? {
+                Some(prepared) => prepared.register_tokens(machine).await,
+                None => print_join_commands(machine, self.server.as_ref()).await,
+            },
         }
     }
 
@@ -154,8 +184,13 @@ impl Init {
         let mut file = machine.config_file();
         file.set_virtual_ip(self.virtual_ip.or(file.virtual_ip()));
 
+        // Every certificate names its master's address and the virtual IP anyway.
+        let is_certified = |address| address == machine.installation.address || Some(address) == file.virtual_ip();
+        let prepared = self.prepared()?.map(|prepared| prepared.server()).transpose()?;
+        let server = prepared.filter(|server| !server.host.parse().is_ok_and(is_certified)).or(self.server.clone());
+
         let cluster = &mut file.config.cluster;
-        let names = self.tls_san.iter().chain(self.server.as_ref().map(|server| &server.host));
+        let names = self.tls_san.iter().chain(server.as_ref().map(|server| &server.host));
         for name in names.map(|name| name.trim().to_ascii_lowercase()) {
             if !cluster.tls_sans.contains(&name) {
                 cluster.tls_sans.push(name);
@@ -180,7 +215,7 @@ impl Init {
         let is_consistent = ConfigFile::load(&machine.dir)?.is_none_or(|written| written == file);
         ensure!(
             is_consistent,
-            "the flags differ from {}/config.yaml; set them in that file instead",
+            "the flags differ from {}/config.yaml; set them in that file instead, and the server's name in cluster.tlsSANs",
             machine.dir.display()
         );
         file.config.validate()?;

@@ -1,6 +1,6 @@
 //! `xebec join`: finding and verifying the cluster, for either role.
 
-use std::{net::IpAddr, time::Duration};
+use std::{fs, net::IpAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
@@ -12,14 +12,20 @@ use super::{
     CheckArgs,
     install::MachineFlags,
     join_master, join_node,
+    node_flags::NodeFlags,
     output::PlanFlags,
     token::{JoinRole, JoinToken},
 };
 use crate::{
     endpoint::Endpoint,
     files,
-    machine::{Machine, config::Config, config_file::ConfigFile, preflight},
-    wait::within,
+    machine::{
+        Machine,
+        config::{Config, parse_duration},
+        config_file::ConfigFile,
+        containerd, preflight,
+    },
+    wait::{transient, while_transient, within},
 };
 
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,12 +37,20 @@ pub struct Join {
     machine: MachineFlags,
     #[command(flatten)]
     plan: PlanFlags,
+    #[command(flatten)]
+    node: NodeFlags,
     /// What this machine becomes
     #[arg(long, value_enum, default_value = "node")]
     role: JoinRole,
     /// The token that `xebec init` or `xebec token create --role ROLE` printed
-    #[arg(env = "XEBEC_TOKEN", hide_env_values = true)]
-    token: String,
+    #[arg(env = "XEBEC_TOKEN", hide_env_values = true, required_unless_present = "token_file")]
+    token: Option<String>,
+    /// A file with the token, such as one of `xebec token prepare`
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<PathBuf>,
+    /// Keep trying for so long, such as 30m, while the cluster does not exist, does not know the token yet or cannot be reached
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_wait)]
+    wait: Duration,
 }
 
 /// The cluster to join.
@@ -48,14 +62,38 @@ pub(super) struct Target {
     pub ca_pem: String,
 }
 
+fn parse_wait(text: &str) -> Result<Duration> {
+    Ok(parse_duration(text)?.try_into()?)
+}
+
 pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
-    let token: JoinToken = flags.token.parse()?;
+    let token: JoinToken = match &flags.token_file {
+        Some(path) => {
+            fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?.parse()?
+        }
+        None => flags.token.as_deref().unwrap_or_default().parse()?,
+    };
     let is_master = flags.role == JoinRole::Master;
     ensure!(is_master || !flags.machine.with_node, "--with-node needs --role master");
+    flags.node.check(!is_master || flags.machine.with_node)?;
 
     let will_write = !flags.plan.dry_run && xebec_machine::preflight::is_root();
     let _lock = files::InstallLock::acquire(&flags.machine.location.config_dir, will_write)?;
-    let installed = flags.machine.machine(routed_address(&token).await?)?;
+
+    // Each attempt plans again from what it finds, as a command does after an interruption.
+    let mut must_configure_runtime = !is_master || flags.machine.with_node;
+    while_transient(flags.wait, async || {
+        let installed = flags.machine.machine(routed_address(&token).await.map_err(transient)?)?;
+        if std::mem::take(&mut must_configure_runtime) {
+            containerd::configure(&installed, flags.plan.dry_run).await?;
+        }
+        Box::pin(attempt(&flags, token.clone(), installed, check_args)).await
+    })
+    .await
+}
+
+async fn attempt(flags: &Join, token: JoinToken, installed: Machine, check_args: CheckArgs) -> Result<()> {
+    let is_master = flags.role == JoinRole::Master;
     let machine = flags.machine.readdressed(&installed);
     let roles = &installed.installation;
     ensure!(
@@ -76,6 +114,19 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
         preflight::check_without_pod_network(&machine, is_master, with_node || !is_master).await?;
     }
 
+    let (target, client) = connect(token, flags.role).await.map_err(transient)?;
+    if is_master {
+        let node = flags.node.clone();
+        join_master::Joining { installed, machine, target, with_node, node, check_args, grant: None }
+            .run(flags.plan)
+            .await
+    } else {
+        join_node::run(machine, &target, client, &flags.node, flags.plan).await
+    }
+}
+
+/// Finds a master that has the token's CA, and whose clock agrees with this machine's.
+async fn connect(token: JoinToken, role: JoinRole) -> Result<(Target, kube::Client)> {
     let (endpoint, ca_pem) = discover(&token).await?;
     let master = within(time_limit(&endpoint), endpoint.master_behind(&ca_pem)).await;
     let master = master.with_context(|| format!("failed to verify {endpoint}; is it in cluster.tlsSANs?"))?;
@@ -83,19 +134,14 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     let options = ConnectOptions {
         servers: vec![endpoint.url()],
         tls: Some(xebec_pki::client_config_from_pem(&ca_pem, Vec::new())?),
-        token: (!is_master).then(|| token.bootstrap_token()),
+        token: (role == JoinRole::Node).then(|| token.bootstrap_token()),
         component: "join".into(),
         ..Default::default()
     };
     let client = Connection::open(options).await?.for_command().client()?;
     preflight::check_clock(preflight::server_time(&client).await?, Timestamp::now())?;
 
-    let target = Target { token, endpoint, master, ca_pem };
-    if is_master {
-        join_master::Joining { installed, machine, target, with_node, check_args, grant: None }.run(flags.plan).await
-    } else {
-        join_node::run(machine, &target, client, flags.plan).await
-    }
+    Ok((Target { token, endpoint, master, ca_pem }, client))
 }
 
 /// An address of the cluster, preferably one to which this machine has a route.
@@ -137,19 +183,21 @@ pub(super) fn adopt_config(machine: &Machine, offered: ConfigFile, role: JoinRol
     let compared = |mut file: ConfigFile| {
         if role == JoinRole::Node {
             file.set_virtual_ip(None);
-            file.config.cluster.tls_sans.clear();
-            file.config.cluster.load_balancer_addresses.clear();
         }
+        // A node does not use these, and a master gets them with the shared configuration.
+        file.config.cluster.tls_sans.clear();
+        file.config.cluster.load_balancer_addresses.clear();
         (file.virtual_ip(), file.config.cluster)
     };
     if compared(machine.config_file()) == compared(offered.clone()) {
         return Ok(machine.clone());
     }
 
-    // A new node's file may hold only its own flags.
-    let is_new_node = role == JoinRole::Node && machine.installation.node.is_none();
+    // A new machine's file may hold only its own settings.
+    let is_new =
+        machine.installation.node.is_none() && (role == JoinRole::Node || machine.installation.master.is_none());
     ensure!(
-        is_new_node && !ConfigFile::states_cluster(&machine.dir)?,
+        is_new && !ConfigFile::states_cluster(&machine.dir)?,
         "{}/config.yaml differs from the cluster's; give it this line:\ncluster: {}",
         machine.dir.display(),
         json!(offered)["cluster"]

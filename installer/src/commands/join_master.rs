@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use serde_json::json;
 use xebec_api::internal::Release;
 use xebec_installer_core::{
-    args::{self, ENCRYPTION_FLAG, Move},
+    args::Move,
+    internal::config_revisions::SharedConfig,
     plan::Refusal,
     plans::join_master::{self, Observation, Step, unstarted_member},
     survey::Response,
@@ -15,17 +17,18 @@ use super::{
     CheckArgs, install,
     join::{Target, adopt_config},
     join_node,
+    node_flags::NodeFlags,
     output::{PlanFlags, carry_out},
     token::JoinRole,
 };
 use crate::{
     Role, files,
     machine::{
-        Machine, MasterInstallation, STORE_PEER_PORT, keys::Keys, latency, ports, preflight, service::Service,
-        store_client::StoreClient, store_dir, survey, url,
+        Machine, MasterInstallation, STORE_PEER_PORT, config_file::ConfigFile, keys::Keys, latency, ports, preflight,
+        service::Service, shared_config, store_client::StoreClient, store_dir, survey, url,
     },
     maintenance::join_server::{self, Grant, Preview, Rejection, Request},
-    wait::retry,
+    wait::{retry, transient},
 };
 
 /// The store rejects a new member until all others have been in contact for 5 s.
@@ -38,6 +41,7 @@ pub(super) struct Joining {
     pub machine: Machine,
     pub target: Target,
     pub with_node: bool,
+    pub node: NodeFlags,
     pub check_args: CheckArgs,
     pub grant: Option<Grant>,
 }
@@ -58,9 +62,9 @@ impl Joining {
                         self.with_node,
                     )
                     .await?;
-                    plan.require(self.check_ports().await, flags.force)?;
+                    plan.require(self.check_ports().await, flags.force).map_err(transient)?;
                 }
-                Err(error) if error.is::<Rejection>() => return Err(error),
+                Err(error) if error.is::<Rejection>() => return Err(transient_unless_final(error)),
                 Err(_) => {
                     plan.warnings.push("the master did not check the token in advance; release 0.2 cannot".into())
                 }
@@ -141,24 +145,23 @@ impl Joining {
             Step::WriteFiles => self.write_files(),
             Step::AddMember => self.add_member().await,
             Step::StartMaster => self.start().await,
-            Step::StartNode => join_node::beside_master(&mut self.machine).await,
+            Step::StartNode => {
+                self.node.apply(&mut self.machine)?;
+                join_node::beside_master(&mut self.machine).await
+            }
         }
     }
 
     async fn fetch_keys(&mut self) -> Result<()> {
         // Saved first: a second run must present the same join ID.
         self.installed.save_installation()?;
-        let grant = join_server::request_grant(self.target.master, &self.target.ca_pem, self.request()).await?;
+        let grant = join_server::request_grant(self.target.master, &self.target.ca_pem, self.request()).await;
+        let grant = grant.map_err(transient_unless_final)?;
 
         let change =
             Move { from: Some(self.target.master), to: self.machine.installation.address, is_same_name: false };
         self.machine = adopt_config(&self.machine, grant.config.clone().moved(change), JoinRole::Master)?;
-        if let Some(path) = args::value(&grant.config.config.args.apiserver, ENCRYPTION_FLAG) {
-            ensure!(
-                args::value(&self.machine.config.args.apiserver, ENCRYPTION_FLAG).is_some(),
-                "this master could not read the cluster's Secrets; add `{ENCRYPTION_FLAG}={path}` to args.apiserver in config.yaml"
-            );
-        }
+        self.take_shared_config(&grant)?;
 
         grant.files.complete(&self.machine).require_for_master(self.with_node)?;
         install::check_no_data(&self.machine)?;
@@ -168,13 +171,37 @@ impl Joining {
         Ok(())
     }
 
-    fn write_files(&self) -> Result<()> {
+    /// The shared part of a file that this machine has already is replaced: it may be from before a change.
+    fn take_shared_config(&mut self, grant: &Grant) -> Result<()> {
+        let settings = |file: &ConfigFile| SharedConfig::new(&json!(file), Default::default());
+        let offered = settings(&grant.config);
+
+        let changes = settings(&self.machine.config_file()).changes_to(&offered, str::to_owned);
+        for change in changes.iter().filter(|change| change.from.is_some()) {
+            eprintln!("warning: {} in config.yaml gives way to the cluster's configuration", change.setting);
+        }
+        if !changes.is_empty() {
+            self.machine = self.machine.with_config(shared_config::merged(&self.machine, &offered)?);
+        }
+        Ok(())
+    }
+
+    fn write_files(&mut self) -> Result<()> {
+        self.node.apply(&mut self.machine)?;
         let grant = self.grant.as_ref().context("the keys were not fetched")?;
         files::remove_dir_atomically(&self.machine.staged_restore_dir())?;
         self.machine.forget_cluster()?;
 
         grant.files.install(&self.machine)?;
-        grant.manifests.install(&self.machine)?;
+        grant.shared_files.write()?;
+
+        // A former master's files are from another time, or from before a restore.
+        if self.installed.installation.master.is_some() {
+            grant.manifests.restore(&self.machine)?;
+        } else {
+            grant.manifests.install(&self.machine)?;
+        }
+
         (self.check_args)(&self.machine.config)?;
         grant.keys.install(&self.machine)
     }
@@ -189,18 +216,21 @@ impl Joining {
                 found => Ok(found.map(drop)),
             }
         });
-        added.await.context("failed to add this master to the store; see `xebec status` on a master")??;
+        added
+            .await
+            .context("failed to add this master to the store; see `xebec status` on a master")
+            .map_err(transient)??;
 
         // A rotation may have gone on since the keys were fetched. From now on it waits for this master.
         let keys = Keys::load(machine)?;
-        let stored = retry(MEMBER_ADD_MAX, async || keys.fetch(&store).await).await?;
+        let stored = retry(MEMBER_ADD_MAX, async || keys.fetch(&store).await).await.map_err(transient)?;
         if let Some((shared, _)) = stored
             && shared.generation > keys.shared.generation
         {
             Keys { shared, ..keys }.install(machine)?;
         }
 
-        let initial_cluster = self.initial_cluster().await?;
+        let initial_cluster = self.initial_cluster().await.map_err(transient)?;
         self.machine.installation.master =
             Some(MasterInstallation { initial_cluster, joined: true, ..install::first_member(machine)? });
         self.machine.save()
@@ -224,11 +254,17 @@ impl Joining {
             (Ok(current), Some(master)) if !master.has_data && master.initial_cluster != current => {
                 master.initial_cluster = current
             }
+            // The master that it starts from may be down.
+            (Err(_), _) => return Err(transient(error)),
             _ => return Err(error),
         }
         eprintln!("the member list has changed; starting again");
         Service::new(&self.machine, Role::Master).stop()?;
         self.machine.save_installation()?;
-        install::start_master(&mut self.machine).await
+        install::start_master(&mut self.machine).await.map_err(transient)
     }
+}
+
+fn transient_unless_final(error: anyhow::Error) -> anyhow::Error {
+    if error.downcast_ref().is_some_and(Rejection::is_final) { error } else { transient(error) }
 }

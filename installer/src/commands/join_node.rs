@@ -19,6 +19,7 @@ use xebec_installer_core::{
 use super::{
     install,
     join::{Target, adopt_config},
+    node_flags::NodeFlags,
     output::{PlanFlags, carry_out},
     token::{self, JoinRole, JoinToken},
 };
@@ -27,19 +28,29 @@ use crate::{
     endpoint::Endpoint,
     files,
     machine::{
-        API_PORT, Machine, NodeInstallation, SETTINGS_FILE, config_file::ConfigFile, interface,
-        named_files::NamedFiles, pod_network, preflight, service::Service, url,
+        API_PORT, JOIN_PORT, KUBELET_PORT, Machine, NodeInstallation, SETTINGS_FILE, config_file::ConfigFile,
+        interface, named_files::NamedFiles, pod_network, ports, preflight, service::Service, url,
     },
+    maintenance::node_requests,
+    wait::transient,
 };
 
 /// In the node's data directory: the masters that the agent has discovered.
 const DISCOVERED_MASTERS_FILE: &str = "masters";
 
-pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags: PlanFlags) -> Result<()> {
+pub(super) async fn run(
+    machine: Machine,
+    target: &Target,
+    client: Client,
+    node: &NodeFlags,
+    flags: PlanFlags,
+) -> Result<()> {
     let found = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get(token::CLUSTER_CONFIG_MAP).await;
-    let found = found.context(
-        "the token is not a node's, has expired or was deleted; create one with `xebec token create --role node`",
-    )?;
+    let found = found
+        .context(
+            "the token is not a node's, has expired or was deleted; create one with `xebec token create --role node`",
+        )
+        .map_err(transient)?;
     let mut published = found.data.unwrap_or_default();
     let cluster: serde_json::Value =
         serde_json::from_str(published.get("cluster").context("the cluster's ConfigMap is empty")?)?;
@@ -58,7 +69,7 @@ pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags
             eprintln!("warning: masters of release 0.2 do not tell whether this machine's name is taken");
             None
         }
-        found => found.context("failed to ask whether this machine's name is taken")?,
+        found => found.context("failed to ask whether this machine's name is taken").map_err(transient)?,
     };
     let credentials = match credentials(&machine, &target.endpoint).await {
         Credentials::Rejected if !has_joined_before(&machine, target, fingerprint.as_ref())? => Credentials::Foreign,
@@ -70,7 +81,34 @@ pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags
     )?;
 
     machine.installation.cluster_fingerprint = fingerprint;
-    carry_out(plan, flags.dry_run, async |step| perform(&mut machine, step, &target.token, virtual_ip).await).await
+    if !flags.dry_run {
+        node.apply(&mut machine)?;
+    }
+    carry_out(plan, flags.dry_run, async |step| perform(&mut machine, step, &target.token, virtual_ip).await).await?;
+    if !flags.dry_run {
+        warn_of_blocked_ports(&machine, target.master).await;
+    }
+    Ok(())
+}
+
+/// Only warnings: the node runs its pods all the same.
+async fn warn_of_blocked_ports(machine: &Machine, master: IpAddr) {
+    let port = machine.config.node_arg("port").and_then(|port| port.parse().ok()).unwrap_or(KUBELET_PORT);
+    let (reaches_api, reaches_join_port) =
+        tokio::join!(ports::is_open(master, API_PORT), ports::is_open(master, JOIN_PORT));
+
+    if !reaches_api {
+        eprintln!("warning: this node cannot connect to {master} on TCP port {API_PORT}; open it on every master");
+    }
+    if !reaches_join_port {
+        eprintln!(
+            "note: this node cannot connect to {master} on TCP port {JOIN_PORT}, which `xebec upgrade --nodes` needs"
+        );
+    } else if let Ok(false) = node_requests::is_reached_by(machine, master, port).await {
+        eprintln!(
+            "warning: {master} cannot connect to this node on TCP port {port}; open it for logs, exec and webhooks"
+        );
+    }
 }
 
 /// A new node leaves to other software the parts of the network that the master's configuration does.
@@ -117,6 +155,11 @@ fn pki_dir(machine: &Machine) -> PathBuf {
 
 /// The machine's Node, read with the agent's own certificate.
 pub(super) async fn own_node(machine: &Machine, servers: Vec<String>) -> Result<Option<Node>> {
+    Ok(Api::<Node>::all(node_client(machine, servers).await?).get_opt(&machine.installation.name).await?)
+}
+
+/// A client with the agent's own certificate.
+pub async fn node_client(machine: &Machine, servers: Vec<String>) -> Result<Client> {
     let file = |name: &str| Some(pki_dir(machine).join(name));
     let options = ConnectOptions {
         servers,
@@ -126,9 +169,7 @@ pub(super) async fn own_node(machine: &Machine, servers: Vec<String>) -> Result<
         component: "join".into(),
         ..Default::default()
     };
-    Ok(Api::<Node>::all(Connection::open(options).await?.for_command().client()?)
-        .get_opt(&machine.installation.name)
-        .await?)
+    Ok(Connection::open(options).await?.for_command().client()?)
 }
 
 async fn credentials(machine: &Machine, server: &Endpoint) -> Credentials {

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use xebec_pki::Authority;
 
-use super::Location;
+use super::{Location, revoke};
 use crate::{
     endpoint::Endpoint,
     files, kubeconfig,
@@ -38,7 +38,7 @@ struct Create {
     /// A group of the user. Repeatable
     #[arg(long, value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     group: Vec<String>,
-    /// Lifetime of the certificate, such as 8h or 90d. It cannot be revoked earlier
+    /// Lifetime of the certificate, such as 8h or 90d
     #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = parse_duration)]
     ttl: SignedDuration,
     /// Where the user reaches the API; it must be in cluster.tlsSANs [default: the virtual IP, or this master]
@@ -51,14 +51,20 @@ struct Create {
 
 pub(super) async fn run(flags: KubeconfigFlags) -> Result<()> {
     let Action::Create(create) = flags.action;
-    let document = create.issue(&Machine::load_master(&flags.location.config_dir)?)?;
+    let machine = Machine::load_master(&flags.location.config_dir)?;
+    let document = create.issue(&machine)?;
+    // Issuing needs no quorum.
+    if let Err(error) = revoke::admit_new(&machine, &create.user, &document).await {
+        eprintln!("warning: if this user was revoked in the last five minutes, so is this certificate: {error:#}");
+    }
+
     match &create.output {
         Some(path) => files::replace(&std::path::absolute(path)?, format!("{document:#}\n"))?,
         None => println!("{document:#}"),
     }
 
     if create.group.iter().any(|group| group == "system:masters") {
-        eprintln!("warning: system:masters bypasses RBAC; only `xebec certs rotate --ca` ends this access early");
+        eprintln!("warning: system:masters bypasses RBAC; only `xebec certs revoke` ends this access early");
     }
     eprintln!("the certificate of {} expires at {:.0}", create.user, Timestamp::now() + create.ttl);
     Ok(())

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
+use serde_json::json;
 use xebec_installer_core::{
     plans::remove::{self, Removal},
     survey::{Local, Member as StoreMember, Survey},
@@ -11,7 +12,7 @@ use xebec_installer_core::{
 
 use super::{
     Location,
-    output::{carry_out, table},
+    output::{OutputFlags, carry_out},
 };
 use crate::{
     machine::{Machine, STORE_PEER_PORT, records::MASTERS_PREFIX, store_client::StoreClient, survey, url},
@@ -33,7 +34,7 @@ pub struct Member {
 #[derive(Subcommand)]
 enum Action {
     /// List the masters
-    List,
+    List(OutputFlags),
     /// Remove a master for good; the store refuses if that would cost its quorum
     Remove {
         /// The master's name, or its ID in hex
@@ -61,7 +62,7 @@ pub(super) fn role(survey: &Survey, member: &StoreMember) -> &'static str {
 pub(super) async fn run(flags: Member) -> Result<()> {
     let machine = Machine::load_master(&flags.location.config_dir)?;
     match flags.action {
-        Action::List => list(&survey::running(&machine).await),
+        Action::List(output) => list(&survey::running(&machine).await, output),
         Action::Remove { name, dry_run } => {
             let plan = remove::plan(&survey::thorough(&machine).await, &name)?;
             carry_out(plan, dry_run, async |removal| {
@@ -84,17 +85,23 @@ pub(super) async fn run(flags: Member) -> Result<()> {
     }
 }
 
-fn list(survey: &Survey) -> Result<()> {
+fn list(survey: &Survey, output: OutputFlags) -> Result<()> {
     if let Local::Unknown(error) = &survey.local
         && survey.members().is_empty()
     {
         bail!("neither this master nor another one responds: {error}");
     }
 
-    let row = |member: &StoreMember| {
-        [member.label(), format!("{:x}", member.id), url(member.address, STORE_PEER_PORT), role(survey, member).into()]
+    let item = |member: &StoreMember| {
+        json!({
+            "name": member.label(),
+            "id": format!("{:x}", member.id),
+            "peerURL": url(member.address, STORE_PEER_PORT),
+            "store": role(survey, member),
+        })
     };
-    print!("{}", table(["NAME", "ID", "PEER URL", "STORE"], survey.members().iter().map(row)));
+    let items: Vec<_> = survey.members().iter().map(item).collect();
+    output.print_items([("NAME", "name"), ("ID", "id"), ("PEER URL", "peerURL"), ("STORE", "store")], &items);
     Ok(())
 }
 

@@ -3,7 +3,8 @@
 use std::fmt::Display;
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
 use xebec_installer_core::plan::Plan;
 
 /// Flags of the commands that make a plan.
@@ -15,6 +16,46 @@ pub struct PlanFlags {
     /// Go on although a safety check fails. Run without it first: the refusal says what would be lost
     #[arg(long)]
     pub force: bool,
+}
+
+/// The flag of the commands that report.
+#[derive(Args, Clone, Copy, Default)]
+pub struct OutputFlags {
+    /// Output format
+    #[arg(long, short, value_enum, value_name = "FORMAT", default_value = "text")]
+    output: Format,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+enum Format {
+    #[default]
+    Text,
+    Json,
+}
+
+impl OutputFlags {
+    pub fn print(self, text: &str, document: &Value) {
+        match self.output {
+            Format::Text => println!("{}", text.trim_end()),
+            Format::Json => println!("{document:#}"),
+        }
+    }
+
+    /// Prints `items` as a [table](columns), or as they are.
+    pub fn print_items<const N: usize>(self, header: [(&str, &str); N], items: &[Value]) {
+        self.print(&columns(header, items), &json!({"items": items}));
+    }
+}
+
+/// A table of objects. Each column has a heading and the field that it shows.
+pub fn columns<const N: usize>(header: [(&str, &str); N], items: &[Value]) -> String {
+    let cell = |value: &Value| match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    };
+    table(header.map(|(heading, _)| heading), items.iter().map(|item| header.map(|(_, field)| cell(&item[field]))))
 }
 
 /// Prints each step, and performs it unless this is a dry run.

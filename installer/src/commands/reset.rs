@@ -7,7 +7,10 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use xebec_installer_core::plans::reset::{self, Options, Step};
+use xebec_installer_core::{
+    plans::reset::{self, Options, Step},
+    survey::Response,
+};
 use xebec_machine::{cgroups, mounts, preflight::is_root, shell};
 use xebec_proto::internal::cri::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 
@@ -21,7 +24,10 @@ use crate::{
     backup::Kind,
     failpoints,
     files::{self, remove_dir, remove_file},
-    machine::{INSTALLATION_FILE, Installation, Machine, config, preflight, service::Service, store_dir, survey},
+    machine::{
+        ALLOW_UPGRADES_FILE, INSTALLATION_FILE, Installation, Machine, config, preflight, service::Service, store_dir,
+        survey,
+    },
 };
 
 /// Flags of `xebec reset`.
@@ -58,8 +64,21 @@ pub(super) async fn run(flags: Reset) -> Result<()> {
         options = Options { force: true, purge: true };
     }
     let survey = if installation.master.is_some() { Some(survey::thorough(&machine).await) } else { None };
-    let plan = reset::plan(survey.as_ref(), installation.node.is_some(), options)?;
+    let mut plan = reset::plan(survey.as_ref(), installation.node.is_some(), options)?;
+    if survey.is_some() && is_clone(&machine).await {
+        plan.steps.retain(|step| !matches!(step, Step::LeaveStore(_)));
+        plan.warnings.push(format!(
+            "this machine is a copy of {}, which runs at {} and stays a member",
+            installation.name, installation.address
+        ));
+    }
     carry_out(plan, flags.plan.dry_run, async |step| perform(&machine, step, options).await).await
+}
+
+/// A copy of a master's disk has that master's member ID, and would remove the original from the store.
+async fn is_clone(machine: &Machine) -> bool {
+    let address = machine.installation.address;
+    !preflight::has_address(address) && !matches!(survey::ask(machine, address).await, Response::Unreachable(_))
 }
 
 async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> {
@@ -168,6 +187,7 @@ fn remove_configuration(machine: &Machine) -> Result<()> {
     )?;
 
     machine.forget_cluster()?;
+    remove_file(&machine.dir.join(ALLOW_UPGRADES_FILE))?;
     for file in [machine.kubeconfig(), machine.dir.join(config::FILE_NAME), machine.dir.join(INSTALLATION_FILE)] {
         remove_file(&file)?;
     }

@@ -17,7 +17,10 @@ use jiff::Timestamp;
 use serde::de::IgnoredAny;
 use xebec_installer_core::{
     args::Move,
-    internal::abandon_restore::{self, Progress},
+    internal::{
+        abandon_restore::{self, Progress},
+        config_rollout::Base,
+    },
     neighbor::Holder,
     plans::restore::{self, Observation, Source, Step},
     survey::Member,
@@ -32,13 +35,14 @@ use super::{
 use crate::{
     Role,
     backup::{
+        self,
         archive::{self, Contents, SNAPSHOT_FILE, STORE_DIR},
         bucket::Bucket,
     },
     failpoints,
     files::{self, Staging},
     machine::{
-        INSTALLATION_FILE, Machine, config, interface,
+        INSTALLATION_FILE, Machine, config, config_trial, interface,
         keys::Keys,
         named_files::NamedFiles,
         preflight,
@@ -157,7 +161,17 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
         eprintln!("the old store is unchanged; starting the master again");
         return result.and(Service::new(&restoring.installed, Role::Master).start());
     }
-    result
+    result?;
+
+    // A test copy must add nothing to the live cluster's backups.
+    let machine = &restoring.machine;
+    if !flags.plan.dry_run && !flags.without_virtual_ip && !machine.config.backup.interval.is_zero() {
+        eprintln!("taking a backup of the restored cluster");
+        if let Err(error) = backup::take_now(machine).await {
+            eprintln!("warning: failed to take it; run `xebec backup`: {error:#}");
+        }
+    }
+    Ok(())
 }
 
 async fn abandon(mut installed: Machine, dry_run: bool) -> Result<()> {
@@ -355,6 +369,7 @@ fn put_in_place(installed: &Machine) -> Result<()> {
         contents.manifests.restore(&machine)?;
         contents.keys.install(&machine)?;
         machine.save()?;
+        config_trial::set_base(&machine.dir, &Base::Restored)?;
         store_dir::move_in(&machine, &staged.join(STORE_DIR))?;
     }
     files::remove_dir_atomically(&staged)

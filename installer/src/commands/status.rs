@@ -3,8 +3,11 @@
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use clap::Args;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
+use serde::Serialize;
+use serde_json::{Value, json};
 use xebec_installer_core::{
     advice::{self, Observation},
     args::{self, KUBELET_INSECURE_FLAG},
@@ -15,15 +18,16 @@ use xebec_installer_core::{
 use xebec_machine::supervision;
 
 use super::{
-    CheckArgs, config,
+    CheckArgs, Location, config,
     control_plane::{ControlPlane, check_reconciling},
-    kubernetes_version, member,
-    output::{one_line, table},
+    hardening, kubernetes_version, member,
+    output::{OutputFlags, one_line, table},
 };
 use crate::{
     Role,
     machine::{
         Machine, config_check,
+        encryption::SECRETS_PATH,
         keys::Keys,
         preflight,
         records::{FORMER_MASTERS_KEY, MASTERS_PREFIX, WRITE_PROBE_KEY},
@@ -43,19 +47,42 @@ const FAILOVER_MAX: Duration = Duration::from_secs(3);
 pub(super) const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Time for a master to come back from a restart that an interrupted command caused.
 const RESTART_MAX: Duration = Duration::from_secs(10);
-/// Needs every Secret decrypted, and returns none.
-pub(super) const SECRETS_PATH: &str = "/api/v1/secrets?labelSelector=xebec.io/status-probe";
+
 const LEADERSHIPS: [(&str, &str); 3] =
     [("scheduler", "kube-scheduler"), ("controllers", "kube-controller-manager"), ("virtual-ip", "xebec-virtual-ip")];
 
+/// Flags of `xebec status`.
+#[derive(Args)]
+pub struct StatusFlags {
+    #[command(flatten)]
+    location: Location,
+    #[command(flatten)]
+    output: OutputFlags,
+    /// Check the controls of the CIS Kubernetes Benchmark instead; on a node, those of its files
+    #[arg(long)]
+    hardening: bool,
+}
+
+impl From<Location> for StatusFlags {
+    fn from(location: Location) -> Self {
+        Self { location, output: OutputFlags::default(), hardening: false }
+    }
+}
+
 pub(super) struct Status {
     pub text: String,
+    document: Value,
     is_degraded: bool,
 }
 
-pub(super) async fn run(machine: &Machine, check_args: CheckArgs) -> Result<()> {
-    let status = read(machine, check_args).await;
-    println!("{}", status.text);
+pub(super) async fn run(flags: StatusFlags, check_args: CheckArgs) -> Result<()> {
+    let dir = &flags.location.config_dir;
+    if flags.hardening {
+        return hardening::run(&Machine::load(dir)?, flags.output).await;
+    }
+
+    let status = read(&Machine::load_master(dir)?, check_args).await;
+    flags.output.print(&status.text, &status.document);
     ensure!(!status.is_degraded, "the control plane is degraded");
     Ok(())
 }
@@ -97,16 +124,20 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     advice.failures.extend(outdated_masters);
     advice.warnings.extend(control_plane.slowness());
     if survey.serving().is_some() {
-        advice.warnings.extend(config::shared_differences(machine).await);
+        // A store that cannot be read is reported above.
+        let shared = within(PROBE_TIMEOUT, config::advice(machine)).await.unwrap_or_default();
+        advice.failures.extend(shared.failures);
+        advice.warnings.extend(shared.warnings);
     }
 
     let is_degraded = !advice.failures.is_empty();
+    let masters = masters(&survey, &seen.reports, &control_plane.leaders);
+    let document =
+        json!({"healthy": !is_degraded, "masters": masters, "failures": advice.failures, "warnings": advice.warnings});
+
     let lines = [advice.failures, advice.warnings].concat();
     let conclusion = if lines.is_empty() { "Nothing needs attention.".into() } else { lines.join("\n") };
-    Status {
-        text: format!("{}\n{conclusion}", masters_table(&survey, &seen.reports, &control_plane.leaders)),
-        is_degraded,
-    }
+    Status { text: format!("{}\n{conclusion}", masters_table(masters)), document, is_degraded }
 }
 
 /// The state from which a rolling restart is planned.
@@ -232,7 +263,25 @@ async fn running_former_masters(machine: &Machine, survey: &Survey, store: IpAdd
     Ok(former.iter().zip(&responses).filter(|(_, response)| is_other(response)).map(|(old, _)| old.label()).collect())
 }
 
-fn masters_table(survey: &Survey, reports: &BTreeMap<String, Report>, leaders: &BTreeMap<String, String>) -> String {
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MasterStatus {
+    name: String,
+    address: IpAddr,
+    store: &'static str,
+    /// In entries of the store's log.
+    lag: Option<u64>,
+    version: String,
+    certificates_end: Option<Timestamp>,
+    last_backup: Option<Timestamp>,
+    leads: Vec<&'static str>,
+}
+
+fn masters(
+    survey: &Survey,
+    reports: &BTreeMap<String, Report>,
+    leaders: &BTreeMap<String, String>,
+) -> Vec<MasterStatus> {
     let applied = |member: &Member| survey.status_of(member).map(|status| status.applied_index);
     let newest = survey.members().iter().filter_map(applied).max().unwrap_or(0);
 
@@ -243,20 +292,36 @@ fn masters_table(survey: &Survey, reports: &BTreeMap<String, Report>, leaders: &
             .filter(|(_, name)| leaders.get(*name) == Some(&member.name))
             .map(|(what, _)| *what)
             .collect();
+        MasterStatus {
+            name: member.label(),
+            address: member.address,
+            store: member::role(survey, member),
+            lag: applied(member).map(|index| newest - index),
+            version: report.version,
+            certificates_end: report.certificates_expire,
+            last_backup: report.last_backup,
+            leads,
+        }
+    };
+    survey.members().iter().map(row).collect()
+}
+
+fn masters_table(masters: Vec<MasterStatus>) -> String {
+    let row = |master: MasterStatus| {
         let cells = [
-            Some(member.label()),
-            Some(member::role(survey, member).to_owned()),
-            applied(member).map(|index| (newest - index).to_string()),
-            Some(report.version),
-            report.certificates_expire.map(|end| end.strftime("%Y-%m-%d").to_string()),
-            report.last_backup.map(|taken| format!("{taken:.0}")),
-            Some(leads.join(",")),
+            Some(master.name),
+            Some(master.store.to_owned()),
+            master.lag.map(|lag| lag.to_string()),
+            Some(master.version),
+            master.certificates_end.map(|end| end.strftime("%Y-%m-%d").to_string()),
+            master.last_backup.map(|taken| format!("{taken:.0}")),
+            Some(master.leads.join(",")),
         ];
         cells.map(|cell| cell.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".into()))
     };
 
     table(
         ["MASTER", "STORE", "LAG", "VERSION", "CERTIFICATES END", "LAST BACKUP", "LEADS"],
-        survey.members().iter().map(row),
+        masters.into_iter().map(row),
     )
 }

@@ -21,7 +21,7 @@ use serde_json::{from_value, json};
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::args::{self, OTHER_NETWORK};
 
-use super::{Location, output::table};
+use super::{Location, output::OutputFlags, prepared::Prepare};
 use crate::endpoint::Endpoint;
 use crate::machine::{
     Machine,
@@ -39,6 +39,7 @@ const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
+const ID_TAKEN: &str = "the random ID is taken; try again";
 
 /// Flags of `xebec token`.
 #[derive(Args)]
@@ -66,8 +67,10 @@ enum Action {
         #[arg(long, value_name = "HOST[:PORT]", requires = "role")]
         server: Option<Endpoint>,
     },
+    /// On any machine: write the CA and the tokens of a new cluster, with which all its machines can be set up at once
+    Prepare(Prepare),
     /// On a master: list the tokens, without their secrets
-    List,
+    List(OutputFlags),
     /// On a master: delete a token
     Delete {
         /// The token's ID: its first six characters
@@ -89,6 +92,7 @@ impl JoinRole {
 }
 
 /// `ID.SECRET@MASTER,.../CA-HASH`
+#[derive(Clone)]
 pub(super) struct JoinToken {
     pub id: String,
     pub secret: String,
@@ -97,14 +101,22 @@ pub(super) struct JoinToken {
 }
 
 impl JoinToken {
+    pub fn generate(masters: Vec<Endpoint>, ca_hash: String) -> Self {
+        Self { id: random(ID_LENGTH), secret: random(SECRET_LENGTH), masters, ca_hash }
+    }
+
     pub fn bootstrap_token(&self) -> String {
         format!("{}.{}", self.id, self.secret)
     }
 
-    pub fn command(&self, role: JoinRole) -> String {
+    pub fn text(&self) -> String {
         let masters: Vec<_> = self.masters.iter().map(Endpoint::to_string).collect();
+        format!("{}@{}/{}", self.bootstrap_token(), masters.join(","), self.ca_hash)
+    }
+
+    pub fn command(&self, role: JoinRole) -> String {
         let flag = if role == JoinRole::Master { "--role master " } else { "" };
-        format!("xebec join {flag}{}@{}/{}", self.bootstrap_token(), masters.join(","), self.ca_hash)
+        format!("xebec join {flag}{}", self.text())
     }
 }
 
@@ -148,10 +160,11 @@ impl Token {
                 let id = random(ID_LENGTH);
                 let secret = random(SECRET_LENGTH);
                 let expires = expiry(ttl_hours.unwrap_or(JoinRole::Node.default_ttl_hours()))?;
-                create_bootstrap(&client, &id, &secret, expires).await?;
+                ensure!(create_bootstrap(&client, &id, &secret, expires).await?, ID_TAKEN);
                 println!("{id}.{secret}");
             }
-            Action::List => list(&master()?).await?,
+            Action::Prepare(flags) => flags.run()?,
+            Action::List(output) => list(&master()?, output).await?,
             Action::Delete { id } => delete(&master()?, id.split('.').next().unwrap_or_default()).await?,
         }
         Ok(())
@@ -178,26 +191,8 @@ pub(super) async fn create_for(
         server.require_certified(machine)?;
     }
 
-    let id = random(ID_LENGTH);
-    let secret = random(SECRET_LENGTH);
-    let expires = expiry(ttl_hours)?;
-
-    let store = StoreClient::local(machine)?;
-    if role == JoinRole::Master {
-        let record = serde_json::to_vec(&MasterToken { secret_hash: hash(&secret), expires, used_by: None })?;
-        let lease = store.grant_lease(i64::from(ttl_hours) * 3600).await?;
-        ensure!(
-            store.compare_and_put(&format!("{MASTER_TOKENS_PREFIX}{id}"), 0, record, lease).await?,
-            "the random ID is taken; try again"
-        );
-    } else {
-        let client = machine.client().await?;
-        publish_cluster_config(machine, &client).await?;
-        create_bootstrap(&client, &id, &secret, expires).await?;
-    }
-
     let mut masters = vec![machine.installation.address];
-    let members = store.members().await?;
+    let members = StoreClient::local(machine)?.members().await?;
     let voters = members.iter().filter(|member| !member.is_learner).map(|member| member.address);
     masters.extend(voters.filter(|address| *address != machine.installation.address));
 
@@ -205,10 +200,28 @@ pub(super) async fn create_for(
         Some(server) => vec![server.clone()],
         None => masters.into_iter().map(Endpoint::from).collect(),
     };
-    Ok(JoinToken { id, secret, masters, ca_hash: active_ca(machine)?.key_hash })
+
+    let token = JoinToken::generate(masters, active_ca(machine)?.key_hash);
+    ensure!(register(machine, role, &token, ttl_hours).await?, ID_TAKEN);
+    Ok(token)
 }
 
-async fn create_bootstrap(client: &Client, id: &str, secret: &str, expires: Timestamp) -> Result<()> {
+/// Makes a token valid. Returns whether its ID was free; if not, nothing is changed.
+pub(super) async fn register(machine: &Machine, role: JoinRole, token: &JoinToken, ttl_hours: u32) -> Result<bool> {
+    let expires = expiry(ttl_hours)?;
+    if role == JoinRole::Node {
+        let client = machine.client().await?;
+        publish_cluster_config(machine, &client).await?;
+        return create_bootstrap(&client, &token.id, &token.secret, expires).await;
+    }
+
+    let store = StoreClient::local(machine)?;
+    let record = serde_json::to_vec(&MasterToken { secret_hash: hash(&token.secret), expires, used_by: None })?;
+    let lease = store.grant_lease(i64::from(ttl_hours) * 3600).await?;
+    store.compare_and_put(&format!("{MASTER_TOKENS_PREFIX}{}", token.id), 0, record, lease).await
+}
+
+async fn create_bootstrap(client: &Client, id: &str, secret: &str, expires: Timestamp) -> Result<bool> {
     // The bindings that kubeadm makes: a token may request a certificate and gets it, and a node may renew its own.
     let bindings = [
         ("xebec:kubelet-bootstrap", "system:node-bootstrapper", GROUP),
@@ -232,7 +245,10 @@ async fn create_bootstrap(client: &Client, id: &str, secret: &str, expires: Time
     let object = from_value(
         json!({"metadata": {"name": format!("bootstrap-token-{id}")}, "type": SECRET_TYPE, "stringData": data}),
     )?;
-    secrets(client.clone()).create(&PostParams::default(), &object).await.context("failed to store the token").map(drop)
+    match secrets(client.clone()).create(&PostParams::default(), &object).await {
+        Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => Ok(false),
+        created => created.context("failed to store the token").map(|_| true),
+    }
 }
 
 async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()> {
@@ -253,8 +269,9 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
 
     // Nodes follow the CA bundle during a rotation.
     for (name, config_map, group) in [(name, name, GROUP), ("xebec-root-ca", "kube-root-ca.crt", "system:nodes")] {
+        let verbs = ["get", "watch"];
         let rules =
-            json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [config_map], "verbs": ["get"]}]);
+            json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [config_map], "verbs": verbs}]);
         let role = from_value(json!({"metadata": {"name": name}, "rules": rules}))?;
         let post = PostParams::default();
         created(Api::<Role>::namespaced(client.clone(), "kube-system").create(&post, &role).await)?;
@@ -295,10 +312,12 @@ fn secrets(client: Client) -> Api<Secret> {
     Api::namespaced(client, "kube-system")
 }
 
-async fn list(machine: &Machine) -> Result<()> {
+async fn list(machine: &Machine, output: OutputFlags) -> Result<()> {
     let masters = StoreClient::local(machine)?.list::<MasterToken>(MASTER_TOKENS_PREFIX).await?.into_iter();
-    let masters = masters
-        .map(|(id, token)| [id, "master".into(), format!("{:.0}", token.expires), token.used_by.unwrap_or_default().0]);
+    let masters = masters.map(|(id, token)| {
+        let used_by = token.used_by.map(|(name, _)| name);
+        json!({"id": id, "role": "master", "expires": format!("{:.0}", token.expires), "usedBy": used_by})
+    });
 
     let nodes =
         secrets(machine.client().await?).list(&ListParams::default().fields(&format!("type={SECRET_TYPE}"))).await?;
@@ -307,10 +326,11 @@ async fn list(machine: &Machine) -> Result<()> {
         let field = |key: &str| {
             data.get(key).map_or("never".into(), |value| String::from_utf8_lossy(&value.0).escape_debug().to_string())
         };
-        [field("token-id"), "node".into(), field("expiration"), String::new()]
+        json!({"id": field("token-id"), "role": "node", "expires": field("expiration"), "usedBy": null})
     });
 
-    print!("{}", table(["ID", "ROLE", "EXPIRES", "USED BY"], masters.chain(nodes)));
+    let items: Vec<_> = masters.chain(nodes).collect();
+    output.print_items([("ID", "id"), ("ROLE", "role"), ("EXPIRES", "expires"), ("USED BY", "usedBy")], &items);
     Ok(())
 }
 

@@ -6,6 +6,8 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use xebec_api::internal::Release;
 use xebec_installer_core::{
+    internal::config_rollout::{self, MasterConfig},
+    plan::Plan,
     plans::upgrade::{self, Step},
     report::Report,
     survey::Member,
@@ -17,12 +19,15 @@ use super::{
     kubernetes_version::{self, Cluster},
     output::{PlanFlags, carry_out},
     status,
+    upgrade_nodes::{self, NodeUpgradeFlags},
 };
 use crate::{
     backup,
     machine::{
         Machine,
+        keys::Keys,
         records::{MASTERS_PREFIX, RESTART_REQUESTS_PREFIX},
+        shared_config::{self, Revisions},
         store_client::StoreClient,
         survey,
     },
@@ -31,6 +36,8 @@ use crate::{
 
 /// Time for which a restarted master must stay up before the next one follows.
 const STABLE_MIN: Duration = Duration::from_secs(3);
+const MASTER_MAX: Duration = Duration::from_secs(60);
+const NODE_MAX: Duration = Duration::from_secs(600);
 const STOPPED: &str =
     "the upgrade has stopped; see `xebec status`, and \"A bad upgrade\" on the disaster recovery page";
 
@@ -41,9 +48,11 @@ pub struct Upgrade {
     location: Location,
     #[command(flatten)]
     plan: PlanFlags,
-    /// Time for each master to restart and become healthy, in seconds
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(10..=86_400))]
-    timeout_seconds: u64,
+    /// Time for each machine to restart and become healthy, and for a node's drain, in seconds [default: 60, and 600 with --nodes]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10..=86_400))]
+    timeout_seconds: Option<u64>,
+    #[command(flatten)]
+    nodes: NodeUpgradeFlags,
     /// Change the cluster's Kubernetes version, up or down, and restart nothing. With --dry-run, a rehearsal
     #[arg(long, value_name = "VERSION")]
     kubernetes: Option<Release>,
@@ -53,7 +62,13 @@ pub struct Upgrade {
 }
 
 pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
-    let limit = Duration::from_secs(flags.timeout_seconds);
+    let limit = flags.timeout_seconds.map(Duration::from_secs);
+    if flags.nodes.nodes {
+        let machine = Machine::load_master(&flags.location.config_dir)?;
+        return upgrade_nodes::run(&machine, &flags.nodes, flags.plan, limit.unwrap_or(NODE_MAX)).await;
+    }
+
+    let limit = limit.unwrap_or(MASTER_MAX);
     if let Some(target) = flags.kubernetes {
         let cluster = match &flags.kubeconfig {
             Some(kubeconfig) => Cluster::of_kubeconfig(kubeconfig).await?,
@@ -68,7 +83,8 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
     // The package may just have been installed.
     tokio::time::sleep(status::REPORT_DELAY).await;
     let (survey, reports) = status::before_restarts(machine, check_args).await?;
-    let plan = upgrade::plan(&survey, &reports, version, flags.plan.force)?;
+    let mut plan = upgrade::plan(&survey, &reports, version, flags.plan.force)?;
+    put_edit_first(machine, &mut plan, flags.plan.force).await?;
 
     // A new package may be the remedy, so `--force` goes on, and then cannot require it of the restarted masters either.
     let servers: Vec<_> = survey.members().iter().map(|member| member.address).collect();
@@ -101,9 +117,29 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
         );
     }
     println!(
-        "the masters run their installed package; now install it on each node, and run `systemctl restart xebec-node` there"
+        "the masters run their installed package; now run `xebec upgrade --nodes`, or install it on each node and restart xebec-node"
     );
     Ok(())
+}
+
+/// A master with an edit of the shared configuration restarts first, so that the others take it with their one restart.
+async fn put_edit_first(machine: &Machine, plan: &mut Plan<Step>, force: bool) -> Result<()> {
+    let Some(current) = Revisions::read(machine, &Keys::load(machine)?).await?.current else { return Ok(()) };
+    let masters = shared_config::masters(&StoreClient::local(machine)?).await?;
+    let edits = config_rollout::edits(&masters, Some(&current));
+    let Some(first) = edits.first() else { return Ok(()) };
+
+    plan.require(config_rollout::require_one_edit(&masters, Some(&current), *first), force)?;
+    plan.warnings.push(format!("the edit of the configuration on {} becomes that of all masters", first.0));
+    plan.steps.sort_by_key(
+        |step| matches!(step, Step::Restart(member) if edits.iter().all(|(name, _)| *name != member.name)),
+    );
+    Ok(())
+}
+
+/// `None` for a master of an earlier release.
+async fn config_of(store: &StoreClient, member: &Member) -> Result<Option<MasterConfig>> {
+    Ok(shared_config::masters(store).await?.remove(&member.name).flatten())
 }
 
 async fn report_of(machine: &Machine, member: &Member) -> Result<Report> {
@@ -115,10 +151,16 @@ fn run_id(report: &Report) -> String {
     report.program.as_ref().map(|program| program.run_id.clone()).unwrap_or_default()
 }
 
-async fn restart(machine: &Machine, member: &Member, limit: Duration, must_reconcile: bool) -> Result<()> {
+/// Restarts a master, and waits until it is healthy.
+pub(super) async fn restart(machine: &Machine, member: &Member, limit: Duration, must_reconcile: bool) -> Result<()> {
     let name = &member.name;
-    let survey = survey::thorough(machine).await;
-    survey.require_all_healthy()?;
+    // Another master may be restarting into the cluster's configuration.
+    let all_healthy = async || {
+        let survey = survey::thorough(machine).await;
+        survey.require_all_healthy()?;
+        Ok(survey)
+    };
+    let survey = retry(limit, all_healthy).await?;
     let old_run = run_id(&report_of(machine, member).await?);
 
     // A handover is quicker than the election that follows otherwise.
@@ -132,9 +174,21 @@ async fn restart(machine: &Machine, member: &Member, limit: Duration, must_recon
     // It names the run, so it restarts the master once, and it expires if this command is interrupted.
     let request = format!("{RESTART_REQUESTS_PREFIX}{name}");
     let store = StoreClient::local(machine)?;
+    let old_failure = retry(limit, async || config_of(&store, member).await).await?.and_then(|config| config.failure);
     retry(limit, async || store.put_for(&request, old_run.clone().into_bytes(), limit).await).await?;
 
+    let new_failure = |config: Option<MasterConfig>| {
+        let failure = config?.failure.filter(|failure| Some(failure) != old_failure.as_ref())?;
+        Some(anyhow!(
+            "{}. It runs its last good configuration again, and keeps the other as NAME.replaced-TIME",
+            failure.reason
+        ))
+    };
     let healthy = retry(limit, async || {
+        if let Some(failure) = new_failure(config_of(&store, member).await?) {
+            return Ok(Err(failure));
+        }
+
         let report = report_of(machine, member).await?;
         if run_id(&report) == old_run {
             let error = report.config_error.context("it has not come back from its restart")?;
@@ -142,10 +196,12 @@ async fn restart(machine: &Machine, member: &Member, limit: Duration, must_recon
             return Ok(Err(anyhow!("it would not start again: {error}")));
         }
         check_stable(machine, member, &run_id(&report)).await?;
+        let config = config_of(&store, member).await?;
+        ensure!(config.as_ref().is_none_or(|config| !config.is_on_trial), "it is still trying its configuration");
         if must_reconcile {
             wait_for_reconciling(machine, member.address).await?;
         }
-        Ok(Ok(()))
+        Ok(new_failure(config).map_or(Ok(()), Err))
     });
     healthy.await.flatten().with_context(|| format!("{name} did not become healthy"))
 }

@@ -65,11 +65,34 @@ pub fn check_api_address(config: &Config) -> Result<()> {
     if let Some(port) = flag("secure-port") {
         ensure!(port.parse() == Ok(API_PORT), "args.apiserver: secure-port={port}, but masters use {API_PORT}");
     }
+
+    let listened: Vec<_> = config
+        .args
+        .store
+        .iter()
+        .map(|arg| args::split(arg))
+        .filter(|(flag, _)| *flag == "listen-client-urls")
+        .collect();
+    if !listened.is_empty() {
+        let is_local = |url: &str| {
+            ["127.0.0.1:2379", "0.0.0.0:2379", "[::]:2379", "localhost:2379"]
+                .iter()
+                .any(|local| url == format!("https://{local}"))
+        };
+        ensure!(
+            listened.iter().flat_map(|(_, urls)| urls.split(',')).any(is_local),
+            "args.store: listen-client-urls would cut the master off from its own store; add https://127.0.0.1:2379"
+        );
+    }
     Ok(())
 }
 
 /// Everything that can be checked without the store. Returns the machine as its services would load it.
 pub fn check_files(dir: &Path, check_args: CheckArgs) -> Result<Machine> {
+    ensure!(
+        !super::config_trial::is_file_lost(dir),
+        "config.yaml is missing or empty; the master puts the last good one back"
+    );
     let machine = Machine::load(dir)?;
     check_args(&machine.config)?;
     check_start(&machine)?;

@@ -13,6 +13,8 @@ use xebec_pki::{ENCRYPTION_FILE, Keyring};
 use super::{Machine, read_document, store_client::StoreClient};
 use crate::files;
 
+/// Needs every Secret decrypted, and returns none.
+pub const SECRETS_PATH: &str = "/api/v1/secrets?labelSelector=xebec.io/status-probe";
 const MERGED_FILE: &str = "encryption-merged.json";
 
 /// A Secret as the store has it.
@@ -52,8 +54,7 @@ pub fn write_merged(machine: &Machine, keyring: &Keyring) -> Result<()> {
 
 /// The Secrets whose prefix is wanted. They are read from the store itself, since the API does not tell a Secret's key.
 pub async fn stored_secrets(machine: &Machine, is_wanted: impl Fn(&String) -> bool) -> Result<Vec<StoredSecret>> {
-    let root = args::value(&machine.config.args.apiserver, "etcd-prefix").unwrap_or("/registry");
-    let secrets = format!("/{}/secrets/", root.trim_matches('/'));
+    let secrets = machine.registry_key("secrets/");
 
     let mut found = Vec::new();
     let visit = |name: String, value: &[u8]| {

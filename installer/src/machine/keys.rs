@@ -83,6 +83,11 @@ impl Keys {
         hash(&format!("cluster fingerprint {}", self.sealing_key))
     }
 
+    /// It is salted: a snapshot of the store must not confirm a guess at a file with a secret.
+    pub fn digest(&self, text: &str) -> String {
+        hash(&format!("{text}{}", self.sealing_key))
+    }
+
     /// The store's copy, and the revision at which it was written.
     pub async fn fetch(&self, store: &StoreClient) -> Result<Option<(SharedKeys, i64)>> {
         store.get(KEYRING_KEY).await?.map(|found| Ok((self.unseal(&found.value)?, found.mod_revision))).transpose()

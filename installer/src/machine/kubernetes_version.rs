@@ -7,7 +7,7 @@
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use xebec_api::internal::Release;
-use xebec_installer_core::{args, settings::Settings};
+use xebec_installer_core::settings::Settings;
 
 use super::{Machine, store_client::StoreClient};
 
@@ -52,8 +52,7 @@ impl Machine {
 
 /// The version in the store, unless that is the oldest. As text: a later binary may have written it.
 pub async fn raised_version(machine: &Machine, store: &StoreClient) -> Result<Option<String>> {
-    let root = args::value(&machine.config.args.apiserver, "etcd-prefix").unwrap_or("/registry");
-    let found = store.get(&format!("/{}/{VERSION_KEY}", root.trim_matches('/'))).await?;
+    let found = store.get(&machine.registry_key(VERSION_KEY)).await?;
 
     let version = found.map(|found| String::from_utf8_lossy(&found.value).into_owned());
     Ok(version.filter(|version| *version != Release::OLDEST.to_string()))

@@ -3,6 +3,8 @@
 pub mod config;
 pub(crate) mod config_check;
 pub(crate) mod config_file;
+pub(crate) mod config_trial;
+pub(crate) mod containerd;
 pub(crate) mod encryption;
 pub(crate) mod interface;
 pub(crate) mod keys;
@@ -14,6 +16,7 @@ pub(crate) mod ports;
 pub(crate) mod preflight;
 pub(crate) mod program;
 pub(crate) mod records;
+pub(crate) mod sealed;
 pub(crate) mod service;
 pub(crate) mod shared_config;
 pub(crate) mod store_client;
@@ -43,7 +46,8 @@ pub const CONFIG_DIR: &str = "/etc/xebec";
 pub(crate) const API_PORT: u16 = 6443;
 pub(crate) const STORE_CLIENT_PORT: u16 = 2379;
 pub(crate) const STORE_PEER_PORT: u16 = 2380;
-/// Where a master hands the cluster's keys to a joining master.
+pub(crate) const KUBELET_PORT: u16 = 10250;
+/// Where a master hands the cluster's keys to a joining master, and its program to a node.
 pub(crate) const JOIN_PORT: u16 = 9345;
 /// The port of a node's load balancer on a machine whose master has 6443.
 pub const NODE_BALANCER_PORT_BESIDE_MASTER: u16 = 6444;
@@ -53,6 +57,10 @@ pub(crate) const LAST_GOOD_FILE: &str = "config.last-good.yaml";
 /// Copies of the cluster's settings and member list, for when the store is not running.
 pub(crate) const SETTINGS_FILE: &str = "cluster-settings.json";
 pub(crate) const MEMBERS_FILE: &str = "members.json";
+/// What the manifests directory last had in common with the store.
+pub(crate) const SYNCED_MANIFESTS_FILE: &str = "manifests-synced.json";
+/// While this file exists, `xebec upgrade --nodes` may replace the node's program.
+pub(crate) const ALLOW_UPGRADES_FILE: &str = "allow-upgrades";
 const MASTER_DIR: &str = "master";
 
 /// What `init`, `join` or `restore` decided for this machine. It has no `Debug`: it holds a token.
@@ -157,8 +165,9 @@ impl Machine {
         let Some(installation) = read_json(&dir.join(INSTALLATION_FILE))? else { return Ok(None) };
         let last_good = ConfigFile::read(&dir.join(LAST_GOOD_FILE)).ok().flatten();
         let has_data = |file: &ConfigFile| file.config.data_dir.join(MASTER_DIR).exists();
+        let written = if config_trial::is_file_lost(dir) { Ok(None) } else { ConfigFile::load(dir) };
 
-        let file = match (ConfigFile::load(dir), last_good) {
+        let file = match (written, last_good) {
             (Ok(Some(file)), Some(last_good)) if has_data(&file) || !has_data(&last_good) => file,
             (_, Some(last_good)) => {
                 eprintln!("warning: using {LAST_GOOD_FILE}; `xebec config check` says what is wrong with config.yaml");
@@ -207,7 +216,9 @@ impl Machine {
 
     /// Deletes what the master has noted of its cluster, before it gets another store or none.
     pub(crate) fn forget_cluster(&self) -> Result<()> {
-        for name in [SETTINGS_FILE, MEMBERS_FILE, LAST_GOOD_FILE] {
+        for name in
+            [SETTINGS_FILE, MEMBERS_FILE, LAST_GOOD_FILE, SYNCED_MANIFESTS_FILE].into_iter().chain(config_trial::FILES)
+        {
             files::remove_file(&self.dir.join(name))?;
         }
         Ok(())
@@ -240,6 +251,12 @@ impl Machine {
     /// Exists from when a restore has built the new store until it is in place.
     pub(crate) fn staged_restore_dir(&self) -> PathBuf {
         self.config.data_dir.join("restore-staged")
+    }
+
+    /// A key of the store, below the API servers' prefix.
+    pub(crate) fn registry_key(&self, name: &str) -> String {
+        let root = xebec_installer_core::args::value(&self.config.args.apiserver, "etcd-prefix").unwrap_or("/registry");
+        format!("/{}/{name}", root.trim_matches('/'))
     }
 
     pub(crate) fn peer_url(&self) -> String {

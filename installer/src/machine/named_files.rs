@@ -37,7 +37,7 @@ const GENERATED: [&str; 13] = [
 
 /// Contents in base64, by path. It has no `Debug`: they hold keys.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedFiles(BTreeMap<PathBuf, String>);
+pub struct NamedFiles(pub BTreeMap<PathBuf, String>);
 
 /// The files of a configuration that could be read, and why the others could not.
 pub struct Found {
@@ -62,6 +62,22 @@ impl NamedFiles {
         let (master_errors, names_generated_file) = self.collect(machine, entries.of_master(), &mut files);
         let (node_errors, _) = self.collect(machine, entries.node.iter(), &mut files);
         Found { files, master_errors, node_errors, names_generated_file }
+    }
+
+    /// The files that these entries of a master name.
+    pub fn of_entries<'a>(machine: &Machine, entries: impl Iterator<Item = &'a String>) -> Found {
+        let mut files = Self::default();
+        let (master_errors, names_generated_file) = Self::default().collect(machine, entries, &mut files);
+        Found { files, master_errors, node_errors: Vec::new(), names_generated_file }
+    }
+
+    /// Writes all these files, also over the machine's own.
+    pub fn write(&self) -> Result<()> {
+        for (path, content) in &self.0 {
+            files::create_dir(path.parent().unwrap_or(path), 0o755)?;
+            files::replace(path, STANDARD.decode(content)?)?;
+        }
+        Ok(())
     }
 
     /// Adds the entries' files to `found`. Returns the errors, and whether a generated file was left out.
@@ -116,11 +132,7 @@ impl NamedFiles {
 
     /// Writes those of the files that the machine's configuration names.
     pub fn install(&self, machine: &Machine) -> Result<()> {
-        for (path, content) in self.complete(machine).files.0 {
-            files::create_dir(path.parent().unwrap_or(&path), 0o755)?;
-            files::replace(&path, STANDARD.decode(content)?)?;
-        }
-        Ok(())
+        self.complete(machine).files.write()
     }
 }
 

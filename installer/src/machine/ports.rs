@@ -13,14 +13,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ports of a master at `address` that take no connection.
 pub async fn blocked(address: IpAddr) -> Vec<u16> {
-    let try_port = async |port| {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await;
-        (!matches!(connected, Ok(Ok(_)))).then_some(port)
-    };
+    let try_port = async |port| (!is_open(address, port).await).then_some(port);
     join_all(PORTS.map(try_port)).await.into_iter().flatten().collect()
 }
 
 /// Takes connections on the ports of a master that has not started. One that cannot be bound has a listener already.
 pub async fn listen(address: IpAddr) -> Vec<TcpListener> {
     join_all(PORTS.map(|port| TcpListener::bind((address, port)))).await.into_iter().flatten().collect()
+}
+
+pub async fn is_open(address: IpAddr, port: u16) -> bool {
+    matches!(tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await, Ok(Ok(_)))
 }

@@ -17,15 +17,14 @@ use xebec_pki::TlsConnector;
 use xebec_proto::internal::cri::{VersionRequest, runtime_service_client::RuntimeServiceClient};
 
 use super::{
-    API_PORT, JOIN_PORT, Machine, NODE_BALANCER_PORT_BESIDE_MASTER, STORE_CLIENT_PORT, STORE_PEER_PORT, config::Config,
-    interface::Interface, pod_network,
+    API_PORT, JOIN_PORT, KUBELET_PORT, Machine, NODE_BALANCER_PORT_BESIDE_MASTER, STORE_CLIENT_PORT, STORE_PEER_PORT,
+    config::Config, interface::Interface, pod_network,
 };
 
 const FREE_BYTES_MIN: u64 = 2 << 30;
 /// 2026-01-01. A clock before that has never been set.
 const CLOCK_UNIX_SECONDS_MIN: i64 = 1_767_225_600;
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(60);
-const KUBELET_PORT: u16 = 10250;
 
 /// Runs every check for the machine's future roles, and reports all failures at once.
 pub async fn check(machine: &Machine, is_master: bool, is_node: bool) -> Result<()> {

@@ -1,9 +1,14 @@
 //! Other programs that the installer runs, and further processes of its own.
 
-use std::process::Stdio;
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::process::Command;
+use xebec_installer_core::internal::node_upgrade::Binary;
 
 /// The running binary, also after a package upgrade has replaced its file.
 pub const THIS_PROGRAM: &str = "/proc/self/exe";
@@ -19,7 +24,7 @@ pub fn xebec(args: &[&str]) -> Command {
 pub fn store(args: &[&str]) -> Command {
     let mut command = xebec(&["store"]);
     command.args(args);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
+    for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
         command.env_remove(name);
     }
     command
@@ -41,4 +46,23 @@ pub async fn run(command: &mut Command) -> Result<String> {
         bail!("{}", errors.trim().trim_start_matches("xebec: "));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The file that a restart executes.
+pub fn installed_program() -> PathBuf {
+    let name = env::args_os().next().unwrap_or_default().to_string_lossy().into_owned();
+    let on_path = if name.contains('/') { None } else { xebec_machine::shell::find_program(&name) };
+    on_path.unwrap_or_else(|| name.into())
+}
+
+/// The SHA-256 of a file, in hex. Another process reads it, so that no runtime thread is busy for seconds.
+pub async fn sha256(path: &Path) -> Result<String> {
+    let printed = run(Command::new("sha256sum").args(["--zero", "--"]).arg(path)).await?;
+    Ok(printed.split(' ').next().unwrap_or_default().to_owned())
+}
+
+/// The running binary.
+pub async fn this_binary() -> Result<Binary> {
+    let path = format!("/proc/{}/exe", std::process::id());
+    Ok(Binary { sha256: sha256(path.as_ref()).await?, architecture: env::consts::ARCH.to_owned() })
 }

@@ -19,6 +19,14 @@ pub const SETTINGS_KEY: &str = "/xebec/settings";
 pub const SHARED_CONFIG_PREFIX: &str = "/xebec/shared-config/";
 /// The [`Removals`](xebec_installer_core::internal::removed_manifests::Removals) from the manifests directories.
 pub const REMOVED_MANIFESTS_KEY: &str = "/xebec/removed-manifests";
+/// The [sealed](super::sealed) revisions of the shared configuration.
+pub const CONFIG_KEY: &str = "/xebec/config";
+/// The [sealed](super::sealed) manifests.
+pub const MANIFESTS_KEY: &str = "/xebec/manifests";
+/// Followed by the namespace and name of a manifest's Job: the digest of the definition that was last run.
+pub const MANIFEST_JOBS_PREFIX: &str = "/xebec/manifest-jobs/";
+/// Exists once the tokens of `xebec init --prepared` have been made valid.
+pub const PREPARED_TOKENS_KEY: &str = "/xebec/prepared-tokens";
 /// The members from before the last restore; bound to a lease.
 pub const FORMER_MASTERS_KEY: &str = "/xebec/former-masters";
 /// Written by `xebec status`, to see that the store takes writes.

@@ -50,6 +50,11 @@ fn unit(role: Role, binary: &Path, config_dir: &Path) -> String {
     )
 }
 
+/// sd_booted(3)
+pub(crate) fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir() && env::var_os(NO_SYSTEMD_VARIABLE).is_none()
+}
+
 /// The master or the node agent of a machine.
 pub(crate) struct Service {
     role: Role,
@@ -60,9 +65,7 @@ pub(crate) struct Service {
 
 impl Service {
     pub fn new(machine: &Machine, role: Role) -> Self {
-        // sd_booted(3)
-        let has_systemd = Path::new("/run/systemd/system").is_dir() && env::var_os(NO_SYSTEMD_VARIABLE).is_none();
-        let process = (!has_systemd).then(|| Slot::new(&machine.config.data_dir, role.component()));
+        let process = (!has_systemd()).then(|| Slot::new(&machine.config.data_dir, role.component()));
         Self { role, config_dir: machine.dir.clone(), process }
     }
 

@@ -1,18 +1,27 @@
-//! Digests of the [configuration that masters share](xebec_installer_core::internal::shared_config), and their records in the store.
+//! The configuration that masters share: as a machine's files have it, as the store has it, and what each master publishes of it.
 
 use std::{collections::BTreeMap, fs};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use xebec_installer_core::{
     args,
-    internal::shared_config::{Digests, is_shared_flag},
+    internal::{
+        config_revisions::{self, History, SharedConfig},
+        config_rollout::{MasterConfig, Masters},
+        shared_config::{Digests, is_shared_flag},
+    },
+    report::Report,
 };
 
 use super::{
     Machine,
-    keys::{Keys, hash},
-    records::SHARED_CONFIG_PREFIX,
+    config_file::ConfigFile,
+    keys::Keys,
+    named_files::NamedFiles,
+    records::{CONFIG_KEY, MASTERS_PREFIX, SHARED_CONFIG_PREFIX},
+    sealed::Sealed,
     store_client::StoreClient,
 };
 
@@ -21,6 +30,8 @@ use super::{
 pub struct Record {
     pub running: Digests,
     pub files: Digests,
+    #[serde(default)]
+    pub rollout: Option<MasterConfig>,
 }
 
 /// The records of the current members.
@@ -31,7 +42,7 @@ pub struct Published {
     pub others: BTreeMap<String, Digests>,
 }
 
-/// They are salted: a snapshot of the store must not confirm a guess at a key.
+/// Of the settings that are compared while the store has no revision.
 pub fn digests(machine: &Machine, keys: &Keys) -> Digests {
     let mut settings = BTreeMap::<String, String>::new();
 
@@ -49,7 +60,7 @@ pub fn digests(machine: &Machine, keys: &Keys) -> Digests {
         *settings.entry(format!("the API server's {flag}")).or_default() += content.as_deref().unwrap_or(value);
     }
 
-    settings.into_iter().map(|(setting, value)| (setting, hash(&format!("{value}{}", keys.sealing_key)))).collect()
+    settings.into_iter().map(|(setting, value)| (setting, keys.digest(&value))).collect()
 }
 
 pub async fn published(machine: &Machine) -> Result<Published> {
@@ -60,4 +71,99 @@ pub async fn published(machine: &Machine) -> Result<Published> {
     let running = records.remove(&machine.installation.name).map(|own| own.running);
     records.retain(|name, _| members.iter().any(|member| member.name == *name));
     Ok(Published { running, others: records.into_iter().map(|(name, record)| (name, record.files)).collect() })
+}
+
+/// What the current run of each member has published. A master that was downgraded leaves its last record behind.
+pub async fn masters(store: &StoreClient) -> Result<Masters> {
+    let mut records = store.list::<Record>(SHARED_CONFIG_PREFIX).await?;
+    let reports = store.list::<Report>(MASTERS_PREFIX).await?;
+
+    let mut of_current_run = |name: &str| {
+        let program = reports.get(name)?.program.as_ref()?;
+        records.remove(name)?.rollout.filter(|rollout| rollout.run_id == program.run_id)
+    };
+    Ok(store.members().await?.iter().map(|member| (member.label(), of_current_run(&member.name))).collect())
+}
+
+/// The shared part of the machine's files. A named file that cannot be read is left out; the configuration check reports it.
+pub fn read(machine: &Machine) -> SharedConfig {
+    let entries = machine.config.args.of_master().filter(|arg| config_revisions::is_shared(arg));
+    SharedConfig::new(&json!(machine.config_file()), NamedFiles::of_entries(machine, entries).files.0)
+}
+
+pub fn digest(shared: &SharedConfig, keys: &Keys) -> String {
+    keys.digest(&json!(shared).to_string())
+}
+
+/// The machine's configuration with another shared part.
+pub fn merged(machine: &Machine, shared: &SharedConfig) -> Result<ConfigFile> {
+    let mut document = json!(machine.config_file());
+    shared.write_into(&mut document);
+    Ok(document.try_into()?)
+}
+
+/// Gives the machine's files this shared part. What they said before is kept beside them.
+pub fn write(machine: &Machine, shared: &SharedConfig) -> Result<()> {
+    NamedFiles(shared.files.clone()).write()?;
+    if read(machine) == *shared {
+        // The operator's order and comments stay.
+        return machine.config_file().save(&machine.dir);
+    }
+    merged(machine, shared)?.save(&machine.dir)
+}
+
+/// The store's revisions, as they were last read.
+pub struct Revisions {
+    pub history: Sealed<History>,
+    /// The digest of the current one.
+    pub current: Option<String>,
+}
+
+impl Revisions {
+    pub fn new(machine: &Machine, keys: &Keys) -> Result<Self> {
+        Ok(Self { history: Sealed::new(machine, keys, CONFIG_KEY)?, current: None })
+    }
+
+    pub async fn read(machine: &Machine, keys: &Keys) -> Result<Self> {
+        let mut revisions = Self::new(machine, keys)?;
+        revisions.refresh(keys).await?;
+        Ok(revisions)
+    }
+
+    pub async fn refresh(&mut self, keys: &Keys) -> Result<()> {
+        if self.history.refresh().await? {
+            self.current = self.history.value().map(|history| digest(&history.current.config, keys));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn a_master_that_takes_a_revision_has_exactly_that_one_and_its_own_settings() {
+        let (source_dir, source) =
+            testing::machine("backup: {interval: 1d}\nargs: {apiserver: [audit-policy-file=DIR/audit]}");
+        let policy = source_dir.path().join("audit");
+        fs::write(&policy, "new").unwrap();
+        let revision = read(&source);
+        fs::write(&policy, "old").unwrap();
+
+        let (dir, other) = testing::machine("cluster: {tlsSANs: [old]}\nargs: {node: [max-pods=9]}");
+        write(&other, &revision).unwrap();
+
+        let written = Machine::load(dir.path()).unwrap();
+        assert!(read(&written) == revision);
+        assert_eq!(fs::read_to_string(policy).unwrap(), "new");
+        assert_eq!(written.config.args.node, ["max-pods=9"]);
+        assert_eq!(written.config.data_dir, other.config.data_dir);
+    }
+
+    #[test]
+    fn the_record_of_a_master_without_revisions_is_read() {
+        assert_eq!(serde_json::from_str::<Record>(r#"{"running": {}, "files": {}}"#).unwrap().rollout, None);
+    }
 }

@@ -144,6 +144,12 @@ impl StoreClient {
         Ok(self.reply(KvClient::new(self.channel.clone()).delete_range(request).await)?.deleted > 0)
     }
 
+    /// Deletes the keys from `first` up to `end`, without that one.
+    pub async fn delete_range(&self, first: String, end: String) -> Result<()> {
+        let request = DeleteRangeRequest { key: first.into(), range_end: end.into(), ..DeleteRangeRequest::default() };
+        self.reply(KvClient::new(self.channel.clone()).delete_range(request).await).map(drop)
+    }
+
     pub async fn grant_lease(&self, ttl_seconds: i64) -> Result<i64> {
         let request = LeaseGrantRequest { ttl: ttl_seconds, id: 0 };
         Ok(self.reply(LeaseClient::new(self.channel.clone()).lease_grant(request).await)?.id)

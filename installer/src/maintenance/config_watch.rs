@@ -1,25 +1,18 @@
 //! Finds out whether the master would start again, whenever its files or its package change.
 
-use std::{
-    env, fs,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio::{process::Command, time::Instant};
-use xebec_installer_core::report::Program;
+use xebec_installer_core::{args::ENCRYPTION_FLAG, internal::shared_config::differences, report::Program};
 
 use super::State;
 use crate::{
     machine::{
         Machine, SETTINGS_FILE, config, encryption,
         named_files::NamedFiles,
-        program::{self, THIS_PROGRAM},
-        records::SHARED_CONFIG_PREFIX,
-        shared_config::{self, Record},
-        store_client::StoreClient,
+        program::{self, THIS_PROGRAM, installed_program},
+        shared_config,
     },
     wait::within,
 };
@@ -40,51 +33,46 @@ struct Inputs {
 
 pub(super) async fn run(state: &State) -> Result<()> {
     let mut checked = None;
+    let mut must_update_encryption = false;
     let mut checked_at = Instant::now();
 
     loop {
         tokio::time::sleep(POLL).await;
         let inputs = Some(inputs(&state.machine.dir));
         let is_due = state.report().config_error.is_some() && checked_at.elapsed() > RECHECK_INTERVAL;
-        if inputs == checked && !is_due {
-            continue;
+        if inputs != checked || is_due {
+            // The check fails for a file that lacks the key of a stored Secret.
+            must_update_encryption = would_start(state).await;
+            checked = inputs;
+            checked_at = Instant::now();
         }
 
-        // The API server may reload the operator's file, but not one that lacks the key of a stored Secret.
-        if would_start(state).await
-            && let Err(error) = encryption::write_merged(&state.machine, &state.keys.shared.keyring)
-        {
-            tracing::warn!(error = format!("{error:#}"), "failed to update the encryption configuration");
+        if must_update_encryption && state.ready.is_cancelled() {
+            match update_encryption(state).await {
+                Ok(is_updated) => must_update_encryption = !is_updated,
+                Err(error) => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "failed to update the encryption configuration; retrying"
+                ),
+            }
         }
-        checked = inputs;
-        checked_at = Instant::now();
     }
 }
 
-/// Tells the other masters what this one's files say. It is apart from the check, which waits for theirs to say the same.
-pub(super) async fn publish_shared(state: &State) -> Result<()> {
-    state.ready.cancelled().await;
-    let store = StoreClient::local(&state.machine)?;
-    let key = format!("{SHARED_CONFIG_PREFIX}{}", state.machine.installation.name);
-    let mut published = None;
-
-    loop {
-        // A file that cannot be read is reported by the check.
-        if let Ok(machine) = Machine::load(&state.machine.dir) {
-            let record =
-                Record { running: state.shared_config.clone(), files: shared_config::digests(&machine, &state.keys) };
-            if published.as_ref() != Some(&record) {
-                match store.put(&key, serde_json::to_vec(&record)?).await {
-                    Ok(()) => published = Some(record),
-                    Err(error) => tracing::warn!(
-                        error = format!("{error:#}"),
-                        "failed to publish the configuration's digests; retrying"
-                    ),
-                }
-            }
-        }
-        tokio::time::sleep(POLL).await;
+/// The API server may reload the operator's file. It must not write Secrets with a key that another master lacks.
+async fn update_encryption(state: &State) -> Result<bool> {
+    let Some(path) = encryption::own_config(&state.machine) else { return Ok(true) };
+    let own = shared_config::digests(&state.machine, &state.keys);
+    let others = shared_config::published(&state.machine).await?.others;
+    if differences(&own, &others).iter().any(|difference| difference.setting.ends_with(ENCRYPTION_FLAG)) {
+        return Ok(false);
     }
+
+    // Secrets may need its new key from now on, so no failed trial may bring the old file back.
+    let reloaded = NamedFiles::read(&state.machine).files.0.remove_entry(path);
+    state.running.last_good().files.0.extend(reloaded);
+    encryption::write_merged(&state.machine, &state.keys.shared.keyring)?;
+    Ok(true)
 }
 
 fn inputs(dir: &Path) -> Inputs {
@@ -93,13 +81,6 @@ fn inputs(dir: &Path) -> Inputs {
         named_files: Machine::load(dir).ok().map(|machine| NamedFiles::read(&machine).files),
         program: inode(&installed_program()),
     }
-}
-
-/// The file that a restart executes.
-fn installed_program() -> PathBuf {
-    let name = env::args_os().next().unwrap_or_default().to_string_lossy().into_owned();
-    let on_path = if name.contains('/') { None } else { xebec_machine::shell::find_program(&name) };
-    on_path.unwrap_or_else(|| name.into())
 }
 
 fn inode(path: &Path) -> Option<(u64, u64)> {

@@ -15,11 +15,11 @@ use xebec_client::connection_shares::ConnectionShares;
 use xebec_installer_core::{plans::join_node::ExistingNode, redaction, survey::Member};
 use xebec_pki::{KeyKind, ServerTls};
 
-use super::State;
+use super::{State, node_requests};
 use crate::{
     commands::join_node::find_node,
     machine::{
-        JOIN_PORT, Machine,
+        JOIN_PORT,
         config_file::ConfigFile,
         keys::{Keys, hash},
         kubernetes_version,
@@ -34,11 +34,12 @@ use crate::{
 
 /// Names the protocol and its version.
 const ALPN: &[u8] = b"xebec-join/1";
-const REQUEST_BYTES_MAX: u64 = 4 << 10;
+pub(super) const REQUEST_BYTES_MAX: u64 = 4 << 10;
 const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 const CONNECTIONS_MAX: usize = 64;
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const TOKEN_USED: &str = "the token was used by";
 /// One message for every cause, so that it tells nothing of which tokens exist.
 const INVALID_TOKEN: &str =
     "the token is not a master's, has expired or was deleted; create one with `xebec token create --role master`";
@@ -88,6 +89,9 @@ pub struct Grant {
     pub files: NamedFiles,
     #[serde(default)]
     pub manifests: Manifests,
+    /// The shared files as the master runs with them, whatever they say by now. Release 0.3 sends none.
+    #[serde(default)]
+    pub shared_files: NamedFiles,
 }
 
 /// Why a master rejects a request.
@@ -101,6 +105,13 @@ impl std::fmt::Display for Rejection {
 }
 
 impl std::error::Error for Rejection {}
+
+impl Rejection {
+    /// Whether waiting cannot help. A master of any release says so only in words.
+    pub fn is_final(&self) -> bool {
+        self.0.starts_with(TOKEN_USED)
+    }
+}
 
 /// Asks a master whose certificate `ca_pem` signed for the keys.
 pub async fn request_grant(master: IpAddr, ca_pem: &str, request: Request) -> Result<Grant> {
@@ -133,9 +144,9 @@ pub(super) async fn serve(state: &State) -> Result<()> {
     let tls = ServerTls {
         cert: file("apiserver.crt"),
         key: file("apiserver.key"),
-        client_ca: None,
+        client_ca: Some(file("ca.crt")),
         require_client_cert: false,
-        alpn: vec![ALPN.to_vec()],
+        alpn: vec![ALPN.to_vec(), node_requests::ALPN.to_vec()],
     };
     let acceptor = &TlsAcceptor::from(xebec_pki::server_config(&tls)?);
 
@@ -159,25 +170,28 @@ pub(super) async fn serve(state: &State) -> Result<()> {
 
         let slot = shares.admit(client.ip());
         connections.push(async move {
-            let exchange = async { respond(machine, store, acceptor.accept(socket).await?).await };
-            if let Some(Err(error)) = slot.serve(within(EXCHANGE_TIMEOUT, exchange)).await {
+            let exchange = async {
+                let stream = within(EXCHANGE_TIMEOUT, async { Ok(acceptor.accept(socket).await?) }).await?;
+                if stream.get_ref().1.alpn_protocol() == Some(node_requests::ALPN) {
+                    return node_requests::respond(stream).await;
+                }
+                within(EXCHANGE_TIMEOUT, respond(state, store, stream)).await
+            };
+            if let Some(Err(error)) = slot.serve(exchange).await {
                 tracing::warn!(%client, error = format!("{error:#}"), "join request rejected");
             }
         });
     }
 }
 
-async fn respond(
-    machine: &Machine,
-    store: &StoreClient,
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-) -> Result<()> {
-    let response = decide(machine, store, receive(&mut stream, REQUEST_BYTES_MAX).await?).await;
+async fn respond(state: &State, store: &StoreClient, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<()> {
+    let response = decide(state, store, receive(&mut stream, REQUEST_BYTES_MAX).await?).await;
     send(&mut stream, &response.as_ref().map_err(|error| Rejection(format!("{error:#}")))).await?;
     response.map(drop)
 }
 
-async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Result<serde_json::Value> {
+async fn decide(state: &State, store: &StoreClient, message: Message) -> Result<serde_json::Value> {
+    let machine = &state.machine;
     let (Message::Preview { preview: request } | Message::Ports { ports: request, .. } | Message::Join(request)) =
         &message;
     let key = format!("{MASTER_TOKENS_PREFIX}{}", request.token_id);
@@ -220,6 +234,7 @@ async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Res
         config: machine.config_file(),
         files: NamedFiles::read(machine).files,
         manifests: Listing::read(machine).manifests,
+        shared_files: state.running.last_good().files.clone(),
     })?)
 }
 
@@ -229,17 +244,17 @@ fn redeem(token: MasterToken, request: &Request, now: Timestamp) -> Result<Maste
     ensure!(token.secret_hash == hash(&request.token_secret) && now < token.expires, INVALID_TOKEN);
     let user = (request.name.clone(), hash(&request.join_id));
     if let Some((name, _)) = token.used_by.as_ref().filter(|earlier| **earlier != user) {
-        bail!("the token was used by {name}; create another with `xebec token create --role master`");
+        bail!("{TOKEN_USED} {name}; create another with `xebec token create --role master`");
     }
     Ok(MasterToken { used_by: Some(user), ..token })
 }
 
-async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<()> {
+pub(super) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<()> {
     stream.write_all(format!("{}\n", serde_json::to_string(message)?).as_bytes()).await?;
     Ok(stream.flush().await?)
 }
 
-async fn receive<T: DeserializeOwned>(stream: impl AsyncRead + Unpin, bytes_max: u64) -> Result<T> {
+pub(super) async fn receive<T: DeserializeOwned>(stream: impl AsyncRead + Unpin, bytes_max: u64) -> Result<T> {
     let mut line = Vec::new();
     BufReader::new(stream.take(bytes_max)).read_until(b'\n', &mut line).await?;
     // The parser's message may quote a secret.

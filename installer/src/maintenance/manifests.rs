@@ -1,166 +1,157 @@
-//! Keeps the manifests directory applied, and reports its files and their failures.
+//! Keeps the manifests directory equal to the store's copy, applies that copy while this master's member leads, and reports failures.
+//!
+//! The two run side by side, so that a webhook that hangs does not hold up the edit that removes it.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
-use jiff::Timestamp;
-use tokio::time::Instant;
-use xebec_installer_core::{
-    internal::removed_manifests::{Changes, Removal, Removals},
-    manifests::{self, Reports, Version},
-    report::Report,
-};
+use anyhow::Result;
+use tokio::{sync::watch, time::sleep};
 
 use super::State;
 use crate::{
-    machine::{
-        keys::hash,
-        records::{MASTERS_PREFIX, REMOVED_MANIFESTS_KEY},
-        store_client::StoreClient,
-    },
+    machine::{records::MANIFESTS_KEY, sealed::Sealed, store_client::StoreClient},
     manifests::{
-        apply::Applier,
+        apply::{Applier, Errors, Target},
         directory::{Listing, Manifests},
+        sync::{self, StoredManifests},
+        unshared::{self, Unshared},
     },
 };
 
-/// Pause between two looks at the directory.
-const POLL: Duration = Duration::from_secs(2);
-/// Time after which failures are retried, and changes to the objects are undone.
-const RESYNC: Duration = Duration::from_secs(10);
+/// Pause between two looks at the directory and the store.
+const POLL: Duration = Duration::from_secs(1);
 /// Keeps the master's report below the store's limit for a value.
 const ERROR_BYTES_MAX: usize = 400;
 
 pub(super) async fn keep_applied(state: &State) -> Result<()> {
-    let mut directory = Directory { listing: Listing::read(&state.machine), ..Directory::default() };
-    state.report().manifests.files = versions(state, &directory.listing.manifests);
+    let listing = Listing::read(&state.machine);
+    state.report().manifests.files = unshared::versions(&listing.manifests, &state.keys);
     // Only now, so that the master's first report has its files.
     state.ready.cancelled().await;
 
-    let mut due = Instant::now();
-    loop {
-        if directory.read_again(state) || Instant::now() >= due {
-            due = match directory.apply(state).await {
-                Ok(errors) => {
-                    report(state, errors);
-                    Instant::now() + RESYNC
-                }
-                Err(error) => {
-                    tracing::warn!(error = format!("{error:#}"), "failed to apply the manifests; retrying");
-                    Instant::now()
-                }
-            };
-        }
+    let (to_apply, changes) = watch::channel(Manifests::default());
+    let directory = Directory {
+        state,
+        store: StoreClient::local(&state.machine)?,
+        stored: Sealed::new(&state.machine, &state.keys, MANIFESTS_KEY)?,
+        unshared: Unshared::default(),
+        listing,
+        is_merged: false,
+        errors: BTreeMap::new(),
+        to_apply,
+    };
 
-        tokio::time::sleep(POLL).await;
+    let apply_errors = Errors::default();
+    tokio::select! {
+        () = directory.follow(&apply_errors) => Ok(()),
+        result = apply_changes(state, changes, &apply_errors) => result,
+    }
+}
+
+async fn apply_changes(state: &State, mut changes: watch::Receiver<Manifests>, errors: &Errors) -> Result<()> {
+    loop {
+        let applier = Applier::new(&changes.borrow_and_update());
+        let applying = async {
+            match Target::open(&state.machine, &state.keys).await {
+                Ok(target) => applier.keep_applied(&target, errors).await,
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to apply the manifests; retrying"),
+            }
+            sleep(POLL).await;
+        };
+        tokio::select! {
+            biased;
+            changed = changes.changed() => changed?,
+            () = applying => {}
+        }
     }
 }
 
 /// What the task knows of this master's directory.
-#[derive(Default)]
-struct Directory {
+struct Directory<'a> {
+    state: &'a State,
+    store: StoreClient,
+    stored: Sealed<StoredManifests>,
+    unshared: Unshared,
     listing: Listing,
-    /// What the store does not have yet.
-    unrecorded: Changes,
-    /// The files that no master has removed, and their objects.
-    current: Manifests,
-    applier: Applier,
+    /// Whether neither side has changed since a merge without failures.
+    is_merged: bool,
+    /// Of the last merge, by file.
+    errors: BTreeMap<String, String>,
+    to_apply: watch::Sender<Manifests>,
 }
 
-impl Directory {
-    /// Returns whether a file has changed.
-    fn read_again(&mut self, state: &State) -> bool {
-        let before = std::mem::replace(&mut self.listing, Listing::read(&state.machine)).manifests;
-        let now = &self.listing.manifests;
+impl Directory<'_> {
+    async fn follow(mut self, apply_errors: &Errors) {
+        loop {
+            if let Err(error) = self.round().await {
+                tracing::warn!(error = format!("{error:#}"), "failed to read the cluster's manifests; retrying");
+                // A master that is cut off must not apply an old copy when it returns.
+                self.assign(&Manifests::default());
+            }
 
-        // A disk that is not mounted, or a directory that cannot be read, removes nothing.
-        let is_unreadable = |file: &str| {
-            !state.machine.manifests_dir().is_dir() || self.listing.errors.keys().any(|failed| file.starts_with(failed))
-        };
-        for (file, copy) in before.0.iter().filter(|(file, _)| !now.0.contains_key(*file) && !is_unreadable(file)) {
-            let master = state.machine.installation.name.clone();
-            self.unrecorded.insert(file.clone(), Some(Removal { master, time: Timestamp::now().max(copy.modified) }));
+            let mut errors = apply_errors.borrow().clone();
+            errors.extend(self.listing.errors.iter().map(|(file, error)| (file.clone(), error.to_string())));
+            errors.extend(self.errors.clone());
+            report(self.state, errors);
+            sleep(POLL).await;
         }
-        for file in now.0.keys().filter(|file| !before.0.contains_key(*file)) {
-            self.unrecorded.insert(file.clone(), None);
-        }
-        *now != before
     }
 
-    /// Returns the first failure of each file.
-    async fn apply(&mut self, state: &State) -> Result<BTreeMap<String, String>> {
-        let mut errors: BTreeMap<_, _> =
-            self.listing.errors.iter().map(|(file, error)| (file.clone(), error.to_string())).collect();
-
-        let removals = self.exchange_removals(state).await?;
-        let mut current = self.listing.manifests.clone();
-        current.0.retain(|file, copy| {
-            let Some(master) = removals.removed_on(file, copy.modified) else { return true };
-            errors.insert(file.clone(), format!("it was removed on {master}; remove it here too, or touch it"));
-            false
-        });
-
-        state.report().manifests.files = versions(state, &current);
-        if current != self.current {
-            self.applier = Applier::new(&current);
-            self.current = current;
+    async fn round(&mut self) -> Result<()> {
+        let State { machine, keys, .. } = self.state;
+        let before = std::mem::replace(&mut self.listing, Listing::read(machine));
+        // A half-written file can be valid YAML, and a rename may be two steps. Only what is seen twice counts.
+        let is_stable =
+            before.manifests == self.listing.manifests && before.errors.keys().eq(self.listing.errors.keys());
+        self.is_merged &= is_stable;
+        if self.stored.value().is_none() {
+            self.unshared.note_changes(machine, &before.manifests, &self.listing);
         }
 
-        errors.extend(round(state, &mut self.applier).await?);
-        Ok(errors)
-    }
+        self.is_merged &= !self.stored.refresh().await?;
+        let Some(stored) = self.stored.value() else { return self.round_without_copy().await };
+        self.state.report().manifests.files.clear();
 
-    async fn exchange_removals(&mut self, state: &State) -> Result<Removals> {
-        if self.listing.manifests.0.is_empty() && self.unrecorded.is_empty() {
-            return Ok(Removals::default());
+        let status = self.store.status().await?;
+        if status.header.is_some_and(|header| header.member_id == status.leader) {
+            self.assign(&stored.files);
+        } else {
+            self.assign(&Manifests::default());
         }
 
-        let store = StoreClient::local(&state.machine)?;
-        let found = store.get(REMOVED_MANIFESTS_KEY).await?;
-        let stored: Removals =
-            found.as_ref().map(|found| serde_json::from_slice(&found.value)).transpose()?.unwrap_or_default();
-
-        let mut removals = stored.clone();
-        removals.record(&self.unrecorded);
-        if removals != stored {
-            let revision = found.map_or(0, |found| found.mod_revision);
-            let is_written =
-                store.compare_and_put(REMOVED_MANIFESTS_KEY, revision, serde_json::to_vec(&removals)?, 0).await?;
-            ensure!(is_written, "another master has recorded a removal at the same time");
+        // A failure, as on a full disk, does not keep the store's copy from being applied.
+        if is_stable && !self.is_merged {
+            let merged = sync::run(machine, keys, &self.listing, &self.stored).await;
+            self.errors = merged.unwrap_or_else(|error| [(String::new(), format!("{error:#}"))].into());
+            self.is_merged = self.errors.is_empty();
         }
-        self.unrecorded.clear();
-        Ok(removals)
-    }
-}
-
-/// The digests are salted: a snapshot of the store must not confirm a guess at a file with a Secret.
-fn versions(state: &State, manifests: &Manifests) -> BTreeMap<String, Version> {
-    let digest = |text: &str| hash(&format!("{text}{}", state.keys.sealing_key));
-    let files = manifests.0.iter();
-    files.map(|(name, file)| (name.clone(), Version { modified: file.modified, digest: digest(&file.text) })).collect()
-}
-
-async fn round(state: &State, applier: &mut Applier) -> Result<BTreeMap<String, String>> {
-    let own = state.report().manifests.clone();
-    if own.files.is_empty() {
-        return Ok(BTreeMap::new());
+        Ok(())
     }
 
-    let store = StoreClient::local(&state.machine)?;
-    let stored = store.list::<Report>(MASTERS_PREFIX).await?;
-    let members = store.members().await?;
-    let leader_id = store.status().await?.leader;
-    let leader = members.iter().find(|member| member.id == leader_id).context("the store has no leader")?;
+    async fn round_without_copy(&mut self) -> Result<()> {
+        let State { machine, keys, .. } = self.state;
+        let files = self.listing.manifests.clone();
+        let outcome = self.unshared.round(&machine.installation.name, keys, &self.store, files).await?;
 
-    let name = state.machine.installation.name.as_str();
-    let mut reports: Reports = members
-        .iter()
-        .filter_map(|member| Some((member.name.as_str(), &stored.get(&member.name)?.manifests)))
-        .collect();
-    reports.insert(name, &own);
+        self.state.report().manifests.files = outcome.report.files;
+        self.errors = outcome.report.errors;
+        self.assign(&outcome.own);
 
-    let client = state.machine.client().await?;
-    Ok(applier.apply(&client, |file| manifests::is_applied_by(name, file, &leader.name, &reports)).await)
+        // The merge follows at once, so that this master's next edit is one of that copy.
+        if let Some(first) = outcome.agreed {
+            self.stored.replace(&first).await?;
+            tracing::info!(files = first.files.0.len(), "manifests recorded in the store");
+            self.stored.refresh().await?;
+            self.errors = sync::run(machine, keys, &self.listing, &self.stored).await?;
+        }
+        Ok(())
+    }
+
+    fn assign(&self, files: &Manifests) {
+        if *self.to_apply.borrow() != *files {
+            self.to_apply.send_replace(files.clone());
+        }
+    }
 }
 
 fn report(state: &State, mut errors: BTreeMap<String, String>) {

@@ -5,11 +5,13 @@
 //! Each task has a thread of its own, so that none waits for another, or for a file system that another uses.
 
 mod backup;
+mod config_rollout;
 mod config_watch;
 pub(crate) mod join_server;
 mod local_node;
 mod local_records;
 mod manifests;
+pub(crate) mod node_requests;
 pub(crate) mod report;
 mod restart;
 mod tasks;

@@ -1,4 +1,4 @@
-//! Restarts for new keys, renewed certificates or a new package, one master at a time. A restart also ends every connection that
+//! Restarts for new keys, renewed certificates, settings or a package, one master at a time. A restart also ends every connection that
 //! was made with an old certificate.
 
 use std::time::Duration;
@@ -7,7 +7,11 @@ use anyhow::Result;
 use jiff::Timestamp;
 use xebec_installer_core::restart::{self, Action, Observation};
 
-use super::{State, config_watch};
+use super::{
+    State,
+    config_rollout::{self, Follower},
+    config_watch,
+};
 use crate::machine::{
     Machine,
     keys::{Keys, SharedKeys},
@@ -27,14 +31,16 @@ struct Pending {
     newer_keys: Option<SharedKeys>,
     is_restart_requested: bool,
     is_lock_free: bool,
+    must_follow_config: bool,
 }
 
 /// Returns when the master should restart. It does not wait for the API server, which invalid certificates keep from being ready.
 pub(super) async fn wait_until_due(state: &State) -> Result<()> {
     let store = StoreClient::local(&state.machine)?;
+    let mut follower = Follower::new(state)?;
     loop {
         let was_ready = state.ready.is_cancelled();
-        match check(state, &store).await {
+        match check(state, &store, &mut follower).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to check the certificates; retrying"),
@@ -48,13 +54,14 @@ pub(super) async fn wait_until_due(state: &State) -> Result<()> {
     }
 }
 
-async fn check(state: &State, store: &StoreClient) -> Result<bool> {
+async fn check(state: &State, store: &StoreClient, follower: &mut Follower) -> Result<bool> {
     let State { machine, keys, .. } = state;
     preflight::check_clock_is_set()?;
 
     let mut pending = Pending::default();
-    if state.ready.is_cancelled() {
-        match read_pending(state, store).await {
+    // A master on trial keeps the lock, since it may have to restart once more.
+    if state.ready.is_cancelled() && !state.running.is_on_trial() {
+        match read_pending(state, store, follower).await {
             Ok(found) => pending = found,
             Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to check the cluster's keys; retrying"),
         }
@@ -72,6 +79,9 @@ async fn check(state: &State, store: &StoreClient) -> Result<bool> {
             false
         }
         Action::RestartNow => config_watch::would_start(state).await,
+        Action::RestartInTurn if pending.must_follow_config => {
+            pending.is_lock_free && lock(state, store).await? && follow_config(state, store, follower).await?
+        }
         Action::RestartInTurn => {
             pending.is_lock_free && config_watch::would_start(state).await && lock(state, store).await?
         }
@@ -81,12 +91,30 @@ async fn check(state: &State, store: &StoreClient) -> Result<bool> {
     }
 
     // Before the restart: if the disk is full, the master stays up.
-    match pending.newer_keys {
+    match pending.newer_keys.take() {
         Some(shared) => Keys { sealing_key: keys.sealing_key.clone(), shared }.save(machine)?,
         None => keys.renew(machine)?,
     }
-    tracing::info!("restarting for {}", if pending.is_restart_requested { "an upgrade" } else { "new certificates" });
+    if !state.running.is_on_trial() {
+        config_rollout::begin_trial_if_changed(state)?;
+    }
+
+    let cause = match pending {
+        Pending { must_follow_config: true, .. } => "the cluster's configuration",
+        Pending { is_restart_requested: true, .. } => "an upgrade",
+        Pending { .. } => "new certificates",
+    };
+    tracing::info!("restarting for {cause}");
     Ok(true)
+}
+
+/// A request is good for one attempt.
+async fn follow_config(state: &State, store: &StoreClient, follower: &Follower) -> Result<bool> {
+    let would_start = follower.write_files(state).await?;
+    if !would_start {
+        store.delete(&format!("{RESTART_REQUESTS_PREFIX}{}", state.machine.installation.name)).await?;
+    }
+    Ok(would_start)
 }
 
 async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
@@ -98,8 +126,10 @@ async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
 
     let validity = certificates.validity().unwrap_or_default();
     let is_renewal = certificates.needs_renewal(now) || validity != state.certificates_validity;
-    let is_wanted = is_renewal || pending.newer_keys.is_some() || pending.is_restart_requested;
-    let would_start = state.report().config_error.is_none();
+    let is_wanted =
+        is_renewal || pending.newer_keys.is_some() || pending.is_restart_requested || pending.must_follow_config;
+    // The cluster's configuration may be the remedy, and is checked once it is written.
+    let would_start = pending.must_follow_config || state.report().config_error.is_none();
 
     Ok(Observation {
         is_wanted,
@@ -121,7 +151,7 @@ async fn check_all_healthy(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-async fn read_pending(state: &State, store: &StoreClient) -> Result<Pending> {
+async fn read_pending(state: &State, store: &StoreClient, follower: &mut Follower) -> Result<Pending> {
     let name = &state.machine.installation.name;
     let newer_keys = newer_keys(&state.keys, store).await?;
     let request = store.get(&format!("{RESTART_REQUESTS_PREFIX}{name}")).await?;
@@ -138,7 +168,8 @@ async fn read_pending(state: &State, store: &StoreClient) -> Result<Pending> {
     }
 
     let is_restart_requested = request.is_some_and(|request| request.value == state.run_id.as_bytes());
-    Ok(Pending { newer_keys, is_restart_requested, is_lock_free })
+    let must_follow_config = follower.is_due(state, is_restart_requested).await?;
+    Ok(Pending { newer_keys, is_restart_requested, is_lock_free, must_follow_config })
 }
 
 async fn lock(state: &State, store: &StoreClient) -> Result<bool> {

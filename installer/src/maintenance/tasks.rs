@@ -19,7 +19,11 @@ use xebec_installer_core::{
     survey::Member,
 };
 
-use super::{backup, config_watch, join_server, local_node, local_records, manifests, report, restart, virtual_ip};
+use super::{
+    backup,
+    config_rollout::{self, RunningConfig},
+    config_watch, join_server, local_node, local_records, manifests, report, restart, virtual_ip,
+};
 use crate::machine::{Machine, config, config_check, config_file, keys::Keys, shared_config};
 
 /// Time for the tasks to end, above all to release the virtual IP. One that is stuck in a file system is left behind.
@@ -35,7 +39,7 @@ pub struct Maintenance {
 pub enum End {
     /// It was told to.
     Stopped,
-    /// The master must restart to take new keys, certificates or a new package; the other masters wait meanwhile.
+    /// The master must restart to take new keys, certificates, settings or a new package; the other masters wait meanwhile.
     Restart,
 }
 
@@ -44,6 +48,7 @@ pub(super) struct State {
     pub machine: Machine,
     pub config_text: String,
     pub shared_config: Digests,
+    pub running: RunningConfig,
     pub keys: Keys,
     pub certificates_validity: Range<i64>,
     pub run_id: String,
@@ -97,9 +102,11 @@ impl Maintenance {
             ..Report::default()
         };
 
+        let config_text = config_file::read_text(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default();
         let state = State {
             machine: machine.clone(),
-            config_text: config_file::read_text(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default(),
+            running: RunningConfig::new(machine, &keys, &config_text)?,
+            config_text,
             shared_config: shared_config::digests(machine, &keys),
             keys,
             certificates_validity,
@@ -131,7 +138,7 @@ impl Maintenance {
             self.spawn("report", &tasks_stop, report::publish)?,
             self.spawn("local-records", &tasks_stop, local_records::keep)?,
             self.spawn("config-watch", &tasks_stop, config_watch::run)?,
-            self.spawn("shared-config", &tasks_stop, config_watch::publish_shared)?,
+            self.spawn("shared-config", &tasks_stop, config_rollout::run)?,
             self.spawn("restart", &tasks_stop, restart::wait_until_due)?,
             self.spawn("backup", &tasks_stop, backup::on_schedule)?,
             self.spawn("manifests", &tasks_stop, manifests::keep_applied)?,
@@ -139,7 +146,7 @@ impl Maintenance {
             self.spawn("local-node", &tasks_stop, local_node::approve_serving_certificates)?,
         ]);
 
-        // Before the stop, only the restart task returns without an error.
+        // Before the stop, a task returns without an error only for a restart.
         let first = stop.run_until_cancelled(tasks.select_next_some()).await;
         drop(stop_guard);
         if tokio::time::timeout(STOP_MAX, tasks.count()).await.is_err() {

@@ -1,15 +1,20 @@
 //! Server-side apply of the manifests' objects.
+//!
+//! One pass applies them in order. After it, or as soon as an object is slow, each file goes on by itself, so that none holds up another.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, HashMap},
     time::Duration,
 };
 
+use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::{
     Api, Client,
     api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams},
 };
+use tokio::time::{sleep, timeout};
 
 use serde_json::Value;
 use xebec_installer_core::redaction;
@@ -18,7 +23,12 @@ use super::{
     directory::Manifests,
     objects::{self, Object},
 };
+use crate::machine::{Machine, keys::Keys, records::MANIFEST_JOBS_PREFIX, store_client::StoreClient};
 
+/// Time after which failures are retried, and changes to the objects are undone.
+const RESYNC: Duration = Duration::from_secs(10);
+/// Time for which an object may hold up those of other files.
+const ORDERED_WAIT_MAX: Duration = Duration::from_secs(3);
 const FIELD_MANAGER: &str = "xebec-manifests";
 /// Above the longest time that a webhook may take.
 const OBJECT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -33,6 +43,24 @@ enum ApplyError {
     Connection(Box<kube::Error>),
     #[error("no response within {OBJECT_TIMEOUT:?}")]
     Timeout,
+    #[error("{0:#}")]
+    Store(anyhow::Error),
+}
+
+/// The first failure of each file.
+pub type Errors = RefCell<BTreeMap<String, String>>;
+
+/// The cluster to which the objects are applied.
+pub struct Target<'a> {
+    client: Client,
+    store: StoreClient,
+    keys: &'a Keys,
+}
+
+impl<'a> Target<'a> {
+    pub async fn open(machine: &Machine, keys: &'a Keys) -> anyhow::Result<Self> {
+        Ok(Self { client: machine.client().await?, store: StoreClient::local(machine)?, keys })
+    }
 }
 
 /// The objects of one state of the directory, in the order in which they are applied.
@@ -80,25 +108,78 @@ impl Applier {
         applier
     }
 
-    /// Applies the files that are this master's to apply, and returns the first failure of each.
-    pub async fn apply(&mut self, client: &Client, is_own: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
-        let mut errors = self.invalid.clone();
-        errors.retain(|file, _| is_own(file));
+    /// Never returns.
+    pub async fn keep_applied(mut self, target: &Target<'_>, errors: &Errors) {
+        errors.replace(self.invalid.clone());
 
+        // A failure is met again, and reported, below.
         let mut discovery = Discovery::new();
-        for entry in self.entries.iter_mut().filter(|entry| is_own(&entry.file)) {
-            let applied = tokio::time::timeout(OBJECT_TIMEOUT, entry.apply(client, &mut discovery)).await;
-            if let Err(error) = applied.unwrap_or(Err(ApplyError::Timeout)) {
-                let Object { kind, name, .. } = &entry.object;
-                errors.entry(entry.file.clone()).or_insert_with(|| format!("{kind} {name}: {error}"));
+        for entry in &mut self.entries {
+            if timeout(ORDERED_WAIT_MAX, entry.apply(target, &mut discovery)).await.is_err() {
+                break;
             }
         }
-        errors
+
+        let mut files = BTreeMap::<String, Vec<Entry>>::new();
+        for entry in self.entries {
+            files.entry(entry.file.clone()).or_default().push(entry);
+        }
+        let invalid = &self.invalid;
+        let keep_file = async |(file, mut entries): (String, Vec<Entry>)| {
+            loop {
+                let failure = apply_all(&mut entries, target).await;
+                match invalid.get(&file).cloned().or(failure) {
+                    Some(error) => errors.borrow_mut().insert(file.clone(), error),
+                    None => errors.borrow_mut().remove(&file),
+                };
+                sleep(RESYNC).await;
+            }
+        };
+        join_all(files.into_iter().map(keep_file)).await;
+        std::future::pending().await
     }
 }
 
+/// Returns the first failure.
+async fn apply_all(entries: &mut [Entry], target: &Target<'_>) -> Option<String> {
+    let mut discovery = Discovery::new();
+    let mut failure = None;
+    for entry in entries {
+        let applied = timeout(OBJECT_TIMEOUT, entry.apply(target, &mut discovery)).await;
+        if let Err(error) = applied.unwrap_or(Err(ApplyError::Timeout)) {
+            failure.get_or_insert_with(|| format!("{} {}: {error}", entry.object.kind, entry.object.name));
+        }
+    }
+    failure
+}
+
 impl Entry {
-    async fn apply(&mut self, client: &Client, discovery: &mut Discovery) -> Result<(), ApplyError> {
+    /// A Job runs once for each of its definitions. Its `ttlSecondsAfterFinished` may delete it before anyone has seen it finish, so
+    /// the store notes that it was created.
+    async fn apply(&mut self, target: &Target<'_>, discovery: &mut Discovery) -> Result<(), ApplyError> {
+        if !self.object.is_job() {
+            return self.apply_object(&target.client, discovery).await;
+        }
+
+        let key = format!("{MANIFEST_JOBS_PREFIX}{}/{}", self.object.namespace(), self.object.name);
+        let digest = target.keys.digest(&self.object.body.to_string());
+        if target
+            .store
+            .get(&key)
+            .await
+            .map_err(ApplyError::Store)?
+            .is_some_and(|noted| noted.value == digest.as_bytes())
+        {
+            return Ok(());
+        }
+
+        if self.applied_version.is_none() {
+            self.apply_object(&target.client, discovery).await?;
+        }
+        target.store.put(&key, digest.into_bytes()).await.map_err(ApplyError::Store)
+    }
+
+    async fn apply_object(&mut self, client: &Client, discovery: &mut Discovery) -> Result<(), ApplyError> {
         let object = &self.object;
         let failed = |error| match error {
             // The message may quote a value.

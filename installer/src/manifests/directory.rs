@@ -10,10 +10,16 @@ use std::{
 use anyhow::ensure;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use xebec_installer_core::internal::manifest_sync::Digests;
 
-use crate::{files, machine::Machine};
+use crate::{
+    files,
+    machine::{Machine, keys::Keys},
+};
 
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+/// Of a file that was changed here and in the store at once.
+pub const CONFLICT_EXTENSION: &str = "conflict";
 /// Files and directories together, which also ends a loop of links.
 const ENTRIES_MAX: usize = 512;
 /// All files together: they must fit into the response to a joining master.
@@ -37,6 +43,8 @@ pub enum ReadError {
     Encoding(#[from] xebec_yaml::Error),
     #[error("the directory has more than {ENTRIES_MAX} entries or {BYTES_MAX} bytes")]
     TooLarge,
+    #[error("this copy was set aside, since the cluster's has changed too; take from it what you need, and delete it")]
+    Conflict,
 }
 
 /// The files that could be read, and why the others could not.
@@ -80,6 +88,11 @@ impl Listing {
         listing
     }
 
+    /// Whether a file that is not listed may exist all the same.
+    pub fn is_unreadable(&self, name: &str) -> bool {
+        self.errors.keys().any(|failed| Path::new(name).starts_with(failed))
+    }
+
     /// Reads a file, or returns a directory's entries.
     fn visit(&mut self, path: &Path, name: &str) -> Result<Vec<PathBuf>, ReadError> {
         let metadata = path.metadata()?;
@@ -95,6 +108,9 @@ impl Listing {
             return Ok(visible.map(fs::DirEntry::path).collect());
         }
 
+        if path.extension().is_some_and(|found| found == CONFLICT_EXTENSION) {
+            return Err(ReadError::Conflict);
+        }
         if metadata.is_file() && path.extension().is_some_and(|found| EXTENSIONS.iter().any(|known| found == *known)) {
             if self.bytes + metadata.len() > BYTES_MAX {
                 return Err(ReadError::TooLarge);
@@ -110,6 +126,10 @@ impl Listing {
 }
 
 impl Manifests {
+    pub fn digests(&self, keys: &Keys) -> Digests {
+        self.0.iter().map(|(name, file)| (name.clone(), keys.digest(&file.text))).collect()
+    }
+
     /// Makes these the machine's only files. Others would undo a restore within seconds, so they are moved aside.
     pub fn restore(&self, machine: &Machine) -> anyhow::Result<()> {
         let is_ours =
@@ -125,18 +145,27 @@ impl Manifests {
         files::create_dir(&machine.manifests_dir(), 0o700)?;
 
         for (name, file) in &self.0 {
-            let is_inside = Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));
-            ensure!(is_inside, "the manifest {name:?} would be outside its directory");
-
-            let path = machine.manifests_dir().join(name);
+            let path = path_of(machine, name)?;
             if !path.exists() {
-                files::create_dir(path.parent().unwrap_or(&path), 0o700)?;
-                files::write(&path, &file.text)?;
-                File::open(&path)?.set_modified(file.modified.into())?;
+                file.write(&path)?;
             }
         }
         Ok(())
     }
+}
+
+impl ManifestFile {
+    pub fn write(&self, path: &Path) -> anyhow::Result<()> {
+        files::create_dir(path.parent().unwrap_or(path), 0o700)?;
+        files::write(path, &self.text)?;
+        Ok(File::open(path)?.set_modified(self.modified.into())?)
+    }
+}
+
+pub fn path_of(machine: &Machine, name: &str) -> anyhow::Result<PathBuf> {
+    let is_inside = Path::new(name).components().all(|part| matches!(part, Component::Normal(_)));
+    ensure!(is_inside, "the manifest {name:?} would be outside its directory");
+    Ok(machine.manifests_dir().join(name))
 }
 
 #[cfg(test)]

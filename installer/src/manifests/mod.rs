@@ -4,3 +4,5 @@ pub mod apply;
 pub mod directory;
 pub mod ingress;
 pub mod objects;
+pub mod sync;
+pub mod unshared;

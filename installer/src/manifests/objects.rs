@@ -81,6 +81,10 @@ impl Object {
         self.body["metadata"]["labels"][MODE_LABEL] == "EnsureExists"
     }
 
+    pub fn is_job(&self) -> bool {
+        self.api_version == "batch/v1" && self.kind == "Job"
+    }
+
     /// Whether other objects may need it to exist.
     pub fn is_prerequisite(&self) -> bool {
         ["Namespace", "CustomResourceDefinition"].contains(&self.kind.as_str())

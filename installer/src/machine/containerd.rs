@@ -1,0 +1,60 @@
+//! Configures a containerd that has [its distribution's defaults](xebec_installer_core::internal::containerd), on a machine that is
+//! about to become a node.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Context as _, Result};
+use xebec_installer_core::internal::containerd::configuration;
+use xebec_machine::{preflight::is_root, shell};
+use xebec_proto::internal::cri::{ListPodSandboxRequest, VersionRequest};
+
+use super::{Machine, preflight, service::has_systemd};
+use crate::{files, wait::retry};
+
+const DIR: &str = "/etc/containerd";
+const UNIT: &str = "containerd.service";
+const START_MAX: Duration = Duration::from_secs(60);
+
+/// It precedes the machine's checks, which need a runtime that serves CRI.
+pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
+    let has_own_runtime = ["container-runtime-endpoint", "cgroup-driver", "config"]
+        .iter()
+        .any(|flag| machine.config.node_arg(flag).is_some());
+    if machine.installation.node.is_some() || has_own_runtime || !is_root() || !has_plain_unit() {
+        return Ok(());
+    }
+
+    let path = Path::new(DIR).join("config.toml");
+    let found = files::read_optional(&path)?.unwrap_or_default();
+    let built_in = shell::run("containerd", &["config", "default"]).unwrap_or_default();
+    let Some(wanted) = configuration(&found, &built_in) else { return Ok(()) };
+
+    // Another cgroup driver would break the pods of an earlier kubelet, and the new file imports no others.
+    let mut runtime = preflight::runtime(&machine.config);
+    let sandboxes = runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await;
+    if sandboxes.is_ok_and(|listed| !listed.get_ref().items.is_empty())
+        || files::has_entries(&Path::new(DIR).join("conf.d"))
+    {
+        return Ok(());
+    }
+    if dry_run {
+        println!("0. write {}, and restart containerd", path.display());
+        return Ok(());
+    }
+
+    files::create_dir(Path::new(DIR), 0o755)?;
+    files::replace(&path, wanted)?;
+    shell::run("systemctl", &["enable", UNIT])?;
+    shell::run("systemctl", &["restart", UNIT])?;
+    eprintln!("wrote {}, and restarted containerd", path.display());
+
+    let started = retry(START_MAX, async || Ok(runtime.version(VersionRequest::default()).await?)).await;
+    started.context("containerd does not serve CRI; see `journalctl -u containerd`").map(drop)
+}
+
+/// Whether systemd runs containerd with the usual file.
+fn has_plain_unit() -> bool {
+    has_systemd()
+        && shell::run("systemctl", &["cat", UNIT])
+            .is_ok_and(|unit| !unit.contains("--config") && !unit.contains("containerd -c"))
+}

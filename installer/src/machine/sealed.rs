@@ -1,0 +1,105 @@
+//! A document in the store that holds secrets, and may be larger than one value (ADR 140).
+//!
+//! It is encrypted as the keyring is, and cut into parts. The parts are written first, under a new prefix. One compare-and-set of
+//! the head then makes them the document, so a reader never sees a mixture, and of two writers one fails.
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{Machine, keys::Keys, store_client::StoreClient};
+
+/// Below the store's limit for a request.
+const PART_BYTES: usize = 512 << 10;
+const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+/// A writer may delete the parts that are being read.
+const READ_ATTEMPTS_MAX: usize = 3;
+
+#[derive(Serialize, Deserialize)]
+struct Head {
+    /// Of the parts' keys, which end in their numbers.
+    prefix: String,
+    parts: usize,
+}
+
+/// A document, as it was last read.
+pub struct Sealed<T> {
+    store: StoreClient,
+    key: &'static str,
+    sealing_key: String,
+    /// Of the head; 0 if there is none.
+    mod_revision: i64,
+    value: Option<T>,
+}
+
+impl<T: Serialize + DeserializeOwned> Sealed<T> {
+    pub fn new(machine: &Machine, keys: &Keys, key: &'static str) -> Result<Self> {
+        let store = StoreClient::local(machine)?;
+        Ok(Self { store, key, sealing_key: keys.sealing_key.clone(), mod_revision: 0, value: None })
+    }
+
+    pub fn value(&self) -> Option<&T> {
+        self.value.as_ref()
+    }
+
+    /// Returns whether the document has changed. If not, only its head is read.
+    pub async fn refresh(&mut self) -> Result<bool> {
+        for _ in 0..READ_ATTEMPTS_MAX {
+            let Some(found) = self.store.get(self.key).await? else {
+                self.mod_revision = 0;
+                return Ok(self.value.take().is_some());
+            };
+            if found.mod_revision == self.mod_revision {
+                return Ok(false);
+            }
+
+            let head = serde_json::from_slice(&found.value).with_context(|| format!("{} is corrupt", self.key))?;
+            if let Some(value) = self.read_parts(head).await? {
+                self.value = Some(value);
+                self.mod_revision = found.mod_revision;
+                return Ok(true);
+            }
+        }
+        Err(anyhow!("{} lacks a part", self.key))
+    }
+
+    async fn read_parts(&self, head: Head) -> Result<Option<T>> {
+        let mut sealed = Vec::new();
+        for number in 0..head.parts {
+            let Some(part) = self.store.get(&format!("{}/{number}", head.prefix)).await? else { return Ok(None) };
+            sealed.extend_from_slice(&part.value);
+        }
+
+        let plain =
+            xebec_pki::unseal(&self.sealing_key, &sealed).with_context(|| format!("failed to read {}", self.key))?;
+        // The parser's message may quote a secret.
+        serde_json::from_slice(&plain).map_err(|_| anyhow!("{} has a format that this version does not know", self.key))
+    }
+
+    /// Replaces the document that was last read, and fails if another writer has done so first.
+    pub async fn replace(&self, value: &T) -> Result<()> {
+        let sealed = xebec_pki::seal(&self.sealing_key, &serde_json::to_vec(value)?)?;
+        ensure!(sealed.len() <= DOCUMENT_BYTES_MAX, "{} would have more than {DOCUMENT_BYTES_MAX} bytes", self.key);
+
+        let prefix = format!("{}{:016x}", self.successors_of(self.mod_revision), rand::random::<u64>());
+        let own_end = format!("{prefix}0");
+        for (number, part) in sealed.chunks(PART_BYTES).enumerate() {
+            if let Err(error) = self.store.put(&format!("{prefix}/{number}"), part.to_vec()).await {
+                // Or each retry would leave more in a store that may be full.
+                return self.store.delete_range(prefix, own_end).await.and(Err(error));
+            }
+        }
+
+        let head = serde_json::to_vec(&Head { prefix: prefix.clone(), parts: sealed.len().div_ceil(PART_BYTES) })?;
+        let is_written = self.store.compare_and_put(self.key, self.mod_revision, head, 0).await?;
+        ensure!(is_written, "another master has changed {} at the same time", self.key);
+
+        // All other parts that were written for this head or an earlier one can no longer become the document.
+        self.store.delete_range(self.successors_of(0), prefix).await?;
+        self.store.delete_range(own_end, self.successors_of(self.mod_revision + 1)).await
+    }
+
+    /// The start of the keys of all parts that are to replace the head of this revision. They sort by it.
+    fn successors_of(&self, mod_revision: i64) -> String {
+        format!("{}-parts/{mod_revision:020}-", self.key)
+    }
+}

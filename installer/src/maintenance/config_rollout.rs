@@ -1,0 +1,292 @@
+//! A master's part in a [change of the shared configuration](xebec_installer_core::internal::config_rollout): it judges its own
+//! trial, records an edit that has passed, and publishes what it runs. [`Follower`] takes the revisions of other masters.
+
+use std::{
+    net::Ipv4Addr,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail};
+use jiff::Timestamp;
+use tokio::time::{Instant, sleep};
+use xebec_installer_core::internal::{
+    config_revisions::{History, SharedConfig},
+    config_rollout::{self, Action, Base, MasterConfig, Masters},
+};
+use xebec_machine::supervision;
+
+use super::{State, config_watch};
+use crate::{
+    machine::{
+        Machine,
+        config_trial::{self, LastGood},
+        encryption::SECRETS_PATH,
+        keys::Keys,
+        named_files::NamedFiles,
+        records::SHARED_CONFIG_PREFIX,
+        shared_config::{self, Record, Revisions},
+        store_client::StoreClient,
+    },
+    wait::{retry, within},
+};
+
+const POLL: Duration = Duration::from_secs(1);
+/// Time for a master to become healthy with a new configuration; kubeadm gives a control plane as long.
+const TRIAL_MAX: Duration = Duration::from_secs(240);
+/// Time for one check of its health, which reads all Secrets.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time in which a child that cannot run exits often enough to be reported.
+const STABLE_MIN: Duration = Duration::from_secs(3);
+/// Time that a master leaves to a command or a playbook, which restarts the masters in an order of its own.
+const FOLLOW_DELAY: Duration = Duration::from_secs(30);
+/// An editor may replace the file in two steps.
+const LOST_POLLS_MAX: u32 = 3;
+
+/// The shared configuration with which the master has started.
+pub(super) struct RunningConfig {
+    shared: SharedConfig,
+    digest: String,
+    /// Its base is that of this run. The one on disk is that of the next, and a command may have changed it.
+    last_good: Mutex<LastGood>,
+    is_on_trial: AtomicBool,
+}
+
+impl RunningConfig {
+    pub fn new(machine: &Machine, keys: &Keys, text: &str) -> Result<Self> {
+        let shared = shared_config::read(machine);
+        let base = config_trial::base(&machine.dir)?;
+        Ok(Self {
+            digest: shared_config::digest(&shared, keys),
+            last_good: Mutex::new(LastGood { text: text.to_owned(), files: NamedFiles(shared.files.clone()), base }),
+            is_on_trial: config_trial::is_in_progress(&machine.dir).into(),
+            shared,
+        })
+    }
+
+    pub fn last_good(&self) -> MutexGuard<'_, LastGood> {
+        self.last_good.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_on_trial(&self) -> bool {
+        self.is_on_trial.load(Ordering::Relaxed)
+    }
+
+    fn decide(&self, revisions: &Revisions, masters: &Masters) -> Action {
+        config_rollout::decide(&self.digest, &self.last_good().base, revisions.current.as_deref(), masters)
+    }
+}
+
+/// Returns when the master must restart into its last good files.
+pub(super) async fn run(state: &State) -> Result<()> {
+    tokio::select! {
+        result = judge_trial(state) => result,
+        result = keep_published(state) => result,
+    }
+}
+
+async fn judge_trial(state: &State) -> Result<()> {
+    let dir = &state.machine.dir;
+    if state.running.is_on_trial() {
+        if let Err(error) = retry(TRIAL_MAX, async || check_healthy(&state.machine).await).await {
+            return config_trial::fall_back(
+                dir,
+                &format!("it was not healthy within {} s: {error:#}", TRIAL_MAX.as_secs()),
+            )
+            .map(drop);
+        }
+
+        if let Err(error) = config_trial::end(dir) {
+            tracing::warn!(error = format!("{error:#}"), "failed to end the trial; the next start repeats it");
+        }
+        state.running.is_on_trial.store(false, Ordering::Relaxed);
+    }
+    std::future::pending().await
+}
+
+async fn check_healthy(machine: &Machine) -> Result<()> {
+    within(HEALTH_TIMEOUT, machine.check_ready()).await?;
+    sleep(STABLE_MIN).await;
+
+    if let Some(child) = supervision::restarting().first() {
+        bail!("it keeps restarting its {} process: {}", child.name, child.last_exit);
+    }
+    within(HEALTH_TIMEOUT, machine.get(Ipv4Addr::LOCALHOST.into(), SECRETS_PATH)).await.map(drop)
+}
+
+async fn keep_published(state: &State) -> Result<()> {
+    state.ready.cancelled().await;
+    let mut publisher = Publisher {
+        state,
+        store: StoreClient::local(&state.machine)?,
+        revisions: Revisions::new(&state.machine, &state.keys)?,
+        published: None,
+        files: (state.running.shared.clone(), state.running.digest.clone()),
+        lost_polls: 0,
+    };
+
+    loop {
+        if let Err(error) = publisher.round().await {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "failed to compare the configuration with the cluster's; retrying"
+            );
+        }
+        sleep(POLL).await;
+    }
+}
+
+struct Publisher<'a> {
+    state: &'a State,
+    store: StoreClient,
+    revisions: Revisions,
+    published: Option<Record>,
+    /// What the files last said, and its digest.
+    files: (SharedConfig, String),
+    lost_polls: u32,
+}
+
+impl Publisher<'_> {
+    async fn round(&mut self) -> Result<()> {
+        let State { machine, keys, running, .. } = self.state;
+        self.lost_polls = if config_trial::is_file_lost(&machine.dir) { self.lost_polls.saturating_add(1) } else { 0 };
+        if self.lost_polls >= LOST_POLLS_MAX {
+            config_trial::recover_lost_file(&machine.dir)?;
+        }
+
+        self.revisions.refresh(keys).await?;
+        let has_revision = self.revisions.current.is_some();
+        let masters = if has_revision { Masters::new() } else { shared_config::masters(&self.store).await? };
+        let action = running.decide(&self.revisions, &masters);
+
+        // What all masters run already, or a restore has made, needs no trial.
+        let is_edit = action == Action::Propose && matches!(running.last_good().base, Base::Revision(_) | Base::First);
+        self.publish(running.is_on_trial() || is_edit).await?;
+
+        match action {
+            Action::Propose if !running.is_on_trial() => self.propose(is_edit).await,
+            Action::Agree => self.note_base(),
+            Action::Propose | Action::Follow | Action::Wait => Ok(()),
+        }
+    }
+
+    async fn propose(&self, is_edit: bool) -> Result<()> {
+        let State { machine, running, .. } = self.state;
+        // The operator may have restarted the master, and then nothing has checked the edit.
+        if is_edit {
+            check_healthy(machine).await?;
+        }
+
+        let stored = &self.revisions.history;
+        let name = machine.installation.name.clone();
+        let history = History::after(stored.value().cloned(), running.shared.clone(), name, Timestamp::now());
+        stored.replace(&history).await?;
+        tracing::info!(revision = history.current.number, "shared configuration recorded");
+        self.note_base()
+    }
+
+    fn note_base(&self) -> Result<()> {
+        let running = &self.state.running;
+        let base = Base::Revision(running.digest.clone());
+        if running.last_good().base != base {
+            config_trial::set_base(&self.state.machine.dir, &base)?;
+            running.last_good().base = base;
+        }
+        Ok(())
+    }
+
+    async fn publish(&mut self, is_on_trial: bool) -> Result<()> {
+        let State { machine, keys, .. } = self.state;
+        // A file that cannot be read is reported by the check.
+        let on_disk = if self.lost_polls == 0 { Machine::load(&machine.dir).ok() } else { None };
+        if let Some(shared) = on_disk.as_ref().map(shared_config::read)
+            && shared != self.files.0
+        {
+            let digest = shared_config::digest(&shared, keys);
+            self.files = (shared, digest);
+        }
+
+        let rollout = MasterConfig {
+            run_id: self.state.run_id.clone(),
+            running: self.state.running.digest.clone(),
+            files: on_disk.is_some().then(|| self.files.1.clone()),
+            is_on_trial,
+            failure: config_trial::failure(&machine.dir)?,
+        };
+        let record = Record {
+            running: self.state.shared_config.clone(),
+            files: shared_config::digests(on_disk.as_ref().unwrap_or(machine), keys),
+            rollout: Some(rollout),
+        };
+        if self.published.as_ref() != Some(&record) {
+            let key = format!("{SHARED_CONFIG_PREFIX}{}", machine.installation.name);
+            self.store.put(&key, serde_json::to_vec(&record)?).await?;
+            self.published = Some(record);
+        }
+        Ok(())
+    }
+}
+
+/// For the task that restarts the master.
+pub(super) struct Follower {
+    revisions: Revisions,
+    /// When the master was last not behind. One that has started behind follows at once.
+    last_current: Option<Instant>,
+}
+
+impl Follower {
+    pub fn new(state: &State) -> Result<Self> {
+        Ok(Self { revisions: Revisions::new(&state.machine, &state.keys)?, last_current: None })
+    }
+
+    /// Whether the master should restart into the current revision now. One that has failed is tried again only on request.
+    pub async fn is_due(&mut self, state: &State, is_requested: bool) -> Result<bool> {
+        self.revisions.refresh(&state.keys).await?;
+        if state.running.decide(&self.revisions, &Masters::new()) != Action::Follow {
+            self.last_current = Some(Instant::now());
+            return Ok(false);
+        }
+
+        let failed = config_trial::failure(&state.machine.dir)?.map(|failure| failure.digest);
+        let has_waited = self.last_current.is_none_or(|time| time.elapsed() > FOLLOW_DELAY);
+        Ok(is_requested || (has_waited && failed != self.revisions.current))
+    }
+
+    /// Writes the current revision into the master's files. Returns whether the master would start with them.
+    pub async fn write_files(&self, state: &State) -> Result<bool> {
+        let dir = &state.machine.dir;
+        // `xebec config apply --force` has chosen the files as they are.
+        if config_trial::base(dir)?.may_replace(self.revisions.current.as_deref()) {
+            return Ok(config_watch::would_start(state).await);
+        }
+
+        let shared = &self.revisions.history.value().context("the store has no revision")?.current.config;
+        config_trial::recover_lost_file(dir)?;
+        config_trial::begin(dir, shared_config::digest(shared, &state.keys), state.running.last_good().clone())?;
+        // After an interruption or a rollback, these files must not count as an edit.
+        config_trial::set_base(dir, &Base::Unknown)?;
+        shared_config::write(Machine::load(dir).as_ref().unwrap_or(&state.machine), shared)?;
+
+        if config_watch::would_start(state).await {
+            return Ok(true);
+        }
+        let reason = state.report().config_error.clone().unwrap_or_default();
+        config_trial::fall_back(dir, &reason)?;
+        Ok(false)
+    }
+}
+
+/// Before the master restarts itself, for whatever reason.
+pub(super) fn begin_trial_if_changed(state: &State) -> Result<()> {
+    let next = Machine::load(&state.machine.dir)?;
+    let shared = shared_config::read(&next);
+    if shared == state.running.shared && next.config_file() == state.machine.config_file() {
+        return Ok(());
+    }
+
+    config_trial::forget_failure(&next.dir)?;
+    config_trial::begin(&next.dir, shared_config::digest(&shared, &state.keys), state.running.last_good().clone())
+}
