@@ -44,7 +44,9 @@ pub use status::Status;
 #[doc(hidden)]
 pub mod internal {
     pub mod declared_features;
+    pub mod endpoint_differences;
 
+    pub use crate::codec::{envelope::list_items, protobuf_typed::decode_typed};
     pub use crate::device_quota::{Accounting, EXTENDED_CLAIM};
     pub use crate::features::{Feature, Features, GateSettings};
     pub use crate::release::{NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};

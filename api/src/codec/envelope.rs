@@ -147,6 +147,22 @@ pub fn encode_list<'a>(
     Ok(wrap(list, &raw))
 }
 
+/// The items of an enveloped list, each in an envelope, without decoding them.
+pub fn list_items(list: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    let list = decode_envelope(list)?;
+    let kind = list.kind.strip_suffix("List").ok_or(Error::Protobuf("the object is no list"))?;
+    let gvk = Unknown { kind, ..list }.gvk()?;
+
+    let mut items = Vec::new();
+    let mut reader = Reader::new(list.raw)?;
+    while let Some((number, wire)) = reader.next()? {
+        if number == ITEMS {
+            items.push(wrap(&gvk, super::protobuf_read::message(wire)?));
+        }
+    }
+    Ok(items)
+}
+
 /// One event of a protobuf watch: a bare `WatchEvent` around an enveloped object. On the wire each event is preceded by
 /// its length as four big-endian bytes (apimachinery `pkg/util/framer`).
 pub fn encode_watch_event(event_type: &str, object: &[u8]) -> Vec<u8> {
