@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +60,7 @@ struct Inner<K> {
     list_handlers: Mutex<Vec<Box<dyn Fn() + Send + Sync>>>,
     packer: Option<Arc<Packer<K>>>,
     synced: watch::Sender<bool>,
+    reads: AtomicU64,
 }
 
 struct Store<K> {
@@ -123,6 +125,7 @@ impl<K: Cached> Cache<K> {
             list_handlers: Mutex::default(),
             packer,
             synced: watch::Sender::new(false),
+            reads: AtomicU64::new(0),
         }))
     }
 
@@ -139,6 +142,7 @@ impl<K: Cached> Cache<K> {
 
     /// The object of this key.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
+        self.0.reads.fetch_add(1, Ordering::Relaxed);
         let slot = self.0.store.read().objects.get(key).cloned();
         slot.map(|slot| slot.get())
     }
@@ -150,13 +154,13 @@ impl<K: Cached> Cache<K> {
     }
 
     /// Records the JSON that an object came as, and returns the form in which the object is kept.
-    fn receive(&self, key: &ObjectKey, object: &Arc<K>, text: &str) -> Slot<K> {
+    fn receive(&self, key: &ObjectKey, object: &Arc<K>, encoded: &[u8]) -> Slot<K> {
         if let Some(json) = &mut self.0.store.write().json {
-            json.insert(key.clone(), text.into());
+            json.insert(key.clone(), String::from_utf8_lossy(encoded).into());
         }
 
         match &self.0.packer {
-            Some(packer) => Slot::Packed(packer.pack(object, text)),
+            Some(packer) => Slot::Packed(packer.pack(object, encoded)),
             None => Slot::Decoded(Arc::clone(object)),
         }
     }
@@ -170,6 +174,8 @@ impl<K: Cached> Cache<K> {
     /// The objects that `select` picks. They stay decoded for a while: a controller reads the same ones at each change of one.
     fn read(&self, select: impl FnOnce(&Store<K>) -> Vec<Slot<K>>) -> Vec<Arc<K>> {
         let slots = select(&self.0.store.read());
+        self.0.reads.fetch_add(slots.len() as u64, Ordering::Relaxed);
+
         let decode = |slot: Slot<K>| {
             let object = slot.get();
             self.keep_decoded(&slot, &object);
@@ -190,9 +196,16 @@ impl<K: Cached> Cache<K> {
 
     /// All objects of a namespace, ordered by name; costs only those.
     pub fn namespace(&self, namespace: &str) -> Vec<Arc<K>> {
+        self.name_prefix(namespace, "")
+    }
+
+    /// The objects of a namespace whose names begin with `prefix`, ordered by name; costs only those.
+    #[doc(hidden)]
+    pub fn name_prefix(&self, namespace: &str, prefix: &str) -> Vec<Arc<K>> {
         self.read(|store| {
-            let from_first = store.objects.range(ObjectKey::new(namespace, "")..);
-            from_first.take_while(|(key, _)| key.namespace == namespace).map(|(_, slot)| slot.clone()).collect()
+            let from_first = store.objects.range(ObjectKey::new(namespace, prefix)..);
+            let found = from_first.take_while(|(key, _)| key.namespace == namespace && key.name.starts_with(prefix));
+            found.map(|(_, slot)| slot.clone()).collect()
         })
     }
 
@@ -202,6 +215,32 @@ impl<K: Cached> Cache<K> {
             let keys = store.indexes.get(index).and_then(|index| index.keys.get(value));
             keys.into_iter().flatten().filter_map(|key| store.objects.get(key).cloned()).collect()
         })
+    }
+
+    /// The objects that are [indexed](Self::indexed) under every one of these values; costs the keys of the rarest.
+    #[doc(hidden)]
+    pub fn intersection(&self, terms: &[(&'static str, String)]) -> Vec<Arc<K>> {
+        self.read(|store| {
+            let sets = terms.iter().map(|(index, value)| store.indexes.get(index)?.keys.get(value));
+            let sets: Vec<_> = sets.collect::<Option<_>>().unwrap_or_default();
+            let Some(rarest) = sets.iter().min_by_key(|keys| keys.len()) else { return Vec::new() };
+
+            let keys = rarest.iter().filter(|key| sets.iter().all(|keys| keys.contains(*key)));
+            keys.filter_map(|key| store.objects.get(key).cloned()).collect()
+        })
+    }
+
+    /// The values under which an index holds objects.
+    #[doc(hidden)]
+    pub fn index_values(&self, index: &'static str) -> BTreeSet<String> {
+        let store = self.0.store.read();
+        store.indexes.get(index).into_iter().flat_map(|index| index.keys.keys().cloned()).collect()
+    }
+
+    /// How many objects have been read so far.
+    #[doc(hidden)]
+    pub fn reads(&self) -> u64 {
+        self.0.reads.load(Ordering::Relaxed)
     }
 
     /// The keys of [`Self::indexed`].
@@ -310,7 +349,14 @@ impl<K: Cached> Cache<K> {
             json.retain(|key, _| fresh.contains_key(key));
         }
         for (key, slot) in fresh {
-            self.change(key, Some(slot), &feeds);
+            // Most objects of a relist are unchanged, and this loop cannot yield while it would decode each of them twice.
+            let is_known = match (self.0.store.read().objects.get(&key), &slot) {
+                (Some(Slot::Packed(old)), Slot::Packed(new)) => old.is_same(new),
+                _ => false,
+            };
+            if !is_known {
+                self.change(key, Some(slot), &feeds);
+            }
         }
 
         self.0.synced.send_replace(true);

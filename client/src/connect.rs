@@ -4,8 +4,7 @@
 //! first and HTTP/2 pings the last, so even an idle watch fails over within seconds.
 
 use http::{HeaderValue, Method, Request, Response, Uri};
-use hyper::body::Incoming;
-use hyper_util::client::legacy::{Builder, Client as HttpClient};
+use hyper_util::client::legacy::Builder;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::{Body, ConfigExt};
 use kube::config::{AuthInfo, KubeConfigOptions};
@@ -19,6 +18,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tower::{BoxError, ServiceBuilder};
 
+use crate::bulk::{Pool, ResponseBody};
 use crate::dial::{Dial, Server};
 use crate::failure::LEADERSHIP_LOST;
 use crate::fence::{FENCE_HEADER, Fence, FenceDecision};
@@ -95,7 +95,7 @@ pub enum ConnectError {
 pub struct Connection {
     config: kube::Config,
     dial: Dial,
-    http: HttpClient<Dial, Body>,
+    http: Arc<Pool>,
     user_agent: HeaderValue,
     head_timeout: Duration,
     ping_timeout: Duration,
@@ -283,15 +283,16 @@ fn user_agent(component: &str) -> String {
     format!("{upstream}/{} {own}", env!("CARGO_PKG_VERSION"))
 }
 
-fn http_client(dial: Dial, ping_timeout: Duration) -> HttpClient<Dial, Body> {
-    Builder::new(TokioExecutor::new())
+fn http_client(dial: Dial, ping_timeout: Duration) -> Arc<Pool> {
+    let http = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
         .http2_keep_alive_interval(ping_timeout)
         .http2_keep_alive_timeout(ping_timeout)
-        .build(dial.for_new_pool())
+        .build(dial.for_new_pool());
+    Pool::new(http)
 }
 
 static REQUESTS: xebec_metrics::Counter =
@@ -310,7 +311,7 @@ pub struct NoAnswer(Duration);
 /// Adds the User-Agent and the fencing token, and applies the header timeout.
 #[derive(Clone)]
 struct Transport {
-    http: HttpClient<Dial, Body>,
+    http: Arc<Pool>,
     bucket: Option<Arc<Bucket>>,
     fence: Option<Fence>,
     token: Option<ServiceAccountToken>,
@@ -319,7 +320,7 @@ struct Transport {
 }
 
 impl tower::Service<Request<Body>> for Transport {
-    type Response = Response<Incoming>;
+    type Response = Response<ResponseBody>;
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
@@ -367,14 +368,14 @@ impl Transport {
 
         let method = request.method().clone();
         let host = request.uri().authority().cloned();
-        let response = self.http.request(request);
+        let response = Arc::clone(&self.http).request(request);
         let head_timeout = self.head_timeout;
         Box::pin(async move {
             let method = method.as_str();
             let host = host.as_ref().map_or("", |host| host.as_str());
             let _timer = REQUEST_DURATION.start(&[("host", host), ("verb", method)]);
             let result = match tokio::time::timeout(head_timeout, response).await {
-                Ok(response) => response.map_err(BoxError::from),
+                Ok(response) => response,
                 Err(_) => Err(NoAnswer(head_timeout).into()),
             };
 

@@ -4,7 +4,7 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Patch, PatchParams, PostParams};
-use kube::{Api, Client, Resource};
+use kube::{Client, Resource};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,12 +16,15 @@ use tokio_util::sync::CancellationToken;
 
 use xebec_metrics::Counter;
 
-use crate::failure;
+use crate::error_text::with_causes;
+use crate::{bulk, failure};
 
 /// Events waiting to be written; beyond it the oldest is dropped and counted.
 pub const PENDING_EVENTS_MAX: usize = 1_000;
-/// Writes in flight. Those about one object go in order.
-const WRITES_AT_ONCE_MAX: usize = 8;
+/// Writes in flight: two bulk requests. A repetition waits for the event that it repeats.
+const WRITES_AT_ONCE_MAX: usize = 2 * bulk::wire::WRITES_MAX;
+/// The pauses before each retry of a write that met an overloaded or failing API server. They outlast a failover.
+const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(4), Duration::from_secs(15)];
 /// Events remembered for counting repetitions (client-go `maxLruCacheEntries`).
 const REMEMBERED_EVENTS_MAX: usize = 4_096;
 /// A repetition after this long is a new event (client-go `defaultAggregateIntervalInSeconds`).
@@ -72,6 +75,7 @@ struct Shared {
 }
 
 struct PendingEvent {
+    key: EventKey,
     component: Arc<str>,
     regarding: ObjectReference,
     kind: EventType,
@@ -82,7 +86,16 @@ struct PendingEvent {
 
 /// What makes two events the same (client-go `getEventKey`).
 #[derive(PartialEq, Eq, Hash, Clone)]
-struct EventKey(String, String, String, String);
+struct EventKey(Arc<str>);
+
+impl PendingEvent {
+    fn new(component: Arc<str>, regarding: ObjectReference, kind: EventType, reason: &str, message: String) -> Self {
+        let object = [&regarding.uid, &regarding.name, &regarding.namespace, &regarding.kind, &regarding.field_path];
+        let object = object.map(|part| part.as_deref().unwrap_or_default()).join("\0");
+        let key = EventKey([&object, reason, &message].join("\0").into());
+        Self { key, component, regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() }
+    }
+}
 
 #[derive(Clone)]
 struct Written {
@@ -166,9 +179,7 @@ impl Recorder {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         }
 
-        let component = Arc::clone(&self.component);
-        let note =
-            PendingEvent { component, regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() };
+        let note = PendingEvent::new(Arc::clone(&self.component), regarding, kind, reason, message);
         {
             let mut pending = self.shared.pending.lock();
             if pending.len() >= PENDING_EVENTS_MAX {
@@ -191,13 +202,13 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
     let written = Mutex::new(HashMap::new());
     let mut spam_filter = SpamFilter::default();
     let mut writes = FuturesUnordered::new();
-    let mut in_flight: Vec<ObjectReference> = Vec::new();
+    let mut in_flight = Vec::new();
 
     loop {
         while in_flight.len() < WRITES_AT_ONCE_MAX {
             let Some(note) = take_next(&mut shared.pending.lock(), &in_flight) else { break };
             if spam_filter.allows(&note, Instant::now()) {
-                in_flight.push(note.regarding.clone());
+                in_flight.push(note.key.clone());
                 writes.push(write_or_drop(&shared, &client, note, &written));
             }
         }
@@ -205,31 +216,55 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
         tokio::select! {
             () = shared.stop.cancelled() => return,
             () = shared.wake.notified() => {}
-            Some(regarding) = writes.next() => in_flight.retain(|other| *other != regarding),
+            Some(done) = writes.next() => in_flight.retain(|key| *key != done),
         }
     }
 }
 
-/// The oldest event about an object that has none in flight.
-fn take_next(pending: &mut VecDeque<PendingEvent>, in_flight: &[ObjectReference]) -> Option<PendingEvent> {
-    let is_same = |a: &ObjectReference, b: &ObjectReference| (&a.uid, &a.name) == (&b.uid, &b.name);
-    let index = pending.iter().position(|note| !in_flight.iter().any(|other| is_same(other, &note.regarding)))?;
+/// The oldest event that repeats none in flight.
+fn take_next(pending: &mut VecDeque<PendingEvent>, in_flight: &[EventKey]) -> Option<PendingEvent> {
+    let index = pending.iter().position(|note| !in_flight.contains(&note.key))?;
     pending.remove(index)
 }
 
-/// Events are best effort. Returns the object that the event was about.
+/// Events are best effort.
 async fn write_or_drop(
     shared: &Shared,
     client: &Client,
     note: PendingEvent,
     written: &Mutex<HashMap<EventKey, Written>>,
-) -> ObjectReference {
+) -> EventKey {
     if let Err(error) = write(shared, client, &note, written).await {
         DROPPED.inc(&[("cause", "write_failed")]);
         let object = note.regarding.name.as_deref().unwrap_or_default();
-        tracing::debug!(%error, object, reason = note.reason, message = note.message, "failed to write an event");
+        tracing::debug!(
+            error = with_causes(&error),
+            object,
+            reason = note.reason,
+            message = note.message,
+            "failed to write an event"
+        );
     }
-    note.regarding
+    note.key
+}
+
+/// Sends a write that does the same however often it is applied.
+async fn send_with_retries(client: &Client, request: http::Request<Vec<u8>>) -> Result<(), kube::Error> {
+    let mut pauses = RETRY_PAUSES.into_iter();
+    loop {
+        let error = match bulk::write(client, request.clone()).await {
+            Ok(_) => return Ok(()),
+            // An earlier attempt has created it.
+            Err(error) if failure::is_already_exists(&error) => return Ok(()),
+            Err(error) => error,
+        };
+
+        let is_transient = matches!(failure::status(&error), None | Some((429 | 503 | 504, _)));
+        match pauses.next() {
+            Some(pause) if is_transient => tokio::time::sleep(pause).await,
+            _ => return Err(error),
+        }
+    }
 }
 
 async fn write(
@@ -238,31 +273,25 @@ async fn write(
     note: &PendingEvent,
     written: &Mutex<HashMap<EventKey, Written>>,
 ) -> Result<(), kube::Error> {
-    let regarding = &note.regarding;
-    let event_key = EventKey(
-        format!("{:?}/{:?}/{:?}", regarding.kind, regarding.uid, regarding.field_path),
-        format!("{:?}/{:?}", regarding.namespace, regarding.name),
-        note.reason.clone(),
-        note.message.clone(),
-    );
+    let events = |namespace: &str| kube::core::Request::new(Event::url_path(&(), Some(namespace)));
 
-    let repeated = written.lock().get_mut(&event_key).and_then(Written::repeat);
+    let repeated = written.lock().get_mut(&note.key).and_then(Written::repeat);
     if let Some(earlier) = repeated {
-        let events: Api<Event> = Api::namespaced(client.clone(), &earlier.namespace);
         let patch = serde_json::json!({ "count": earlier.count, "lastTimestamp": Time(note.at) });
-        match events.patch(&earlier.name, &PatchParams::default(), &Patch::Merge(patch)).await {
-            Ok(_) => return Ok(()),
+        let request = events(&earlier.namespace).patch(&earlier.name, &PatchParams::default(), &Patch::Merge(patch));
+        match send_with_retries(client, request.map_err(kube::Error::BuildRequest)?).await {
             // It has expired on the server; below it is written again.
             Err(error) if failure::is_not_found(&error) => {}
-            Err(error) => return Err(error),
+            result => return result,
         }
     }
 
     let event = build(shared, note);
     let namespace = event.metadata.namespace.clone().unwrap_or_default();
     let name = event.metadata.name.clone().unwrap_or_default();
-    let events: Api<Event> = Api::namespaced(client.clone(), &namespace);
-    events.create(&PostParams::default(), &event).await?;
+    let body = serde_json::to_vec(&event).map_err(kube::Error::SerdeError)?;
+    let request = events(&namespace).create(&PostParams::default(), body);
+    send_with_retries(client, request.map_err(kube::Error::BuildRequest)?).await?;
 
     let mut written = written.lock();
     if written.len() >= REMEMBERED_EVENTS_MAX {
@@ -271,7 +300,7 @@ async fn write(
             written.clear();
         }
     }
-    written.insert(event_key, Written { namespace, name, count: 1, last: Instant::now() });
+    written.insert(note.key.clone(), Written { namespace, name, count: 1, last: Instant::now() });
     Ok(())
 }
 
@@ -308,22 +337,35 @@ fn build(shared: &Shared, note: &PendingEvent) -> Event {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_event_waits_only_for_those_about_its_own_object() {
-        let about = |name: &str| ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
-        let event = |name| PendingEvent {
-            component: "test".into(),
-            regarding: about(name),
-            kind: EventType::Normal,
-            reason: String::new(),
-            message: String::new(),
-            at: jiff::Timestamp::MIN,
-        };
-        let mut pending = VecDeque::from(["a", "b"].map(event));
+    fn event(object: &str, kind: EventType, reason: &str) -> PendingEvent {
+        let regarding = ObjectReference { name: Some(object.into()), ..ObjectReference::default() };
+        PendingEvent::new("test".into(), regarding, kind, reason, String::new())
+    }
 
-        assert_eq!(take_next(&mut pending, &[about("a")]).unwrap().regarding, about("b"));
-        assert!(take_next(&mut pending, &[about("a")]).is_none());
-        assert_eq!(take_next(&mut pending, &[]).unwrap().regarding, about("a"));
+    #[test]
+    fn an_event_waits_only_for_the_one_that_it_repeats() {
+        let mut pending = VecDeque::from(["Pulled", "Started"].map(|reason| event("a", EventType::Normal, reason)));
+        let in_flight = [pending[0].key.clone()];
+
+        assert_eq!(take_next(&mut pending, &in_flight).unwrap().reason, "Started");
+        assert!(take_next(&mut pending, &in_flight).is_none());
+        assert_eq!(take_next(&mut pending, &[]).unwrap().reason, "Pulled");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_is_retried_a_few_times_unless_it_was_refused() {
+        let cases: [(&[u16], bool); 3] =
+            [(&[503, 429, 201], true), (&[403, 201], false), (&[503, 503, 503, 503, 201], false)];
+        for (codes, is_written) in cases {
+            let mut codes = codes.iter();
+            let server = tower::service_fn(move |_| {
+                let response = http::Response::builder().status(*codes.next().unwrap());
+                std::future::ready(response.body(kube::client::Body::from(b"{}".to_vec())))
+            });
+
+            let result = send_with_retries(&Client::new(server, "default"), http::Request::default()).await;
+            assert_eq!(result.is_ok(), is_written);
+        }
     }
 
     #[test]
@@ -331,15 +373,7 @@ mod tests {
         let mut filter = SpamFilter::default();
         let start = Instant::now();
         let mut allowed = |name: &str, kind, after| {
-            let regarding = ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
-            let event = PendingEvent {
-                component: "test".into(),
-                regarding,
-                kind,
-                reason: String::new(),
-                message: String::new(),
-                at: jiff::Timestamp::MIN,
-            };
+            let event = event(name, kind, "");
             (0..100).filter(|_| filter.allows(&event, start + after)).count()
         };
         assert_eq!(allowed("a", EventType::Normal, Duration::ZERO), 25);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::error_text::with_causes;
 use crate::failure;
 use crate::fence::Fence;
 use crate::leadership::{Campaign, CampaignEnd, serve};
@@ -35,7 +36,11 @@ pub(crate) async fn mirror(campaign: &Campaign, fence: Fence) {
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
     while fence.stands() {
         if let Err(error) = hold(&leases, campaign, Takeover::Always).await {
-            tracing::debug!(%error, lease = campaign.name, "failed to mirror the leader in its Lease");
+            tracing::debug!(
+                error = with_causes(&error),
+                lease = campaign.name,
+                "failed to mirror the leader in its Lease"
+            );
         }
         tokio::time::sleep(MIRROR_PERIOD).await;
     }
@@ -149,7 +154,9 @@ async fn acquire(leases: &Api<Lease>, campaign: &Campaign) {
                 _ => observed = Some((record, Instant::now())),
             },
             Err(error) if failure::is_conflict(&error) => observed = None,
-            Err(error) => tracing::warn!(%error, lease = campaign.name, "failed to acquire the leader Lease"),
+            Err(error) => {
+                tracing::warn!(error = with_causes(&error), lease = campaign.name, "failed to acquire the leader Lease")
+            }
         }
         tokio::time::sleep(RETRY_PERIOD).await;
     }
@@ -163,7 +170,9 @@ async fn renew(leases: &Api<Lease>, campaign: &Campaign) -> CampaignEnd {
         match tokio::time::timeout_at(renewed + RENEW_DEADLINE, hold(leases, campaign, Takeover::Never)).await {
             Ok(Ok(Attempt::Held)) => renewed = Instant::now(),
             Ok(Ok(Attempt::Other(_))) => return CampaignEnd::Lost,
-            Ok(Err(error)) => tracing::warn!(%error, lease = campaign.name, "failed to renew the leader Lease"),
+            Ok(Err(error)) => {
+                tracing::warn!(error = with_causes(&error), lease = campaign.name, "failed to renew the leader Lease")
+            }
             Err(_) => return CampaignEnd::Silent,
         }
     }
@@ -185,7 +194,9 @@ async fn release(leases: &Api<Lease>, campaign: &Campaign) {
 
     match tokio::time::timeout(RETRY_PERIOD, vacated).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, lease = campaign.name, "failed to release the leader Lease"),
+        Ok(Err(error)) => {
+            tracing::debug!(error = with_causes(&error), lease = campaign.name, "failed to release the leader Lease")
+        }
         Err(_) => tracing::debug!(lease = campaign.name, "timed out releasing the leader Lease"),
     }
 }

@@ -8,12 +8,14 @@
 
 mod adaptive_timeout;
 pub mod balancer;
+mod bulk;
 pub mod cache;
 pub mod connect;
 pub mod connection_shares;
 pub mod delegation;
 mod dial;
 pub mod dual_stack;
+mod endpoint_slices;
 mod error_text;
 pub mod events;
 pub mod failure;
@@ -54,6 +56,8 @@ pub use shared_caches::SharedCaches;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::bulk::{wire as bulk_wire, write};
+    pub use crate::endpoint_slices::watch_endpoint_slices;
     pub use crate::error_text::{server_message, with_causes};
     pub use crate::relay::{LINGER_MAX, relay};
 }

@@ -1,6 +1,6 @@
 //! The list and watch requests of one collection, in JSON or protobuf.
 //!
-//! Objects leave this module as text ([`Raw`]), so that it is compiled once and not for each of some thirty kinds.
+//! Objects leave this module undecoded ([`Raw`]), so that it is compiled once and not for each of some thirty kinds.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -13,9 +13,12 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::time::Duration;
 use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF, FieldMask};
+use xebec_api::internal::{endpoint_differences, list_items};
 
 use crate::cache::LIST_PAGE_OBJECTS;
 
+/// The Accept header of a client that prefers protobuf.
+pub(crate) const PROTOBUF_OR_JSON: &str = "application/vnd.kubernetes.protobuf,application/json";
 /// When the server ends a watch. The client gives up on a silent one a little later.
 const WATCH_SECONDS: u32 = 290;
 const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
@@ -62,12 +65,19 @@ impl Error {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Raw {
     pub(crate) resource_version: String,
-    /// With `null` in place of `managedFields`, which no reader wants and which are half of many objects.
-    pub(crate) json: String,
+    /// An envelope without the unread fields; or JSON with `null` in place of `managedFields`, which no reader wants and which
+    /// are half of many objects.
+    pub(crate) encoded: Vec<u8>,
 }
 
 impl Raw {
-    fn new(text: &str) -> Result<Self, Error> {
+    fn of_protobuf(envelope: &[u8], unread: &FieldMask) -> Result<Self, Error> {
+        let encoded = unread.strip(envelope)?;
+        let version = codec::decode_at(&encoded, &["metadata", "resourceVersion"])?;
+        Ok(Self { resource_version: version.as_str().unwrap_or_default().to_owned(), encoded })
+    }
+
+    fn of_json(text: &str) -> Result<Self, Error> {
         #[derive(Deserialize)]
         struct Object<'a> {
             #[serde(borrow)]
@@ -89,7 +99,7 @@ impl Raw {
             }
             None => text.to_owned(),
         };
-        Ok(Self { resource_version: metadata.resource_version.unwrap_or_default(), json })
+        Ok(Self { resource_version: metadata.resource_version.unwrap_or_default(), encoded: json.into_bytes() })
     }
 }
 
@@ -97,8 +107,24 @@ impl Raw {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EventType {
     AddedOrModified,
+    /// A modification, as the difference to the version before.
+    Difference,
     Deleted,
     Bookmark,
+}
+
+impl EventType {
+    /// An ERROR event is the error that its `object` reports.
+    fn parse(name: &str, object: &[u8]) -> Result<Self, Error> {
+        match name {
+            "ADDED" | "MODIFIED" => Ok(Self::AddedOrModified),
+            endpoint_differences::EVENT_TYPE => Ok(Self::Difference),
+            "DELETED" => Ok(Self::Deleted),
+            "BOOKMARK" => Ok(Self::Bookmark),
+            "ERROR" => Err(Error::of_status(object, 500)),
+            _ => Err(Error::Protocol("a watch event has an unknown type")),
+        }
+    }
 }
 
 /// One collection.
@@ -109,6 +135,8 @@ pub(crate) struct ListWatch {
     pub(crate) field_selector: Option<String>,
     /// Asks for protobuf, from which these fields are dropped unread.
     pub(crate) unread: Option<&'static FieldMask>,
+    /// The format of differences that its watches accept.
+    pub(crate) differences: Option<&'static str>,
 }
 
 impl ListWatch {
@@ -130,13 +158,15 @@ impl ListWatch {
         };
         let response = self.send(self.url.list(&params).map_err(kube::Error::BuildRequest)?).await?;
         let protobuf = self.mask_for(&response);
-        let mut body = response.into_body().collect_bytes().await?;
+        let body = response.into_body().collect_bytes().await?;
         if let Some(unread) = protobuf {
-            body = to_json(&body, unread)?.into();
+            let items = list_items(&body)?.into_iter().map(|item| Raw::of_protobuf(&item, unread));
+            let metadata = serde_json::from_value(codec::decode_at(&body, &["metadata"])?)?;
+            return Ok((items.collect::<Result<_, _>>()?, metadata));
         }
 
         let page: Page<'_> = serde_json::from_slice(&body)?;
-        let items = page.items.into_iter().flatten().map(|item| Raw::new(item.get()));
+        let items = page.items.into_iter().flatten().map(|item| Raw::of_json(item.get()));
         Ok((items.collect::<Result<_, _>>()?, page.metadata))
     }
 
@@ -148,7 +178,11 @@ impl ListWatch {
             timeout: Some(WATCH_SECONDS),
             ..WatchParams::default()
         };
-        let response = self.send(self.url.watch(&params, resource_version).map_err(kube::Error::BuildRequest)?).await?;
+        let mut request = self.url.watch(&params, resource_version).map_err(kube::Error::BuildRequest)?;
+        if let Some(format) = self.differences {
+            request.headers_mut().insert(endpoint_differences::HEADER, HeaderValue::from_static(format));
+        }
+        let response = self.send(request).await?;
 
         let decoder = EventDecoder { protobuf: self.mask_for(&response), ..EventDecoder::default() };
         Ok(Watch { body: response.into_body(), decoder })
@@ -156,8 +190,7 @@ impl ListWatch {
 
     async fn send(&self, mut request: Request<Vec<u8>>) -> Result<Response<Body>, Error> {
         if self.unread.is_some() {
-            let accept = HeaderValue::from_static("application/vnd.kubernetes.protobuf,application/json");
-            request.headers_mut().insert(ACCEPT, accept);
+            request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
         }
 
         let response = self.client.send(request.map(Body::from)).await?;
@@ -172,14 +205,6 @@ impl ListWatch {
     fn mask_for(&self, response: &Response<Body>) -> Option<&'static FieldMask> {
         let content_type = response.headers().get(CONTENT_TYPE)?;
         if content_type.as_bytes().starts_with(CONTENT_TYPE_PROTOBUF.as_bytes()) { self.unread } else { None }
-    }
-}
-
-fn to_json(envelope: &[u8], unread: &FieldMask) -> Result<String, Error> {
-    let stripped = unread.strip(envelope)?;
-    match codec::protobuf_to_json(&stripped).and_then(|json| String::from_utf8(json).ok()) {
-        Some(json) => Ok(json),
-        None => Ok(codec::decode_any(&stripped)?.to_string()),
     }
 }
 
@@ -228,24 +253,14 @@ impl EventDecoder {
             return if is_too_large { Err(Error::Protocol("a watch event is too large")) } else { Ok(None) };
         };
 
-        let transcoded;
-        let (name, object) = if let Some(unread) = self.protobuf {
+        if let Some(unread) = self.protobuf {
             let (name, envelope) = codec::decode_watch_event(&frame)?;
-            transcoded = to_json(envelope, unread)?;
-            (name, transcoded.as_str())
-        } else {
-            let event: JsonEvent<'_> = serde_json::from_slice(&frame)?;
-            (event.r#type, event.object.get())
-        };
+            return Ok(Some((EventType::parse(name, envelope)?, Raw::of_protobuf(envelope, unread)?)));
+        }
 
-        let event_type = match name {
-            "ADDED" | "MODIFIED" => EventType::AddedOrModified,
-            "DELETED" => EventType::Deleted,
-            "BOOKMARK" => EventType::Bookmark,
-            "ERROR" => return Err(Error::of_status(object.as_bytes(), 500)),
-            _ => return Err(Error::Protocol("a watch event has an unknown type")),
-        };
-        Ok(Some((event_type, Raw::new(object)?)))
+        let event: JsonEvent<'_> = serde_json::from_slice(&frame)?;
+        let object = event.object.get();
+        Ok(Some((EventType::parse(event.r#type, object.as_bytes())?, Raw::of_json(object)?)))
     }
 
     fn next_frame(&mut self) -> Option<Bytes> {
@@ -295,7 +310,7 @@ mod tests {
             for chunk in stream.chunks(chunk_bytes) {
                 decoder.received.extend_from_slice(chunk);
                 while let Some((event_type, raw)) = decoder.next().unwrap() {
-                    let object: Value = serde_json::from_str(&raw.json).unwrap();
+                    let object = codec::decode_any(&raw.encoded).unwrap();
                     assert_eq!((meta::name(&object), raw.resource_version.as_str()), ("a", "7"));
                     assert!(object["metadata"]["managedFields"].is_null());
                     types.push(event_type);

@@ -1,14 +1,17 @@
 //! Cached objects in compressed form (ADR 0111).
 //!
-//! A decoded pod takes over 10 KiB. Packed, it is its JSON compressed against that of a sibling, so that what the pods of one
+//! A decoded pod takes over 10 KiB. Packed, it is its encoding compressed against that of a sibling, so that what the pods of one
 //! template have in common is stored once. It also exists decoded while it changes or a controller keeps reading it.
 
 use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use crate::list_watch::Error;
+
+pub(crate) type Decode<K> = fn(&[u8]) -> Result<K, Error>;
 
 /// A decoded object is dropped after a whole interval without use.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,6 +20,7 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Packed<K> {
     dictionary: Arc<[u8]>,
     compressed: Box<[u8]>,
+    decode: Decode<K>,
     decoded: Mutex<Option<Decoded<K>>>,
 }
 
@@ -25,16 +29,20 @@ struct Decoded<K> {
     is_used: bool,
 }
 
-impl<K: DeserializeOwned> Packed<K> {
+impl<K> Packed<K> {
+    /// Whether both are known to be the same version of an object, without decoding either.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.dictionary, &other.dictionary) && self.compressed == other.compressed
+    }
+
     pub(crate) fn get(&self) -> Arc<K> {
         if let Some(decoded) = &*self.decoded.lock() {
             return Arc::clone(&decoded.object);
         }
 
-        let json = decompress_size_prepended_with_dict(&self.compressed, &self.dictionary);
-        let json = json.expect("it was compressed with this dictionary");
-        let json = str::from_utf8(&json).expect("it was packed as text");
-        Arc::new(serde_json::from_str(json).expect("it was decoded before it was packed"))
+        let encoded = decompress_size_prepended_with_dict(&self.compressed, &self.dictionary);
+        let encoded = encoded.expect("it was compressed with this dictionary");
+        Arc::new((self.decode)(&encoded).expect("it was decoded before it was packed"))
     }
 }
 
@@ -42,24 +50,25 @@ impl<K: DeserializeOwned> Packed<K> {
 pub(crate) struct Packer<K> {
     /// Names a group of similar objects.
     group_of: fn(&K) -> String,
-    /// The JSON of each group's first object.
+    decode: Decode<K>,
+    /// The encoding of each group's first object.
     dictionaries: Mutex<HashMap<String, Arc<[u8]>>>,
     /// The objects that are decoded, each once.
     decoded: Mutex<Vec<Weak<Packed<K>>>>,
 }
 
 impl<K> Packer<K> {
-    pub(crate) fn new(group_of: fn(&K) -> String) -> Self {
-        Self { group_of, dictionaries: Mutex::default(), decoded: Mutex::default() }
+    pub(crate) fn new(group_of: fn(&K) -> String, decode: Decode<K>) -> Self {
+        Self { group_of, decode, dictionaries: Mutex::default(), decoded: Mutex::default() }
     }
 
-    /// Packs the JSON that `object` was decoded from.
-    pub(crate) fn pack(&self, object: &K, json: &str) -> Arc<Packed<K>> {
+    /// Packs the bytes that `object` was decoded from.
+    pub(crate) fn pack(&self, object: &K, encoded: &[u8]) -> Arc<Packed<K>> {
         let group = (self.group_of)(object);
-        let dictionary = Arc::clone(self.dictionaries.lock().entry(group).or_insert_with(|| json.as_bytes().into()));
+        let dictionary = Arc::clone(self.dictionaries.lock().entry(group).or_insert_with(|| encoded.into()));
 
-        let compressed = compress_prepend_size_with_dict(json.as_bytes(), &dictionary).as_slice().into();
-        Arc::new(Packed { dictionary, compressed, decoded: Mutex::default() })
+        let compressed = compress_prepend_size_with_dict(encoded, &dictionary).as_slice().into();
+        Arc::new(Packed { dictionary, compressed, decode: self.decode, decoded: Mutex::default() })
     }
 
     /// Keeps the decoded form of an object that is likely to be read again soon.
@@ -92,13 +101,13 @@ mod tests {
 
     fn pack(packer: &Packer<Value>, name: &str) -> (Value, Arc<Packed<Value>>) {
         let object = json!({"name": name, "template": (0..500).map(|number| number * 7919).collect::<Vec<u32>>()});
-        let packed = packer.pack(&object, &object.to_string());
+        let packed = packer.pack(&object, object.to_string().as_bytes());
         (object, packed)
     }
 
     #[test]
     fn siblings_share_a_dictionary_for_as_long_as_one_of_them_exists() {
-        let packer = Packer::new(|_| String::new());
+        let packer = Packer::new(|_| String::new(), |json| Ok(serde_json::from_slice(json)?));
         let first = pack(&packer, "first");
         let (object, second) = pack(&packer, "second");
         drop(first);
@@ -114,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_object_stays_decoded_only_while_it_is_used() {
-        let packer = Packer::new(|_| String::new());
+        let packer = Packer::new(|_| String::new(), |json| Ok(serde_json::from_slice(json)?));
         let (_, packed) = pack(&packer, "a");
         let object = packed.get();
 

@@ -10,16 +10,17 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Longest pause. Short, because a cache that is behind holds up everything built on it.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// What a cache is told. Objects are JSON.
+/// What a cache is told. Objects are JSON, or protobuf in its envelope.
 pub(crate) enum Update<'a> {
     ListBegins,
-    Listed(&'a str),
+    Listed(&'a [u8]),
     ListEnds,
-    Applied(&'a str),
-    Deleted(&'a str),
+    Applied(&'a [u8]),
+    Difference(&'a [u8]),
+    Deleted(&'a [u8]),
 }
 
-pub(crate) type Sink = Box<dyn FnMut(Update<'_>) + Send + Sync>;
+pub(crate) type Sink = Box<dyn FnMut(Update<'_>) -> Result<(), Error> + Send + Sync>;
 
 struct Reflector {
     source: ListWatch,
@@ -68,13 +69,13 @@ impl Reflector {
     }
 
     async fn list(&mut self) -> Result<(), Error> {
-        (self.sink)(Update::ListBegins);
+        (self.sink)(Update::ListBegins)?;
 
         let mut continue_token = None;
         loop {
             let (items, metadata) = self.source.list(continue_token).await?;
             for item in items {
-                (self.sink)(Update::Listed(&item.json));
+                (self.sink)(Update::Listed(&item.encoded))?;
                 tokio::task::coop::consume_budget().await;
             }
 
@@ -82,7 +83,7 @@ impl Reflector {
             if continue_token.is_none() {
                 let version = metadata.resource_version.filter(|version| !version.is_empty());
                 self.resource_version = version.ok_or(Error::Protocol("a list has no resourceVersion"))?;
-                (self.sink)(Update::ListEnds);
+                (self.sink)(Update::ListEnds)?;
                 return Ok(());
             }
         }
@@ -92,8 +93,9 @@ impl Reflector {
         let mut watch = self.source.watch(&self.resource_version).await?;
         while let Some((event_type, object)) = watch.next().await? {
             match event_type {
-                EventType::AddedOrModified => (self.sink)(Update::Applied(&object.json)),
-                EventType::Deleted => (self.sink)(Update::Deleted(&object.json)),
+                EventType::AddedOrModified => (self.sink)(Update::Applied(&object.encoded))?,
+                EventType::Difference => (self.sink)(Update::Difference(&object.encoded))?,
+                EventType::Deleted => (self.sink)(Update::Deleted(&object.encoded))?,
                 EventType::Bookmark => {}
             }
             self.resource_version = object.resource_version;

@@ -1,6 +1,6 @@
 //! The caches that the scheduler and the controllers of one process share.
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
 use kube::{Api, Client};
 use parking_lot::Mutex;
 use std::any::Any;
@@ -34,6 +34,9 @@ static UNREAD_OF_PODS: LazyLock<FieldMask> = LazyLock::new(|| {
     ])
 });
 
+static MANAGED_FIELDS: LazyLock<FieldMask> =
+    LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));
+
 /// At most one cache of each kind. It runs with the client of whoever asks first, and until that one's `stop`. Clones share them.
 #[derive(Clone, Default)]
 pub struct SharedCaches(Arc<Mutex<Vec<Box<dyn Any + Send>>>>);
@@ -48,6 +51,12 @@ impl SharedCaches {
     pub fn pods(&self, client: &Client, stop: &CancellationToken) -> Cache<Pod> {
         let builder = Cache::builder(Api::all(client.clone()));
         self.get_or_start(|| builder.packed(&UNREAD_OF_PODS, group_of).start(stop.clone()))
+    }
+
+    /// All Leases, without their JSON. Their renewals are all that an idle cluster's caches get.
+    #[doc(hidden)]
+    pub fn leases(&self, client: &Client, stop: &CancellationToken) -> Cache<Lease> {
+        self.get_or_start(|| Cache::builder(Api::all(client.clone())).protobuf(&MANAGED_FIELDS).start(stop.clone()))
     }
 
     fn get_or_start<K: Cached>(&self, start: impl FnOnce() -> Cache<K>) -> Cache<K> {
@@ -67,4 +76,40 @@ fn group_of(pod: &Pod) -> String {
     let owner = controller_of(pod).map(|owner| owner.uid.as_str()).or(pod.metadata.namespace.as_deref());
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     [owner, phase].map(Option::unwrap_or_default).concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use xebec_api::{GroupVersionKind, codec, internal::decode_typed};
+
+    use super::*;
+
+    fn assert_same_as_json<K: Cached + PartialEq>(envelope: &[u8]) {
+        let envelope = MANAGED_FIELDS.strip(envelope).unwrap();
+        let json = codec::decode_any(&envelope).unwrap().to_string();
+        assert_eq!(decode_typed::<K>(&envelope).unwrap(), serde_json::from_str::<K>(&json).unwrap());
+    }
+
+    #[test]
+    fn protobuf_and_json_agree_on_objects_with_every_field() {
+        for release in ["", "-v1.36", "-v1.37-prerelease"] {
+            let Some(dir) = xebec_machine::skip::shared(&format!("oracles/kubernetes-api-testdata{release}")) else {
+                continue;
+            };
+            assert_same_as_json::<Pod>(&std::fs::read(dir.join("core.v1.Pod.pb")).unwrap());
+            assert_same_as_json::<Lease>(&std::fs::read(dir.join("coordination.k8s.io.v1.Lease.pb")).unwrap());
+        }
+    }
+
+    #[test]
+    fn protobuf_and_json_agree_on_empty_and_absent_values() {
+        let pod = json!({
+            "metadata": {"name": "p", "labels": {"empty": ""}},
+            "spec": {"priority": 0, "runtimeClassName": "", "containers": [{"name": "c", "args": [""]}],
+                "volumes": [{"name": "v", "emptyDir": {}}]},
+            "status": {"conditions": [{"type": "Ready", "status": ""}], "containerStatuses": [{"started": false}]},
+        });
+        assert_same_as_json::<Pod>(&codec::encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap());
+    }
 }

@@ -4,31 +4,48 @@ use kube::Api;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-use xebec_api::codec::FieldMask;
+use xebec_api::codec::{self, FieldMask};
 
 use super::{Cache, Cached, IndexFn};
 use crate::key::ObjectKey;
-use crate::list_watch::ListWatch;
-use crate::packed::{Packer, SWEEP_INTERVAL};
+use crate::list_watch::{Error, ListWatch};
+use crate::packed::{Decode, Packer, SWEEP_INTERVAL};
 use crate::reflect::{self, Sink, Update};
 
 type Strip<K> = Box<dyn Fn(&mut K) + Send + Sync>;
+/// The next version of a cached object; `None` if the cache lacks the version that the difference is to.
+type ApplyDifference<K> = fn(&Cache<K>, &[u8]) -> Option<K>;
 
 /// Prepares a [`Cache`]: which objects, which indexes.
 pub struct CacheBuilder<K> {
     source: ListWatch,
     indexes: Vec<(&'static str, IndexFn<K>)>,
     packer: Option<Arc<Packer<K>>>,
-    transform: Option<Strip<K>>,
+    decoder: Decoder<K>,
     keeps_json: bool,
+}
+
+/// Makes objects of what a reflector receives.
+struct Decoder<K> {
+    /// A pointer, so that the protobuf decoder is compiled only for the kinds that use it.
+    decode: Decode<K>,
+    transform: Option<Strip<K>>,
+    apply_difference: ApplyDifference<K>,
 }
 
 impl<K: Cached> CacheBuilder<K> {
     pub(super) fn new(api: Api<K>) -> Self {
         let url = kube::core::Request::new(api.resource_url());
-        let source =
-            ListWatch { client: api.into_client(), url, label_selector: None, field_selector: None, unread: None };
-        Self { source, indexes: Vec::new(), packer: None, transform: None, keeps_json: false }
+        let source = ListWatch {
+            client: api.into_client(),
+            url,
+            label_selector: None,
+            field_selector: None,
+            unread: None,
+            differences: None,
+        };
+        let decoder = Decoder { decode: decode_json, transform: None, apply_difference: |_, _| None };
+        Self { source, indexes: Vec::new(), packer: None, decoder, keeps_json: false }
     }
 
     /// Restricts the cache to objects matching a field selector.
@@ -55,7 +72,7 @@ impl<K: Cached> CacheBuilder<K> {
     /// Strips unused fields before an object enters the cache; `managedFields` is always stripped.
     #[must_use]
     pub fn transform(mut self, strip: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
-        self.transform = Some(Box::new(strip));
+        self.decoder.transform = Some(Box::new(strip));
         self
     }
 
@@ -66,10 +83,23 @@ impl<K: Cached> CacheBuilder<K> {
         self
     }
 
-    /// Reads protobuf without the `unread` fields, and [packs](crate::packed) the objects. This takes the place of a transform.
-    pub(crate) fn packed(mut self, unread: &'static FieldMask, group_of: fn(&K) -> String) -> Self {
+    /// Reads protobuf where the server has it, without the `unread` fields. They must include `managedFields`.
+    pub(crate) fn protobuf(mut self, unread: &'static FieldMask) -> Self {
         self.source.unread = Some(unread);
-        self.packer = Some(Arc::new(Packer::new(group_of)));
+        self.decoder.decode = decode_protobuf_or_json;
+        self
+    }
+
+    /// As [`Self::protobuf`], and [packs](crate::packed) the objects. This takes the place of a transform.
+    pub(crate) fn packed(mut self, unread: &'static FieldMask, group_of: fn(&K) -> String) -> Self {
+        self.packer = Some(Arc::new(Packer::new(group_of, decode_protobuf_or_json)));
+        self.protobuf(unread)
+    }
+
+    /// Accepts modifications as differences in this format.
+    pub(crate) fn differences(mut self, format: &'static str, apply: ApplyDifference<K>) -> Self {
+        self.source.differences = Some(format);
+        self.decoder.apply_difference = apply;
         self
     }
 
@@ -90,55 +120,76 @@ impl<K: Cached> CacheBuilder<K> {
             }));
         }
 
-        reflect::start(K::kind(&()).into_owned(), self.source, sink(cache.clone(), self.transform), stop);
+        reflect::start(K::kind(&()).into_owned(), self.source, sink(cache.clone(), self.decoder), stop);
         cache
     }
 }
 
 /// Several kinds accept a condition without a time, and serve it as `null`, which the types reject. A client that may write a
 /// status must not be able to hide the object from every cache.
-fn decode<K: Cached>(json: &str) -> serde_json::Result<K> {
+fn decode_json<K: Cached>(json: &[u8]) -> Result<K, Error> {
+    let json = str::from_utf8(json).map_err(|_| Error::Protocol("an object is not UTF-8"))?;
     serde_json::from_str(json).or_else(|_| {
         // Inside a string the quotes are escaped, so only fields match.
         let dated = json.replace(r#""lastTransitionTime":null"#, r#""lastTransitionTime":"1970-01-01T00:00:00Z""#);
-        serde_json::from_str(&dated)
+        Ok(serde_json::from_str(&dated)?)
     })
 }
 
-/// Decodes a reflector's objects into `cache`.
-fn sink<K: Cached>(cache: Cache<K>, transform: Option<Strip<K>>) -> Sink {
-    let read = move |json: &str| match decode::<K>(json) {
-        Ok(mut object) => {
-            if let Some(strip) = &transform {
-                strip(&mut object);
-            }
-            Some((ObjectKey::of(&object), Arc::new(object)))
-        }
-        Err(error) => {
-            tracing::error!(kind = %K::kind(&()), %error, "failed to decode an object; skipping it");
-            None
-        }
-    };
+fn decode_protobuf_or_json<K: Cached>(encoded: &[u8]) -> Result<K, Error> {
+    if encoded.starts_with(codec::MAGIC) {
+        Ok(xebec_api::internal::decode_typed(encoded)?)
+    } else {
+        decode_json(encoded)
+    }
+}
 
+impl<K: Cached> Decoder<K> {
+    fn read(&self, encoded: &[u8]) -> Option<(ObjectKey, Arc<K>)> {
+        let mut object = (self.decode)(encoded)
+            .inspect_err(
+                |error| tracing::error!(kind = %K::kind(&()), %error, "failed to decode an object; skipping it"),
+            )
+            .ok()?;
+
+        if let Some(strip) = &self.transform {
+            strip(&mut object);
+        }
+        Some((ObjectKey::of(&object), Arc::new(object)))
+    }
+}
+
+/// Decodes a reflector's objects into `cache`.
+fn sink<K: Cached>(cache: Cache<K>, decoder: Decoder<K>) -> Sink {
     let mut listed = BTreeMap::new();
-    Box::new(move |update| match update {
-        Update::ListBegins => listed.clear(),
-        Update::Listed(json) => {
-            let Some((key, object)) = read(json) else { return };
-            let slot = cache.receive(&key, &object, json);
-            listed.insert(key, slot);
+    Box::new(move |update| {
+        match update {
+            Update::ListBegins => listed.clear(),
+            Update::Listed(encoded) => {
+                if let Some((key, object)) = decoder.read(encoded) {
+                    let slot = cache.receive(&key, &object, encoded);
+                    listed.insert(key, slot);
+                }
+            }
+            Update::ListEnds => cache.replace_slots(std::mem::take(&mut listed)),
+            Update::Applied(encoded) => {
+                if let Some((key, object)) = decoder.read(encoded) {
+                    let slot = cache.receive(&key, &object, encoded);
+                    cache.keep_decoded(&slot, &object);
+                    cache.change(key, Some(slot), &cache.0.feeds.lock());
+                }
+            }
+            Update::Difference(encoded) => {
+                let object = (decoder.apply_difference)(&cache, encoded);
+                cache.apply(object.ok_or(Error::Protocol("a difference does not fit the cached object"))?);
+            }
+            Update::Deleted(encoded) => {
+                if let Some((key, _)) = decoder.read(encoded) {
+                    cache.remove(&key);
+                }
+            }
         }
-        Update::ListEnds => cache.replace_slots(std::mem::take(&mut listed)),
-        Update::Applied(json) => {
-            let Some((key, object)) = read(json) else { return };
-            let slot = cache.receive(&key, &object, json);
-            cache.keep_decoded(&slot, &object);
-            cache.change(key, Some(slot), &cache.0.feeds.lock());
-        }
-        Update::Deleted(json) => {
-            let Some((key, _)) = read(json) else { return };
-            cache.remove(&key);
-        }
+        Ok(())
     })
 }
 
@@ -153,7 +204,7 @@ mod tests {
         let condition = r#"{"type":"T","status":"True","reason":"R","message":"","lastTransitionTime":null}"#;
         let service = format!(r#"{{"metadata":{{"name":"s"}},"status":{{"conditions":[{condition}]}}}}"#);
 
-        assert_eq!(decode::<Service>(&service).unwrap().metadata.name.as_deref(), Some("s"));
-        assert!(decode::<Service>(r#"{"spec":1}"#).is_err());
+        assert_eq!(decode_json::<Service>(service.as_bytes()).unwrap().metadata.name.as_deref(), Some("s"));
+        assert!(decode_json::<Service>(br#"{"spec":1}"#).is_err());
     }
 }

@@ -68,7 +68,7 @@ pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &Pod, node: &str
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(binding.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
-    client.request::<serde_json::Value>(request).await.map(drop)
+    xebec_client::internal::write(client, request).await.map(drop)
 }
 
 /// Binds a pod's claims before the pod itself. A volume that was taken meanwhile is a conflict, and the pod is scheduled again.

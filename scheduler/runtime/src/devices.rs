@@ -24,6 +24,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use xebec_client::internal::with_causes;
 use xebec_client::{
     ObjectKey,
     cache::{Cache, Cached, Change},
@@ -240,7 +241,7 @@ impl Devices {
                     self.update(|inventory| inventory.forget(claim));
                 }
                 Err(error) => {
-                    tracing::warn!(claim = %ObjectKey::of(claim), %error, "failed to update a ResourceClaim; retrying");
+                    tracing::warn!(claim = %ObjectKey::of(claim), error = with_causes(error), "failed to update a ResourceClaim; retrying");
                     may_be_applied = true;
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY_PAUSE_MAX);

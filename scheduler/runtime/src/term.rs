@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use xebec_client::cache::Cache;
+use xebec_client::internal::with_causes;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_scheduler_core::internal::{ClaimPlan, Preparation, QueueingHint};
@@ -176,8 +177,9 @@ impl Attempt {
                 self.term.state.failed(name, Retry::Event(None));
                 self.finish("unschedulable");
                 let deallocated = self.term.devices.deallocate(self.key, claim);
-                let logged =
-                    deallocated.unwrap_or_else(|error| tracing::warn!(%error, "failed to deallocate a ResourceClaim"));
+                let logged = deallocated.unwrap_or_else(|error| {
+                    tracing::warn!(error = with_causes(&error), "failed to deallocate a ResourceClaim")
+                });
                 Some((logged.boxed(), true))
             }
         }
@@ -198,7 +200,7 @@ impl Attempt {
         let cleaned = async move {
             let Err(error) = self.term.devices.clean_up(&self.pod, claim.as_deref()).await else { return };
             if !failure::is_conflict(&error) && !failure::is_not_found(&error) {
-                tracing::warn!(%error, "failed to delete the ResourceClaim of an earlier attempt");
+                tracing::warn!(error = with_causes(&error), "failed to delete the ResourceClaim of an earlier attempt");
             }
             self.term.state.failed(&self.key.to_string(), Retry::Backoff);
         };
@@ -260,7 +262,7 @@ impl Attempt {
                     && let Err(error) =
                         bind::report(&term.client, pod, "SchedulerError", &error.to_string(), None).await
                 {
-                    tracing::warn!(%error, "failed to update the PodScheduled condition");
+                    tracing::warn!(error = with_causes(&error), "failed to update the PodScheduled condition");
                 }
                 term.state.forget(key, pod, !gone);
                 if !gone {
@@ -298,7 +300,7 @@ impl Attempt {
             if let Err(error) = bind::report(&self.term.client, &self.pod, reason, &message, nominated.as_deref()).await
                 && !failure::is_not_found(&error)
             {
-                tracing::warn!(%error, "failed to update the PodScheduled condition");
+                tracing::warn!(error = with_causes(&error), "failed to update the PodScheduled condition");
             }
             if let Some(preemption) = preemption {
                 self.displace(&displaced).await;
@@ -316,7 +318,7 @@ impl Attempt {
             if let Err(error) = bind::clear_nomination(&self.term.client, &key, &nominee.uid).await
                 && !failure::is_not_found(&error)
             {
-                tracing::warn!(nominee = %key, %error, "failed to clear nominatedNodeName");
+                tracing::warn!(nominee = %key, error = with_causes(&error), "failed to clear nominatedNodeName");
             }
             self.term.state.nominate(&key.to_string(), &pod, None);
             self.term.state.wake.notify_one();
@@ -343,7 +345,7 @@ impl Attempt {
                 }
                 Err(error) if failure::is_not_found(&error) => {}
                 Err(error) => {
-                    tracing::warn!(victim = %key, %error, "failed to preempt pod");
+                    tracing::warn!(victim = %key, error = with_causes(&error), "failed to preempt pod");
                     has_failed = true;
                 }
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use xebec_client::internal::with_causes;
 use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::{
     ClaimStep,
@@ -58,7 +59,7 @@ impl Devices {
             if let Err(error) = self.leave(pod, step, position == failed).await
                 && !failure::is_not_found(&error)
             {
-                tracing::warn!(claim = %ObjectKey::of(&*step.claim), %error, "failed to unreserve a ResourceClaim");
+                tracing::warn!(claim = %ObjectKey::of(&*step.claim), error = with_causes(&error), "failed to unreserve a ResourceClaim");
             }
         }
         Err(BindError::DeviceBinding(reason))

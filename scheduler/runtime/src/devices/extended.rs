@@ -19,6 +19,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use xebec_client::internal::with_causes;
 use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::{
     ClaimStep,
@@ -67,7 +68,7 @@ impl Devices {
                     continue;
                 }
                 Err(error) => {
-                    tracing::warn!(%pod, %error, "failed to find out whether DeviceClasses provide extended resources");
+                    tracing::warn!(%pod, error = with_causes(&error), "failed to find out whether DeviceClasses provide extended resources");
                     RETRY_PAUSE
                 }
             };

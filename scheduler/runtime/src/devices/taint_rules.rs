@@ -10,6 +10,7 @@ use kube::{Api, Resource, api::ListParams, core::ClusterResourceScope};
 use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_client::internal::with_causes;
 use xebec_client::{
     cache::{Cache, Change},
     failure,
@@ -75,7 +76,7 @@ impl Devices {
                 }
                 Err(error) if failure::is_not_found(&error) || failure::is_forbidden(&error) => {
                     if watch.take().is_some() {
-                        tracing::info!(%error, "DeviceTaintRules no longer apply");
+                        tracing::info!(error = with_causes(&error), "DeviceTaintRules no longer apply");
                         self.update(DeviceInventory::clear_taint_rules);
                     }
                     known.notify_one();

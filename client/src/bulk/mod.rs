@@ -1,0 +1,8 @@
+//! Bulk requests: writes that are ready at the same time share one HTTP request (ADR 0130).
+
+mod pool;
+pub mod wire;
+mod write;
+
+pub(crate) use pool::{Pool, ResponseBody};
+pub use write::write;

@@ -1,0 +1,45 @@
+//! A write whose caller needs only the metadata of its result.
+
+use http::header::ACCEPT;
+use http::{HeaderValue, Request};
+use kube::client::Body;
+use kube::core::Status;
+use serde_json::Value;
+use xebec_api::codec;
+
+use super::pool::MayShareRequest;
+use crate::list_watch::PROTOBUF_OR_JSON;
+
+/// Sends a write, perhaps in a bulk request. The object that it returns may have only its `metadata`.
+pub async fn write(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Value> {
+    // In protobuf, the API server responds with the bytes that it has stored.
+    request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
+    request.extensions_mut().insert(MayShareRequest);
+
+    let response = client.send(request.map(Body::from)).await?;
+    let code = response.status();
+    let body = response.into_body().collect_bytes().await?;
+    if !code.is_success() {
+        return Err(kube::Error::Api(status_of(&body, code.as_u16()).boxed()));
+    }
+
+    if !body.starts_with(codec::MAGIC) {
+        return serde_json::from_slice(&body).map_err(kube::Error::SerdeError);
+    }
+
+    // The metadata has the same form in every kind, so one that only a newer API server knows can be read too.
+    let metadata = codec::decode_envelope(&body).and_then(|object| {
+        if object.kind == "Status" {
+            return Ok(Value::Null);
+        }
+        let partial = xebec_api::GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
+        codec::decode_without(&codec::wrap(&partial, object.raw), &["managedFields"])
+    });
+    metadata.map_err(|error| kube::Error::Service(error.into()))
+}
+
+/// A load balancer's error is no Status.
+fn status_of(body: &[u8], code: u16) -> Status {
+    let status = codec::decode_any(body).ok().and_then(|status| serde_json::from_value::<Status>(status).ok());
+    status.unwrap_or_else(|| Status::failure(String::from_utf8_lossy(body).trim(), "Unknown")).with_code(code)
+}
