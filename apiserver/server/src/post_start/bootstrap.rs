@@ -2,7 +2,7 @@
 
 use super::{authentication_trust, ensure, rbac};
 use crate::app::App;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use xebec_api::Status;
@@ -31,18 +31,26 @@ pub async fn bootstrap(app: Arc<App>) {
                 "failed to create bootstrap objects; retrying"
             ),
         }
+
+        // A full store refuses every repair, and only a server that serves lets its users make room.
+        if !app.bootstrapped() && app.objects.store.is_full().await.is_ok_and(|is_full| is_full) {
+            serve_once_policy_is_read(&app, &[]).await;
+        }
         tokio::time::sleep(RETRY_PAUSE).await;
     };
 
-    let policy = bootstrap_policy(features.release);
-    let deadline = Instant::now() + READ_MAX;
-    while !app.authorizer.has_read(&policy) && Instant::now() < deadline {
-        tokio::time::sleep(READ_PAUSE).await;
-    }
-
-    app.set_bootstrapped();
+    serve_once_policy_is_read(&app, &bootstrap_policy(features.release)).await;
     tracing::info!("bootstrap objects are in place");
     tokio::join!(authentication_trust::resync(&app), rbac::follow(&app, features));
+}
+
+/// Waits until the authorizer has the stored roles and bindings, `expected` among them.
+async fn serve_once_policy_is_read(app: &App, expected: &[Value]) {
+    let deadline = Instant::now() + READ_MAX;
+    while !app.authorizer.has_read(expected) && Instant::now() < deadline {
+        tokio::time::sleep(READ_PAUSE).await;
+    }
+    app.set_bootstrapped();
 }
 
 /// Returns the features that the objects are for.
