@@ -13,6 +13,7 @@ mod audit;
 mod authn;
 mod authz;
 mod batching;
+mod bulk;
 mod cache;
 mod cluster_version;
 mod config_file;

@@ -4,12 +4,11 @@
 use crate::app::App;
 use crate::filters::{self, Exchange};
 use crate::handlers::{self, ResourceRequest};
-use crate::http::{Outcome, Peer, Reply, RequestLabels, status_reply_to};
-use crate::{cluster_version, metrics_api, nonresource};
+use crate::http::{InboundBody, Outcome, Peer, Reply, RequestLabels, status_reply_to};
+use crate::{bulk, cluster_version, metrics_api, nonresource};
 use ::http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
 use futures::FutureExt as _;
-use hyper::body::Incoming;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,16 +22,19 @@ const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const AUDIT_ID_BYTES_MAX: usize = 64;
 
 /// Responds to one request, whatever happens.
-pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
+pub async fn handle(app: Arc<App>, peer: Arc<Peer>, mut request: Request<InboundBody>) -> Reply {
     let started = Instant::now();
     let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
-    let query = Query::parse(request.uri().query().unwrap_or_default());
-    let info = RequestInfo::new(request.method().as_str(), &decoded(request.uri().path()), &query);
+    let (info, query) = attributes(&request);
+    if info.path == bulk::PATH {
+        let headers = bulk::OriginalHeaders(request.headers().clone());
+        request.extensions_mut().insert(headers);
+    }
     let verb = verb_label(&request, &info);
     let exchange = Exchange { app, peer, info, query, audit_id: audit_id(&request), recorder: Arc::default() };
 
     let Exchange { app, peer, info, audit_id, recorder, .. } = &exchange;
-    let span = tracing::debug_span!("request", method = %request.method(), info.path, audit_id, peer = %peer.address);
+    let span = tracing::info_span!("request", method = %request.method(), info.path, audit_id, peer = %peer.address);
     // Boxed: the future holds every handler's state, too much for the stack of an unoptimised build.
     let handled = catch_panic(Box::pin(filters::run(&exchange, request)));
     let mut reply = match handled.instrument(span.clone()).await {
@@ -65,6 +67,12 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
     reply
 }
 
+/// What a request's method and URL ask for.
+pub fn attributes(request: &Request<InboundBody>) -> (RequestInfo, Query) {
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    (RequestInfo::new(request.method().as_str(), &decoded(request.uri().path()), &query), query)
+}
+
 /// Makes a panic the 500 of its own request.
 async fn catch_panic<T>(handling: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     AssertUnwindSafe(handling).catch_unwind().await.unwrap_or_else(|_| {
@@ -74,7 +82,7 @@ async fn catch_panic<T>(handling: impl Future<Output = Result<T, Status>>) -> Re
 }
 
 /// Passes an authorized request to its handler.
-pub async fn route(exchange: &Exchange, user: User, mut request: Request<Incoming>) -> Result<Reply, Status> {
+pub async fn route(exchange: &Exchange, user: User, mut request: Request<InboundBody>) -> Result<Reply, Status> {
     let Exchange { app, info, peer, .. } = exchange;
     // For `X-Forwarded-For`, if the request is proxied.
     request.extensions_mut().insert(Arc::clone(peer));
@@ -106,8 +114,9 @@ fn labels(app: &App, info: &RequestInfo, verb: &'static str) -> RequestLabels {
     let served = built_in.or_else(|| app.objects.crd_registry().find(group, version, plural).cloned());
     if !served.is_some_and(|served| info.subresource.is_empty() || served.api.subresource(&info.subresource).is_some())
     {
-        let path =
-            ["/healthz", "/livez", "/readyz", "/metrics", "/version"].into_iter().find(|path| *path == info.path);
+        let path = ["/healthz", "/livez", "/readyz", "/metrics", "/version", bulk::PATH]
+            .into_iter()
+            .find(|path| *path == info.path);
         return RequestLabels { verb, subresource: path.unwrap_or_default().into(), ..RequestLabels::default() };
     }
 
@@ -127,7 +136,7 @@ fn labels(app: &App, info: &RequestInfo, verb: &'static str) -> RequestLabels {
     }
 }
 
-fn verb_label(request: &Request<Incoming>, info: &RequestInfo) -> &'static str {
+fn verb_label(request: &Request<InboundBody>, info: &RequestInfo) -> &'static str {
     let content_type = request.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
     match info.verb {
         _ if matches!(info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy" | "log") => "CONNECT",
@@ -141,7 +150,7 @@ fn verb_label(request: &Request<Incoming>, info: &RequestInfo) -> &'static str {
     }
 }
 
-fn audit_id(request: &Request<Incoming>) -> String {
+fn audit_id(request: &Request<InboundBody>) -> String {
     let given = request.headers().get(AUDIT_ID).and_then(|value| value.to_str().ok());
     match given.filter(|id| !id.is_empty() && id.len() <= AUDIT_ID_BYTES_MAX) {
         Some(id) => id.to_owned(),

@@ -1,6 +1,7 @@
 //! The API server as its clients see it, on a real store.
 
 mod aggregation;
+mod bulk;
 mod clients;
 mod cluster_version;
 mod definitions;

@@ -1,15 +1,16 @@
 //! The Batch service: independent write transactions in one call (ADR 0114).
 
 use futures::future::join_all;
+use http::HeaderMap;
 use prost::Message as _;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use xebec_proto::{
     BATCH_TXNS_MAX,
     etcdserverpb::{TxnRequest, TxnResponse},
     xebec::batch::v1::{BatchTxnRequest, BatchTxnResponse, TxnResult, batch_server::Batch},
 };
 
-use crate::{auth::Credentials, convert, kv::KvService, metered::FEW_KEYS};
+use crate::{auth::Credentials, convert, kv::KvService, metered::FEW_KEYS, metrics::Call};
 
 #[tonic::async_trait]
 impl Batch for KvService {
@@ -40,7 +41,12 @@ impl KvService {
             )));
         }
 
-        let (response, _) = self.write_txn(credentials, txn, bytes).await?;
+        // Counted as a call of its own too, since alerts on failed and slow writes read those series.
+        let mut call = Call::begin(&self.0.metrics, "/etcdserverpb.KV/Txn", &HeaderMap::new());
+        let written = self.write_txn(credentials, txn, bytes).await;
+        call.end(written.as_ref().map_or_else(Status::code, |_| Code::Ok));
+
+        let (response, _) = written?;
         Ok(convert::txn_response(Some(self.0.header(response.revision)), response))
     }
 }

@@ -2,14 +2,13 @@
 
 use crate::egress::{ClientConfigError, Egress, EgressError, ServiceReference, Tls, tls};
 use crate::filters::Exchange;
-use crate::http::Reply;
+use crate::http::{InboundBody, Reply};
 use crate::proxy::{Target, forward};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::LOCATION;
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
-use hyper::body::Incoming;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use serde_json::Value;
@@ -110,7 +109,12 @@ impl Backend {
     ///
     /// # Errors
     /// 503 if the server is unavailable, 429 if too many requests wait for it, 502 if it redirects.
-    pub async fn proxy(&self, exchange: &Exchange, user: &User, request: Request<Incoming>) -> Result<Reply, Status> {
+    pub async fn proxy(
+        &self,
+        exchange: &Exchange,
+        user: &User,
+        request: Request<InboundBody>,
+    ) -> Result<Reply, Status> {
         // The server might resolve them to another path than the one that was authorized.
         if exchange.info.path.split('/').any(|segment| matches!(segment, "." | "..")) {
             return Err(Status::bad_request("the path of a request to an aggregated API may not contain '.' or '..'"));

@@ -67,12 +67,9 @@ impl Cursor {
         is_current.then_some(state.revision)
     }
 
-    /// How many cursors get every event of the resource; 0 if this one is restricted.
-    pub fn fan_out(&self) -> usize {
-        match self.subscription {
-            Some(_) => 0,
-            None => self.cache.state.lock().pushed.receiver_count(),
-        }
+    /// Whether it gets every event of the resource.
+    pub fn is_unrestricted(&self) -> bool {
+        self.subscription.is_none()
     }
 }
 

@@ -266,13 +266,15 @@ pub struct Event {
     pub current: Option<Arc<Entry>>,
     /// The object before the change.
     pub previous: Option<Arc<Entry>>,
+    /// Its encoding for the watchers that take differences.
+    pub difference: OnceLock<Option<Bytes>>,
     gone: OnceLock<Option<Arc<Entry>>>,
 }
 
 impl Event {
     /// A change of the object at `key`.
     pub fn new(revision: i64, key: Arc<str>, current: Option<Arc<Entry>>, previous: Option<Arc<Entry>>) -> Self {
-        Self { revision, key, current, previous, gone: OnceLock::new() }
+        Self { revision, key, current, previous, difference: OnceLock::new(), gone: OnceLock::new() }
     }
 
     /// What a DELETED event of this change shows: the former object at the revision of the change.

@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use http::header::{ACCEPT, CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
+use hyper::body::Incoming;
+use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
 use serde_json::Value;
@@ -26,6 +27,8 @@ const RESPONSE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle connections kept to one server.
 const IDLE_CONNECTIONS_MAX: usize = 16;
+/// Two, since the pool may have another connection through the same agent.
+const SERVICE_RETRIES_MAX: usize = 2;
 /// Redirects that one request follows, as in Go.
 const REDIRECTS_MAX: usize = 10;
 
@@ -189,7 +192,7 @@ impl WebhookClient {
                 balancer.direct(&mut request).await;
             }
 
-            let response = self.client.request(request.map(Full::new)).await;
+            let response = self.request(request).await;
             let (head, body) = response.map_err(|error| EgressError::of(error_or_cause(&error)))?.into_parts();
             let body = Limited::new(body, response_bytes_max).collect().await.map_err(|error| {
                 EgressError::Failed(format!("failed to read a response of at most {response_bytes_max} bytes: {error}"))
@@ -200,6 +203,21 @@ impl WebhookClient {
         // Go's words, which clients match.
         let timed_out = |_| Err(EgressError::Failed("context deadline exceeded".into()));
         tokio::time::timeout(timeout, exchange).await.unwrap_or_else(timed_out)
+    }
+
+    /// A connection to a Service passes through a node's agent, and ends when that restarts. The request is then sent again, which
+    /// a webhook must bear anyway: a write that conflicts is admitted again.
+    async fn request(&self, request: Request<Bytes>) -> Result<Response<Incoming>, legacy::Error> {
+        let retries = if self.balancer.is_some() { SERVICE_RETRIES_MAX } else { 0 };
+        for _ in 0..retries {
+            match self.client.request(request.clone().map(Full::new)).await {
+                Err(error) if !error.is_connect() => {
+                    tracing::debug!(%error, url = self.url, "failed to call a Service; retrying");
+                }
+                response => return response,
+            }
+        }
+        self.client.request(request.map(Full::new)).await
     }
 }
 

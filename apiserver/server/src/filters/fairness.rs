@@ -106,7 +106,7 @@ impl Fairness {
     /// # Errors
     /// 429 if the level's queue is full, or no seat becomes free in time.
     pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
-        if exchange.is_proxied() || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
+        if super::is_proxied(&exchange.info) || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
             return Ok(Permit::default());
         }
 

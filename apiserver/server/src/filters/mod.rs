@@ -11,10 +11,9 @@ pub use traces::read_tracing_config;
 
 use crate::app::App;
 use crate::audit::RequestAudit;
-use crate::http::{Peer, Reply};
-use crate::{authn, batching, nonresource, router};
+use crate::http::{InboundBody, Peer, Reply};
+use crate::{authn, batching, bulk, nonresource, router};
 use http::Request;
-use hyper::body::Incoming;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -53,17 +52,17 @@ pub struct Exchange {
 impl Exchange {
     /// Whether the request has no deadline, since its response is a stream.
     pub fn is_long_running(&self) -> bool {
-        self.info.verb == Verb::Watch || self.is_proxied()
-    }
-
-    /// Whether the response comes from a backend that may take any time to send it.
-    fn is_proxied(&self) -> bool {
-        matches!(self.info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy" | "log")
+        self.info.verb == Verb::Watch || is_proxied(&self.info)
     }
 }
 
+/// Whether the response comes from a backend that may take any time to send it.
+pub fn is_proxied(info: &RequestInfo) -> bool {
+    matches!(info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy" | "log")
+}
+
 /// Passes a request through all filters to its handler.
-pub async fn run(exchange: &Exchange, request: Request<Incoming>) -> Result<Reply, Status> {
+pub async fn run(exchange: &Exchange, request: Request<InboundBody>) -> Result<Reply, Status> {
     let Exchange { app, info, query, .. } = exchange;
     let is_below =
         |path: &str| info.path.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
@@ -79,7 +78,7 @@ pub async fn run(exchange: &Exchange, request: Request<Incoming>) -> Result<Repl
 async fn authenticated(
     exchange: &Exchange,
     audit: &mut RequestAudit,
-    mut request: Request<Incoming>,
+    mut request: Request<InboundBody>,
 ) -> Result<Reply, Status> {
     let Exchange { app, peer, info, .. } = exchange;
 
@@ -99,7 +98,7 @@ async fn as_user(
     exchange: &Exchange,
     audit: &mut RequestAudit,
     mut user: User,
-    mut request: Request<Incoming>,
+    mut request: Request<InboundBody>,
 ) -> Result<Reply, Status> {
     let Exchange { app, info, query, recorder, .. } = exchange;
 
@@ -123,6 +122,10 @@ async fn as_user(
 
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
+    if info.path == bulk::PATH {
+        // Each of its writes is authorized by itself.
+        return Box::pin(bulk::serve(exchange, &user, request)).await;
+    }
     app.authorizer.check(&user, info, query, recorder).await?;
 
     let is_deferred = batching::is_renewal(info, &user);

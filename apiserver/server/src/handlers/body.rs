@@ -36,7 +36,7 @@ pub struct Payload {
 
 impl Payload {
     /// Reads the body of a request.
-    pub async fn read(request: &ResourceRequest, http_request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
+    pub async fn read(request: &ResourceRequest, http_request: Request<http::InboundBody>) -> Result<Self, Status> {
         let content_type = content_type(http_request.headers()).to_owned();
         let mut memory = request.app.bodies.reserve(&request.ctx.user.name);
         let (head, body) = http_request.into_parts();

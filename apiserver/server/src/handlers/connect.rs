@@ -4,11 +4,10 @@ use super::ResourceRequest;
 use crate::admission::Admission;
 use crate::egress::Tls;
 use crate::http::websocket::is_websocket;
-use crate::http::{Reply, bytes_reply, text_reply};
+use crate::http::{InboundBody, Reply, bytes_reply, text_reply};
 use crate::proxy::{Target, forward, forward_log, rewrite_links, stream_path};
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
-use hyper::body::Incoming;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use xebec_api::{Status, meta};
@@ -18,7 +17,7 @@ use xebec_apiserver_core::proxy_links::LinkRewriter;
 use xebec_apiserver_core::request::{RequestInfo, check_log_options};
 
 /// Serves log, exec, attach, portforward and proxy.
-pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
+pub async fn serve(request: &ResourceRequest, http_request: Request<InboundBody>) -> Result<Reply, Status> {
     if request.info.is_connect() {
         admit(request).await?;
     }
@@ -46,7 +45,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
     forward(http_request, target).await
 }
 
-async fn proxy(request: &ResourceRequest, mut http_request: Request<Incoming>) -> Result<Reply, Status> {
+async fn proxy(request: &ResourceRequest, mut http_request: Request<InboundBody>) -> Result<Reply, Status> {
     let info = &request.info;
     let query = http_request.uri().query().unwrap_or_default();
     let root = proxy_root(info);

@@ -28,12 +28,11 @@ use crate::admission::{Freshness, Scope};
 use crate::app::App;
 use crate::cache::{Entry, IndexKey, NODE_NAME};
 use crate::filters::Exchange;
-use crate::http::Reply;
+use crate::http::{InboundBody, Reply};
 use crate::leadership::Fence;
 use crate::registry::ServedResource;
 use crate::storage::commit;
 use http::{HeaderMap, Request};
-use hyper::body::Incoming;
 use memory::RequestMemory;
 use serde_json::Value;
 use std::sync::Arc;
@@ -95,7 +94,7 @@ impl ResourceRequest {
         exchange: &Exchange,
         user: User,
         served: Arc<ServedResource>,
-        http_request: &Request<Incoming>,
+        http_request: &Request<InboundBody>,
     ) -> Result<Self, Status> {
         let info = exchange.info.clone();
         let query = exchange.query.clone();
@@ -310,7 +309,7 @@ impl ResourceRequest {
 }
 
 /// Handles a request for a resource.
-pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
+pub async fn dispatch(request: ResourceRequest, http_request: Request<InboundBody>) -> Result<Reply, Status> {
     request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
     check_verb(&request)?;
     projection::check(&request)?;

@@ -13,7 +13,8 @@ use rand::RngExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::Status;
-use xebec_apiserver_core::request::ListOptions;
+use xebec_api::internal::endpoint_differences::{HEADER, NAME};
+use xebec_apiserver_core::request::{ListOptions, MediaType, Transform};
 
 /// Time a watcher waits for the cache, or for a revision that is not there yet.
 const CACHE_WAIT: Duration = Duration::from_secs(3);
@@ -32,6 +33,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let options = ListOptions::parse(&request.query, true).map_err(super::options_status)?;
     let filter = request.filter(&options)?;
     let since = revision_of(&options.resource_version)?;
+    let takes_differences = takes_differences(request)?;
 
     // A server that cannot reach the store has no events to send.
     let stop = request.app.store_health.watches().ok_or_else(unavailable)?;
@@ -67,8 +69,8 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
-        // Not Services: a container's variables are built once, from those that its node has when the pod arrives.
-        is_paced: request.ctx.user.node_name().is_some() && !request.served.descriptor.is("", "Service"),
+        takes_turns: takes_turns(request),
+        takes_differences,
         lifetime: lifetime(request, &options),
         scope: Box::new(scope(request)),
         filter,
@@ -82,6 +84,25 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
     *reply.body_mut() = body(plan);
     Ok(if is_compressed(request, &options) { compressed(reply) } else { reply })
+}
+
+fn takes_turns(request: &ResourceRequest) -> bool {
+    request.ctx.user.node_name().is_some()
+        // A container's variables are built once, from the Services that its node has when the pod arrives.
+        && !request.served.descriptor.is("", "Service")
+        // A WebSocket that waits for its client does not poll the watch, which would keep its turn meanwhile.
+        && !is_websocket(&request.headers)
+}
+
+/// Whether the watch asks for differences; 400 for those that are not served.
+fn takes_differences(request: &ResourceRequest) -> Result<bool, Status> {
+    let Some(format) = request.headers.get(HEADER) else { return Ok(false) };
+
+    let is_plain_json = request.wanted.media == MediaType::Json && request.wanted.transform == Transform::None;
+    if format == NAME && is_plain_json && request.served.descriptor.is("discovery.k8s.io", "EndpointSlice") {
+        return Ok(true);
+    }
+    Err(Status::bad_request(format!("{HEADER} must be {NAME}, on a watch of endpointslices in JSON")))
 }
 
 /// Only a watch that replaces a list is compressed, as the list would have been.

@@ -1,11 +1,14 @@
 //! Reading request bodies, within limits on their size, their rate and the memory that all of them take.
 
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt as _;
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use xebec_api::Status;
@@ -24,6 +27,39 @@ const BUDGET_BYTES: usize = 512 * 1024 * 1024;
 const USER_BUDGET_BYTES: usize = BUDGET_BYTES / 2;
 /// A request up to this size is not charged: seats bound their number, and heartbeats must never be rejected.
 const UNCHARGED_BYTES_MAX: usize = 512 * 1024;
+
+/// The body of a request.
+pub enum InboundBody {
+    Streamed(Incoming),
+    /// Of a write in a [bulk request](crate::bulk).
+    Buffered(Full<Bytes>),
+}
+
+impl Body for InboundBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        match self.get_mut() {
+            Self::Streamed(body) => Pin::new(body).poll_frame(context),
+            Self::Buffered(body) => Pin::new(body).poll_frame(context).map_err(|never| match never {}),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Streamed(body) => body.is_end_stream(),
+            Self::Buffered(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Streamed(body) => body.size_hint(),
+            Self::Buffered(body) => body.size_hint(),
+        }
+    }
+}
 
 /// The memory that large requests take, by user.
 #[derive(Clone, Default)]
@@ -82,7 +118,7 @@ impl Drop for Reservation {
 ///
 /// # Errors
 /// 413 if it is too large, 408 if it is too slow, 429 if there is no memory for it, 400 if it breaks off.
-pub async fn read_body(mut body: Incoming, reservation: &mut Reservation) -> Result<Bytes, Status> {
+pub async fn read_body(mut body: InboundBody, reservation: &mut Reservation) -> Result<Bytes, Status> {
     let started = Instant::now();
     let mut seen = 0;
     // After a rejection the rest is still read, and discarded.

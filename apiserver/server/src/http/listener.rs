@@ -1,7 +1,7 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
 use super::reply::Reply;
-use super::{Throttle, Upgrade};
+use super::{InboundBody, Throttle, Upgrade};
 use crate::authn::ClientCertificate;
 use crate::store_health::StoreHealth;
 use hyper::body::Incoming;
@@ -66,7 +66,7 @@ pub async fn serve<H, F>(
     stop: CancellationToken,
     grace: Duration,
 ) where
-    H: Fn(Arc<Peer>, http::Request<Incoming>) -> F + Clone + Send + Sync + 'static,
+    H: Fn(Arc<Peer>, http::Request<InboundBody>) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Reply> + Send + 'static,
 {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
@@ -119,7 +119,7 @@ async fn connection<H, F>(
     handle: H,
     watcher: Watcher,
 ) where
-    H: Fn(Arc<Peer>, http::Request<Incoming>) -> F + Clone + Send + Sync + 'static,
+    H: Fn(Arc<Peer>, http::Request<InboundBody>) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Reply> + Send + 'static,
 {
     if let Err(error) = stream.set_nodelay(true) {
@@ -144,12 +144,12 @@ async fn connection<H, F>(
     let first_request = CancellationToken::new();
     let has_request = first_request.clone();
     let slot = Arc::clone(slot);
-    let service = service_fn(move |mut request| {
+    let service = service_fn(move |mut request: http::Request<Incoming>| {
         Upgrade::offer(&mut request, &slot);
         if !has_request.is_cancelled() {
             has_request.cancel();
         }
-        let reply = handle(Arc::clone(&peer), request);
+        let reply = handle(Arc::clone(&peer), request.map(InboundBody::Streamed));
         async move { Ok::<_, Infallible>(reply.await) }
     });
 

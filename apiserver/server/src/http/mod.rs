@@ -10,7 +10,7 @@ mod throttle;
 mod upgrade;
 pub mod websocket;
 
-pub use body::{BodyBudget, Reservation, read_body};
+pub use body::{BodyBudget, InboundBody, Reservation, read_body};
 pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
 pub use error::{status_reply, status_reply_to};
 pub use listener::{Peer, serve};

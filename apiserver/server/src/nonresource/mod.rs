@@ -15,10 +15,9 @@ pub use zpages::Zpages;
 
 use crate::app::App;
 use crate::cluster_version;
-use crate::http::{Reply, bytes_reply, json_reply};
+use crate::http::{InboundBody, Reply, bytes_reply, json_reply};
 use discovery::Discovery;
 use http::{Method, Request, StatusCode};
-use hyper::body::Incoming;
 use serde_json::json;
 use std::sync::Arc;
 use xebec_api::Status;
@@ -51,7 +50,7 @@ const ROOT_PATHS: &[&str] = &[
 ];
 
 /// Serves an authorized request for a path.
-pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestInfo) -> Result<Reply, Status> {
+pub async fn serve(app: &Arc<App>, request: &Request<InboundBody>, info: &RequestInfo) -> Result<Reply, Status> {
     if info.path == cluster_version::PATH {
         return cluster_version::serve(app, request.method(), request.uri().query().unwrap_or_default()).await;
     }

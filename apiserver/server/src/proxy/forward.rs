@@ -2,7 +2,7 @@
 
 use super::streams::StreamPermit;
 use crate::egress::{Connection, EgressError};
-use crate::http::{Body, Peer, Reply, Upgrade};
+use crate::http::{Body, InboundBody, Peer, Reply, Upgrade};
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt as _;
@@ -47,7 +47,7 @@ pub struct Target {
 }
 
 /// Sends `request` to `target`, and the response back.
-pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply, Status> {
+pub async fn forward(request: Request<InboundBody>, target: Target) -> Result<Reply, Status> {
     let Target { connection, authority, path, headers, permit } = target;
     let (mut head, body) = request.into_parts();
     let upgrade = upgrade_of(&head.headers);

@@ -1,15 +1,14 @@
 //! Pod logs over a WebSocket (apimachinery `wsstream.Reader`). Kubelets serve logs as a plain stream, so the API server frames them.
 
 use super::{Target, forward};
-use crate::http::Reply;
 use crate::http::websocket::{Handshake, offered_protocols};
+use crate::http::{InboundBody, Reply};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use tokio_tungstenite::tungstenite::Message;
 use xebec_api::Status;
 
@@ -19,7 +18,7 @@ const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
 
 /// Requests the log from `target` and sends it over the client's WebSocket. A kubelet's error is passed on without an upgrade.
-pub async fn forward_log(mut request: Request<Incoming>, target: Target) -> Result<Reply, Status> {
+pub async fn forward_log(mut request: Request<InboundBody>, target: Target) -> Result<Reply, Status> {
     let handshake = Handshake::take(&mut request)?;
     let protocol = negotiate(&std::mem::take(request.headers_mut()))?;
     let log = forward(request, target).await?;

@@ -23,7 +23,7 @@ pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Co
     let fence = if is_enabled(Failpoint::IgnoreFencingToken) { None } else { fence };
     txn.checks.extend(fence.map(Fence::check));
 
-    let timing = if batching::is_deferred() { Timing::NextTick } else { Timing::Now };
+    let timing = if batching::is_deferred() { Timing::NextTick } else { Timing::WithConcurrent };
     let current = match app.objects.store.commit_at(&txn, timing).await? {
         Outcome::Committed(revision) => {
             let keys = txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes);

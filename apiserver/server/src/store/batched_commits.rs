@@ -1,4 +1,7 @@
-//! The [deferred](crate::batching) transactions of one tick, sent to one endpoint in one call (ADR 0114).
+//! Transactions that are sent to one endpoint in one call (ADR 0114).
+//!
+//! [Deferred](crate::batching) ones gather until their tick. The others gather only while the runtime has more of them to compute,
+//! never for a timer or for another call: on an idle server each goes at once, and a stalled call holds up no later one.
 
 use super::Timeouts;
 use super::attempt::{Attempt, send_alone, within_timeout};
@@ -19,12 +22,21 @@ use xebec_proto::xebec::batch::v1::{BatchTxnRequest, TxnResult};
 
 /// A store receives messages of 512 KiB whatever its `--max-request-bytes`, so no transaction fails for another's size.
 const BATCH_BYTES_MAX: usize = 500 * 1024;
+/// Turns of the runtime for which a batch may keep growing.
+const GATHERING_TURNS_MAX: usize = 8;
+
+/// What a transaction waits for.
+#[derive(Clone, Copy)]
+pub(super) enum Line {
+    Concurrent,
+    Deferred,
+}
 
 pub(super) struct BatchedCommits {
     channel: Channel,
     timeouts: Arc<Timeouts>,
-    /// At most one for each request that was in flight during this tick.
-    waiting: Mutex<Vec<Waiter>>,
+    /// By [`Line`]. At most one for each request in flight.
+    waiting: [Mutex<Vec<Waiter>>; 2],
     /// Set once the endpoint turns out to be etcd, or an earlier release.
     lacks_batches: AtomicBool,
 }
@@ -36,17 +48,17 @@ struct Waiter {
 
 impl BatchedCommits {
     pub(super) fn new(channel: Channel, timeouts: Arc<Timeouts>) -> Arc<Self> {
-        Arc::new(Self { channel, timeouts, waiting: Mutex::default(), lacks_batches: AtomicBool::new(false) })
+        Arc::new(Self { channel, timeouts, waiting: Default::default(), lacks_batches: AtomicBool::new(false) })
     }
 
-    /// Sends the transaction at the next tick, unless the caller is cancelled before.
-    pub(super) async fn attempt(self: &Arc<Self>, txn: TxnRequest) -> Attempt {
+    /// Sends the transaction with the others of its line, unless the caller is cancelled before.
+    pub(super) async fn attempt(self: &Arc<Self>, txn: TxnRequest, line: Line) -> Attempt {
         let (result, received) = oneshot::channel();
         {
-            let mut waiting = self.waiting.lock();
+            let mut waiting = self.waiting[line as usize].lock();
             if waiting.is_empty() {
                 // A task of its own, so that the batch depends on no caller's turn or cancellation.
-                tokio::spawn(Arc::clone(self).send_at_tick());
+                tokio::spawn(Arc::clone(self).gather_and_send(line));
             }
             waiting.push(Waiter { txn, result });
         }
@@ -54,10 +66,24 @@ impl BatchedCommits {
         received.await.unwrap_or_else(|_| Attempt::Lost(Status::internal("a batch ended without a result")))
     }
 
-    async fn send_at_tick(self: Arc<Self>) {
-        tokio::time::sleep(batching::until_tick(batching::COMMIT_TICK)).await;
+    async fn while_growing(&self, line: Line) {
+        let length = || self.waiting[line as usize].lock().len();
+        for _ in 0..GATHERING_TURNS_MAX {
+            let before = length();
+            tokio::task::yield_now().await;
+            if length() == before {
+                return;
+            }
+        }
+    }
 
-        let mut waiting = std::mem::take(&mut *self.waiting.lock());
+    async fn gather_and_send(self: Arc<Self>, line: Line) {
+        match line {
+            Line::Concurrent => self.while_growing(line).await,
+            Line::Deferred => tokio::time::sleep(batching::until_tick(batching::COMMIT_TICK)).await,
+        }
+
+        let mut waiting = std::mem::take(&mut *self.waiting[line as usize].lock());
         waiting.retain(|waiter| !waiter.result.is_closed());
 
         let batches = split(waiting, |waiter| waiter.txn.encoded_len());
@@ -146,10 +172,10 @@ mod tests {
         Txn { checks: vec![absent(key)], puts: vec![(key.into(), "1".into())], ..Txn::default() }
     }
 
-    /// Commits in one tick: once the epoch is known, a commit joins the batch at its first poll.
+    /// Commits in one call: once the epoch is known, a commit joins the batch at its first poll.
     async fn commit_together(store: &Store, txns: &[Txn]) -> Vec<Result<Outcome, StoreError>> {
         store.epoch.current(store).await.unwrap();
-        join_all(txns.iter().map(|txn| store.commit_at(txn, Timing::NextTick))).await
+        join_all(txns.iter().map(|txn| store.commit_at(txn, Timing::WithConcurrent))).await
     }
 
     fn revisions(outcomes: &[Result<Outcome, StoreError>]) -> BTreeSet<i64> {
@@ -237,8 +263,8 @@ mod tests {
         let (_running, store) = RunningStore::start().await;
         store.epoch.current(&store).await.unwrap();
         assert!(futures::FutureExt::now_or_never(store.commit_at(&create("/r/a"), Timing::NextTick)).is_none());
-        assert_eq!(store.batches[0].waiting.lock().len(), 1);
+        assert_eq!(store.batches[0].waiting[Line::Deferred as usize].lock().len(), 1);
 
-        assert_eq!(revisions(&commit_together(&store, &[create("/r/a")]).await).len(), 1);
+        assert_eq!(revisions(&[store.commit_at(&create("/r/a"), Timing::NextTick).await]).len(), 1);
     }
 }

@@ -1,6 +1,7 @@
 //! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
 
 use super::attempt::{Attempt, send_alone};
+use super::batched_commits::Line;
 use super::client::{Kv, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
 use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
@@ -16,6 +17,8 @@ use xebec_traces::SpanKind;
 pub enum Timing {
     /// At once.
     Now,
+    /// With those of the requests that are being computed now.
+    WithConcurrent,
     /// With the others of the next [tick](crate::batching).
     NextTick,
 }
@@ -190,7 +193,8 @@ impl Store {
         let (index, channel) = self.channel();
         match timing {
             Timing::Now => (index, send_alone(&self.timeouts, channel, request).await),
-            Timing::NextTick => (index, self.batches[index].attempt(request).await),
+            Timing::WithConcurrent => (index, self.batches[index].attempt(request, Line::Concurrent).await),
+            Timing::NextTick => (index, self.batches[index].attempt(request, Line::Deferred).await),
         }
     }
 

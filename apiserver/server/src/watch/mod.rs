@@ -1,5 +1,6 @@
 //! Watches as clients see them: frames, selectors, bookmarks, the end of the stream.
 
+mod differences;
 mod frame;
 mod gzip;
 mod socket;

@@ -3,15 +3,17 @@
 //! Events are taken from the cache's window one bounded batch at a time, when the client has read the last. A watch that is not
 //! read therefore holds one batch, and ends with 410 once the window has moved past it.
 
+use super::differences;
 use super::frame::{EventType, Frame, FrameEncoder};
 use crate::batching::until_tick;
 use crate::cache::{Cursor, Entry, Event};
-use crate::http::{Body, coalesce, fallible_body, paced};
+use crate::http::{Body, Throttle, coalesce, fallible_body, paced};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use xebec_api::Status;
@@ -24,10 +26,10 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(55);
 const BOOKMARK_TICK: Duration = Duration::from_secs(11);
 /// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
-/// Writing an event to a connection costs far more than its bytes. So a node's watch of a whole resource pauses after each
-/// batch, for this long for each such watch, up to kube-proxy's default `minSyncPeriod`.
-const PAUSE_PER_WATCHER: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Writing an event to a connection costs far more than its bytes. So a watch that every node has goes to the end of this line
+/// after each batch. The busier the server is, the more events share its next write; an idle server adds no delay.
+static FAN_OUT: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 /// The label and field selectors of a watch.
 pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
@@ -42,8 +44,10 @@ pub struct WatchPlan {
     pub initial_end: Option<i64>,
     /// Whether bookmarks are sent.
     pub bookmarks: bool,
-    /// Whether its events are batched if many others get them too.
-    pub is_paced: bool,
+    /// Whether it takes turns with the other nodes' watches, if it gets every event of its resource.
+    pub takes_turns: bool,
+    /// Whether it gets the updates of EndpointSlices as differences.
+    pub takes_differences: bool,
     /// When the server ends the watch.
     pub lifetime: Duration,
     /// The keys that the request's namespace and name select.
@@ -76,8 +80,6 @@ struct Watcher {
     /// When the last bookmark is due; `None` once it is sent.
     last_bookmark: Option<Instant>,
     bookmarked: i64,
-    /// Time in which the next batch of events gathers.
-    pause: Duration,
     /// Whether it only sends the events that are left.
     is_draining: bool,
     ended: bool,
@@ -120,16 +122,7 @@ pub fn body(mut plan: WatchPlan) -> Body {
         _ => None,
     };
 
-    let watcher = Watcher {
-        plan,
-        bookmarks,
-        end,
-        last_bookmark,
-        bookmarked: 0,
-        pause: Duration::ZERO,
-        is_draining: false,
-        ended: false,
-    };
+    let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, is_draining: false, ended: false };
     let changes = stream::unfold(Box::new(watcher), |mut watcher| async move {
         let frames = watcher.next_frames().await?;
         let chunks: Vec<_> = coalesce(frames.into_iter().flatten()).map(Ok).collect();
@@ -141,8 +134,8 @@ pub fn body(mut plan: WatchPlan) -> Body {
 impl Watcher {
     /// At least one frame; `None` at the end.
     async fn next_frames(&mut self) -> Option<Vec<Frame>> {
-        if !self.pause.is_zero() {
-            tokio::time::sleep(self.pause).await;
+        if self.plan.takes_turns && self.plan.cursor.is_unrestricted() {
+            FAN_OUT.run(std::future::ready(())).await;
         }
 
         while !self.ended {
@@ -176,8 +169,6 @@ impl Watcher {
             self.ended = frames.is_err();
             let frames = frames.unwrap_or_else(|status| vec![self.plan.encoder.error(&status)]);
             if !frames.is_empty() {
-                let may_pause = self.plan.is_paced && self.plan.cursor.seen().is_some();
-                self.pause = if may_pause { batch_pause(self.plan.cursor.fan_out()) } else { Duration::ZERO };
                 return Some(frames);
             }
         }
@@ -190,8 +181,18 @@ impl Watcher {
             events = Box::pin(self.converted(&events)).await?;
         }
 
-        let seen = events.iter().filter_map(|event| seen(event, &self.plan.filter));
-        Ok(seen.map(|(kind, entry)| self.plan.encoder.event(kind, &entry)).collect())
+        Ok(events.iter().filter_map(|event| self.frame(event)).collect())
+    }
+
+    fn frame(&self, event: &Event) -> Option<Frame> {
+        let (kind, entry) = seen(event, &self.plan.filter)?;
+        if self.plan.takes_differences
+            && kind == EventType::Modified
+            && let Some(line) = differences::line(event)
+        {
+            return Some([line, Bytes::new(), Bytes::new(), Bytes::new()]);
+        }
+        Some(self.plan.encoder.event(kind, &entry))
     }
 
     /// The events with their objects in the version served; selectors apply to that version.
@@ -216,10 +217,6 @@ impl Watcher {
         self.bookmarked = revision.unwrap_or(self.bookmarked);
         revision.map(|revision| self.plan.encoder.bookmark(revision, false)).into_iter().collect()
     }
-}
-
-fn batch_pause(watchers: usize) -> Duration {
-    PAUSE_PER_WATCHER.saturating_mul(u32::try_from(watchers).unwrap_or(u32::MAX)).min(PAUSE_MAX)
 }
 
 /// Completes at that time, or never.

@@ -95,3 +95,19 @@ async fn what_a_later_kubeadm_cluster_stored_is_served_and_is_converted_before_t
         assert_eq!(stored["spec"], *spec, "{plural}");
     }
 }
+
+#[tokio::test]
+async fn a_server_on_a_full_store_serves_before_it_can_repair_its_roles() {
+    const ROLE: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:controller:pvc-protection-controller";
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    assert!(api.delete(ROLE).await.0.is_success());
+
+    world.set_full(true).await;
+    let scheduler = world.client(&world.server().await, Some("scheduler"));
+    assert!(scheduler.get("/api/v1/pods").await.0.is_success());
+    assert_eq!(api.get(ROLE).await.0, 404);
+
+    world.set_full(false).await;
+    crate::world::eventually("the role is repaired", async || api.get(ROLE).await.0.is_success()).await;
+}

@@ -1,6 +1,7 @@
 //! What the watch cache speeds up stays correct: selective reads, pages, and updates that start from its copy.
 
 mod compression;
+mod differences;
 mod partial_updates;
 mod projection;
 

@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use xebec_apiserver::internal::{Flags, run_on};
 use xebec_pki::{ClientTls, ClusterAuthorities, MasterNames, TlsConnector};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
-use xebec_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
+use xebec_proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, PutRequest, RangeRequest};
+use xebec_proto::etcdserverpb::{alarm_request::AlarmAction, maintenance_client::MaintenanceClient};
 
 /// Longest wait for anything.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -178,6 +179,14 @@ impl World {
         KvClient::new(channel).compact(CompactionRequest { revision, physical: true }).await.expect("a response");
     }
 
+    /// Raises or clears the store's NOSPACE alarm.
+    pub async fn set_full(&self, is_full: bool) {
+        let channel = tonic::transport::Endpoint::from_shared(self.store.url.clone()).expect("a URL").connect_lazy();
+        let action = if is_full { AlarmAction::Activate } else { AlarmAction::Deactivate };
+        let request = AlarmRequest { action: action.into(), member_id: 1, alarm: AlarmType::Nospace.into() };
+        MaintenanceClient::new(channel).alarm(request).await.expect("a response");
+    }
+
     /// Puts a value into the store, as another release might have.
     pub async fn store(&self, key: &str, value: Bytes) {
         let channel = tonic::transport::Endpoint::from_shared(self.store.url.clone()).expect("a URL").connect_lazy();
@@ -226,6 +235,18 @@ impl World {
     pub fn client(&self, url: &str, certificate: Option<&str>) -> Api {
         let http = Client::builder(TokioExecutor::new()).http2_only(true).build(self.connector(certificate));
         Api { http, url: url.to_owned(), headers: HeaderMap::new() }
+    }
+
+    /// The connection of one of Xebec's own components, with this certificate.
+    pub async fn connection(&self, url: &str, certificate: &str) -> xebec_client::Connection {
+        let options = xebec_client::ConnectOptions {
+            servers: vec![url.to_owned()],
+            ca_file: Some(self.pki("ca.crt")),
+            cert_file: Some(self.pki(&format!("{certificate}.crt"))),
+            key_file: Some(self.pki(&format!("{certificate}.key"))),
+            ..Default::default()
+        };
+        xebec_client::Connection::open(options).await.expect("valid options").with_ping_timeout(PATIENCE)
     }
 
     /// A client that creates namespaces' default accounts as the controllers would.
