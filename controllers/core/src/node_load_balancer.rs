@@ -178,7 +178,7 @@ fn addresses(
 ) -> Result<Vec<IpAddr>, Pending> {
     let spec = service.spec.clone().unwrap_or_default();
     let is_local = spec.external_traffic_policy.as_deref() == Some("Local");
-    let hosting = if is_local { nodes_with_ready_endpoints(&slices_of(service)) } else { BTreeSet::new() };
+    let hosting = if is_local { nodes_with_serving_endpoints(&slices_of(service)) } else { BTreeSet::new() };
 
     let fits = |address: &IpAddr| {
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -198,10 +198,13 @@ fn addresses(
     Ok(found)
 }
 
-fn nodes_with_ready_endpoints(slices: &[Arc<EndpointSlice>]) -> BTreeSet<String> {
+/// A terminating pod counts while it serves: its node's address is in clients' DNS caches, and a preStop pause is for them.
+fn nodes_with_serving_endpoints(slices: &[Arc<EndpointSlice>]) -> BTreeSet<String> {
     let endpoints = slices.iter().flat_map(|slice| &slice.endpoints);
-    let ready = endpoints.filter(|endpoint| endpoint.conditions.as_ref().and_then(|all| all.ready) != Some(false));
-    ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
+    let serving = endpoints.filter(|endpoint| {
+        endpoint.conditions.as_ref().is_none_or(|all| all.ready != Some(false) || all.serving == Some(true))
+    });
+    serving.filter_map(|endpoint| endpoint.node_name.clone()).collect()
 }
 
 fn publish(service: &Service, found: Result<Vec<IpAddr>, Pending>, now: Timestamp) -> Vec<Action> {
@@ -349,5 +352,12 @@ mod tests {
         let released = written(&services, &["True", "True"]);
         assert_eq!(released[0]["status"], json!({"conditions": [], "loadBalancer": foreign}));
         assert!(written(&released, &["True", "True"]).is_empty());
+    }
+
+    #[test]
+    fn a_node_keeps_its_address_while_its_terminating_pod_serves() {
+        let endpoint = |node, serving| json!({"nodeName": node, "conditions": {"ready": false, "serving": serving}});
+        let slice = from_value(json!({"endpoints": [endpoint("n1", true), endpoint("n2", false)]})).unwrap();
+        assert_eq!(nodes_with_serving_endpoints(&[Arc::new(slice)]), ["n1".to_owned()].into());
     }
 }

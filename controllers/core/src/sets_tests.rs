@@ -166,8 +166,8 @@ fn a_stateful_set_replaces_up_to_max_unavailable_pods() {
     assert_eq!(rolled("OrderedReady", json!(2), &[]), ["s-4", "s-3"]);
     assert_eq!(rolled("OrderedReady", json!("70%"), &[]), ["s-4", "s-3", "s-2"]);
     assert!(rolled("OrderedReady", json!(2), &[0]).is_empty());
-    assert_eq!(rolled("Parallel", json!(2), &[0]), ["s-4"]);
-    assert_eq!(rolled("Parallel", json!(2), &[0, 1, 2, 3, 4]), ["s-4", "s-3"], "a broken revision can be replaced");
+    assert_eq!(rolled("Parallel", json!(2), &[0]), ["s-0", "s-4"]);
+    assert_eq!(rolled("Parallel", json!(2), &[0, 1, 2]), ["s-2", "s-1", "s-0"], "a broken revision can be replaced");
     assert_eq!(rolled("Parallel", Value::Null, &[0]), ["s-4"]);
 }
 

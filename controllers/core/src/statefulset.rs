@@ -301,36 +301,26 @@ impl Plan<'_> {
         strategy != Some("OnDelete")
     }
 
-    /// Deletes pods of an old revision, highest first, with at most `maxUnavailable` replacements in flight.
+    /// Deletes pods of an old revision, highest first, while fewer than `maxUnavailable` are unavailable.
     fn roll(&self) -> Vec<Action> {
-        let mut actions = Vec::new();
         if !self.rolls() {
-            return actions;
+            return Vec::new();
         }
 
+        let pods = self.pods.range(self.start..self.end).rev();
+        let is_due = |&(ordinal, pod): &(&i64, &Arc<Pod>)| self.is_old(*ordinal, pod) && !meta::is_deleting(&**pod);
         let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
-        let given = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
-        let limit = given.map_or(1, |value| resolve_percent(value, self.replicas, false)).max(1);
+        let Some(limit) = rolling.and_then(|rolling| rolling.max_unavailable.as_ref()) else {
+            // Without the field, upstream replaces one pod at a time, and waits only for those of higher ordinals.
+            let first = pods.clone().find(|member| is_due(member) || !self.is_healthy(member.1));
+            return first.filter(is_due).map(|(_, pod)| self.delete(pod).to_vec()).unwrap_or_default();
+        };
 
-        let pods = self.pods.range(self.start..self.end);
-        // Without the field, upstream does not wait for unavailable pods of lower ordinals.
-        let mut unavailable = count(pods.clone().filter(|(_, pod)| given.is_some() && !self.is_healthy(pod)).count());
-        let mut in_flight = 0;
-        for (ordinal, pod) in pods.rev() {
-            let is_healthy = self.is_healthy(pod);
-            if !self.is_old(*ordinal, pod) || meta::is_deleting(&**pod) {
-                in_flight += i32::from(!is_healthy);
-                continue;
-            }
-            if in_flight >= limit || (is_healthy && unavailable >= limit) {
-                break;
-            }
-
-            actions.extend(self.delete(pod));
-            in_flight += 1;
-            unavailable += i32::from(is_healthy);
-        }
-        actions
+        // Old pods that are unavailable already cost no more of the budget. Only a parallel set gets here with any.
+        let (healthy, unavailable): (Vec<_>, Vec<_>) = pods.partition(|(_, pod)| self.is_healthy(pod));
+        let limit = usize::try_from(resolve_percent(limit, self.replicas, false)).unwrap_or(0).max(1);
+        let affordable = healthy.into_iter().filter(is_due).take(limit.saturating_sub(unavailable.len()));
+        unavailable.into_iter().filter(is_due).chain(affordable).flat_map(|(_, pod)| self.delete(pod)).collect()
     }
 
     /// The template of a revision, when that is not the present one and still known.

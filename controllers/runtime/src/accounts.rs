@@ -10,6 +10,7 @@ use std::{collections::HashMap, time::Duration};
 use http::Method;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use kube::{Api, Client, api::PostParams};
+use xebec_client::internal::with_causes;
 use xebec_client::{ConnectError, Connection, Fence, ServiceAccountToken};
 
 use crate::engine::Controller;
@@ -30,7 +31,9 @@ pub(crate) async fn is_controller_manager(client: &Client) -> bool {
             }
             // The controller manager is authenticated, and so may ask.
             Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
-            Err(error) => tracing::warn!(%error, "failed to look up this process's user; retrying"),
+            Err(error) => {
+                tracing::warn!(error = with_causes(&error), "failed to look up this process's user; retrying")
+            }
         }
         tokio::time::sleep(REVIEW_PAUSE).await;
     }

@@ -301,7 +301,15 @@ impl Executor {
             .header(http::header::ACCEPT, "application/json")
             .body(body.into_bytes())
             .map_err(kube::Error::HttpError)?;
-        delegate.map_or(&self.client, |(_, client)| client).request(request).await
+
+        let client = delegate.map_or(&self.client, |(_, client)| client);
+        // The deletion of a collection responds with all its objects.
+        let writes_one_object = request.method() == Method::POST || (request.method() != Method::GET && name.is_some());
+        if writes_one_object {
+            xebec_client::internal::write(client, request).await
+        } else {
+            client.request(request).await
+        }
     }
 
     async fn verify(&self, action: &str, target: Target, uid: &str) -> Result<Option<PendingWrite>, Error> {

@@ -20,6 +20,7 @@ use kube::{
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use xebec_client::internal::with_causes;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource,
@@ -177,7 +178,7 @@ impl GraphBuilder {
         let catalog = match discovery.catalog(client).await {
             Ok(catalog) => catalog,
             Err(error) => {
-                tracing::warn!(%error, "failed to discover API resources");
+                tracing::warn!(error = with_causes(&error), "failed to discover API resources");
                 return true;
             }
         };
@@ -248,9 +249,9 @@ impl GraphBuilder {
             let event = match event {
                 Ok(event) => event,
                 Err(error) => {
-                    tracing::debug!(%resource, %error, "failed to list or watch; retrying");
+                    tracing::debug!(%resource, error = with_causes(&error), "failed to list or watch; retrying");
                     if started.elapsed() >= FAILING_LIST_WAIT_MAX && unsynced.take().is_some() {
-                        tracing::warn!(%resource, %error, "failed to list a resource; collecting garbage without it");
+                        tracing::warn!(%resource, error = with_causes(&error), "failed to list a resource; collecting garbage without it");
                     }
                     continue;
                 }

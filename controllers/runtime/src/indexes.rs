@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::{
     certificates::v1::CertificateSigningRequest,
-    core::v1::{ConfigMap, Pod, Service},
+    core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Service},
     discovery::v1::EndpointSlice,
     resource::v1::{ResourceClaim, ResourceSlice},
 };
+use xebec_api::typed::{enums::ClaimPhase, volume::held_by};
 use xebec_controllers_core::{
     disruption,
     endpoint::SERVICE_NAME,
@@ -20,7 +21,7 @@ use xebec_controllers_core::{
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
 pub(crate) const CONTROLLER: &str = "controller";
-/// VolumeAttachments by the name of their volume.
+/// VolumeAttachments and claims by the name of their volume.
 pub(crate) const VOLUME: &str = "volume";
 /// Resolved NetworkPolicies by the key of their policy.
 pub(crate) const POLICY: &str = "policy";
@@ -30,8 +31,12 @@ pub(crate) const NODE: &str = "node";
 pub(crate) const SERVICE: &str = "service";
 /// Pods by each of their labels, and Services by the first label of their selector; see [`label_keys`].
 pub(crate) const LABEL: &str = "label";
-/// Pods by the keys of the claims that they use.
+/// Pods by the keys of the claims that they use, and under [`ANY_CLAIM`]. Volumes by the key of theirs, or under [`NO_CLAIM`].
 pub(crate) const CLAIM: &str = "claim";
+pub(crate) const ANY_CLAIM: &str = "any";
+pub(crate) const NO_CLAIM: &str = "none";
+/// Claims that are not bound, under this same word.
+pub(crate) const UNBOUND: &str = "unbound";
 /// Pods by the keys of their ResourceClaims.
 pub(crate) const RESOURCE_CLAIM_USER: &str = "resource-claim";
 /// ResourceSlices by their pool, and ResourceClaims by the pools of their devices; see [`pool_key`].
@@ -75,7 +80,24 @@ pub(crate) fn by_service(slice: &EndpointSlice) -> Vec<String> {
 }
 
 pub(crate) fn by_claim(pod: &Pod) -> Vec<String> {
-    protection::claims_of(pod).iter().map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
+    let claims = protection::claims_of(pod);
+    let any = claims.first().map(|_| ANY_CLAIM.to_owned());
+    claims.iter().map(|name| format!("{}/{name}", meta::namespace(pod))).chain(any).collect()
+}
+
+pub(crate) fn by_claim_ref(volume: &PersistentVolume) -> Vec<String> {
+    let Some(claim) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else {
+        return vec![NO_CLAIM.to_owned()];
+    };
+    vec![[&claim.namespace, &claim.name].map(|part| part.as_deref().unwrap_or_default()).join("/")]
+}
+
+pub(crate) fn by_held_volume(claim: &PersistentVolumeClaim) -> Vec<String> {
+    held_by(claim).map(str::to_owned).into_iter().collect()
+}
+
+pub(crate) fn if_unbound(claim: &PersistentVolumeClaim) -> Vec<String> {
+    if ClaimPhase::of(claim) == Some(ClaimPhase::Bound) { Vec::new() } else { vec![UNBOUND.to_owned()] }
 }
 
 pub(crate) fn by_resource_claim(pod: &Pod) -> Vec<String> {
@@ -103,13 +125,14 @@ pub(crate) fn by_user(request: &CertificateSigningRequest) -> Vec<String> {
     request.spec.username.iter().cloned().collect()
 }
 
-/// Picks the few pods that the controllers of ephemeral volumes, ResourceClaims, Job tracking and stale disruptions act on. A
-/// new leader would otherwise decode all pods for each of them.
+/// Picks the few pods that the controllers of ephemeral volumes, ResourceClaims, Job tracking, stale disruptions and pod
+/// garbage act on. A new leader would otherwise decode all pods for each of them.
 pub(crate) fn if_needs_own_reconcile(pod: &Pod) -> Vec<String> {
     let is_picked = ephemeral_volume::has_any(pod)
         || resource_claim::has_own_claims(pod)
         || job::is_tracked(pod)
-        || disruption::is_target(pod);
+        || disruption::is_target(pod)
+        || meta::is_deleting(pod);
     if is_picked { vec![NEEDS_OWN_RECONCILE.to_owned()] } else { Vec::new() }
 }
 

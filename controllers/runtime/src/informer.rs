@@ -15,7 +15,7 @@ use xebec_controllers_core::{
 
 use crate::{
     execute::PendingWrite,
-    indexes::{self, CONTROLLER},
+    indexes::{self, CONTROLLER, LABEL},
     work_queue::WorkQueue,
 };
 
@@ -65,9 +65,20 @@ impl<K: Cached + Object> Informer<K> {
 
     /// Enqueues the keys that `keys` derives from the old and the new object of every change.
     pub(crate) fn feed_with(&self, queue: &WorkQueue, keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static) {
+        self.feed_if(queue, |_, _| true, keys);
+    }
+
+    /// As [`Self::feed_with`], but of the updates only for those that `matter`.
+    pub(crate) fn feed_if(
+        &self,
+        queue: &WorkQueue,
+        matter: fn(&K, &K) -> bool,
+        keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static,
+    ) {
         let queue = queue.clone();
         self.on_change(move |change| {
-            if !queue.is_open() {
+            let update = change.old.as_ref().zip(change.new.as_ref());
+            if !queue.is_open() || update.is_some_and(|(old, new)| !matter(old, new)) {
                 return;
             }
 
@@ -87,8 +98,21 @@ impl<K: Cached + Object> Informer<K> {
 
     /// The objects that `owner` controls, and those in its namespace that have no controller.
     pub(crate) fn claimable_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
+        self.claimable_with_labels(owner, None)
+    }
+
+    /// As [`Self::claimable_by`], without the orphans that lack one of these labels. Labels need the [`LABEL`] index.
+    pub(crate) fn claimable_with_labels<O: Object>(
+        &self,
+        owner: &O,
+        labels: Option<&BTreeMap<String, String>>,
+    ) -> Vec<Arc<K>> {
+        let namespace = meta::namespace(owner);
+        let mut terms = vec![(CONTROLLER, indexes::orphans_of(namespace))];
+        terms.extend(indexes::label_keys(namespace, labels).map(|label| (LABEL, label)));
+
         // In this order, an object that is adopted between the two reads is found twice instead of never.
-        let orphans = self.indexed(CONTROLLER, &indexes::orphans_of(meta::namespace(owner)));
+        let orphans = self.intersection(&terms);
         let all = orphans.into_iter().chain(self.controlled_by(owner));
         let by_name: BTreeMap<_, _> = all.map(|object| (meta::name(&*object).to_owned(), object)).collect();
         by_name.into_values().collect()

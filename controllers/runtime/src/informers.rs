@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
+use xebec_client::internal::with_causes;
 use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
     Action, Resource, bootstrap_signer, disruption,
@@ -42,7 +43,7 @@ use xebec_controllers_core::{
     },
     legacy_token, local_volume,
     meta::{self, Object},
-    protection, selector, service_account, token, unknown_fields,
+    protection, service_account, token, unknown_fields,
 };
 
 use crate::{
@@ -203,6 +204,18 @@ const POD_INDEXES: [Index<Pod>; 7] = [
     (indexes::NEEDS_OWN_RECONCILE, indexes::if_needs_own_reconcile),
 ];
 
+const CLAIM_INDEXES: [Index<PersistentVolumeClaim>; 3] = [
+    (ATTRIBUTES_CLASS, protection::attributes_classes_of_claim),
+    (VOLUME, indexes::by_held_volume),
+    (indexes::UNBOUND, indexes::if_unbound),
+];
+
+const VOLUME_INDEXES: [Index<PersistentVolume>; 3] = [
+    (ATTRIBUTES_CLASS, protection::attributes_classes_of_volume),
+    (NODE, |volume| local_volume::node_of(volume).map(str::to_owned).into_iter().collect()),
+    (CLAIM, indexes::by_claim_ref),
+];
+
 const RESOURCE_CLAIM_INDEXES: [Index<ResourceClaim>; 2] =
     [(CONTROLLER, indexes::by_controller), (POOL, indexes::by_allocated_pool)];
 
@@ -210,7 +223,7 @@ impl Informers {
     /// Starts every cache. They run until `stop`.
     pub(crate) fn open(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
         // No controller replaces a Lease or a Secret whole, so their JSON is not kept.
-        let leases = Cache::start(client.clone(), stop.clone());
+        let leases = caches.leases(client, stop);
         let secrets = Cache::builder(Api::all(client.clone())).transform(strip_secret).start(stop.clone());
 
         let mut open = InformerFactory { caches, client, stop, kinds: Vec::new() };
@@ -231,11 +244,8 @@ impl Informers {
             daemon_sets: open.all(&[]),
             stateful_sets: open.all(&[]),
             revisions: open.all(&[(CONTROLLER, indexes::by_controller)]),
-            claims: open.all(&[(ATTRIBUTES_CLASS, protection::attributes_classes_of_claim)]),
-            volumes: open.all(&[
-                (ATTRIBUTES_CLASS, protection::attributes_classes_of_volume),
-                (NODE, |volume| local_volume::node_of(volume).map(str::to_owned).into_iter().collect()),
-            ]),
+            claims: open.all(&CLAIM_INDEXES),
+            volumes: open.all(&VOLUME_INDEXES),
             classes: open.all(&[]),
             jobs: open.all(&[(CONTROLLER, indexes::by_controller)]),
             cron_jobs: open.all(&[]),
@@ -341,7 +351,7 @@ impl Informers {
         ]
         .map(|resource| async move {
             latest(client, &resource).await.unwrap_or_else(|error| {
-                tracing::debug!(%resource, %error, "failed to read the latest resourceVersion");
+                tracing::debug!(%resource, error = with_causes(&error), "failed to read the latest resourceVersion");
                 None
             })
         });
@@ -455,10 +465,8 @@ impl Informers {
 
     /// The pods of a namespace that have all of these labels.
     pub(crate) fn pods_with(&self, namespace: &str, labels: Option<&BTreeMap<String, String>>) -> Vec<Arc<Pod>> {
-        let Some(first) = indexes::label_keys(namespace, labels).next() else { return self.pods.namespace(namespace) };
-        let mut pods = self.pods.indexed(LABEL, &first);
-        pods.retain(|pod| labels.is_none_or(|labels| selector::contains(labels, pod.metadata.labels.as_ref())));
-        pods
+        let terms: Vec<_> = indexes::label_keys(namespace, labels).map(|label| (LABEL, label)).collect();
+        if terms.is_empty() { self.pods.namespace(namespace) } else { self.pods.intersection(&terms) }
     }
 
     /// The slices of a Service that this writer made.

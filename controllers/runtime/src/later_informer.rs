@@ -14,6 +14,7 @@ use std::{
 use kube::Client;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use xebec_client::internal::with_causes;
 use xebec_client::{Cache, cache::Cached, failure};
 use xebec_controllers_core::meta::Object;
 
@@ -112,7 +113,7 @@ async fn discover(client: &Client, group_version: &str, plural: &str) -> Option<
         Ok(list) => Some(list.resources.iter().any(|resource| resource.name == plural)),
         Err(error) if failure::is_not_found(&error) => Some(false),
         Err(error) => {
-            tracing::debug!(group_version, %error, "failed to discover resources");
+            tracing::debug!(group_version, error = with_causes(&error), "failed to discover resources");
             None
         }
     }

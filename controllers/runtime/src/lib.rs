@@ -38,6 +38,8 @@ mod metrics;
 mod node_tests;
 mod pod_conditions;
 mod pod_metrics;
+#[cfg(test)]
+mod read_tests;
 mod run;
 mod selection;
 #[cfg(test)]

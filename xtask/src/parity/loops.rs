@@ -14,6 +14,9 @@ pub fn compare(arguments: &[String]) -> Result<()> {
     let mut command = program("compare")?;
     command.arg("--kubernetes").arg(stock::programs()?);
     command.arg("--logs").arg(build::cache_dir().join("parity-loops"));
+    if !arguments.iter().any(|argument| argument.starts_with("--emulated-version")) {
+        command.arg(format!("--emulated-version=1.{}", stock::MINOR));
+    }
     build::run_visibly(command.args(arguments))
 }
 

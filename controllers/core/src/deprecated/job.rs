@@ -27,6 +27,7 @@ impl Observed {
         internal::Observed {
             job: self.job.clone(),
             pods: self.pods.clone(),
+            release: xebec_api::internal::Release::OLDEST,
             failure: self.failure.clone(),
             now: self.now,
         }

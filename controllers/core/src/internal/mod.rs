@@ -13,6 +13,7 @@ pub mod later_kinds;
 pub mod namespace;
 pub mod node;
 pub mod node_cidr;
+pub mod pod_changes;
 pub mod quota;
 pub mod templates;
 pub mod trust_bundle;

@@ -70,6 +70,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     };
     let mut taken: Vec<IpNet> = observed.nodes.iter().flat_map(|node| pod_cidr::claimed(node)).filter(counts).collect();
     taken.extend(observed.services);
+    let taken = IpNet::aggregate(&taken);
 
     let mut without: Vec<_> = observed
         .nodes
@@ -90,8 +91,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 
     let mut actions = Vec::new();
     for node in without {
-        let free =
-            families.iter_mut().map(|ranges| ranges.find(|range| !taken.iter().any(|used| overlap(range, used))));
+        let free = families.iter_mut().map(|ranges| ranges.find(|range| !overlaps(range, &taken)));
         let free: Option<Vec<IpNet>> = free.collect();
         let Some(free) = free else {
             let message = format!("Node {} status is now: CIDRNotAvailable", meta::name(&**node));
@@ -108,8 +108,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     actions
 }
 
-fn overlap(a: &IpNet, b: &IpNet) -> bool {
-    a.contains(b) || b.contains(a)
+/// `taken` is sorted and disjoint, so only the last of its ranges that begins before the end of `range` can reach into that.
+fn overlaps(range: &IpNet, taken: &[IpNet]) -> bool {
+    let before_its_end = &taken[..taken.partition_point(|used| used.network() <= range.broadcast())];
+    before_its_end.last().is_some_and(|used| used.broadcast() >= range.network())
 }
 
 #[cfg(test)]

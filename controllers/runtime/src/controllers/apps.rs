@@ -7,7 +7,7 @@ use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::LabelSe
 use xebec_client::{ObjectKey, cache::Cached};
 use xebec_controllers_core::{
     Failure,
-    internal::deployment,
+    internal::{deployment, pod_changes::affects_replicas},
     meta::{self, Object},
     replicaset::{self, Replicating},
     selector,
@@ -29,14 +29,19 @@ pub(crate) static REPLICA_SET: Controller = Controller {
     synced: synced!(replica_sets, pods),
     wake: |context, queue| {
         context.informers.replica_sets.feed(queue);
-        wake_by_pods(context, queue, |informers| &informers.replica_sets, |set| Some(set.selector()));
+        wake_by_pods(context, queue, affects_replicas, |informers| &informers.replica_sets, |set| Some(set.selector()));
     },
     keys: |context| context.informers.replica_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(owner) = informers.replica_sets.with_templates(key) else { return Vec::new() };
-        let related = siblings(informers, &owner);
-        replicaset::reconcile(&observe_pods(informers, owner, related, failure))
+        let mut observed = observe_pods(informers, owner, failure);
+
+        // They only decide which pods to delete.
+        if usize::try_from(observed.owner.replicas()).is_ok_and(|wanted| observed.pods.len() > wanted) {
+            observed.related = siblings(informers, &observed.owner);
+        }
+        replicaset::reconcile(&observed)
     }),
     concurrent: true,
 };
@@ -47,13 +52,19 @@ pub(crate) static REPLICATION_CONTROLLER: Controller = Controller {
     synced: synced!(replication_controllers, pods),
     wake: |context, queue| {
         context.informers.replication_controllers.feed(queue);
-        wake_by_pods(context, queue, |informers| &informers.replication_controllers, |set| Some(set.selector()));
+        wake_by_pods(
+            context,
+            queue,
+            affects_replicas,
+            |informers| &informers.replication_controllers,
+            |set| Some(set.selector()),
+        );
     },
     keys: |context| context.informers.replication_controllers.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(owner) = informers.replication_controllers.with_templates(key) else { return Vec::new() };
-        replicaset::reconcile(&observe_pods(informers, owner, Vec::new(), failure))
+        replicaset::reconcile(&observe_pods(informers, owner, failure))
     }),
     concurrent: true,
 };
@@ -102,7 +113,11 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
         let claimable = informers.replica_sets.claimable_by(&*deployment);
         let replica_sets: Vec<_> =
             claimable.iter().filter_map(|set| informers.replica_sets.with_templates(&ObjectKey::of(&**set))).collect();
-        let pods = replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect();
+        let pods = if deployment::waits_for_pods(&deployment) {
+            replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect()
+        } else {
+            Vec::new()
+        };
 
         let observed = deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() };
         deployment::reconcile(&observed, |name| {
@@ -116,11 +131,10 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
 fn observe_pods<O: Replicating>(
     informers: &Informers,
     owner: Arc<O>,
-    related: Vec<Arc<Pod>>,
     failure: Option<Failure>,
 ) -> replicaset::Observed<O> {
-    let pods = informers.pods.claimable_by(&*owner);
-    replicaset::Observed { owner, pods, related, failure, now: Timestamp::now() }
+    let pods = informers.pods.claimable_with_labels(&*owner, owner.selector().match_labels.as_ref());
+    replicaset::Observed { owner, pods, related: Vec::new(), failure, now: Timestamp::now() }
 }
 
 /// Pods of the other ReplicaSets of the same Deployment.
@@ -135,11 +149,12 @@ fn siblings(informers: &Informers, set: &k8s_openapi::api::apps::v1::ReplicaSet)
 pub(super) fn wake_by_pods<K: Cached + Object>(
     context: &Arc<Context>,
     queue: &WorkQueue,
+    matters: fn(&Pod, &Pod) -> bool,
     owners: fn(&Informers) -> &Arc<Informer<K>>,
     selector_of: fn(&K) -> Option<LabelSelector>,
 ) {
     let informers = Arc::downgrade(&context.informers);
-    context.informers.pods.feed_with(queue, move |pod| {
+    context.informers.pods.feed_if(queue, matters, move |pod| {
         if meta::controller_of(&pod.metadata).is_some() {
             return owner_key(pod, K::KIND).into_iter().collect();
         }

@@ -38,7 +38,9 @@ pub(crate) static RESOURCE_CLAIM: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         context.informers.claim_templates.feed_with(queue, move |template| {
             let Some(informers) = informers.upgrade() else { return Vec::new() };
-            let mut pods = informers.pods.namespace(meta::namespace(template));
+            let keys = informers.pods_with_own_reconcile().into_iter();
+            let here = keys.filter(|key| key.namespace == meta::namespace(template));
+            let mut pods: Vec<_> = here.filter_map(|key| informers.pods.get(&key)).collect();
             pods.retain(|pod| resource_claim::templates_of(pod).any(|(_, name)| name == meta::name(template)));
             pods.iter().map(|pod| ObjectKey::of(&**pod)).collect()
         });

@@ -10,6 +10,7 @@ use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
     endpoint::{self, SERVICE_NAME},
+    internal::pod_changes,
     meta, pods, selector, service_cidr,
 };
 
@@ -136,8 +137,9 @@ fn services_of(informers: &Informers, pod: &Pod) -> Vec<ObjectKey> {
 /// Enqueues the Services that select a changed pod, or did before the change.
 fn wake_by_pods(context: &Arc<Context>, queue: &WorkQueue) {
     let informers = Arc::downgrade(&context.informers);
-    context.informers.pods.feed_with(queue, move |pod| {
-        informers.upgrade().map(|informers| services_of(&informers, pod)).unwrap_or_default()
+    context.informers.pods.feed_if(queue, pod_changes::affects_endpoints, move |pod| match informers.upgrade() {
+        Some(informers) if pod_changes::has_address(pod) => services_of(&informers, pod),
+        _ => Vec::new(),
     });
 }
 
@@ -150,7 +152,7 @@ fn wake_by_nodes(context: &Arc<Context>, queue: &WorkQueue) {
     let informers = Arc::downgrade(&context.informers);
     let queue = queue.clone();
     context.informers.nodes.on_change(move |change| {
-        let Some(informers) = informers.upgrade() else { return };
+        let (true, Some(informers)) = (queue.is_open(), informers.upgrade()) else { return };
         let old = change.old.as_deref();
         let new = change.new.as_deref();
 

@@ -161,7 +161,15 @@ pub(crate) static EVICTION: Controller = Controller {
     synced: synced!(nodes, pods),
     wake: |context, queue| {
         let pod_queue = queue.clone();
+        let nodes = Arc::clone(&context.informers.nodes);
         context.informers.pods.on_change(move |change| {
+            // A deleted pod is reconciled on any node, which drops its timer.
+            let is_safe =
+                |pod: &Pod| nodes.get(&ObjectKey::cluster(pods::node_name(pod))).is_none_or(|node| !evicts(&node));
+            if !pod_queue.is_open() || change.new.as_deref().is_some_and(is_safe) {
+                return;
+            }
+
             // As upstream, a status change does not evict a terminating pod again, which would overwrite a later disruption's reason.
             if let (Some(old), Some(new)) = (&change.old, &change.new)
                 && meta::is_deleting(&**old)
@@ -180,15 +188,22 @@ pub(crate) static EVICTION: Controller = Controller {
             let (Some(informers), true) = (informers.upgrade(), taints(&change.old) != taints(&change.new)) else {
                 return;
             };
-            for pod in informers.pods.indexed(NODE, &change.key.name) {
-                queue.add(ObjectKey::of(&*pod));
+            for pod in informers.pods.indexed_keys(NODE, &change.key.name) {
+                queue.add(pod);
             }
         });
     },
-    keys: |context| context.informers.pods.keys(),
+    keys: |context| {
+        let tainted = context.informers.nodes.list().into_iter().filter(|node| evicts(node));
+        tainted.flat_map(|node| context.informers.pods.indexed_keys(NODE, meta::name(&*node))).collect()
+    },
     decide: Decide::Cached(|context, key, _| evict_pod(context, key)),
     concurrent: true,
 };
+
+fn evicts(node: &Node) -> bool {
+    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.effect == "NoExecute")
+}
 
 fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
     let recorded = context.term.lock().eviction_deadlines.remove(key);
@@ -247,7 +262,16 @@ pub(crate) static POD_GC: Controller = Controller {
     name: "pod-garbage-collector-controller",
     synced: synced!(nodes, pods),
     wake: |context, queue| {
-        context.informers.pods.feed(queue);
+        let pod_queue = queue.clone();
+        let nodes = Arc::clone(&context.informers.nodes);
+        context.informers.pods.on_change(move |change| {
+            let lacks_node = |name: &str| !name.is_empty() && nodes.get(&ObjectKey::cluster(name)).is_none();
+            let may_be_garbage = |pod: &Pod| meta::is_deleting(pod) || lacks_node(pods::node_name(pod));
+            if pod_queue.is_open() && change.new.as_deref().is_none_or(may_be_garbage) {
+                pod_queue.add(change.key.clone());
+            }
+        });
+
         let informers = Arc::downgrade(&context.informers);
         context.informers.nodes.feed_with(queue, move |node| {
             let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -257,11 +281,17 @@ pub(crate) static POD_GC: Controller = Controller {
             if !marked && !gone {
                 return Vec::new();
             }
-            let here = informers.pods.indexed(NODE, meta::name(node));
-            here.iter().map(|pod| ObjectKey::of(&**pod)).collect()
+            informers.pods.indexed_keys(NODE, meta::name(node))
         });
     },
-    keys: |context| context.informers.pods.keys(),
+    keys: |context| {
+        let informers = &context.informers;
+        let mut missing = informers.pods.index_values(NODE);
+        missing.retain(|name| informers.nodes.get(&ObjectKey::cluster(name)).is_none());
+
+        let without_node = missing.iter().flat_map(|name| informers.pods.indexed_keys(NODE, name));
+        without_node.chain(informers.pods_with_own_reconcile()).collect()
+    },
     decide: Decide::Live(collect_pod),
     concurrent: true,
 };

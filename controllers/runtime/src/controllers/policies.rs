@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::{
+    core::v1::{ConfigMap, Pod},
+    networking::v1::NetworkPolicy,
+};
 use xebec_api::typed::network_policy::addresses;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    dns_service, meta,
+    dns_service,
+    internal::pod_changes::{has_address, may_be_peer},
+    meta,
     network_policy::{self, Cluster},
 };
 
@@ -26,16 +31,15 @@ fn source(map: &ConfigMap) -> Vec<ObjectKey> {
     source.map(|(namespace, name)| ObjectKey::new(namespace, name)).into_iter().collect()
 }
 
-/// The policies whose peers or named ports may be in a namespace.
-fn concerned(informers: &Informers, namespace: &str) -> Vec<ObjectKey> {
+/// The keys of the policies that meet a condition.
+fn policies_that(informers: &Informers, condition: impl Fn(&NetworkPolicy) -> bool) -> Vec<ObjectKey> {
     let policies = informers.network_policies.list();
-    let has_egress = |policy: &k8s_openapi::api::networking::v1::NetworkPolicy| {
-        policy.spec.as_ref().is_some_and(|spec| spec.egress.is_some())
-    };
-    let concerned = policies.iter().filter(|policy| {
-        meta::namespace(&***policy) == namespace || network_policy::selects_namespaces(policy) || has_egress(policy)
-    });
-    concerned.map(|policy| ObjectKey::of(&**policy)).collect()
+    policies.iter().filter(|policy| condition(policy)).map(|policy| ObjectKey::of(&**policy)).collect()
+}
+
+/// The named ports of an egress rule are looked up in all namespaces.
+fn reads_namespaces(policy: &NetworkPolicy) -> bool {
+    network_policy::selects_namespaces(policy) || policy.spec.as_ref().is_some_and(|spec| spec.egress.is_some())
 }
 
 pub(crate) static NETWORK_POLICY: Controller = Controller {
@@ -47,9 +51,9 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         informers.resolved_policies.feed_with(queue, source);
 
         let weak = Arc::downgrade(informers);
-        informers
-            .namespaces
-            .feed_with(queue, move |_| weak.upgrade().map(|informers| concerned(&informers, "")).unwrap_or_default());
+        informers.namespaces.feed_with(queue, move |_| {
+            weak.upgrade().map(|informers| policies_that(&informers, reads_namespaces)).unwrap_or_default()
+        });
 
         let weak = Arc::downgrade(informers);
         informers.services.feed_with(queue, move |service| {
@@ -60,20 +64,15 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         });
 
         let weak = Arc::downgrade(informers);
-        let queue = queue.clone();
-        informers.pods.on_change(move |change| {
-            let Some(informers) = weak.upgrade().filter(|informers| !informers.network_policies.is_empty()) else {
-                return;
-            };
-
-            let as_peer = |pod: &Option<Arc<Pod>>| {
-                pod.as_ref().map(|pod| (addresses(pod), pod.metadata.labels.clone())).filter(|(ips, _)| !ips.is_empty())
-            };
-            if as_peer(&change.old) != as_peer(&change.new) {
-                for key in concerned(&informers, &change.key.namespace) {
-                    queue.add(key);
-                }
-            }
+        let affects_peers = |old: &Pod, new: &Pod| {
+            old.metadata.uid != new.metadata.uid
+                || old.metadata.labels != new.metadata.labels
+                || addresses(old) != addresses(new)
+        };
+        informers.pods.feed_if(queue, affects_peers, move |pod| {
+            let (true, Some(informers)) = (has_address(pod), weak.upgrade()) else { return Vec::new() };
+            let namespace = informers.namespaces.get(&ObjectKey::cluster(meta::namespace(pod)));
+            policies_that(&informers, |policy| may_be_peer(policy, pod, namespace.as_deref()))
         });
     },
     keys: |context| {

@@ -1,18 +1,21 @@
 //! DaemonSets, StatefulSets, Jobs and CronJobs.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
+use xebec_api::internal::Release;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    Action,
+    Action, Failure,
     internal::{cron_job, daemonset, job, node},
     meta, statefulset,
 };
 
 use super::{apps::wake_by_pods, synced};
 use crate::{
+    context::Context,
     engine::{Controller, Decide},
+    execute::Executor,
     informers::{Informers, owner_key},
     injected_bugs,
 };
@@ -27,6 +30,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
         wake_by_pods(
             context,
             queue,
+            |_, _| true,
             |informers| &informers.daemon_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
@@ -57,8 +61,9 @@ pub(crate) static DAEMON_SET: Controller = Controller {
         let mut backoff = context.term.lock().daemon_backoffs.remove(key).unwrap_or_default();
         let Some(set) = informers.daemon_sets.with_templates(key) else { return Vec::new() };
 
+        let labels = set.spec.as_ref().and_then(|spec| spec.selector.match_labels.as_ref());
         let observed = daemonset::Observed {
-            pods: informers.pods.claimable_by(&*set),
+            pods: informers.pods.claimable_with_labels(&*set, labels),
             nodes: informers.nodes.list(),
             revisions: informers.revisions.claimable_by(&*set),
             set,
@@ -86,6 +91,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
         wake_by_pods(
             context,
             queue,
+            |_, _| true,
             |informers| &informers.stateful_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
@@ -113,9 +119,20 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(set) = informers.stateful_sets.with_templates(key) else { return Vec::new() };
+
+        // Its pods and their claims are known by their names.
+        let mut pods = informers.pods.name_prefix(&key.namespace, &format!("{}-", key.name));
+        pods.retain(|pod| meta::controller_of(&pod.metadata).is_none() || meta::is_controlled_by(&**pod, &*set));
+        let templates = set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten());
+        let prefixes: BTreeSet<_> =
+            templates.map(|template| format!("{}-{}-", meta::name(template), key.name)).collect();
+
         let observed = statefulset::Observed {
-            pods: informers.pods.claimable_by(&*set),
-            volume_claims: informers.claims.namespace(&key.namespace),
+            pods,
+            volume_claims: prefixes
+                .iter()
+                .flat_map(|prefix| informers.claims.name_prefix(&key.namespace, prefix))
+                .collect(),
             revisions: informers.revisions.claimable_by(&*set),
             set,
             failure,
@@ -147,23 +164,52 @@ pub(crate) static JOB: Controller = Controller {
     synced: synced!(jobs, pods),
     wake: |context, queue| {
         context.informers.jobs.feed(queue);
-        wake_by_pods(context, queue, |informers| &informers.jobs, |job| job.spec.as_ref()?.selector.clone());
+        wake_by_pods(
+            context,
+            queue,
+            |_, _| true,
+            |informers| &informers.jobs,
+            |job| job.spec.as_ref()?.selector.clone(),
+        );
     },
     keys: |context| context.informers.jobs.keys(),
-    decide: Decide::Cached(|context, key, failure| {
-        let informers = &context.informers;
-        let mut backoff = context.term.lock().job_backoffs.remove(key).unwrap_or_default();
-        let Some(job) = informers.jobs.with_templates(key) else { return Vec::new() };
-
-        let observed = job::Observed { pods: informers.pods.claimable_by(&*job), job, failure, now: Timestamp::now() };
-        let mut actions = job::reconcile(&observed, &mut backoff);
-        context.term.lock().job_backoffs.insert(key.clone(), backoff);
-
-        injected_bugs::count_pods_before_release(&mut actions);
-        actions
+    decide: Decide::LiveWithFailure(|context, executor, key, failure| {
+        Box::pin(sync_job(context, executor, key, failure))
     }),
     concurrent: true,
 };
+
+async fn sync_job(
+    context: &Context,
+    executor: &Executor,
+    key: &ObjectKey,
+    failure: Option<Failure>,
+) -> kube::Result<Vec<Action>> {
+    let informers = &context.informers;
+    let Some(job) = informers.jobs.with_templates(key) else {
+        context.term.lock().job_backoffs.remove(key);
+        return Ok(Vec::new());
+    };
+
+    let labels = job.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.as_ref());
+    let pods = informers.pods.claimable_with_labels(&*job, labels);
+    let release = if job::is_being_suspended(&job) { served_release(&executor.client).await? } else { Release::OLDEST };
+    let observed = job::Observed { job, pods, release, failure, now: Timestamp::now() };
+
+    let mut backoff = context.term.lock().job_backoffs.remove(key).unwrap_or_default();
+    let mut actions = job::reconcile(&observed, &mut backoff);
+    context.term.lock().job_backoffs.insert(key.clone(), backoff);
+
+    injected_bugs::count_pods_before_release(&mut actions);
+    Ok(actions)
+}
+
+/// The API server's Kubernetes version, or the nearest one that this program knows.
+async fn served_release(client: &kube::Client) -> kube::Result<Release> {
+    let version = client.apiserver_version().await?;
+    let minor = version.emulation_minor.unwrap_or(version.minor).trim_end_matches('+').parse().unwrap_or(0);
+    Ok(Release::all().take_while(|release| release.minor() <= minor).last().unwrap_or(Release::OLDEST))
+}
 
 /// Pods that have the Job tracking finalizer but no Job.
 pub(crate) static JOB_TRACKING: Controller = Controller {

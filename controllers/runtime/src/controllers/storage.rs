@@ -17,7 +17,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{CLAIM, NODE, VOLUME},
+    indexes::{ANY_CLAIM, CLAIM, NODE, VOLUME},
     informers::Informers,
 };
 
@@ -146,7 +146,7 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
 
     let mut needed = Vec::new();
     let pods = if node.as_deref().is_none_or(attach_detach::is_managed) {
-        informers.pods.indexed(NODE, &name)
+        informers.pods.intersection(&[(NODE, name.clone()), (CLAIM, ANY_CLAIM.to_owned())])
     } else {
         Vec::new()
     };

@@ -4,10 +4,7 @@ use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
-use xebec_api::typed::{
-    enums::{ClaimPhase, VolumePhase},
-    volume::held_by,
-};
+use xebec_api::typed::enums::VolumePhase;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource, ephemeral_volume,
@@ -22,7 +19,8 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{ATTRIBUTES_CLASS, CLAIM},
+    indexes::{ATTRIBUTES_CLASS, CLAIM, NO_CLAIM, UNBOUND, VOLUME},
+    informers::Informers,
 };
 
 /// When to look again at a claim that is used by a pod which the cache lacks, and after a relist may never show.
@@ -41,8 +39,7 @@ pub(crate) static BINDER: Controller = Controller {
             let mut keys = vec![ObjectKey::of(claim)];
             // The volume that is, or was, this claim's.
             if let Some(informers) = informers.upgrade() {
-                let volumes = informers.volumes.list();
-                keys.extend(volumes.iter().filter(|volume| volume::is_for(volume, claim)).map(|v| ObjectKey::of(&**v)));
+                keys.extend(informers.volumes.indexed_keys(CLAIM, &ObjectKey::of(claim).to_string()));
             }
             keys
         });
@@ -54,9 +51,9 @@ pub(crate) static BINDER: Controller = Controller {
                 Some(claim) => keys.push(claim),
                 // A free volume may be what a claim waits for, or has lost.
                 None => {
-                    let claims = informers.upgrade().map(|informers| informers.claims.list()).unwrap_or_default();
-                    let holders = claims.iter().filter(|claim| held_by(claim) == Some(meta::name(volume)));
-                    keys.extend(holders.map(|claim| ObjectKey::of(&**claim)).chain(pending(&claims)));
+                    let Some(informers) = informers.upgrade() else { return keys };
+                    keys.extend(informers.claims.indexed_keys(VOLUME, meta::name(volume)));
+                    keys.extend(informers.claims.indexed_keys(UNBOUND, UNBOUND));
                 }
             }
             keys
@@ -64,7 +61,7 @@ pub(crate) static BINDER: Controller = Controller {
 
         let informers = Arc::downgrade(&context.informers);
         context.informers.classes.feed_with(queue, move |_| {
-            informers.upgrade().iter().flat_map(|informers| pending(&informers.claims.list())).collect()
+            informers.upgrade().map(|informers| informers.claims.indexed_keys(UNBOUND, UNBOUND)).unwrap_or_default()
         });
     },
     keys: |context| context.informers.claims.keys().into_iter().chain(context.informers.volumes.keys()).collect(),
@@ -103,9 +100,12 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
 
     let Some(claim) = informers.claims.get(key) else { return Ok(Vec::new()) };
     let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
-    let mut observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
+    let mut observed = ClaimObserved { volumes: candidates(informers, &claim), claim, class };
     if !Bug::VolumeForgetsItsClaim.is_enabled() {
-        volume::hide_held_volumes(&mut observed, &informers.claims.list());
+        let holders =
+            observed.volumes.iter().flat_map(|volume| informers.claims.indexed(VOLUME, meta::name(&**volume)));
+        let holders: Vec<_> = holders.collect();
+        volume::hide_held_volumes(&mut observed, &holders);
     }
 
     Ok(match volume::assign_default_class(&observed, &informers.classes.list()) {
@@ -119,9 +119,16 @@ pub(super) fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
     Some(ObjectKey::new(reference.namespace.clone().unwrap_or_default(), reference.name.clone().unwrap_or_default()))
 }
 
-fn pending(claims: &[Arc<PersistentVolumeClaim>]) -> Vec<ObjectKey> {
-    let unbound = |claim: &&Arc<PersistentVolumeClaim>| ClaimPhase::of(claim) != Some(ClaimPhase::Bound);
-    claims.iter().filter(unbound).map(|claim| ObjectKey::of(&**claim)).collect()
+/// The volume that a claim names; otherwise those that are free, or reserved for it.
+fn candidates(informers: &Informers, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
+    if let Some(name) = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref()).filter(|name| !name.is_empty()) {
+        return informers.volumes.get(&ObjectKey::cluster(name)).into_iter().collect();
+    }
+
+    // In this order, a volume that is reserved between the two reads is found twice instead of never.
+    let mut volumes = informers.volumes.indexed(CLAIM, NO_CLAIM);
+    volumes.extend(informers.volumes.indexed(CLAIM, &ObjectKey::of(claim).to_string()));
+    volumes
 }
 
 /// Claims of pods' own volumes.
@@ -138,8 +145,7 @@ pub(crate) static EPHEMERAL: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         context.informers.claims.feed_with(queue, move |claim| {
             let key = ObjectKey::of(claim).to_string();
-            let pods = informers.upgrade().map(|informers| informers.pods.indexed(CLAIM, &key));
-            pods.iter().flatten().map(|pod| ObjectKey::of(&**pod)).collect()
+            informers.upgrade().map(|informers| informers.pods.indexed_keys(CLAIM, &key)).unwrap_or_default()
         });
     },
     keys: |context| context.informers.pods_with_own_reconcile(),
@@ -150,7 +156,7 @@ pub(crate) static EPHEMERAL: Controller = Controller {
 async fn create_ephemeral_claims(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
     let informers = &context.informers;
     let Some(pod) = informers.pods.get(key).filter(|pod| ephemeral_volume::has_any(pod)) else { return Ok(Vec::new()) };
-    let claims = informers.claims.namespace(&key.namespace);
+    let claims = informers.claims.name_prefix(&key.namespace, &format!("{}-", key.name));
     let known = claims.iter().map(|claim| meta::name(&**claim).to_owned()).collect();
     if ephemeral_volume::reconcile(&pod, &known).is_empty() {
         return Ok(Vec::new());

@@ -79,7 +79,8 @@ fn workloads(cluster: &Cluster, pods: &[Arc<Pod>]) {
     }
 
     for job in cluster.all() {
-        let observed = job::Observed { job, pods: pods.to_vec(), failure: None, now: NOW };
+        let release = xebec_api::internal::Release::NEWEST;
+        let observed = job::Observed { job, pods: pods.to_vec(), release, failure: None, now: NOW };
         let mut backoff = job::Backoff::default();
         for _ in 0..2 {
             cluster.check("job", || job::reconcile(&observed, &mut backoff));

@@ -86,16 +86,23 @@ impl Rollouts {
         let deletes_pod = meta::kind(object) == "Pod" && write.is_deletion() && !has_ended(object);
         match write.writer.as_str() {
             "deployment-controller" => check_deployment(objects, owner, write),
-            "statefulset-controller" if deletes_pod => self.check_stateful_set(owner, object),
+            "statefulset-controller" if deletes_pod => self.check_stateful_set(owner, write),
             "daemon-set-controller" if deletes_pod => self.check_daemon_set(objects, owner, write),
             _ => Ok(()),
         }
     }
 
-    fn check_stateful_set(&mut self, set: &Value, pod: &Value) -> Result<()> {
+    fn check_stateful_set(&mut self, set: &Value, write: &Write) -> Result<()> {
+        let pod = write.object();
         let start = set["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
         let name = meta::name(pod);
         if !(start..start + replicas(set)).any(|ordinal| name == format!("{}-{ordinal}", meta::name(set))) {
+            return Ok(());
+        }
+
+        // With `maxUnavailable`, a parallel set replaces all its unavailable old pods at once.
+        let has_limit = !set["spec"]["updateStrategy"]["rollingUpdate"]["maxUnavailable"].is_null();
+        if has_limit && set["spec"]["podManagementPolicy"] == "Parallel" && !self.was_available(set, write) {
             return Ok(());
         }
 
@@ -105,12 +112,18 @@ impl Rollouts {
         Ok(())
     }
 
+    /// Whether every cache must have shown the deleted pod as available.
+    fn was_available(&self, set: &Value, deletion: &Write) -> bool {
+        let pod = deletion.object();
+        has_condition(pod, "Ready")
+            && set["spec"]["minReadySeconds"].is_null()
+            && self.reported_at.get(meta::uid(pod)).is_some_and(|at| deletion.at - *at > STALE_MAX)
+    }
+
     fn check_daemon_set(&mut self, objects: &Objects, set: &Value, write: &Write) -> Result<()> {
         let pod = write.object();
         let node = meta::str_at(pod, &["spec", "nodeName"]);
-        let was_available = has_condition(pod, "Ready")
-            && set["spec"]["minReadySeconds"].is_null()
-            && self.reported_at.get(meta::uid(pod)).is_some_and(|at| write.at - *at > STALE_MAX);
+        let was_available = self.was_available(set, write);
         let has_another =
             objects.controlled_by("Pod", set).any(|other| other["spec"]["nodeName"] == node && !is_deleting(other));
         // A deleted, tainted or unselected node may get no replacement.

@@ -85,8 +85,7 @@ fn step(observed: &Observed) -> Vec<Action> {
         return rollout.finish_with_counts_only();
     }
 
-    let recreate = spec.strategy.as_ref().is_some_and(|strategy| strategy.type_.as_deref() == Some("Recreate"));
-    if recreate {
+    if waits_for_pods(&observed.deployment) {
         replace_at_once(&mut rollout, &observed.pods);
     } else {
         replace_gradually(&mut rollout);
@@ -103,6 +102,13 @@ fn replace_gradually(rollout: &mut Rollout<'_>) {
     if rollout.was_complete() {
         rollout.remove_old_history();
     }
+}
+
+/// Whether its strategy is `Recreate`, the only one that reads [`Observed::pods`].
+#[must_use]
+pub fn waits_for_pods(deployment: &Deployment) -> bool {
+    let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
+    strategy.is_some_and(|strategy| strategy.type_.as_deref() == Some("Recreate"))
 }
 
 /// `strategy: Recreate`: the new ReplicaSet is scaled up only after all old pods have terminated.

@@ -6,6 +6,7 @@ use k8s_openapi::api::{
     batch::v1::{Job, JobCondition, JobStatus},
     core::v1::Pod,
 };
+use xebec_api::internal::Features;
 use xebec_api::typed::enums::{ConditionStatus, JobConditionType, PodPhase, RestartPolicy};
 
 use super::{
@@ -164,6 +165,10 @@ impl PodCounts<'_> {
             }
         } else if self.is_suspended() && !is_deleting {
             set(JobConditionType::Suspended, "True", "JobSuspended", "Job suspended");
+            let may_be_moved = Features::of(observed.release).is_on("MutableSchedulingDirectivesForSuspendedJobs");
+            if may_be_moved && super::is_being_suspended(self.job) {
+                start_time = None;
+            }
         } else if resumes && !is_deleting {
             set(JobConditionType::Suspended, "False", "JobResumed", "Job resumed");
             start_time = Some(now.clone());
@@ -190,7 +195,7 @@ impl PodCounts<'_> {
     }
 }
 
-fn is_suspended(status: Option<&JobStatus>) -> bool {
+pub(super) fn is_suspended(status: Option<&JobStatus>) -> bool {
     let conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.into_iter().any(|condition| {
         JobConditionType::Suspended.is(&condition.type_) && ConditionStatus::True.is(&condition.status)

@@ -31,7 +31,10 @@ use k8s_openapi::api::{
     core::v1::Pod,
 };
 use serde_json::json;
-use xebec_api::typed::enums::{ConditionStatus, JobConditionType};
+use xebec_api::{
+    internal::Release,
+    typed::enums::{ConditionStatus, JobConditionType},
+};
 
 pub(crate) use self::counts::INDEX_FAILURES;
 use crate::{
@@ -53,6 +56,8 @@ pub struct Observed {
     pub job: Arc<Job>,
     /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
+    /// The API server's Kubernetes version. It matters only while [`is_being_suspended`].
+    pub release: Release,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
@@ -138,6 +143,14 @@ pub fn ended(job: &Job) -> Option<&JobCondition> {
     })
 }
 
+/// Whether a Job that has started is to be suspended, and its status does not say so yet.
+#[must_use]
+pub fn is_being_suspended(job: &Job) -> bool {
+    job.spec.as_ref().is_some_and(|spec| spec.suspend == Some(true))
+        && job.status.as_ref().is_some_and(|status| status.start_time.is_some())
+        && !end::is_suspended(job.status.as_ref())
+}
+
 fn is_managed_elsewhere(job: &Job) -> bool {
     let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
     manager.is_some_and(|manager| manager != "kubernetes.io/job-controller")
@@ -211,6 +224,7 @@ mod tests {
             let observed = Observed {
                 job: Arc::new(job.clone()),
                 pods: pods.iter().cloned().map(Arc::new).collect(),
+                release: Release::OLDEST,
                 failure: None,
                 now,
             };
@@ -287,7 +301,8 @@ mod tests {
     fn pods_start_before_a_status_that_was_rejected() {
         let spec = json!({ "parallelism": 1, "selector": { "matchLabels": { "job": "j" } }, "template": {} });
         let job = crate::testing::parse(json!({ "metadata": { "name": "j" }, "spec": spec }));
-        let mut observed = Observed { job, pods: Vec::new(), failure: None, now: Timestamp::UNIX_EPOCH };
+        let mut observed =
+            Observed { job, pods: Vec::new(), release: Release::OLDEST, failure: None, now: Timestamp::UNIX_EPOCH };
         let creates_first = |observed: &Observed| {
             matches!(reconcile(observed, &mut Backoff::default()).first(), Some(Action::Create { .. }))
         };
@@ -328,8 +343,10 @@ mod tests {
         let released = release(None, [&pod(&[], &[TRACKING, "other"])]);
         assert_eq!(written(&released)["metadata"]["finalizers"], json!(["other"]));
         let pods = vec![pod(&[], &[])];
-        let actions =
-            reconcile(&Observed { job, pods, failure: None, now: Timestamp::UNIX_EPOCH }, &mut Backoff::default());
+        let actions = reconcile(
+            &Observed { job, pods, release: Release::OLDEST, failure: None, now: Timestamp::UNIX_EPOCH },
+            &mut Backoff::default(),
+        );
         assert_eq!(written(&actions)["metadata"]["finalizers"], json!([TRACKING]));
     }
 
@@ -341,7 +358,7 @@ mod tests {
             let job = json!({ "metadata": { "name": "j" }, "spec": spec, "status": { "conditions": conditions } });
             let job = crate::testing::parse(job);
             crate::testing::printed(&reconcile(
-                &Observed { job, pods: Vec::new(), failure: None, now: Timestamp::MAX },
+                &Observed { job, pods: Vec::new(), release: Release::OLDEST, failure: None, now: Timestamp::MAX },
                 &mut Backoff::default(),
             ))
         };
@@ -357,7 +374,13 @@ mod tests {
         for (completed, creates) in [("2,3", 2), ("1-3", 1), ("0-3", 0)] {
             let job = crate::testing::parse(json!({ "spec": spec, "status": { "completedIndexes": completed } }));
             let actions = reconcile(
-                &Observed { job, pods: Vec::new(), failure: None, now: Timestamp::UNIX_EPOCH },
+                &Observed {
+                    job,
+                    pods: Vec::new(),
+                    release: Release::OLDEST,
+                    failure: None,
+                    now: Timestamp::UNIX_EPOCH,
+                },
                 &mut Backoff::default(),
             );
             assert_eq!(actions.iter().filter(|action| matches!(action, Action::Create { .. })).count(), creates);
