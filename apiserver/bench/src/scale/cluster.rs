@@ -46,11 +46,11 @@ pub struct Cluster {
     pub servers: Vec<String>,
     kubeconfig: String,
     pub api: Api,
-    observer: Observer,
+    pub observer: Observer,
     nodes: Vec<Process>,
     pub masters: Vec<Master>,
     pub figures: RefCell<Vec<Figure>>,
-    /// The replicas of all Deployments so far.
+    /// The pods that were asked for so far.
     expected_pods: Cell<usize>,
     /// Elections that the run has caused so far.
     expected_terms: usize,
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     pub fn usage(&self) -> Result<Usage> {
-        Usage::read(&self.masters)
+        Usage::read(&self.masters, &self.nodes)
     }
 
     /// Starts hollow nodes, which join with a bootstrap token as real ones do, and waits until they are ready.

@@ -2,23 +2,31 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use kube::api::ListParams;
 use serde_json::json;
+use xebec_api::meta;
+use xebec_client::cache::LIST_PAGE_OBJECTS;
 
 use super::{
     cluster::{Cluster, STALL_MAX},
+    latencies::Timer,
+    steady,
     usage::Usage,
     workload::{REPLICAS, Workload},
 };
 use crate::{
-    api::{Api, JSON, MERGE},
+    api::{Api, JSON, MERGE, until},
     load::p99,
     objects::named,
 };
 
-/// Time for the work that follows the last ready node or pod, such as Events and EndpointSlices. All sides get the same.
+/// Time for the work that follows the last ready node or pod. All sides get the same.
 const SETTLE: Duration = Duration::from_secs(10);
+const EVENTS_QUIET: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// Of the workload's namespaces.
+const PREFIX: &str = "load";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// The masters' usage at the phase's three points.
@@ -30,17 +38,23 @@ struct Readings {
 
 pub async fn measure(cluster: &Cluster, workload: Workload, nodes: usize, idle: Duration) -> Result<()> {
     cluster.api.create_with_retries(CONFIG_MAPS, named("v1", "ConfigMap", "probe").to_string()).await?;
+    let timer = Timer::start(cluster).await?;
     tokio::time::sleep(SETTLE).await;
 
     cluster.begin("pods")?;
     let without_pods = cluster.usage()?;
     let mut latencies = Vec::new();
     tokio::select! {
-        deployed = workload.deploy(cluster, "load", nodes, REPLICAS) => deployed?,
+        deployed = workload.deploy(cluster, PREFIX, nodes, REPLICAS) => deployed?,
         () = probe(&cluster.api, &mut latencies) => {}
     }
     cluster.record("All pods ready, s", without_pods.at.elapsed().as_secs_f64());
     cluster.record("p99 of single-object requests meanwhile, s", p99(latencies).as_secs_f64());
+
+    let burst = timer.latencies(without_pods.at, workload.services(nodes) * REPLICAS).await?;
+    cluster.record("p99 from a pod's creation to ready, s", p99(burst.to_ready).as_secs_f64());
+    cluster.record("p99 from ready to the last node, s", p99(burst.to_last_node).as_secs_f64());
+    until_events_are_written(&cluster.api).await?;
     tokio::time::sleep(SETTLE).await;
 
     cluster.begin("idle")?;
@@ -51,6 +65,46 @@ pub async fn measure(cluster: &Cluster, workload: Workload, nodes: usize, idle: 
     let pods = (nodes * REPLICAS) as f64;
     readings.record(cluster, nodes as f64, pods)?;
     readings.print_by_process(pods);
+
+    // After the readings, since listing them costs the masters memory.
+    count_events(cluster, pods).await?;
+    steady::measure(cluster, &timer).await
+}
+
+/// A backlog of Events is part of what the pods cost, and must not fall into the idle window.
+async fn until_events_are_written(api: &Api) -> Result<()> {
+    let count = async || anyhow::Ok(api.get("/api/v1/events?limit=1").await?["metadata"]["remainingItemCount"].take());
+    let has_stopped_growing = async || {
+        let before = count().await?;
+        tokio::time::sleep(EVENTS_QUIET).await;
+        ensure!(count().await? == before, "their number still grows");
+        Ok(())
+    };
+    until("all Events are written", STALL_MAX, has_stopped_growing).await
+}
+
+/// A side that drops Events has done less work.
+async fn count_events(cluster: &Cluster, pods: f64) -> Result<()> {
+    let mut all = 0.0;
+    let mut scheduled = 0.0;
+    let mut params = ListParams::default().limit(LIST_PAGE_OBJECTS);
+    loop {
+        let request = kube::core::Request::new("/api/v1/events").list(&params)?;
+        let page = cluster.api.get(&request.uri().to_string()).await?;
+        for event in meta::list_at(&page, &["items"]).iter().filter(|event| meta::namespace(event).starts_with(PREFIX))
+        {
+            all += 1.0;
+            scheduled += f64::from(event["reason"] == "Scheduled");
+        }
+
+        match meta::str_at(&page, &["metadata", "continue"]) {
+            "" => break,
+            token => params = params.continue_token(token),
+        }
+    }
+
+    cluster.record("Events stored for each pod", all / pods);
+    cluster.record("Scheduled Events that are missing", pods - scheduled);
     Ok(())
 }
 
@@ -62,6 +116,12 @@ impl Readings {
         let idle_cores = self.after_idling.cores_since(&self.with_pods)?;
         cluster.record("CPU of all masters when idle, % of a core", idle_cores * 100.0);
         cluster.record("Idle CPU for each node, µs a second", idle_cores * 1e6 / nodes);
+
+        let starting = self.with_pods.nodes_cpu - self.without_pods.nodes_cpu;
+        let idling = self.after_idling.nodes_cpu - self.with_pods.nodes_cpu;
+        let idle_cores = idling.div_duration_f64(self.after_idling.at - self.with_pods.at);
+        cluster.record("CPU of the hollow nodes for each pod, ms", starting.as_secs_f64() * 1000.0 / pods);
+        cluster.record("Idle CPU of each hollow node, µs a second", idle_cores * 1e6 / nodes);
 
         let largest = self.after_idling.largest_master_mib;
         let growth = largest - self.without_pods.largest_master_mib;

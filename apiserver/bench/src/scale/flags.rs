@@ -21,9 +21,9 @@ pub struct Flags {
     #[command(flatten)]
     pub workload: Workload,
     /// Length of the idle window, at whose end memory is read
-    #[arg(long, default_value_t = 40, value_parser = value_parser!(u64).range(10..=3600))]
+    #[arg(long, default_value_t = 120, value_parser = value_parser!(u64).range(10..=3600))]
     pub idle_seconds: u64,
-    /// Another `xebec` whose masters run the phase `pods`, under the same hollow nodes
+    /// Another `xebec` whose masters and hollow nodes run the phase `pods`
     #[arg(long, value_name = "BINARY")]
     pub against: Option<PathBuf>,
     /// The version that all sides serve [default: the newest that both builds serve]
@@ -52,7 +52,7 @@ pub struct Flags {
 /// In the order in which they run.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Phase {
-    /// 30 pods start on each node, then the cluster idles
+    /// 30 pods start on each node, the cluster idles, and 600 more start at a steady rate
     Pods,
     /// 1,500 clients write for a minute
     Overload,

@@ -6,11 +6,13 @@ mod cost;
 mod faults;
 mod flags;
 mod heartbeats;
+mod latencies;
 mod levelling;
 mod masters;
 mod observer;
 mod report;
 mod soak;
+mod steady;
 mod stock;
 mod usage;
 mod workload;
@@ -28,7 +30,7 @@ use report::{Figure, Series};
 use workload::REPLICAS;
 
 struct Benchmark<'a> {
-    /// The build that is measured. It also runs the hollow nodes of every side, so that all have the same work.
+    /// The build that is measured. It also runs the hollow nodes of the stock side.
     xebec: &'a Path,
     release: Release,
     dir: &'a Path,
@@ -84,12 +86,15 @@ impl Benchmark<'_> {
         for turn in 1..=self.flags.turns {
             for ((side, programs), series) in others.iter().zip(&mut theirs) {
                 let mut cluster = Cluster::start(*programs, self.dir, &format!("{side}-{nodes}-{turn}"), &[]).await?;
+                let agent = if let Programs::Xebec(own, _) = programs { own } else { self.xebec };
+                cluster.join(agent, nodes).await?;
                 series.figures.extend(self.run_phases(&mut cluster, nodes, &[Phase::Pods]).await?);
             }
 
             let phases: &[Phase] = if turn == self.flags.turns { phases } else { &[Phase::Pods] };
             let name = format!("xebec-{nodes}-{turn}");
             let mut cluster = Cluster::start(Programs::Xebec(self.xebec, self.release), self.dir, &name, &[]).await?;
+            cluster.join(self.xebec, nodes).await?;
             ours.figures.extend(self.run_phases(&mut cluster, nodes, phases).await?);
             losses += cluster.lost_nodes() + cluster.lost_leaderships()?;
         }
@@ -102,8 +107,6 @@ impl Benchmark<'_> {
 
     async fn run_phases(&self, cluster: &mut Cluster, nodes: usize, phases: &[Phase]) -> Result<Vec<Figure>> {
         let workload = self.flags.workload;
-        cluster.join(self.xebec, nodes).await?;
-
         if phases.contains(&Phase::Pods) {
             cost::measure(cluster, workload, nodes, Duration::from_secs(self.flags.idle_seconds)).await?;
         }

@@ -6,15 +6,19 @@ use std::sync::{
 };
 
 use k8s_openapi::{
-    api::{apps::v1::Deployment, core::v1::Node},
+    api::core::v1::{Node, Pod},
     apimachinery::pkg::apis::meta::v1::Time,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
-use xebec_client::Cache;
+use xebec_api::typed::enums::PodConditionType;
+use xebec_client::{Cache, SharedCaches};
+
+/// The index of the ready pods, which it has under this same word.
+const READY: &str = "ready";
 
 pub struct Observer {
     nodes: Cache<Node>,
-    deployments: Cache<Deployment>,
+    pub pods: Cache<Pod>,
     lost: Arc<AtomicUsize>,
     _watches: DropGuard,
 }
@@ -34,7 +38,9 @@ impl Observer {
             }
         });
 
-        Self { nodes, deployments: Cache::start(client.clone(), stop.clone()), lost, _watches: stop.drop_guard() }
+        let pods = SharedCaches::default().pods(client, &stop);
+        pods.add_index(READY, |pod| if is_ready(pod) { vec![READY.to_owned()] } else { Vec::new() });
+        Self { nodes, pods, lost, _watches: stop.drop_guard() }
     }
 
     pub fn ready_nodes(&self) -> usize {
@@ -42,13 +48,16 @@ impl Observer {
     }
 
     pub fn ready_pods(&self) -> usize {
-        let ready = |deployment: &Arc<Deployment>| usize::try_from(deployment.status.as_ref()?.ready_replicas?).ok();
-        self.deployments.list().iter().filter_map(ready).sum()
+        self.pods.indexed_count(READY, READY)
     }
 
     pub fn lost_nodes(&self) -> usize {
         self.lost.load(Ordering::Relaxed)
     }
+}
+
+pub fn is_ready(pod: &Pod) -> bool {
+    PodConditionType::Ready.find_true(pod).is_some()
 }
 
 fn ready_since(node: &Node) -> Option<&Time> {

@@ -20,6 +20,8 @@ pub struct Usage {
     pub at: Instant,
     pub processes: Vec<ProcessUsage>,
     pub largest_master_mib: f64,
+    /// Of all hollow nodes, which are no part of the other figures.
+    pub nodes_cpu: Duration,
 }
 
 pub struct ProcessUsage {
@@ -32,8 +34,13 @@ pub struct ProcessUsage {
 }
 
 impl Usage {
-    pub fn read(masters: &[Master]) -> Result<Self> {
-        let mut usage = Self { at: Instant::now(), processes: Vec::new(), largest_master_mib: 0.0 };
+    pub fn read(masters: &[Master], nodes: &[Process]) -> Result<Self> {
+        let mut nodes_cpu = Duration::ZERO;
+        for process in nodes {
+            nodes_cpu += xebec_machine::usage::cpu_time(process.pid())?;
+        }
+
+        let mut usage = Self { at: Instant::now(), processes: Vec::new(), largest_master_mib: 0.0, nodes_cpu };
         for master in masters {
             let mut pids = Vec::new();
             for parent in master.processes.iter().map(Process::pid) {

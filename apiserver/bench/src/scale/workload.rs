@@ -46,6 +46,11 @@ impl Workload {
         cluster.until_pods_are_ready().await
     }
 
+    /// How many of `count` Deployments have a Service.
+    pub fn services(self, count: usize) -> usize {
+        (0..count).filter(|number| is_among(*number, self.service_percent)).count()
+    }
+
     /// The paths and bodies that create one Deployment and what it uses.
     fn objects(self, namespace: &str, number: usize, replicas: usize) -> Vec<(String, String)> {
         let name = format!("d{number}");
