@@ -8,11 +8,12 @@ use http_body_util::BodyExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{api::ListParams, client::Body};
 use serde_json::Value;
-use xebec_api::typed::network_policy;
+use xebec_api::{internal::endpoint_differences, typed::network_policy};
 use xebec_client::cache::LIST_PAGE_OBJECTS;
 
 use crate::peers;
 
+const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 /// Pause before the next list or watch.
 const RETRY: Duration = Duration::from_secs(2);
 /// The parameters with which a cache watches.
@@ -34,7 +35,7 @@ pub(crate) async fn run(client: kube::Client) {
     tokio::join!(
         follow(&projecting, "/api/v1/nodes"),
         follow(&client, "/api/v1/services"),
-        follow(&client, "/apis/discovery.k8s.io/v1/endpointslices"),
+        follow(&client, SLICES),
         follow(&client, &policies),
     );
 }
@@ -76,8 +77,12 @@ async fn list(client: &kube::Client, path: &str) -> kube::Result<Option<String>>
 
 /// Reads a watch to its end, and returns the resourceVersion to resume from.
 async fn watch(client: &kube::Client, path: &str, since: &str) -> kube::Result<Option<String>> {
-    let request = Request::get(format!("{path}?{WATCH_QUERY}&resourceVersion={since}")).body(Body::empty());
-    let response = client.send(request.map_err(kube::Error::HttpError)?).await?;
+    let mut request = Request::get(format!("{path}?{WATCH_QUERY}&resourceVersion={since}"));
+    if path == SLICES {
+        request = request.header(endpoint_differences::HEADER, endpoint_differences::NAME);
+    }
+
+    let response = client.send(request.body(Body::empty()).map_err(kube::Error::HttpError)?).await?;
     if !response.status().is_success() {
         return Err(kube::Error::Service(format!("the response has status {}", response.status()).into()));
     }
