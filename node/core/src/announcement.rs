@@ -5,6 +5,9 @@
 //!
 //! Only the holder's kernel knows the open connections, and it keeps them while its agent restarts. So a holder that returns
 //! soon resumes at once, and the interim holder gives the address back.
+//!
+//! An agent that is stopped also sends a [restart notice](crate::internal::restart_notice). The others then take over only if its
+//! machine falls silent too, or if it does not return in time (ADR 0151).
 
 use std::{net::IpAddr, time::Duration};
 
@@ -21,6 +24,8 @@ const SILENCE: Duration = Duration::from_secs(2);
 const SKEW_MAX_MILLIS: u64 = 800;
 /// The time within which a holder that has fallen silent gets its address back. Later, the new connections count for more.
 pub const RETURN_MAX: Duration = Duration::from_secs(30);
+/// How long the others wait for a holder that has sent a restart notice. Its rules follow no change of endpoints meanwhile.
+const RESTART_MAX: Duration = Duration::from_secs(15);
 /// How long a holder that resumes keeps the address against other claims: the interim holder has yet to hear it.
 const RESUMING: Duration = Duration::from_millis(1_500);
 
@@ -51,13 +56,23 @@ pub struct Candidate {
     /// The last other holder, and when it was heard.
     predecessor: Option<(Mac, Duration)>,
     resuming_until: Duration,
+    /// The address of the predecessor's machine, if its last announcement was a restart notice.
+    restarting: Option<IpAddr>,
 }
 
 impl Candidate {
     /// `random` spreads the addresses over the nodes.
     pub fn new(mac: Mac, random: u64, now: Duration) -> Self {
         let patience = SILENCE + Duration::from_millis(random % SKEW_MAX_MILLIS);
-        Self { mac, patience, is_holder: false, last: now, predecessor: None, resuming_until: Duration::ZERO }
+        Self {
+            mac,
+            patience,
+            is_holder: false,
+            last: now,
+            predecessor: None,
+            resuming_until: Duration::ZERO,
+            restarting: None,
+        }
     }
 
     /// Holds the address again after a restart that took less than [`RETURN_MAX`].
@@ -92,6 +107,30 @@ impl Candidate {
             self.is_holder = false;
             self.last = now;
             self.predecessor = Some((from, now));
+            self.restarting = None;
+        }
+    }
+
+    /// Takes a restart notice, after [`Self::hear`] has taken its announcement.
+    #[doc(hidden)]
+    pub fn hear_restart(&mut self, from: Mac, machine: IpAddr) {
+        if self.predecessor.is_some_and(|(mac, _)| mac == from) {
+            self.restarting = Some(machine);
+        }
+    }
+
+    /// The holder whose agent this node waits for, and its machine's address.
+    #[doc(hidden)]
+    pub fn awaited(&self, now: Duration) -> Option<(Mac, IpAddr)> {
+        let (mac, heard) = self.predecessor?;
+        (!self.is_holder && now < heard + RESTART_MAX).then_some((mac, self.restarting?))
+    }
+
+    /// Takes a machine's reply for its own address.
+    #[doc(hidden)]
+    pub fn hear_machine(&mut self, from: Mac, machine: IpAddr, now: Duration) {
+        if self.awaited(now) == Some((from, machine)) {
+            self.last = now;
         }
     }
 }
@@ -130,5 +169,24 @@ mod tests {
         all[0].resume(Duration::from_secs(15));
 
         assert_eq!(run(&mut all, 15_000, 20_000), [3]);
+    }
+
+    #[test]
+    fn a_restarting_holder_is_awaited_while_its_machine_replies_but_not_for_ever() {
+        let machine = IpAddr::from([192, 0, 2, 3]);
+        let takeover = |replies_until: u64| {
+            let mut candidate = Candidate::new([1; 6], 0, Duration::ZERO);
+            candidate.hear([3; 6], Duration::ZERO);
+            candidate.hear_restart([3; 6], machine);
+
+            (0..60).find(|second| {
+                if *second <= replies_until {
+                    candidate.hear_machine([3; 6], machine, Duration::from_secs(*second));
+                }
+                candidate.is_due(Duration::from_secs(*second))
+            })
+        };
+
+        assert_eq!([0, 5, 60].map(takeover), [2, 7, 16].map(Some));
     }
 }

@@ -34,10 +34,12 @@ use crate::{
     eviction::Threshold,
     internal::{
         cgroup::Config,
+        dns_rules::DnsRules,
         resource_managers::{Managers, Refusal},
+        udp_flows::Frontends,
     },
     network_policy,
-    proxy::{Options, Ruleset, ServicePort, UdpTarget, stale_flows},
+    proxy::{Family, Options, Ruleset, ServicePort, UdpTarget, stale_flows},
 };
 
 /// Former name of [`crate::pod::target_container`].
@@ -129,7 +131,7 @@ pub fn render(options: &Options, ports: &[ServicePort]) -> Ruleset {
 }
 
 /// [`stale_flows`] of IPv4.
-#[deprecated(note = "use `misdirected_flows`")]
+#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
 pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
     stale_flows(before, after)
 }
@@ -140,6 +142,28 @@ fn unlimited<T, E>(build: impl FnOnce(&mut ByteBudget) -> Result<T, BuildError<E
         BuildError::Invalid(error) => error,
         BuildError::TooLarge(_) => unreachable!("no sum exceeds usize::MAX"),
     })
+}
+
+/// The flows in `listing`, the output of `conntrack -L -p udp`, that go to a Service but to none of its endpoints.
+#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+pub fn misdirected_flows<A: Family>(
+    listing: &str,
+    ports: &[ServicePort<A>],
+    node_addresses: &[IpAddr],
+) -> BTreeSet<UdpTarget<A>> {
+    Frontends::with_endpoints(ports, |port| &port.cluster | &port.local).stale_flows(listing, node_addresses)
+}
+
+/// The table of a node that serves DNS at port 53 of `addresses`. `peers` are the candidates that respond.
+#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+pub fn dns_ruleset(addresses: &[IpAddr], own_ranges: &[IpNet], peers: &[IpAddr]) -> String {
+    DnsRules { addresses, listen_port: 53 }.with_failover(own_ranges, peers)
+}
+
+/// The table of a node that serves DNS at port 53 of `addresses`, beside kube-proxy.
+#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
+pub fn untracked_ruleset(addresses: &[IpAddr]) -> String {
+    DnsRules { addresses, listen_port: 53 }.untracked()
 }
 
 #[cfg(test)]

@@ -18,6 +18,27 @@ struct Assignment {
     container: String,
     resource: String,
     device_ids: DeviceIds,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    allocated: Option<Allocated>,
+}
+
+/// A plugin's response to `Allocate`. It serves the container's restarts, for which the plugin need not run.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Allocated {
+    /// It holds only in this sandbox: after a reboot, a plugin must set its devices up again.
+    pub sandbox_id: String,
+    /// A `ContainerAllocateResponse`.
+    pub response: k8s_openapi::ByteString,
+    /// Whether the plugin wants to be called before each start.
+    pub needs_pre_start: bool,
+}
+
+impl Assignment {
+    fn is_of(&self, pod_uid: &str, container: &str, resource: &str) -> bool {
+        self.pod_uid == pod_uid && self.container == container && self.resource == resource
+    }
 }
 
 /// All devices and assignments. It is saved, without health, so that a restarted agent assigns no device twice.
@@ -142,10 +163,23 @@ impl Inventory {
 
     /// Records the devices of a container.
     pub fn assign(&mut self, pod_uid: &str, container: &str, resource: &str, device_ids: DeviceIds) {
+        self.assignments.retain(|old| !old.is_of(pod_uid, container, resource));
         let [pod_uid, container, resource] = [pod_uid, container, resource].map(str::to_owned);
-        self.assignments
-            .retain(|old| (&old.pod_uid, &old.container, &old.resource) != (&pod_uid, &container, &resource));
-        self.assignments.push(Assignment { pod_uid, container, resource, device_ids });
+        self.assignments.push(Assignment { pod_uid, container, resource, device_ids, allocated: None });
+    }
+
+    /// What the plugin has responded for a container's devices.
+    #[doc(hidden)]
+    pub fn allocated(&self, pod_uid: &str, container: &str, resource: &str) -> Option<&Allocated> {
+        self.assignments.iter().find(|each| each.is_of(pod_uid, container, resource))?.allocated.as_ref()
+    }
+
+    /// Records that response.
+    #[doc(hidden)]
+    pub fn set_allocated(&mut self, pod_uid: &str, container: &str, resource: &str, allocated: Allocated) {
+        if let Some(own) = self.assignments.iter_mut().find(|each| each.is_of(pod_uid, container, resource)) {
+            own.allocated = Some(allocated);
+        }
     }
 
     /// Frees the devices of the pods whose UID `is_gone`, and returns whether there were any.
@@ -205,5 +239,20 @@ mod tests {
         assert!(assign(&mut loaded, "p", "x", 1).unwrap_err().contains("its plugin is not running"));
         loaded.update(GPU, &["b", "c"].map(|id| (id.to_owned(), true)));
         assert_eq!(assign(&mut loaded, "q", "x", 1).unwrap(), "b");
+    }
+
+    #[test]
+    fn an_inventory_of_release_0_3_opens_and_then_keeps_responses() {
+        let assignment = json!({"podUid": "p", "container": "x", "resource": GPU, "deviceIds": ["a"]});
+        let saved = json!({"devices": {GPU: ["a"]}, "assignments": [assignment]});
+        let mut inventory: Inventory = serde_json::from_value(saved).unwrap();
+        assert_eq!(inventory.allocated("p", "x", GPU), None);
+
+        let response = k8s_openapi::ByteString(vec![1, 2]);
+        let allocated = Allocated { sandbox_id: "s".into(), response, needs_pre_start: false };
+        inventory.set_allocated("p", "x", GPU, allocated.clone());
+
+        let loaded: Inventory = serde_json::from_value(json!(inventory)).unwrap();
+        assert_eq!(loaded.allocated("p", "x", GPU), Some(&allocated));
     }
 }

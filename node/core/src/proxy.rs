@@ -4,7 +4,6 @@
 //! random choice among endpoints, client affinity in sets with timeouts, rejection where there are no endpoints. The same
 //! input always gives the same text, so an unchanged world costs no transaction.
 
-mod conntrack;
 mod endpoints;
 mod family;
 mod health_check;
@@ -13,8 +12,8 @@ mod ruleset;
 mod table;
 
 #[allow(deprecated)]
-pub use crate::deprecated::{render, service_ports, stale_udp};
-pub use conntrack::misdirected_flows;
+pub use crate::deprecated::{misdirected_flows, render, service_ports, stale_udp};
+pub(crate) use endpoints::serving_udp_endpoints;
 pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, truncated_services};
 pub use family::Family;
 pub use health_check::{HealthCheck, health_checks, ready_on};

@@ -1,4 +1,5 @@
 use super::*;
+use crate::internal::udp_flows::Frontends;
 use serde_json::json;
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -259,17 +260,26 @@ fn a_restart_deletes_only_the_flows_that_reach_no_endpoint() {
         let line = format!(
             "udp 17 29 src=10.0.0.1 dst={address} sport=9 dport={port} src={responder} dst=10.0.0.1 sport={responder_port} dport=9"
         );
-        let stale = misdirected_flows(&line, &ports, &["192.0.2.1".parse().unwrap()]);
+        let stale = Frontends::new(&ports, [&slice]).stale_flows(&line, &["192.0.2.1".parse().unwrap()]);
         assert_eq!(!stale.is_empty(), is_stale, "{line}");
     }
 }
 
 #[test]
-fn a_flow_to_a_remote_endpoint_is_stale_where_traffic_must_stay_on_the_node() {
+fn a_flow_stays_while_its_endpoint_serves_also_if_new_flows_go_elsewhere() {
     let ports = json!([{"name": "p", "port": 53, "protocol": "UDP"}]);
     let service = service("s", json!({"clusterIP": "10.96.1.1", "internalTrafficPolicy": "Local", "ports": ports}));
     let here = options().node_name;
-    let mut slice = slice("s", &[("10.244.1.2", &here, json!({})), ("10.244.2.2", "elsewhere", json!({}))]);
+    let terminating = |serving| json!({"ready": false, "serving": serving, "terminating": true});
+    let mut slice = slice(
+        "s",
+        &[
+            ("10.244.1.2", &here, json!({})),
+            ("10.244.1.3", &here, terminating(true)),
+            ("10.244.1.4", &here, terminating(false)),
+            ("10.244.2.2", "elsewhere", json!({})),
+        ],
+    );
     slice.ports.as_mut().unwrap()[0].protocol = Some("UDP".into());
     let ports = options().service_ports(None, [&service], [&slice]);
 
@@ -277,9 +287,9 @@ fn a_flow_to_a_remote_endpoint_is_stale_where_traffic_must_stay_on_the_node() {
         let line = format!(
             "udp 17 29 src=10.0.0.1 dst=10.96.1.1 sport=9 dport=53 src={responder} dst=10.0.0.1 sport=8080 dport=9"
         );
-        !misdirected_flows(&line, &ports, &[]).is_empty()
+        !Frontends::new(&ports, [&slice]).stale_flows(&line, &[]).is_empty()
     };
-    assert_eq!(["10.244.1.2", "10.244.1.3", "10.244.2.2"].map(is_stale), [false, true, true]);
+    assert_eq!(["10.244.1.3", "10.244.2.2", "10.244.1.4", "10.244.1.5"].map(is_stale), [false, false, true, true]);
 }
 
 #[test]

@@ -7,10 +7,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use k8s_openapi::api::{
-    core::v1::{Node, Pod, Service},
-    discovery::v1::EndpointSlice,
-};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::Api;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Connection, Recorder};
@@ -31,7 +28,7 @@ use crate::{
     cri::CriRuntime,
     dra,
     hollow::HollowRuntime,
-    internal::{Flags, Settings, runtime::Runtime},
+    internal::{Flags, HostKind, Settings, runtime::Runtime},
     kubelet::{CtrImporter, ImageImporter, Kubelet, evict_under_pressure, rotate_logs},
     machine::{self, Machine},
     masters::Discovered,
@@ -40,7 +37,7 @@ use crate::{
     objects::{ApiObjects, NoObjects, ObjectSource},
     restart::{self, Loops},
     server, shutdown,
-    volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes},
+    volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes, deletions},
 };
 
 /// Time between two scans of the directory of image archives.
@@ -145,6 +142,7 @@ pub(crate) async fn run(
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
 
     let mut settings = Settings {
+        host: if hollow { HostKind::Hollow } else { HostKind::Linux },
         cgroup_root: cgroup_root(&flags, &name),
         cluster_dns: flags.cluster_dns.clone(),
         cluster_domain: flags.cluster_domain.clone(),
@@ -219,7 +217,7 @@ pub(crate) async fn run(
         loops.spawn("hollow watches", client.clone(), crate::hollow_watches::run);
     }
     if let Some(services) = services.clone() {
-        let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
+        let slices = xebec_client::internal::watch_endpoint_slices(client.clone(), stop.clone());
         if let Some(masters) = masters {
             masters.follow(&slices);
         }
@@ -230,16 +228,19 @@ pub(crate) async fn run(
             let sources = crate::network_policy::Sources { client: client.clone(), pods: pods.clone(), runtime };
             network.enforce_policies(&mut loops, enforcer, sources);
         }
-        network.start(kubelet.settings.runtime.clone(), &mut loops, &stop);
+        network.start(kubelet.settings.runtime.clone(), nodes.clone(), &mut loops, &stop);
     }
 
     if let Some(volumes) = node_volumes {
         loops.spawn("volumes", (kubelet.clone(), pods.clone(), nodes.clone()), move |(kubelet, pods, nodes)| {
             volumes.clone().maintain(kubelet, pods, nodes)
         });
+    } else {
+        loops
+            .spawn("volumes", (client.clone(), nodes.clone()), |(client, nodes)| deletions::confirm_all(client, nodes));
     }
 
-    loops.tasks.spawn(follow_pods(kubelet, client, pods, (nodes, services), stop.clone()));
+    loops.tasks.spawn(follow_pods(kubelet, (!hollow).then_some(client), pods, (nodes, services), stop.clone()));
     while let Some(ended) = loops.tasks.join_next().await {
         ended.map_err(|error| Error::Defect(error.to_string()))?;
     }
@@ -274,7 +275,7 @@ fn server_identity(flags: &Flags, csr: &CsrSpec) -> Result<server::ServerIdentit
 /// reported as pending. Static pods start at once.
 async fn follow_pods(
     kubelet: Arc<Kubelet>,
-    client: kube::Client,
+    mirror_client: Option<kube::Client>,
     pods: Cache<Pod>,
     (nodes, services): (Cache<Node>, Option<Cache<Service>>),
     stop: CancellationToken,
@@ -287,7 +288,7 @@ async fn follow_pods(
         }
 
         kubelet.follow(&pods);
-        if kubelet.settings.runtime.is_real() {
+        if let Some(client) = mirror_client {
             let mirror =
                 |kubelet: Arc<Kubelet>| kubelet.mirror_static_pods(client.clone(), pods.clone(), nodes.clone());
             restart::after_panics("mirror pods", kubelet.clone(), mirror).await;

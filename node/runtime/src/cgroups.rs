@@ -91,6 +91,11 @@ impl Cgroups {
         self.dir(&self.hierarchy(controller), &self.root.pod(pod::qos_class(pod), pod::uid(pod)))
     }
 
+    /// The cgroup of all pods.
+    pub(crate) fn root_path(&self) -> String {
+        self.root.path(self.driver)
+    }
+
     /// The cgroup of all pods in the hierarchy of a controller.
     pub(crate) fn root_dir(&self, controller: &str) -> PathBuf {
         self.dir(&self.hierarchy(controller), &self.root)
@@ -187,7 +192,7 @@ impl Cgroups {
         process::output(command.args(arguments), &[], process::TIMEOUT).await.map(drop)
     }
 
-    fn hierarchy(&self, controller: &str) -> PathBuf {
+    pub(crate) fn hierarchy(&self, controller: &str) -> PathBuf {
         match self.version {
             Version::V1 => self.options.mount.join(controller),
             Version::V2 => self.options.mount.clone(),

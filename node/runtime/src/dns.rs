@@ -43,7 +43,7 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 pub(crate) struct Settings {
     /// The address to answer on, `10.96.0.10` by custom.
     pub address: IpAddr,
-    /// The port, 53; 0 takes a free one (tests).
+    /// The port of the sockets; 0 takes a free one (tests).
     pub port: u16,
     /// The dummy interface to make and give the address to; `None` if the address is there already.
     pub interface: Option<String>,

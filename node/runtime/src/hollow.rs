@@ -273,8 +273,4 @@ impl Runtime for HollowRuntime {
         });
         Ok(usage.map(|usage| ContainerStats { usage, ..ContainerStats::default() }).collect())
     }
-
-    fn is_real(&self) -> bool {
-        false
-    }
 }

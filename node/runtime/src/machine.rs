@@ -51,6 +51,16 @@ pub fn swap_bytes() -> i64 {
     i64::try_from(meminfo("SwapTotal:")).unwrap_or(i64::MAX)
 }
 
+pub fn swap_used_bytes() -> u64 {
+    meminfo("SwapTotal:").saturating_sub(meminfo("SwapFree:"))
+}
+
+/// When the machine started, since the epoch.
+pub fn boot_seconds() -> i64 {
+    let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok()).unwrap_or(0)
+}
+
 /// Memory in use that the kernel cannot reclaim, in bytes. Preallocated huge pages are part of it even while they are free,
 /// so eviction does not count on them.
 pub fn memory_used_bytes() -> u64 {
@@ -84,10 +94,10 @@ impl Machine {
     /// # Errors
     /// A flag is no list of `name=quantity`.
     pub fn measure(flags: &Flags) -> Result<Self, String> {
-        let is_real = flags.hollow.is_none();
-        let pods_dir = if is_real { &flags.kubelet_dir } else { &flags.data_dir };
+        let has_containers = flags.hollow.is_none();
+        let pods_dir = if has_containers { &flags.kubelet_dir } else { &flags.data_dir };
         let disk_bytes = pods_dir.ancestors().find(|dir| dir.exists()).map_or(0, |dir| disk(dir).0);
-        let huge_pages = if is_real { kernel::huge_pages() } else { BTreeMap::new() };
+        let huge_pages = if has_containers { kernel::huge_pages() } else { BTreeMap::new() };
 
         let mut capacity: Resources = [
             ("cpu".to_owned(), Quantity(kernel::cpu_count().to_string())),
@@ -137,12 +147,13 @@ impl Machine {
             ("memory", hard.memory_available, huge_pages.values().sum::<i64>().unsigned_abs()),
             ("ephemeral-storage", hard.nodefs_available, 0),
         ];
-        if is_real {
+        if has_containers {
             for (name, threshold, set_aside) in margins {
                 let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
                 let left =
                     amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity))).saturating_sub(set_aside);
-                allocatable.insert(name.to_owned(), Quantity(left.to_string()));
+                allocatable
+                    .insert(name.to_owned(), resources::binary_quantity(i64::try_from(left).unwrap_or(i64::MAX)));
             }
         }
 

@@ -84,7 +84,13 @@ impl Network {
     }
 
     /// Starts the services that the flags leave on. Their rules and routes stay when they end.
-    pub(crate) fn start(self, runtime: Arc<dyn Runtime>, loops: &mut Loops, stop: &CancellationToken) {
+    pub(crate) fn start(
+        self,
+        runtime: Arc<dyn Runtime>,
+        own_node: Cache<Node>,
+        loops: &mut Loops,
+        stop: &CancellationToken,
+    ) {
         loops.tasks.spawn(self.nodes.clone().run(stop.clone()));
         loops.tasks.spawn(self.services.clone().run(stop.clone()));
         loops.tasks.spawn(self.slices.clone().run(stop.clone()));
@@ -96,23 +102,28 @@ impl Network {
             loops.spawn("routes", self.clone(), Self::keep_routes);
         }
         if !self.flags.disable_proxy {
-            loops.spawn("service proxy", self.clone(), Self::run_proxy);
+            loops.spawn("service proxy", (self.clone(), own_node.clone()), |(network, own_node)| {
+                network.run_proxy(own_node)
+            });
         }
         if !self.dns_addresses().is_empty() {
             self.start_dns(loops, stop);
         }
-        loops.spawn("announcer", self, |Self { flags, node_name, nodes, services, slices }| {
+        loops.spawn("announcer", (self, own_node), |(Self { flags, node_name, nodes, services, slices }, own_node)| {
             let checkpoint = Checkpoint::new(&flags.data_dir, "announced");
-            Announcer { node_name, nodes: nodes.cache, services: services.cache, slices: slices.cache, checkpoint }
-                .run()
+            Announcer {
+                node_name,
+                own_node,
+                nodes: nodes.cache,
+                services: services.cache,
+                slices: slices.cache,
+                checkpoint,
+            }
+            .run()
         });
     }
 
     fn start_dns(&self, loops: &mut Loops, stop: &CancellationToken) {
-        for address in self.dns_addresses() {
-            loops.spawn("DNS", (self.clone(), stop.clone()), move |(network, stop)| network.serve_dns(address, stop));
-        }
-
         let has_other_cni = self.flags.pod_network == Mode::None;
         if has_other_cni {
             tracing::warn!(
@@ -126,7 +137,17 @@ impl Network {
             nodes: self.nodes.cache.clone(),
             cluster_cidrs: if has_other_cni { Vec::new() } else { self.cluster_cidrs() },
             has_other_proxy: self.flags.disable_proxy,
+            listen_port: Arc::default(),
         };
+        for address in self.dns_addresses() {
+            loops.spawn(
+                "DNS",
+                (self.clone(), failover.clone(), stop.clone()),
+                move |(network, failover, stop)| async move {
+                    network.serve_dns(address, failover.listen_port().await, stop).await;
+                },
+            );
+        }
         loops.spawn("DNS failover", failover, Failover::run);
     }
 
@@ -146,11 +167,11 @@ impl Network {
                 tracing::warn!(%error, "failed to remove the built-in pod network");
             }
         }
-        if self.flags.disable_dns {
+        if self.dns_addresses().is_empty() {
             transaction += &removal(dns_failover::TABLE);
-            if let Err(error) = dns::interface::remove().await {
-                tracing::warn!(%error, "failed to remove the interface of cluster DNS");
-            }
+        }
+        if let Err(error) = dns::interface::remove_others(&self.dns_addresses()).await {
+            tracing::warn!(%error, "failed to remove a former address of cluster DNS");
         }
 
         if !transaction.is_empty()
@@ -171,14 +192,14 @@ impl Network {
         routes::follow(self.node_name, self.flags.pod_network, cluster, self.nodes.cache).await;
     }
 
-    async fn run_proxy(self) {
+    async fn run_proxy(self, own_node: Cache<Node>) {
         self.wait_for_masters().await;
         let proxy = Proxy {
             ipv4: self.proxy_options(),
             ipv6: self.has_ipv6().then(|| self.proxy_options()),
             node_port_ranges: self.flags.nodeport_addresses.clone(),
             nodes: self.nodes.cache,
-            health: HealthServers::new(self.flags.proxy_healthz_port),
+            health: HealthServers::new(self.flags.proxy_healthz_port, own_node),
             conntrack_max_per_core: Some(self.flags.conntrack_max_per_core),
         };
         proxy.run(self.services.cache, self.slices.cache).await;
@@ -228,7 +249,7 @@ impl Network {
         }
     }
 
-    async fn serve_dns(self, address: IpAddr, stop: CancellationToken) {
+    async fn serve_dns(self, address: IpAddr, port: u16, stop: CancellationToken) {
         // Cluster DNS runs on the host's network, so it can use a loopback resolver.
         let servers = machine::read_resolv(&self.flags.resolv_conf).unwrap_or_default().servers;
         let upstreams = servers
@@ -237,7 +258,7 @@ impl Network {
             .filter(|server| !self.flags.cluster_dns.contains(server));
         let settings = dns::Settings {
             address,
-            port: dns::PORT,
+            port,
             interface: Some(dns::interface::NAME.to_owned()),
             domain: self.flags.cluster_domain.clone(),
             upstreams: upstreams.map(|server| SocketAddr::new(server, dns::PORT)).collect(),

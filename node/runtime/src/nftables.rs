@@ -16,10 +16,23 @@ pub(crate) async fn apply(transaction: &str) -> io::Result<()> {
     process::output(Command::new("nft").args(["-f", "-"]), transaction.as_bytes(), TIMEOUT).await.map(drop)
 }
 
+/// Whether the kernel would take a transaction. It changes nothing.
+pub(crate) async fn check(transaction: &str) -> io::Result<()> {
+    process::output(Command::new("nft").args(["--check", "-f", "-"]), transaction.as_bytes(), TIMEOUT).await.map(drop)
+}
+
 /// A table without the elements of its sets. Fails if it does not exist.
 pub(crate) async fn list(family: &str, table: &str) -> io::Result<String> {
     let listed =
         process::output(Command::new("nft").args(["--terse", "list", "table", family, table]), &[], TIMEOUT).await?;
+    Ok(String::from_utf8_lossy(&listed).into_owned())
+}
+
+/// A map with its elements, as numbers. Fails if it does not exist.
+pub(crate) async fn list_map(family: &str, table: &str, map: &str) -> io::Result<String> {
+    let listed =
+        process::output(Command::new("nft").args(["--numeric", "list", "map", family, table, map]), &[], TIMEOUT)
+            .await?;
     Ok(String::from_utf8_lossy(&listed).into_owned())
 }
 

@@ -47,6 +47,11 @@ pub(crate) fn begin_pass(name: &'static str) -> Pass<'static> {
     PASSES.begin(name)
 }
 
+/// The name of a loop that makes no progress.
+pub(crate) fn stalled_loop() -> Option<&'static str> {
+    PASSES.stalled(Instant::now())
+}
+
 impl Passes {
     const fn new() -> Self {
         Self { next_id: AtomicU64::new(0), running: Mutex::new(BTreeMap::new()) }

@@ -23,7 +23,7 @@ use xebec_node_core::{
         cgroup::Config,
         env, files, plan, resize, resolv,
         security::{self, HostSecurity},
-        status, termination,
+        status, termination, udp_flows,
     },
     labels, network_policy, pod, pod_network, probe, proxy, resources,
     runtime_features::{HandlerFeatures, RuntimeFeatures},
@@ -160,7 +160,7 @@ fn services(cluster: &Cluster) {
             let options = proxy::Options::default();
             let ports = options.service_ports(Some("a"), [&*service], [&*slice]);
             options.render(&ports, &[]).transaction(None);
-            proxy::misdirected_flows("", &ports, &[]);
+            udp_flows::Frontends::new(&ports, [&*slice]);
             proxy::health_checks("n0", [&*service], [&*slice]);
         });
         cluster.check("DNS", || {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde_json::Value;
 
-use crate::{actual::Sandbox, egress};
+use crate::actual::Sandbox;
 
 /// Between the failover of cluster DNS and portmap's rules, which have the usual -100.
 const EXEMPTION_PRIORITY: i32 = -101;
@@ -24,9 +24,9 @@ pub fn is_stranded(sandbox: &Sandbox, former: &[IpNet], current: &[IpNet]) -> bo
     addresses.any(|address| is_in(former, &address) && !is_in(current, &address))
 }
 
-/// Chains for [`egress::TABLE`] that keep a pod with `hostPort: 53` from taking the queries to cluster DNS, whose addresses are
+/// Chains for `table` that keep a pod with `hostPort: 53` from taking the queries to cluster DNS, whose addresses are
 /// local ones too. A translation to the same address changes nothing, but no later chain sees the flow.
-pub fn host_port_exemption(dns_addresses: &[IpAddr]) -> String {
+pub fn host_port_exemption(table: &str, dns_addresses: &[IpAddr]) -> String {
     let mut rules = String::new();
     for address in dns_addresses {
         let ip = if address.is_ipv4() { "ip" } else { "ip6" };
@@ -34,7 +34,7 @@ pub fn host_port_exemption(dns_addresses: &[IpAddr]) -> String {
     }
 
     let chain = |hook| format!("chain dns-{hook} {{\ntype nat hook {hook} priority {EXEMPTION_PRIORITY};\n{rules}}}\n");
-    format!("table inet {} {{\n{}{}}}\n", egress::TABLE, chain("prerouting"), chain("output"))
+    format!("table inet {table} {{\n{}{}}}\n", chain("prerouting"), chain("output"))
 }
 
 #[cfg(test)]

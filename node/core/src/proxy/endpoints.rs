@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 
 use super::{Family, Options};
+use crate::internal::load_balancer::is_serving;
 
 /// Longest affinity of a client, in seconds (Service validation's bound).
 const AFFINITY_SECONDS_MAX: u32 = 86_400;
@@ -228,6 +229,31 @@ fn backends<'a, A: Family>(slices: &[&'a EndpointSlice]) -> Backends<'a> {
     backends
 }
 
+/// All endpoints that serve each of these UDP ports, by its [`ServicePort::name`].
+pub(crate) fn serving_udp_endpoints<'a, A: Family>(
+    ports: &[ServicePort<A>],
+    slices: impl IntoIterator<Item = &'a EndpointSlice>,
+) -> HashMap<String, BTreeSet<Endpoint<A>>> {
+    let udp_ports = ports.iter().filter(|port| port.protocol == "udp");
+    let mut serving: HashMap<_, _> = udp_ports.map(|port| (port.name.clone(), BTreeSet::new())).collect();
+    if serving.is_empty() {
+        return serving;
+    }
+
+    for (service, slices) in by_service(slices) {
+        for ((_, name), backends) in backends::<A>(&slices).into_iter().filter(|((protocol, _), _)| *protocol == "UDP")
+        {
+            let Some(endpoints) = serving.get_mut(&full_name(service, "udp", name)) else { continue };
+            for (slice, port) in backends {
+                let addresses = slice.endpoints.iter().filter(|each| is_serving(each));
+                let addresses = addresses.filter_map(|each| each.addresses.first()?.parse().ok());
+                endpoints.extend(addresses.map(|address| Endpoint { address, port }));
+            }
+        }
+    }
+    serving
+}
+
 fn ports_of<A: Family>(
     options: &Options<A>,
     zone: Option<&str>,
@@ -288,14 +314,8 @@ fn build<A: Family>(
     let ingress = ingress.filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"));
     let ingress = ingress.filter(|ingress| super::ownership::is_granted(service, ingress, port));
 
-    let metadata = &service.metadata;
-    let name = format!(
-        "{}/{}/{protocol}/{port_name}",
-        metadata.namespace.as_deref().unwrap_or_default(),
-        metadata.name.as_deref().unwrap_or_default(),
-    );
     Some(ServicePort {
-        name: safe(&name),
+        name: full_name(key_of(service), protocol, port_name),
         protocol,
         port: u16::try_from(port.port).ok()?,
         cluster_ip,
@@ -320,7 +340,8 @@ fn source_ranges<A: Family>(listed: &[String]) -> Vec<A::Net> {
 }
 
 /// Only characters that nftables takes in names; nothing else gets through validation anyway.
-fn safe(name: &str) -> String {
+fn full_name((namespace, service): (&str, &str), protocol: &str, port: &str) -> String {
+    let name = format!("{namespace}/{service}/{protocol}/{port}");
     name.chars().filter(|c| c.is_ascii_alphanumeric() || "-._/".contains(*c)).collect()
 }
 
@@ -337,7 +358,7 @@ pub struct UdpTarget<A = Ipv4Addr> {
 
 /// Stale UDP flows: to removed endpoints, and from before a Service had any (`pkg/proxy/conntrack/cleanup.go`).
 ///
-/// It misses changes of local endpoints and of addresses, so the proxy uses [`super::misdirected_flows`].
+/// It misses changes of local endpoints and of addresses, so the proxy uses the kernel's list of flows.
 pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>]) -> BTreeSet<UdpTarget<A>> {
     let now: BTreeMap<&str, &ServicePort<A>> = after.iter().map(|port| (port.name.as_str(), port)).collect();
     let known: BTreeMap<&str, &ServicePort<A>> = before.iter().map(|port| (port.name.as_str(), port)).collect();

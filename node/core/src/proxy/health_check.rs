@@ -16,6 +16,12 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
+    /// The node's weight at a load balancer that can weigh its targets.
+    #[doc(hidden)]
+    pub fn weight(&self) -> usize {
+        self.local_endpoints
+    }
+
     /// Whether the node should get traffic, and kube-proxy's body.
     pub fn response(&self, is_proxy_healthy: bool) -> (bool, String) {
         let body = json!({

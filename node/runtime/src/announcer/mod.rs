@@ -24,10 +24,10 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
     announcement::{self, Candidate, Heard},
-    proxy::ready_on,
+    internal::load_balancer,
 };
 
-use self::link::{Link, Sockets};
+use self::link::{Link, Received, Sockets};
 use crate::{network::checkpoint::Checkpoint, routes};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -43,14 +43,18 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 pub(crate) struct Announcer {
     pub(crate) node_name: String,
     pub(crate) nodes: Cache<Node>,
+    /// Only this Node, with all its fields.
+    pub(crate) own_node: Cache<Node>,
     pub(crate) services: Cache<Service>,
     pub(crate) slices: Cache<EndpointSlice>,
     /// The addresses that this node holds. Its age is the time since their last announcement.
     pub(crate) checkpoint: Checkpoint,
 }
 
-#[derive(Default)]
 struct State {
+    own_node: Cache<Node>,
+    /// When the machines of restarting holders were last probed.
+    probed: Duration,
     sockets: Sockets,
     candidates: BTreeMap<IpAddr, (Link, Candidate)>,
     /// What the previous run held, until the first choice.
@@ -66,7 +70,7 @@ impl Announcer {
         self.slices.on_change(move |_| of_slice.store(true, Ordering::Relaxed));
         tokio::join!(self.services.synced(), self.slices.synced(), self.nodes.synced());
 
-        let mut state = State::default();
+        let mut state = State::new(self.own_node.clone());
         if self.checkpoint.age().is_some_and(|age| age < announcement::RETURN_MAX) {
             state.resumed = self.checkpoint.load().unwrap_or_default();
         }
@@ -83,7 +87,7 @@ impl Announcer {
             tokio::select! {
                 // Packets first: after a pause of this process, the announcements that wait must count.
                 biased;
-                (heard, index, sender) = state.sockets.receive() => state.hear(heard, index, sender, started.elapsed()),
+                received = state.sockets.receive() => state.hear(&received, started.elapsed()),
                 _ = ticks.tick() => {}
             }
 
@@ -95,6 +99,7 @@ impl Announcer {
             }
 
             state.announce(started.elapsed());
+            state.probe_awaited(started.elapsed());
 
             let held = state.held();
             if held != *saved.borrow() {
@@ -121,7 +126,8 @@ impl Announcer {
             let is_own = |slice: &&EndpointSlice| {
                 slice.metadata.labels.as_ref().and_then(|all| all.get(SERVICE_LABEL)) == service.metadata.name.as_ref()
             };
-            ready_on(&self.node_name, slices.iter().map(AsRef::as_ref).filter(is_own)) > 0
+            let own: Vec<_> = slices.iter().map(AsRef::as_ref).filter(is_own).collect();
+            load_balancer::has_local_endpoint(&self.node_name, &own)
         };
         let is_local = |service: &Service| {
             service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
@@ -164,7 +170,23 @@ async fn save_held(checkpoint: Checkpoint, mut held: watch::Receiver<BTreeSet<Ip
     }
 }
 
+/// The agent stops this loop by dropping it.
+impl Drop for State {
+    fn drop(&mut self) {
+        if self.own_node.list().iter().any(|node| load_balancer::stays_in_service(node)) {
+            for (address, (link, _)) in self.candidates.iter().filter(|(_, (_, candidate))| candidate.is_holder()) {
+                self.sockets.announce_restart(*address, link);
+            }
+        }
+    }
+}
+
 impl State {
+    fn new(own_node: Cache<Node>) -> Self {
+        let (probed, sockets, candidates, resumed) = Default::default();
+        Self { own_node, probed, sockets, candidates, resumed }
+    }
+
     /// Becomes a candidate for those of the addresses that are on a link of this node.
     fn choose(&mut self, wanted: &BTreeSet<IpAddr>, now: Duration) {
         let interfaces = if wanted.is_empty() { Vec::new() } else { routes::interfaces().unwrap_or_default() };
@@ -172,10 +194,13 @@ impl State {
         let resumed = std::mem::take(&mut self.resumed);
         for address in wanted {
             let on_link = interfaces.iter().find(|(_, subnet)| subnet.contains(address) && subnet.addr() != *address);
-            let Some(link) = on_link.and_then(|(name, _)| Link::find(name)) else { continue };
+            let Some(link) = on_link.and_then(|(name, subnet)| Link::find(name, subnet.addr())) else { continue };
 
-            let entry = match before.remove(address).filter(|(known, _)| *known == link) {
-                Some(entry) => entry,
+            let entry = match before
+                .remove(address)
+                .filter(|(known, _)| known.mac == link.mac && known.index() == link.index())
+            {
+                Some((_, candidate)) => (link, candidate),
                 None => match self.sockets.listen(*address, &link) {
                     Ok(()) => (link, Candidate::new(link.mac, rand::random(), now)),
                     Err(error) => {
@@ -190,9 +215,7 @@ impl State {
             }
         }
 
-        for (address, (link, _)) in &before {
-            self.sockets.leave(*address, link);
-        }
+        self.sockets.retain(self.candidates.iter().map(|(address, (link, _))| (*address, link)));
     }
 
     fn held(&self) -> BTreeSet<IpAddr> {
@@ -203,18 +226,42 @@ impl State {
             .collect()
     }
 
-    fn hear(&mut self, heard: Heard, index: usize, sender: link::Sender, now: Duration) {
-        let (Heard::Announcement(address, _) | Heard::Request(address)) = heard;
-        let Some((link, candidate)) =
-            self.candidates.get_mut(&address).filter(|(link, _)| [0, link.index()].contains(&index))
-        else {
-            return;
-        };
+    fn hear(&mut self, received: &Received, now: Duration) {
+        let (Heard::Announcement(address, _) | Heard::Request(address)) = received.heard;
+        let on_link = self.candidates.get_mut(&address).filter(|(link, _)| [0, link.index()].contains(&received.index));
 
-        match heard {
-            Heard::Announcement(_, from) => candidate.hear(from, now),
-            Heard::Request(_) if candidate.is_holder() => self.sockets.send(address, link, Some(sender)),
-            Heard::Request(_) => {}
+        match (received.heard, on_link) {
+            (Heard::Announcement(_, from), Some((_, candidate))) => {
+                candidate.hear(from, now);
+                if let Some(machine) = received.restarting {
+                    candidate.hear_restart(from, machine);
+                }
+            }
+            (Heard::Announcement(_, from), None) => {
+                for (_, candidate) in self.candidates.values_mut() {
+                    candidate.hear_machine(from, address, now);
+                }
+            }
+            (Heard::Request(_), Some((link, candidate))) => {
+                let holder =
+                    if candidate.is_holder() { Some(link.mac) } else { candidate.awaited(now).map(|(mac, _)| mac) };
+                if let Some(holder) = holder {
+                    self.sockets.reply(address, link, holder, received.sender);
+                }
+            }
+            (Heard::Request(_), None) => {}
+        }
+    }
+
+    fn probe_awaited(&mut self, now: Duration) {
+        if now < self.probed + announcement::INTERVAL {
+            return;
+        }
+        self.probed = now;
+
+        let awaited = self.candidates.values().filter_map(|(link, candidate)| Some((candidate.awaited(now)?.1, link)));
+        for (machine, link) in awaited.collect::<BTreeMap<_, _>>() {
+            self.sockets.probe(machine, link);
         }
     }
 
@@ -222,7 +269,7 @@ impl State {
         for (address, (link, candidate)) in &mut self.candidates {
             let was_holder = candidate.is_holder();
             if candidate.is_due(now) {
-                self.sockets.send(*address, link, None);
+                self.sockets.announce(*address, link);
             }
             if candidate.is_holder() && !was_holder {
                 tracing::info!(%address, "announcing a load balancer's address");

@@ -165,8 +165,4 @@ impl Runtime for ForeignRuntime {
     async fn images_in_use(&self) -> Result<BTreeSet<String>, RuntimeError> {
         self.0.images_in_use().await
     }
-
-    fn is_real(&self) -> bool {
-        self.0.is_real()
-    }
 }

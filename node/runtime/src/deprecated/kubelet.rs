@@ -181,11 +181,13 @@ impl Kubelet {
     /// As [`Self::with_options`], on a machine that `host` describes.
     #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
     pub fn with_host(parts: Parts, options: Options, host: HostOptions, stop: CancellationToken) -> Arc<Self> {
+        let kind = if parts.runtime.is_real() { internal::HostKind::Linux } else { internal::HostKind::Hollow };
         let runtime = Arc::new(ForeignRuntime(parts.runtime));
         let Settings { node_name, node_ip, data_dir, .. } = parts.settings;
         let defaults = internal::Settings::new(node_name, node_ip, data_dir, runtime, parts.volumes, parts.objects);
 
         let settings = internal::Settings {
+            host: kind,
             cgroup_root: parts.settings.cgroup_root,
             cluster_dns: parts.settings.cluster_dns,
             cluster_domain: parts.settings.cluster_domain,

@@ -1,6 +1,6 @@
 //! The released interface of Xebec's own runtimes.
 
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use std::{any::TypeId, collections::BTreeSet, path::PathBuf, time::Duration};
 
 use async_trait::async_trait;
 use xebec_node_core::{actual::Actual, runtime_features::RuntimeFeatures};
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     cri::user_namespace,
+    hollow::HollowRuntime,
     internal::runtime::{
         ContainerDetails, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo,
         StreamRequest, Usage,
@@ -202,6 +203,6 @@ impl<R: Runtime> released::Runtime for R {
     }
 
     fn is_real(&self) -> bool {
-        Runtime::is_real(self)
+        TypeId::of::<R>() != TypeId::of::<HollowRuntime>()
     }
 }

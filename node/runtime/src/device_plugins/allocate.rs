@@ -2,8 +2,16 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
-use xebec_node_core::{devices::Choice, internal::extended_resources, pod};
+use k8s_openapi::{
+    ByteString,
+    api::core::v1::{Container, Pod},
+};
+use prost::Message as _;
+use xebec_node_core::{
+    devices::{Allocated, Choice},
+    internal::extended_resources,
+    pod,
+};
 use xebec_proto::internal::cri;
 
 use super::{DevicePlugins, Plugin};
@@ -34,35 +42,70 @@ pub(crate) enum AllocateError {
     TimedOut { resource: String, limit: Duration },
     #[error("the device plugin of {0} returned no allocation")]
     EmptyResponse(String),
+    #[error("a saved device allocation is corrupt; delete the pod: {0}")]
+    Corrupt(#[from] prost::DecodeError),
 }
 
 impl DevicePlugins {
     /// Assigns the devices that a container asks for, and adds what their plugins return to its configuration. A restarted
-    /// container gets the same devices.
+    /// container gets the same devices and the same response, also while the plugin is away.
     pub(crate) async fn allocate(
         &self,
         kubelet: &Kubelet,
         pod: &Pod,
         spec: &Container,
+        sandbox_id: &str,
         config: &mut cri::ContainerConfig,
     ) -> Result<(), AllocateError> {
         let mut requests = self.inventory.lock().requests(spec);
         requests.retain(|(resource, _)| !extended_resources::is_claimed(pod, resource));
         for (resource, count) in requests {
-            let plugin = self.plugins.lock().get(&resource).cloned();
-            let mut plugin = plugin.ok_or_else(|| AllocateError::NotRegistered(resource.clone()))?;
-            let devices_ids = self.assign(kubelet, &mut plugin, pod, &spec.name, &resource, count).await?;
+            let saved = self.inventory.lock().allocated(pod::uid(pod), &spec.name, &resource).cloned();
+            let allocated = match saved {
+                Some(saved) if saved.sandbox_id == sandbox_id => saved,
+                _ => self.ask_plugin(kubelet, pod, &spec.name, &resource, count, sandbox_id).await?,
+            };
+            extend(config, ContainerAllocateResponse::decode(allocated.response.0.as_slice())?);
 
-            let container_requests = vec![ContainerAllocateRequest { devices_ids: devices_ids.clone() }];
-            let response = call(&resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
-            let response = response.container_responses.into_iter().next();
-            extend(config, response.ok_or_else(|| AllocateError::EmptyResponse(resource.clone()))?);
-
-            if plugin.options.pre_start_required {
-                call(&resource, plugin.client.pre_start_container(PreStartContainerRequest { devices_ids })).await?;
+            if allocated.needs_pre_start {
+                let assigned = self.inventory.lock().assigned(pod::uid(pod), &spec.name).remove(&resource);
+                let request = PreStartContainerRequest { devices_ids: assigned.into_iter().flatten().collect() };
+                call(&resource, self.plugin(&resource)?.client.pre_start_container(request)).await?;
             }
         }
         Ok(())
+    }
+
+    fn plugin(&self, resource: &str) -> Result<Plugin, AllocateError> {
+        self.plugins.lock().get(resource).cloned().ok_or_else(|| AllocateError::NotRegistered(resource.to_owned()))
+    }
+
+    async fn ask_plugin(
+        &self,
+        kubelet: &Kubelet,
+        pod: &Pod,
+        container: &str,
+        resource: &str,
+        count: usize,
+        sandbox_id: &str,
+    ) -> Result<Allocated, AllocateError> {
+        let mut plugin = self.plugin(resource)?;
+        let devices_ids = self.assign(kubelet, &mut plugin, pod, container, resource, count).await?;
+
+        let container_requests = vec![ContainerAllocateRequest { devices_ids }];
+        let responses = call(resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
+        let response = responses.container_responses.first();
+        let response = response.ok_or_else(|| AllocateError::EmptyResponse(resource.to_owned()))?;
+
+        let allocated = Allocated {
+            sandbox_id: sandbox_id.to_owned(),
+            response: ByteString(response.encode_to_vec()),
+            needs_pre_start: plugin.options.pre_start_required,
+        };
+        let mut inventory = self.inventory.lock();
+        inventory.set_allocated(pod::uid(pod), container, resource, allocated.clone());
+        self.save(&inventory).map_err(AllocateError::Save)?;
+        Ok(allocated)
     }
 
     async fn assign(
@@ -74,7 +117,8 @@ impl DevicePlugins {
         resource: &str,
         count: usize,
     ) -> Result<Vec<String>, AllocateError> {
-        let _exclusive = self.allocation.lock().await;
+        let turn = self.turns.lock().entry(resource.to_owned()).or_default().clone();
+        let _exclusive = turn.lock().await;
         let choice =
             self.inventory.lock().choice(pod, container, resource, count).map_err(AllocateError::Unavailable)?;
         let choice = kubelet.aligned_choice(pod, container, resource, choice).map_err(AllocateError::Unavailable)?;

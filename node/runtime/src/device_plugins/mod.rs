@@ -7,6 +7,7 @@ use std::{
     collections::HashMap,
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use parking_lot::Mutex;
@@ -40,8 +41,8 @@ pub struct DevicePlugins {
     inventory: Mutex<Inventory>,
     /// By resource name.
     plugins: Mutex<HashMap<String, Plugin>>,
-    /// Held from choosing devices until they are recorded.
-    allocation: tokio::sync::Mutex<()>,
+    /// Held from choosing devices until they are recorded. By resource name, so that a plugin that hangs delays no other.
+    turns: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl DevicePlugins {
@@ -59,13 +60,7 @@ impl DevicePlugins {
             |error| io::Error::other(format!("{}: {error}; drain the node and delete the file", checkpoint.display()));
         let inventory = Mutex::new(inventory.map_err(remedy)?);
 
-        Ok(Self {
-            dir: dir.to_owned(),
-            checkpoint,
-            inventory,
-            plugins: Mutex::default(),
-            allocation: Default::default(),
-        })
+        Ok(Self { dir: dir.to_owned(), checkpoint, inventory, plugins: Mutex::default(), turns: Mutex::default() })
     }
 
     pub(crate) fn inventory(&self) -> Inventory {
@@ -87,6 +82,7 @@ impl DevicePlugins {
     }
 
     fn save(&self, inventory: &Inventory) -> io::Result<()> {
-        write_atomically(&self.checkpoint, serde_json::to_vec(inventory)?, 0o644)
+        // A plugin's response may hold credentials.
+        write_atomically(&self.checkpoint, serde_json::to_vec(inventory)?, 0o600)
     }
 }

@@ -21,6 +21,8 @@ const API_VERSION: &str = "v1beta1";
 /// Time for a plugin that has registered to serve its own socket, and the pause between attempts to reach it.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 const CONNECT_RETRY: Duration = Duration::from_millis(200);
+/// Time for a plugin to return before its devices leave the Node's capacity (upstream's `endpointStopGracePeriod`).
+const RETURN_MAX: Duration = Duration::from_secs(300);
 /// The most resources that plugins may register.
 const RESOURCES_MAX: usize = 256;
 
@@ -44,6 +46,7 @@ pub(crate) async fn serve(kubelet: Arc<Kubelet>, devices: Arc<DevicePlugins>) ->
 
     let listener = UnixListener::bind(dir.join(SOCKET))?;
     let stop = registry.kubelet.stop.clone();
+    tokio::spawn(stop.clone().run_until_cancelled_owned(registry.clone().expire_saved()));
     stop.run_until_cancelled(grpc_socket::serve(listener, Routes::new(RegistrationServer::new(registry)))).await;
     Ok(())
 }
@@ -107,6 +110,29 @@ impl Registry {
         };
         tracing::warn!(resource, error = result.err().as_ref().map(Status::message), "device plugin disconnected");
         self.change_health(&resource, |inventory| inventory.disconnect(&resource));
+
+        if plugin.replaced.run_until_cancelled(tokio::time::sleep(RETURN_MAX)).await.is_some() {
+            self.set_devices(&resource, &[]);
+        }
+    }
+
+    /// Withdraws the saved devices whose plugins do not register after a start of the agent.
+    async fn expire_saved(self) {
+        tokio::time::sleep(RETURN_MAX).await;
+        for resource in self.devices.inventory().counts().into_keys() {
+            if !self.devices.plugins.lock().contains_key(&resource) {
+                self.set_devices(&resource, &[]);
+            }
+        }
+    }
+
+    fn set_devices(&self, resource: &str, devices: &[(String, bool)]) {
+        self.change_health(resource, |inventory| {
+            inventory.update(resource, devices);
+            if let Err(error) = self.devices.save(inventory) {
+                tracing::warn!(%error, "failed to save the device list");
+            }
+        });
     }
 
     async fn list_and_watch(&self, resource: &str, plugin: &Plugin) -> Result<(), Status> {
@@ -127,12 +153,7 @@ impl Registry {
             self.kubelet.set_device_nodes(resource, &list.devices);
             let devices: Vec<_> =
                 list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-            self.change_health(resource, |inventory| {
-                inventory.update(resource, &devices);
-                if let Err(error) = self.devices.save(inventory) {
-                    tracing::warn!(%error, "failed to save the device list");
-                }
-            });
+            self.set_devices(resource, &devices);
         }
         Ok(())
     }

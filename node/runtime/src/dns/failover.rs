@@ -1,6 +1,6 @@
-//! Keeps the rules by which other nodes answer this node's queries while its agent is down.
+//! Keeps the rules that lead queries to the agent's port, and to other nodes while the agent is down.
 
-use std::{io, net::IpAddr, time::Duration};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
@@ -8,9 +8,16 @@ use hickory_proto::{
 };
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use tokio::sync::OnceCell;
 use xebec_api::typed::pod_cidr;
 use xebec_client::{Cache, ObjectKey};
-use xebec_node_core::dns_failover::{self, CHAIN, TABLE};
+use xebec_node_core::{
+    dns_failover::{self, CHAIN, TABLE},
+    internal::{
+        dns_rules::{DnsRules, LISTEN_PORT},
+        pod_addresses,
+    },
+};
 
 use super::{PORT, forward};
 use crate::nftables::{self, Table};
@@ -28,11 +35,33 @@ pub(crate) struct Failover {
     /// Empty with another CNI plugin, which may give any address to a pod.
     pub(crate) cluster_cidrs: Vec<IpNet>,
     pub(crate) has_other_proxy: bool,
+    /// Decided once, so that the sockets and the rules agree.
+    pub(crate) listen_port: Arc<OnceCell<u16>>,
 }
 
 impl Failover {
+    /// Port 53 itself if the kernel does not take the rules.
+    pub(crate) async fn listen_port(&self) -> u16 {
+        let choose = || async {
+            let rules = DnsRules { addresses: &self.addresses, listen_port: LISTEN_PORT };
+            let Err(error) = nftables::check(&self.without_peers(&rules)).await else { return LISTEN_PORT };
+            tracing::warn!(%error, "failed to redirect cluster DNS; it takes the host's port 53");
+            PORT
+        };
+        *self.listen_port.get_or_init(choose).await
+    }
+
+    fn without_peers(&self, rules: &DnsRules<'_>) -> String {
+        if self.has_other_proxy {
+            return rules.untracked();
+        }
+        // Other CNI plugins use portmap too.
+        rules.with_failover(&[], &[]) + &pod_addresses::host_port_exemption(TABLE, &self.addresses)
+    }
+
     pub(crate) async fn run(self) {
-        self.nodes.synced().await;
+        // A static pod may need outside names on a node that has never reached a master.
+        tokio::time::timeout(super::SYNC_WAIT_MAX, self.nodes.synced()).await.ok();
 
         let mut table = Table::new(["inet", TABLE, CHAIN]);
         let mut has_warned = false;
@@ -49,8 +78,9 @@ impl Failover {
     }
 
     async fn ruleset(&self) -> String {
-        if self.has_other_proxy {
-            return dns_failover::untracked_ruleset(&self.addresses);
+        let rules = DnsRules { addresses: &self.addresses, listen_port: self.listen_port().await };
+        if self.has_other_proxy || self.cluster_cidrs.is_empty() {
+            return self.without_peers(&rules);
         }
 
         let node = self.nodes.get(&ObjectKey::cluster(&self.node_name));
@@ -58,13 +88,13 @@ impl Failover {
         own.retain(|range| self.cluster_cidrs.iter().any(|cluster| cluster.contains(range)));
         own.retain(|range| self.addresses.iter().any(|address| address.is_ipv4() == range.addr().is_ipv4()));
 
-        let mut peers = Vec::new();
-        for candidate in self.candidates(&own) {
-            if let Ok(Ok(ResponseCode::NoError)) = tokio::time::timeout(CHECK_TIMEOUT, self.check(candidate)).await {
-                peers.push(candidate);
-            }
-        }
-        dns_failover::ruleset(&self.addresses, &own, &peers)
+        // Side by side: after a reboot, this node's own DNS waits for these rules.
+        let checks = self.candidates(&own).into_iter().map(|candidate| async move {
+            let response = tokio::time::timeout(CHECK_TIMEOUT, self.check(candidate)).await;
+            matches!(response, Ok(Ok(ResponseCode::NoError))).then_some(candidate)
+        });
+        let peers: Vec<IpAddr> = futures::future::join_all(checks).await.into_iter().flatten().collect();
+        rules.with_failover(&own, &peers)
     }
 
     fn candidates(&self, own: &[IpNet]) -> Vec<IpAddr> {

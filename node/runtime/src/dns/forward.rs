@@ -57,9 +57,9 @@ impl Forwarder {
         Self { upstreams, stub_domains: Vec::new(), cache: Default::default(), health: Arc::default() }
     }
 
-    /// Whether there is an upstream server.
-    pub(super) fn is_configured(&self) -> bool {
-        !self.upstreams.is_empty() || !self.stub_domains.is_empty()
+    /// Whether there is an upstream server for the query's name.
+    pub(super) fn has_server_for(&self, query: &[u8]) -> bool {
+        !self.upstreams.is_empty() || !self.servers(query).is_empty()
     }
 
     /// Those of the longest stub domain that has the query's name, or the default ones.

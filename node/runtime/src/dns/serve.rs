@@ -49,7 +49,7 @@ impl Responder {
 
     /// The response to a query outside the cluster's zone.
     async fn forward(&self, mut refusal: Box<Message>, packet: &[u8], tcp: bool) -> Option<Vec<u8>> {
-        if self.forwarder.is_configured() {
+        if self.forwarder.has_server_for(packet) {
             if let Some(answer) = self.forwarder.ask(packet, tcp).await {
                 return Some(answer);
             }
@@ -247,5 +247,21 @@ mod tests {
         let answers = Message::from_vec(&response.unwrap()).unwrap().answers;
         let answers: Vec<String> = answers.iter().map(|record| record.data.to_string()).collect();
         assert_eq!(answers, ["db.example.com.", "192.0.2.7"]);
+    }
+
+    #[tokio::test]
+    async fn a_name_outside_the_stub_domains_is_refused_without_an_upstream() {
+        let mut forwarder = Forwarder::new(Vec::new());
+        forwarder.stub_domains = vec!["corp.test=127.0.0.1".parse().unwrap()];
+        let records = Arc::new(RwLock::new(Records::new("cluster.local")));
+        let responder = Responder { records, forwarder, ready: Box::new(|| true) };
+
+        let mut query = Message::query();
+        query.add_query(Query::query(Name::from_ascii("other.test.").unwrap(), RecordType::A));
+        let packet = query.to_vec().unwrap();
+        let Reply::Forward(refusal) = responder.reply(&packet) else { panic!("the name is not forwarded") };
+
+        let response = Message::from_vec(&responder.forward(refusal, &packet, false).await.unwrap()).unwrap();
+        assert_eq!(response.metadata.response_code, ResponseCode::Refused);
     }
 }

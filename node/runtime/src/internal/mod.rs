@@ -4,5 +4,5 @@
 pub mod runtime;
 mod settings;
 
-pub use self::settings::Settings;
+pub use self::settings::{HostKind, Settings};
 pub use crate::{flags::Flags, kubelet::image_gc::ImageCollector, run::run};

@@ -222,8 +222,4 @@ pub trait Runtime: Send + Sync + 'static {
     async fn images_in_use(&self) -> Result<BTreeSet<String>, RuntimeError> {
         Ok(BTreeSet::new())
     }
-    /// Whether probes and hooks can reach into containers; a hollow runtime's pods are ready by themselves.
-    fn is_real(&self) -> bool {
-        true
-    }
 }

@@ -31,6 +31,15 @@ use crate::{
     volumes::Volumes,
 };
 
+/// What a kubelet's pods run on.
+#[derive(Clone, Copy, Debug)]
+pub enum HostKind {
+    /// This machine.
+    Linux,
+    /// Nothing: the runtime simulates them.
+    Hollow,
+}
+
 /// What stays the same while a kubelet runs. The fields are its node's identity, what it acts through, its optional duties,
 /// and the machine's features with the policies for them.
 pub struct Settings {
@@ -55,6 +64,8 @@ pub struct Settings {
 
     /// The container runtime.
     pub runtime: Arc<dyn Runtime>,
+    /// Must fit the runtime.
+    pub host: HostKind,
     /// Sets up and tears down pods' volumes.
     pub volumes: Arc<dyn Volumes>,
     /// ConfigMaps, Secrets and tokens.
@@ -152,6 +163,7 @@ impl Settings {
             cpu_milli: 0,
             memory_bytes: 0,
             runtime,
+            host: HostKind::Linux,
             volumes,
             objects,
             importer: None,

@@ -148,14 +148,7 @@ impl Worker {
             );
         }
 
-        if runtime.is_real() {
-            kubelet.import_images().await;
-            std::fs::create_dir_all(kubelet.pod_logs_dir(pod))?;
-            for (reason, message) in config::resolver(kubelet, pod).1 {
-                kubelet.event(pod, None, EventType::Warning, reason, message);
-            }
-        }
-
+        kubelet.host.prepare_sandbox(kubelet, pod).await?;
         let Err(error) = self.run_sandbox(pod, attempt).await else { return Ok(Outcome::Done) };
         match runtime.not_ready().await {
             Ok(Some(reason)) if !pod::host_network(pod) => Err(StepError::Network(reason)),
@@ -174,14 +167,9 @@ impl Worker {
 
     /// The CRI runtime handler of the pod's RuntimeClass; empty for the default runtime.
     async fn runtime_handler(&self, pod: &Pod) -> Result<&str, RuntimeError> {
-        let settings = &self.kubelet.settings;
-        match pod::spec(pod).runtime_class_name.as_deref() {
-            Some(class) if !class.is_empty() && settings.runtime.is_real() => {
-                let handler = self.handler.get_or_try_init(|| settings.objects.runtime_handler(class)).await;
-                Ok(handler.map_err(|error| RuntimeError::Failed(format!("spec.runtimeClassName: {error}")))?)
-            }
-            _ => Ok(""),
-        }
+        let Some(class) = self.kubelet.host.runtime_class(pod) else { return Ok("") };
+        let handler = self.handler.get_or_try_init(|| self.kubelet.settings.objects.runtime_handler(class)).await;
+        Ok(handler.map_err(|error| RuntimeError::Failed(format!("spec.runtimeClassName: {error}")))?)
     }
 
     /// The handler's features, as far as the pod's mounts need them. Other containers restart without their RuntimeClass.

@@ -38,11 +38,6 @@ impl Kubelet {
         pod_ips: &[String],
         volumes: &ReadyVolumes,
     ) -> Result<Vec<(String, String)>, EnvironmentError> {
-        // No process would read it, and a hollow node has no objects.
-        if !self.settings.runtime.is_real() {
-            return Ok(Vec::new());
-        }
-
         let objects = self.settings.objects.for_container(pod, spec).await?;
         let services = self.settings.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
         let services: Vec<&Service> = services.iter().map(AsRef::as_ref).collect();

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler, Pod};
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Lifecycle, LifecycleHandler, Pod};
 use xebec_client::EventType;
 use xebec_node_core::pod;
 
@@ -91,18 +91,19 @@ impl Hook {
             }
         } else if let Some(sleep) = &self.handler.sleep {
             tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0)).min(limit)).await;
-        } else if let Some(get) = &self.handler.http_get
-            && runtime.is_real()
-        {
-            let ip = self.pod_ip.as_deref().ok_or_else(|| HookError("the pod has no address".into()))?;
-            if let Some(warning) = http_get::http_get(get, Purpose::Hook, &self.spec, ip, limit)
-                .await
-                .map_err(|error| HookError(error.to_string()))?
-            {
-                self.warn("LifecycleHTTPFallback", warning);
-            }
+        } else if let Some(get) = &self.handler.http_get {
+            self.kubelet.host.call_http_hook(self, get, limit).await?;
         }
 
+        Ok(())
+    }
+
+    pub(super) async fn http_get(&self, get: &HTTPGetAction, limit: Duration) -> Result<(), HookError> {
+        let ip = self.pod_ip.as_deref().ok_or_else(|| HookError("the pod has no address".into()))?;
+        let response = http_get::http_get(get, Purpose::Hook, &self.spec, ip, limit).await;
+        if let Some(warning) = response.map_err(|error| HookError(error.to_string()))? {
+            self.warn("LifecycleHTTPFallback", warning);
+        }
         Ok(())
     }
 }

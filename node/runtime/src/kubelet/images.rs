@@ -32,21 +32,31 @@ fn failure(reason: &'static str, event: &'static str, message: String) -> NotSta
     }
 }
 
+/// The image of a container, or of one of its volumes.
+#[derive(Clone, Copy)]
+pub(super) struct ImageRequest<'a> {
+    pub(super) step: &'a Step,
+    pub(super) sandbox: &'a PodSandboxConfig,
+    pub(super) container: &'a str,
+    pub(super) name: &'a str,
+    pub(super) policy: Option<&'a str>,
+}
+
+impl ImageRequest<'_> {
+    pub(super) fn report_present(self, kubelet: &Kubelet) {
+        let Self { step, container, name, .. } = self;
+        let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
+        kubelet.event(&step.pod, Some(container), EventType::Normal, "Pulled", message);
+    }
+}
+
 impl Worker {
-    /// The image of a container, or of one of its volumes, pulled as its policy says.
-    pub(super) async fn ensure_image(
-        &self,
-        step: &Step,
-        sandbox: &PodSandboxConfig,
-        container: &str,
-        name: &str,
-        policy: Option<&str>,
-    ) -> Result<ImageInfo, NotStarted> {
+    /// Pulls the image as its policy says.
+    pub(super) async fn ensure_image(&self, request: ImageRequest<'_>) -> Result<ImageInfo, NotStarted> {
+        let ImageRequest { step, sandbox, container, name, policy } = request;
         let kubelet = &self.kubelet;
-        let image = match image_reference::with_default_tag(name) {
-            _ if !kubelet.settings.runtime.is_real() => name.to_owned(),
-            tagged => tagged.map_err(|error| failure("InvalidImageName", "InspectFailed", error.to_string()))?,
-        };
+        let image = image_reference::with_default_tag(name)
+            .map_err(|error| failure("InvalidImageName", "InspectFailed", error.to_string()))?;
         let policy = match policy {
             Some(text) => PullPolicy::parse(text).unwrap_or(PullPolicy::IfNotPresent),
             None if image.ends_with(":latest") => PullPolicy::Always,
@@ -64,8 +74,7 @@ impl Worker {
             && (policy != PullPolicy::Always || is_ours)
             && (kubelet.puller.allows(&found, &credentials) || is_ours && found.names.contains(&image))
         {
-            let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
-            kubelet.event(&step.pod, Some(container), EventType::Normal, "Pulled", message);
+            request.report_present(kubelet);
             return Ok(found);
         }
 
@@ -148,7 +157,7 @@ impl Kubelet {
 
     /// Whether no registry can have the image: it is one the project builds itself.
     fn is_ours(&self, image: &str) -> bool {
-        self.settings.importer.is_some() && image.starts_with("xebec.local/") || !self.settings.runtime.is_real()
+        self.settings.importer.is_some() && image.starts_with("xebec.local/")
     }
 
     async fn present_or_import(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {

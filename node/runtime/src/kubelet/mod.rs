@@ -9,6 +9,7 @@ mod device_health;
 mod environment;
 mod handle;
 mod hooks;
+mod host;
 mod http_get;
 pub(crate) mod image_gc;
 mod images;
@@ -42,7 +43,7 @@ mod worker;
 
 use std::{
     collections::{HashMap, HashSet},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
@@ -103,6 +104,7 @@ impl PodUpdate {
 /// A kubelet. Dropping it stops workers and touches no container.
 pub struct Kubelet {
     pub(crate) settings: internal::Settings,
+    host: &'static dyn host::PodHost,
     detected: tokio::sync::OnceCell<Detected>,
     puller: pull::Puller,
     workers: Mutex<HashMap<String, Handle>>,
@@ -112,6 +114,8 @@ pub struct Kubelet {
     last_admission: Mutex<Option<CancellationToken>>,
     /// Where each pod can be dialed, by UID, as of its last observation.
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
+    /// Each pod's newest sandbox, by UID.
+    pub(crate) sandbox_ids: Mutex<HashMap<String, String>>,
     pub(crate) volume_meters: VolumeMeters,
     certificate_watches: CertificateWatches,
     device_nodes: Mutex<DeviceNodes>,
@@ -129,6 +133,7 @@ impl Kubelet {
     #[doc(hidden)]
     pub fn start(settings: internal::Settings, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
+            host: host::of(settings.host),
             puller: pull::Puller::new(&settings.data_dir, settings.parallel_pulls_max),
             detected: tokio::sync::OnceCell::new(),
             static_pods: Mutex::new(settings.static_pod_path.is_none().then(Vec::new)),
@@ -143,6 +148,7 @@ impl Kubelet {
             last_admission: Mutex::default(),
             admitted: Mutex::default(),
             addresses: Mutex::default(),
+            sandbox_ids: Mutex::default(),
             stop,
         })
     }
@@ -158,16 +164,12 @@ impl Kubelet {
         if let Some(handle) = workers.get(&uid) {
             return handle.send(update);
         }
-        if update.gone && !self.has_pod_files(&uid) {
+        if update.gone && !self.host.may_have_leftovers(self, &uid) {
             return;
         }
 
         let handle = worker::spawn(self.clone(), uid.clone(), update, self.stop.child_token());
         workers.insert(uid, handle);
-    }
-
-    fn has_pod_files(&self, uid: &str) -> bool {
-        self.settings.pod_dir(uid).exists() || !self.settings.runtime.is_real()
     }
 
     /// Follows the changes of `cache`; a pod whose object was deleted is stopped.
@@ -245,6 +247,14 @@ impl Kubelet {
         self.workers.lock().values().map(Handle::pod).collect()
     }
 
+    /// Those that have had a sandbox, and have not ended.
+    pub(crate) fn running_pods(&self) -> Vec<Arc<Pod>> {
+        let mut pods = self.pods();
+        let sandbox_ids = self.sandbox_ids.lock();
+        pods.retain(|pod| !pod::has_ended(pod) && sandbox_ids.contains_key(pod::uid(pod)));
+        pods
+    }
+
     /// The pod of this name.
     pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
         // A force-deleted pod may still be stopping beside its replacement.
@@ -256,6 +266,11 @@ impl Kubelet {
     /// Whether `address` belongs to a pod that runs here.
     pub(crate) fn has_pod_at(&self, address: IpAddr) -> bool {
         self.addresses.lock().values().any(|addresses| addresses.contains(&address))
+    }
+
+    /// The address to dial for a pod's.
+    pub(crate) fn route(&self, target: SocketAddr) -> std::io::Result<SocketAddr> {
+        self.host.route(target)
     }
 
     pub(crate) fn has_worker(&self, uid: &str) -> bool {
@@ -270,6 +285,7 @@ impl Kubelet {
         self.workers.lock().remove(uid);
         self.admitted.lock().remove(uid);
         self.addresses.lock().remove(uid);
+        self.sandbox_ids.lock().remove(uid);
         self.counters.forget_pod(uid);
         if let Some(policies) = &self.settings.network_policy {
             policies.forget(uid);

@@ -16,19 +16,23 @@ const MESSAGE_LOG_LINES_MAX: usize = 80;
 
 impl Kubelet {
     pub(super) async fn observe(&self, pod: &Pod) -> Result<Actual, RuntimeError> {
-        let mut actual = self.settings.runtime.observe(pod::uid(pod)).await?;
+        let actual = self.settings.runtime.observe(pod::uid(pod)).await?;
         let addresses = tunnel::addresses(pod, &actual, self.settings.node_ip);
         self.addresses.lock().insert(pod::uid(pod).to_owned(), addresses);
+        if let Some(sandbox) = actual.sandbox() {
+            self.sandbox_ids.lock().insert(pod::uid(pod).to_owned(), sandbox.id.clone());
+        }
 
-        if self.settings.runtime.is_real() {
-            for container in actual.containers.iter_mut().filter(|container| container.state == State::Exited) {
-                if let Some(message) = self.termination_message(pod, container) {
-                    let separator = if container.message.is_empty() { "" } else { ": " };
-                    container.message.extend([separator, &message]);
-                }
+        Ok(self.host.complete(self, pod, actual))
+    }
+
+    pub(super) fn add_termination_messages(&self, pod: &Pod, actual: &mut Actual) {
+        for container in actual.containers.iter_mut().filter(|container| container.state == State::Exited) {
+            if let Some(message) = self.termination_message(pod, container) {
+                let separator = if container.message.is_empty() { "" } else { ": " };
+                container.message.extend([separator, &message]);
             }
         }
-        Ok(actual)
     }
 
     fn termination_message(&self, pod: &Pod, container: &Container) -> Option<String> {

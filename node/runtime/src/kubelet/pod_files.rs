@@ -82,10 +82,6 @@ impl Kubelet {
 
     /// Removes a deleted pod's directories. After a failure, they are found again as an orphan's.
     pub(super) async fn remove_pod_files(self: &Arc<Self>, uid: &str) {
-        if !self.settings.runtime.is_real() {
-            return;
-        }
-
         // By the UID alone: an orphan's name may be unknown.
         let roots = self.settings.pod_logs_dir.clone().into_iter().chain([self.settings.logs_dir()]);
         let mut dirs: Vec<PathBuf> =

@@ -54,8 +54,7 @@ impl Worker {
 
         let details = self.details.get_mut();
         details.handler = handler;
-        details.devices = self.kubelet.device_health(pod);
-        details.is_hollow = !runtime.is_real();
+        self.kubelet.host.describe(&self.kubelet, pod, details);
         details.secondary_host_ip = self.kubelet.settings.secondary_ip.map(|ip| ip.to_string());
 
         details.users.retain(|id, _| exists(id));
@@ -117,7 +116,7 @@ impl Worker {
             let pod = Pod { status: self.current_pod().status, ..Pod::clone(&step.pod) };
             if step.intent != Intent::Run {
                 // A failure shows again in the next step.
-                if let Ok(actual) = self.observe_containers(&pod).await
+                if let Ok(actual) = self.kubelet.observe(&pod).await
                     && !actual.is_stopped()
                 {
                     self.publish_status(&pod, step.intent, &actual);

@@ -241,7 +241,12 @@ impl Shared {
     fn mark_ready(&self, request: &VolumeRequest, mounted: Option<Mounted>) {
         let name = &request.volume.name;
         let ready = mounted.map(|mounted| {
-            self.kubelet.volume_meters.add(&request.pod, &request.volume, &mounted.path);
+            self.kubelet.volume_meters.add(
+                &request.pod,
+                &request.volume,
+                &mounted.path,
+                request.driver_stats.lock().take(),
+            );
             let has_labels = || {
                 mount_table::options(&mounted.path).ok().flatten().is_some_and(|options| options.contains("seclabel"))
             };

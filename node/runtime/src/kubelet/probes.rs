@@ -101,9 +101,8 @@ impl Probes {
             if self.tasks.contains_key(&key) {
                 continue;
             }
-            if !self.kubelet.settings.runtime.is_real() {
-                // A hollow container passes every probe.
-                let changed = self.state.lock().verdicts.insert(key.clone(), true) != Some(true);
+            if let Some(verdict) = self.kubelet.host.fixed_verdict() {
+                let changed = self.state.lock().verdicts.insert(key.clone(), verdict) != Some(verdict);
                 if changed {
                     self.wake.notify_one();
                 }

@@ -91,7 +91,7 @@ impl Kubelet {
     pub(super) async fn pod_credentials(&self, pod: &Pod, image: &str) -> Vec<PodCredential> {
         let names = pod::spec(pod).image_pull_secrets.iter().flatten().map(|secret| &secret.name);
         let mut found = Vec::new();
-        for name in names.filter(|name| !name.is_empty() && self.settings.runtime.is_real()) {
+        for name in names.filter(|name| !name.is_empty()) {
             let keyring = match self.settings.objects.pull_secret(pod, name).await {
                 Ok(data) => data.as_ref().ok_or("not found").and_then(credentials::of_secret).map_err(str::to_owned),
                 Err(error) => Err(error.to_string()),

@@ -39,10 +39,8 @@ impl Worker {
         write_atomically(&path, ids, 0o644)
     }
 
-    /// `None` on a hollow node, whose containers end with the agent.
     fn superseded_file(&self, pod: &Pod) -> Option<PathBuf> {
-        let settings = &self.kubelet.settings;
-        let is_needed = settings.runtime.is_real() && restart_all::is_possible(pod);
-        is_needed.then(|| settings.pod_dir(&self.uid).join(CHECKPOINT))
+        let dir = self.kubelet.host.checkpoint_dir(&self.kubelet, &self.uid)?;
+        restart_all::is_possible(pod).then(|| dir.join(CHECKPOINT))
     }
 }

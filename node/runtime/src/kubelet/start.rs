@@ -14,22 +14,23 @@ use xebec_node_core::{
     internal::{plan, security},
     pod, validate,
 };
-use xebec_proto::internal::cri::{CdiDevice, ContainerConfig, ImageSpec, PodSandboxConfig};
+use xebec_proto::internal::cri::{ImageSpec, PodSandboxConfig};
 
 use super::{
     act::Outcome,
     config::{self, ContainerInputs},
     hooks::Hook,
+    images::ImageRequest,
     worker::{RESYNC_PERIOD, Step, Worker},
 };
-use crate::{cdi, cri::user_namespace};
+use crate::cri::user_namespace;
 
 /// Pause before a container that could not be configured is tried again.
 const CONFIG_RETRY: Duration = Duration::from_secs(2);
 /// Bound on a postStart hook. In practice the pod's end is its bound.
 const POST_START_MAX: Duration = Duration::from_hours(7 * 24);
 
-const RUN_ERROR: &str = "RunContainerError";
+pub(super) const RUN_ERROR: &str = "RunContainerError";
 const HOOK_ERROR: &str = "PostStartHookError";
 
 /// What a worker remembers of starts.
@@ -54,12 +55,12 @@ pub(super) struct NotStarted {
 }
 
 impl NotStarted {
-    fn new(reason: &'static str, error: impl ToString) -> Self {
+    pub(super) fn new(reason: &'static str, error: impl ToString) -> Self {
         let message = error.to_string();
         Self { reason, events: vec![("Failed", format!("Error: {message}"))], message, retry_at: None }
     }
 
-    fn config(error: impl ToString) -> Self {
+    pub(super) fn config(error: impl ToString) -> Self {
         Self::new("CreateContainerConfigError", error)
     }
 }
@@ -143,7 +144,7 @@ impl Worker {
             config::sandbox(kubelet, pod, sandbox.attempt, &self.volumes.ready()).map_err(NotStarted::config)?;
         let gather = Box::pin(self.gather(step, spec, restart_count, sandbox, &sandbox_config));
         let Some(inputs) = self.unless_ending(step, gather).await else { return Ok(()) };
-        let mut container = self.configure(inputs?).await?;
+        let mut container = kubelet.host.configure(inputs?).await?;
         // Last, since devices add mounts.
         user_namespace::join(&mut container, &sandbox_config);
 
@@ -158,13 +159,7 @@ impl Worker {
         // A container that fails to start is an exited one to the runtime, and is planned as such.
         runtime.start_container(&id).await.map_err(|error| NotStarted::new(RUN_ERROR, error))?;
         kubelet.event(pod, Some(&spec.name), EventType::Normal, "Started", "Container started".into());
-        if !runtime.is_real() && pod::runs_to_completion(pod, spec) {
-            return runtime
-                .stop_container(&id, Duration::ZERO)
-                .await
-                .map_err(|error| NotStarted::new(RUN_ERROR, error));
-        }
-        self.unless_ending(step, self.post_start(step, &spec.name, &id)).await.unwrap_or(Ok(()))
+        self.unless_ending(step, kubelet.host.started(self, step, spec, &id)).await.unwrap_or(Ok(()))
     }
 
     /// Pulls the container's images, and reads its environment.
@@ -184,7 +179,11 @@ impl Worker {
         let admitted = security::admit_container(&kubelet.settings.security, pod, spec, handler);
         admitted.map_err(|rejection| NotStarted::config(rejection.message))?;
 
-        let ensure = |name, policy| self.ensure_image(step, sandbox_config, &spec.name, name, policy);
+        let ensure = |name, policy| {
+            kubelet
+                .host
+                .image(self, ImageRequest { step, sandbox: sandbox_config, container: &spec.name, name, policy })
+        };
         let image = ensure(spec.image.as_deref().unwrap_or_default(), spec.image_pull_policy.as_deref()).await?;
 
         let mut volume_images = BTreeMap::new();
@@ -210,11 +209,16 @@ impl Worker {
                 .ok_or_else(|| NotStarted::config(format!("unable to find target container {name}")))
         });
         Ok(ContainerInputs {
-            environment: kubelet.environment(pod, spec, &pod_ips, &volumes).await.map_err(NotStarted::config)?,
+            environment: kubelet
+                .host
+                .environment(kubelet, pod, spec, &pod_ips, &volumes)
+                .await
+                .map_err(NotStarted::config)?,
             target_container: target.transpose()?,
             kubelet: kubelet.clone(),
             pod: pod.clone(),
             spec: spec.clone(),
+            sandbox_id: sandbox.id.clone(),
             features: self.features.clone(),
             restart_count,
             image,
@@ -225,32 +229,7 @@ impl Worker {
         })
     }
 
-    async fn configure(&self, inputs: ContainerInputs) -> Result<ContainerConfig, NotStarted> {
-        if !self.kubelet.settings.runtime.is_real() {
-            return config::container(&inputs).map_err(NotStarted::config);
-        }
-
-        // A `subPath` may be on a server that does not respond.
-        let built = tokio::task::spawn_blocking(move || (config::container(&inputs), inputs)).await;
-        let (container, inputs) = built.map_err(NotStarted::config)?;
-        let mut container = container.map_err(NotStarted::config)?;
-        if let Some(devices) = &self.kubelet.settings.device_plugins {
-            let allocated = devices.allocate(&self.kubelet, &inputs.pod, &inputs.spec, &mut container).await;
-            allocated.map_err(NotStarted::config)?;
-        }
-        if let Some(resources) = &self.kubelet.settings.dynamic_resources {
-            let ids = resources.cdi_ids(&inputs.pod, &inputs.spec).await.map_err(NotStarted::config)?;
-            container.cdi_devices.extend(ids.into_iter().map(|name| CdiDevice { name }));
-        }
-
-        let runtime = &self.kubelet.settings.runtime;
-        if !container.cdi_devices.is_empty() && !runtime.supports_cdi().await.map_err(NotStarted::config)? {
-            cdi::inject(&mut container, &cdi::SPEC_DIRS).map_err(NotStarted::config)?;
-        }
-        Ok(container)
-    }
-
-    async fn post_start(&self, step: &Step, name: &str, id: &str) -> Result<(), NotStarted> {
+    pub(super) async fn post_start(&self, step: &Step, name: &str, id: &str) -> Result<(), NotStarted> {
         let Some(hook) = Hook::post_start(&self.kubelet, step, name, id) else { return Ok(()) };
         let Err(error) = hook.run(POST_START_MAX).await else { return Ok(()) };
         if let Err(error) = self.stop_after_failed_hook(step, name, id).await {

@@ -36,7 +36,7 @@ use xebec_node_core::{
         status::Details,
         termination::Termination,
     },
-    labels, lost_containers, pod,
+    labels, pod,
     runtime_features::RuntimeFeatures,
     storage_limits,
 };
@@ -269,13 +269,8 @@ impl Worker {
         }
 
         // Tokens and ConfigMaps stay current for as long as a container runs.
-        let is_real = self.kubelet.settings.runtime.is_real();
-        let has_volumes = is_real || self.kubelet.settings.objects.reads_api();
-        if has_volumes && (step.intent == Intent::Run || step.actual.alive().next().is_some()) {
-            if is_real && step.intent == Intent::Run {
-                self.kubelet.create_pod_dirs(&self.uid)?;
-            }
-            self.volumes.sync(&step.pod);
+        if step.intent == Intent::Run || step.actual.alive().next().is_some() {
+            self.kubelet.host.sync_volumes(&self.kubelet, &step, &mut self.volumes)?;
         }
 
         if step.intent == Intent::Run {
@@ -309,7 +304,7 @@ impl Worker {
 
         let mut pod = self.current_pod();
         self.kubelet.detected().await?;
-        let actual = self.observe_containers(&pod).await?;
+        let actual = self.kubelet.observe(&pod).await?;
         if pod.spec.is_none() {
             pod.spec = Some(self.kubelet.orphan_spec(&actual).await?);
         }
@@ -336,16 +331,6 @@ impl Worker {
         Ok(Step { pod: Arc::new(self.allocate(pod, intent)?), actual, intent, now })
     }
 
-    pub(super) async fn observe_containers(&self, pod: &Pod) -> Result<Actual, RuntimeError> {
-        let actual = self.kubelet.observe(pod).await?;
-        // A hollow runtime loses all containers with each restart of the agent, which must not fail their pods.
-        Ok(if self.kubelet.settings.runtime.is_real() && !pod::has_ended(pod) {
-            lost_containers::restore(pod, actual)
-        } else {
-            actual
-        })
-    }
-
     /// The pod's eviction, if it is time to measure its local storage and that exceeds a limit.
     async fn exceeded_storage(&mut self, step: &Step, actions: &mut Vec<Action>) -> Option<Termination> {
         if !storage_limits::exist(&step.pod) || pod::is_critical(&step.pod) {
@@ -369,7 +354,7 @@ impl Worker {
             for action in actions {
                 self.do_one(step, action.clone()).await?;
             }
-            self.kubelet.remove_pod_files(&self.uid).await;
+            self.kubelet.host.remove_pod_files(&self.kubelet, &self.uid).await;
         }
         self.finished.send_replace(true);
         if !is_deleted {

@@ -60,7 +60,7 @@ impl Network {
         table.check().await;
         let rules = egress::masquerading(ranges, &self.cluster_cidrs())
             + &egress::mss_clamping()
-            + &pod_addresses::host_port_exemption(&self.dns_addresses());
+            + &pod_addresses::host_port_exemption(egress::TABLE, &self.dns_addresses());
         if let Err(error) = table.set(rules).await {
             tracing::error!(%error, "failed to set up masquerading; pods cannot reach addresses outside the pod network");
         }
@@ -89,13 +89,12 @@ impl Network {
 
     /// Removes what an earlier run has left, so that no pod starts on a network that nobody maintains.
     pub(super) async fn remove_pod_network(&self) -> io::Result<()> {
+        // Another plugin may have renamed the file already, as Cilium does.
         let path = self.flags.cni_conf_dir.join(cni::FILE_NAME);
-        if !path.exists() {
-            return Ok(());
+        if path.exists() {
+            fs::remove_file(path)?;
         }
-
-        routes::remove_all().await?;
-        fs::remove_file(path)
+        routes::remove_all().await
     }
 
     /// Empty if there is none.

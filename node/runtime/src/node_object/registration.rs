@@ -1,13 +1,18 @@
 //! Creates the Node, or gives an existing one its labels and annotations.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, Taint};
-use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
+use kube::{
+    ResourceExt as _,
+    api::{ObjectMeta, Patch, PatchParams, PostParams},
+};
 use serde_json::json;
 use xebec_api::{
     internal::{NEWEST_RELEASE_ANNOTATION, Release},
     typed::enums::TaintEffect,
 };
-use xebec_client::failure;
+use xebec_client::{ObjectKey, failure};
 
 use super::{NodeUpdater, RETRY};
 use crate::machine;
@@ -30,6 +35,20 @@ pub fn parse_taint(text: &str) -> Result<Taint, String> {
 }
 
 impl NodeUpdater {
+    /// Nearly every add-on selects its nodes by these two labels, so a kubelet keeps them.
+    pub(super) async fn restore_labels(&self) {
+        let Some(node) = self.nodes.get(&ObjectKey::cluster(self.config.name.clone())) else { return };
+        let wanted = BTreeMap::from([("kubernetes.io/os", "linux"), ("kubernetes.io/arch", machine::architecture())]);
+        if wanted.iter().all(|(key, value)| node.labels().get(*key).is_some_and(|found| found == value)) {
+            return;
+        }
+
+        let patch = Patch::Merge(json!({"metadata": {"labels": wanted}}));
+        if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &patch).await {
+            tracing::warn!(%error, "failed to update node labels; retrying");
+        }
+    }
+
     pub(super) async fn register(&self) {
         let labels = [
             ("kubernetes.io/hostname", self.config.name.as_str()),

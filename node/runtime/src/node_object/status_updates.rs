@@ -24,6 +24,8 @@ impl NodeUpdater {
             Err(_) => NodeStatus::default(),
         };
         let mut reported = None;
+        // The last write as the API server has stored it, with its defaults and canonical quantities.
+        let mut accepted = NodeStatus::default();
         let marked_unknown = self.marked_unknown();
         let mut state = self.config.state.clone();
         let key = ObjectKey::cluster(self.config.name.clone());
@@ -45,6 +47,9 @@ impl NodeUpdater {
                 let release = *self.cluster_release.lock();
                 declaration.take_write(release, stored.declared_features.as_deref().unwrap_or_default())
             });
+            let is_overwritten = stored
+                .as_ref()
+                .is_some_and(|stored| self.own_part(stored, &written) != self.own_part(&accepted, &written));
             if let Some(stored) = stored.filter(|stored| contradicts(stored, &written)) {
                 written = stored;
             }
@@ -56,14 +61,16 @@ impl NodeUpdater {
                 .flatten()
                 .any(|found| NodeConditionType::Ready.is(&found.type_) && ConditionStatus::True.is(&found.status));
             let due = reported.is_none_or(|at: tokio::time::Instant| at.elapsed() >= STATUS_REPORT_PERIOD);
-            let must_write = due || lacks_features || without_heartbeats(&status) != without_heartbeats(&written);
+            let must_write =
+                due || is_overwritten || lacks_features || without_heartbeats(&status) != without_heartbeats(&written);
             // The watch may lag behind a write, or have failed with it.
             is_settled = ready && is_answered && !must_write;
             if must_write {
                 let patch = self.status_patch(&status);
                 match self.api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Strategic(patch)).await
                 {
-                    Ok(_) => {
+                    Ok(node) => {
+                        accepted = node.status.unwrap_or_default();
                         written = status;
                         reported = Some(tokio::time::Instant::now());
                     }
@@ -76,6 +83,8 @@ impl NodeUpdater {
                 }
             }
 
+            self.restore_labels().await;
+
             let pause = if ready && is_answered { CHECK_PERIOD } else { CHECK_PERIOD_UNREADY };
             tokio::select! {
                 () = tokio::time::sleep(jitter(pause, JITTER)) => {}
@@ -83,6 +92,24 @@ impl NodeUpdater {
                 Ok(()) = state.changed() => {}
             }
         }
+    }
+
+    /// What `status` has in the fields that this agent has `written`.
+    fn own_part(&self, status: &NodeStatus, written: &NodeStatus) -> NodeStatus {
+        let mut own = without_heartbeats(status);
+        // The cache keeps no images.
+        own.images = None;
+        if self.config.external_cloud {
+            own.addresses = None;
+        }
+
+        let is_written =
+            |found: &NodeCondition| written.conditions.iter().flatten().any(|ours| ours.type_ == found.type_);
+        own.conditions.get_or_insert_default().retain(is_written);
+        for (found, ours) in [(&mut own.capacity, &written.capacity), (&mut own.allocatable, &written.allocatable)] {
+            found.get_or_insert_default().retain(|name, _| ours.as_ref().is_some_and(|ours| ours.contains_key(name)));
+        }
+        own
     }
 
     fn status_patch(&self, status: &NodeStatus) -> Value {

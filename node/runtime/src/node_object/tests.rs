@@ -90,3 +90,26 @@ async fn features_that_are_dropped_are_written_again_only_when_the_version_is_ra
     assert_eq!(declarations_within(VERSION_RETRY * 3).await, 3);
     assert_eq!(declarations_within(VERSION_RETRY * 4).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_restores_its_own_fields_and_leaves_those_of_others() {
+    let foreign = json!({"capacity": {"example.com/a": "1"}, "conditions": [{"type": "Other", "status": "True"}]});
+    let own = json!({"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]});
+
+    for (changed, is_restored) in [(foreign, false), (own, true)] {
+        let (api, client) = FakeApi::start();
+        api.lock()
+            .objects
+            .extend(["/api/v1/nodes", "/api/v1/nodes/n"].map(|path| (path.into(), json!({"status": {}}))));
+        let watched = serde_json::from_value::<Node>(json!({"metadata": {"name": "n"}, "status": changed})).unwrap();
+        let runtime = Arc::new(HollowRuntime::default());
+        let mut running = Box::pin(run(config(), client, Cache::fixed([watched]), runtime, CancellationToken::new()));
+        assert!(tokio::time::timeout(CHECK_PERIOD * 6, &mut running).await.is_err());
+
+        api.lock().patches.clear();
+        assert!(tokio::time::timeout(CHECK_PERIOD * 3, &mut running).await.is_err());
+        let patches = &api.lock().patches;
+        assert_eq!(patches.iter().any(|patch| patch["status"].is_object()), is_restored);
+        assert!(patches.iter().any(|patch| patch["metadata"]["labels"]["kubernetes.io/os"] == "linux"));
+    }
+}

@@ -10,27 +10,32 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use hyper::{server::conn::http1, service::service_fn};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
+use serde_json::json;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::task::AbortOnDropHandle;
-use xebec_client::connection_shares::ConnectionShares;
-use xebec_node_core::proxy::HealthCheck;
+use xebec_client::{Cache, connection_shares::ConnectionShares};
+use xebec_node_core::{internal::load_balancer, proxy::HealthCheck};
 
 /// Connections of one port; further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 64;
 /// Lifetime of a connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY: Duration = Duration::from_millis(200);
+const WEIGHT_HEADER: &str = "x-load-balancing-endpoint-weight";
 
 #[derive(Default)]
 struct State {
     /// Whether the last sync of the rules succeeded.
     is_healthy: bool,
     checks: BTreeMap<u16, HealthCheck>,
+    /// Has only this Node.
+    node: Option<Cache<Node>>,
 }
 
 #[derive(Default)]
@@ -43,14 +48,19 @@ pub(crate) struct HealthServers {
 
 impl HealthServers {
     /// A port of 0 serves no `/healthz`.
-    pub(crate) fn new(own_port: u16) -> Self {
-        Self { own_port: Some(own_port).filter(|port| *port > 0), ..Self::default() }
+    pub(crate) fn new(own_port: u16, node: Cache<Node>) -> Self {
+        let state = Arc::new(Mutex::new(State { node: Some(node), ..State::default() }));
+        Self { own_port: Some(own_port).filter(|port| *port > 0), state, ..Self::default() }
     }
 
     /// Returns whether every port is listened on.
     pub(super) async fn update(&mut self, is_healthy: bool, checks: BTreeMap<u16, HealthCheck>) -> bool {
         let ports: Vec<u16> = checks.keys().copied().chain(self.own_port).collect();
-        *self.state.lock() = State { is_healthy, checks };
+        {
+            let mut state = self.state.lock();
+            state.is_healthy = is_healthy;
+            state.checks = checks;
+        }
 
         self.listeners.retain(|port, _| ports.contains(port));
         for port in &ports {
@@ -91,18 +101,49 @@ async fn serve(listener: TcpListener, port: u16, state: Arc<Mutex<State>>) {
         };
 
         let state = state.clone();
-        let service = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(respond(&state.lock(), port))));
+        let service = service_fn(move |request: Request<Incoming>| {
+            std::future::ready(Ok::<_, Infallible>(respond(&state.lock(), port, request.uri().path())))
+        });
         let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
         let slot = shares.admit(client.ip());
         connections.spawn(async move { slot.serve(tokio::time::timeout(CONNECTION_TIMEOUT, connection)).await });
     }
 }
 
-fn respond(state: &State, port: u16) -> Response<Full<Bytes>> {
-    let own = || (state.is_healthy, format!("{{\"healthy\": {}}}", state.is_healthy));
-    let (is_ok, body) = state.checks.get(&port).map_or_else(own, |check| check.response(state.is_healthy));
+fn respond(state: &State, port: u16, path: &str) -> Response<Full<Bytes>> {
+    if let Some(check) = state.checks.get(&port) {
+        let (is_ok, body) = check.response(state.is_healthy);
+        let mut response = json_response(is_ok, body);
+        response.headers_mut().insert(WEIGHT_HEADER, check.weight().into());
+        return response;
+    }
+    if path == "/livez" {
+        return json_response(state.is_healthy, json!({"healthy": state.is_healthy}).to_string());
+    }
+
+    // An agent that has started without its masters knows no Node, and still serves.
+    let is_eligible = state.node.iter().flat_map(Cache::list).all(|node| load_balancer::is_eligible(&node));
+    let body = json!({"healthy": state.is_healthy, "nodeEligible": is_eligible});
+    json_response(state.is_healthy && is_eligible, body.to_string())
+}
+
+fn json_response(is_ok: bool, body: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::from(body));
     *response.status_mut() = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_is_being_deleted_is_alive_but_takes_no_new_connections() {
+        let node = json!({"metadata": {"name": "n", "deletionTimestamp": "2026-01-01T00:00:00Z"}});
+        let node = Cache::fixed([serde_json::from_value::<Node>(node).unwrap()]);
+        let state = State { is_healthy: true, node: Some(node), ..State::default() };
+
+        assert_eq!(["/livez", "/healthz"].map(|path| respond(&state, 10256, path).status().as_u16()), [200, 503]);
+    }
 }

@@ -34,12 +34,15 @@ impl LoopbackPorts {
         }
 
         for (port, target) in wanted {
-            if self.0.contains_key(port) {
-                continue;
-            }
+            let has_failed_before = match self.0.get(port) {
+                Some((_, Some(_))) => continue,
+                known => known.is_some(),
+            };
+
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).await;
-            let listener =
-                listener.inspect_err(|error| tracing::warn!(port, %error, "failed to serve a node port at 127.0.0.1"));
+            if !has_failed_before && let Err(error) = &listener {
+                tracing::warn!(port, %error, "failed to serve a node port at 127.0.0.1");
+            }
             let task = listener.ok().map(|listener| AbortOnDropHandle::new(tokio::spawn(serve(listener, *target))));
             self.0.insert(*port, (*target, task));
         }

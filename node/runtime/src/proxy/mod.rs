@@ -7,7 +7,8 @@ mod loopback;
 mod table;
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -19,7 +20,10 @@ use k8s_openapi::api::{
 };
 use tokio::{sync::Notify, time::Instant};
 use xebec_client::{ObjectKey, cache::Cache};
-use xebec_node_core::proxy::{Options, Ruleset, health_checks, truncated_services};
+use xebec_node_core::{
+    pod_network::Peer,
+    proxy::{Options, Ruleset, health_checks, truncated_services},
+};
 
 pub(crate) use self::health::HealthServers;
 use self::{loopback::LoopbackPorts, table::Table};
@@ -95,9 +99,7 @@ impl Proxy {
 
         let mut ipv4 = Table::new(self.ipv4.clone());
         let mut ipv6 = self.ipv6.clone().map(Table::new);
-        let covers_loopback = |range: &IpNet| range.contains(&IpAddr::from(Ipv4Addr::LOCALHOST));
-        let serves_loopback = self.node_port_ranges.is_empty() || self.node_port_ranges.iter().any(covers_loopback);
-        let mut loopback = serves_loopback.then(LoopbackPorts::default);
+        let mut loopback = self.has_node_ports(Ipv4Addr::LOCALHOST.into()).then(LoopbackPorts::default);
         let mut pause = RETRY_MIN;
         let mut pending = None;
         let mut warned = std::collections::BTreeSet::new();
@@ -140,7 +142,7 @@ impl Proxy {
                 conntrack::tune(entries_per_core);
             }
             if let Some(loopback) = &mut loopback {
-                loopback.update(ipv4.tcp_node_ports()).await;
+                loopback.update(&self.loopback_targets(node.as_deref(), ipv4.tcp_node_ports())).await;
             }
 
             // Waits for a change, and checks meanwhile that no other program has removed the rules.
@@ -159,6 +161,19 @@ impl Proxy {
             let first = Instant::now();
             while first.elapsed() < SETTLE_MAX && tokio::time::timeout(SETTLE, changed.notified()).await.is_ok() {}
         }
+    }
+
+    /// The node port at the node's own address if it is served there, since `internalTrafficPolicy` applies to the ClusterIP.
+    fn loopback_targets(&self, node: Option<&Node>, by_port: &BTreeMap<u16, SocketAddr>) -> BTreeMap<u16, SocketAddr> {
+        let mut addresses = node.into_iter().flat_map(|node| Peer::of(node).addresses);
+        match addresses.find(|address| address.is_ipv4() && !address.is_loopback() && self.has_node_ports(*address)) {
+            Some(address) => by_port.keys().map(|port| (*port, SocketAddr::new(address, *port))).collect(),
+            None => by_port.clone(),
+        }
+    }
+
+    fn has_node_ports(&self, address: IpAddr) -> bool {
+        self.node_port_ranges.is_empty() || self.node_port_ranges.iter().any(|range| range.contains(&address))
     }
 
     fn changes(&self, services: &Cache<Service>, slices: &Cache<EndpointSlice>) -> Arc<Notify> {

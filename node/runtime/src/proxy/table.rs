@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
 use ipnet::IpNet;
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use tokio::time::Instant;
-use xebec_node_core::proxy::{Family, Options, Ruleset, ServicePort, misdirected_flows};
+use xebec_node_core::{
+    internal::udp_flows::{FRONTEND_MAPS, Frontends},
+    proxy::{Family, Options, Ruleset},
+};
 
 use crate::{conntrack, nftables, routes};
 
@@ -18,9 +21,9 @@ const FLOWS_DELETED_MAX: usize = 256;
 pub(super) struct Table<A: Family> {
     options: Options<A>,
     applied: Option<Ruleset>,
-    udp_ports: Vec<ServicePort<A>>,
-    /// The UDP ports as of the last complete comparison with the kernel's flows.
-    compared: Option<Vec<ServicePort<A>>>,
+    udp: Frontends<A>,
+    /// The frontends since the last complete comparison with the kernel's flows; `None` if nothing has changed.
+    former: Option<Frontends<A>>,
     tcp_node_ports: BTreeMap<u16, SocketAddr>,
     checked: Instant,
 }
@@ -30,8 +33,8 @@ impl<A: Family> Table<A> {
         Self {
             options,
             applied: None,
-            udp_ports: Vec::new(),
-            compared: None,
+            udp: Frontends::default(),
+            former: None,
             tcp_node_ports: BTreeMap::new(),
             checked: Instant::now(),
         }
@@ -57,49 +60,57 @@ impl<A: Family> Table<A> {
         let ports =
             self.options.service_ports(zone, services.iter().map(AsRef::as_ref), slices.iter().map(AsRef::as_ref));
         let ruleset = self.options.render(&ports, node_port_ranges);
-        if self.applied.as_ref() == Some(&ruleset) {
-            return Ok(());
+        if self.applied.as_ref() != Some(&ruleset) {
+            self.apply(ruleset).await?;
+            tracing::debug!(family = A::NAME, ports = ports.len(), "service rules applied");
         }
 
-        // Taken, so that the attempt after a failure assumes nothing: another program may have changed the table.
-        match self.applied.take() {
-            Some(applied) => nftables::apply(&ruleset.transaction(Some(&applied))).await?,
-            None => {
-                take_over(&ruleset).await?;
-                self.compared = None;
-            }
-        }
-        tracing::debug!(family = A::NAME, ports = ports.len(), "service rules applied");
-
-        self.applied = Some(ruleset);
         let tcp_ports = ports.iter().filter(|port| port.protocol == "tcp");
         self.tcp_node_ports = tcp_ports
             .filter_map(|port| Some((port.node_port?, SocketAddr::new(port.cluster_ip.into(), port.port))))
             .collect();
-        self.udp_ports = ports.into_iter().filter(|port| port.protocol == "udp").collect();
+
+        // Also without a change of the rules: those have no terminating endpoint while another is ready.
+        let udp = Frontends::new(&ports, slices.iter().map(AsRef::as_ref));
+        if udp != self.udp {
+            let former = std::mem::replace(&mut self.udp, udp);
+            self.add_former(&former);
+        }
         self.reconcile_flows().await;
         Ok(())
     }
 
+    async fn apply(&mut self, ruleset: Ruleset) -> io::Result<()> {
+        // Taken, so that the attempt after a failure assumes nothing: another program may have changed the table.
+        match self.applied.take() {
+            Some(applied) => nftables::apply(&ruleset.transaction(Some(&applied))).await?,
+            None => {
+                let [family, table, _] = ruleset.probe();
+                for map in FRONTEND_MAPS {
+                    let listing = nftables::list_map(family, table, map).await.unwrap_or_default();
+                    self.add_former(&Frontends::of_listing(&listing));
+                }
+                take_over(&ruleset).await?;
+            }
+        }
+        self.applied = Some(ruleset);
+        Ok(())
+    }
+
+    fn add_former(&mut self, frontends: &Frontends<A>) {
+        self.former = Some(self.former.take().unwrap_or_default().with_removed(frontends));
+    }
+
     async fn reconcile_flows(&mut self) {
-        if self.compared.as_ref() == Some(&self.udp_ports) {
-            return;
-        }
+        let Some(former) = &self.former else { return };
+        let frontends = self.udp.clone().with_removed(former);
 
-        // What was a Service's address, and no longer is, has no endpoints.
-        let mut ports = self.compared.clone().unwrap_or_default();
-        for port in &mut ports {
-            port.cluster.clear();
-            port.local.clear();
-        }
-        ports.extend(self.udp_ports.iter().cloned());
-
-        let is_complete = delete_misdirected_flows(&ports).await.unwrap_or_else(|error| {
+        let is_complete = delete_misdirected_flows(&frontends).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to delete stale conntrack entries; UDP clients may have to open new sockets");
             error.kind() == io::ErrorKind::NotFound
         });
         if is_complete {
-            self.compared = Some(self.udp_ports.clone());
+            self.former = None;
         }
     }
 
@@ -132,14 +143,14 @@ async fn take_over(ruleset: &Ruleset) -> io::Result<()> {
 }
 
 /// Returns whether that was all of them.
-async fn delete_misdirected_flows<A: Family>(ports: &[ServicePort<A>]) -> io::Result<bool> {
-    if ports.is_empty() {
+async fn delete_misdirected_flows<A: Family>(frontends: &Frontends<A>) -> io::Result<bool> {
+    if frontends.is_empty() {
         return Ok(true);
     }
 
     let listing = conntrack::list_udp::<A>().await?;
     let own: Vec<_> = routes::interfaces()?.iter().map(|(_, subnet)| subnet.addr()).collect();
-    let misdirected = misdirected_flows(&listing, ports, &own);
+    let misdirected = frontends.stale_flows(&listing, &own);
 
     for target in misdirected.iter().take(FLOWS_DELETED_MAX) {
         conntrack::delete_udp(target).await?;

@@ -1,112 +1,204 @@
-//! `/metrics/cadvisor`: the container metrics that dashboards and alerts read, under cAdvisor's names and labels.
+//! `/metrics/cadvisor`: the metrics of cgroups, under cAdvisor's names and labels.
+//!
+//! Queries tell the levels apart by their empty labels. A sandbox has no `container`, a pod also no `image` and `name`, and the
+//! machine and the parent of all pods have only an `id`.
 
-use jiff::Timestamp;
-use xebec_node_core::{internal::cgroup::Policy, pod};
+use k8s_openapi::api::core::v1::NodeSystemInfo;
+use nix::sys::stat::{major, minor};
+use xebec_node_core::pod;
 
 use super::{exposition::Exposition, metrics::start_seconds};
-use crate::stats::{Container, PodStats, Snapshot, stalls::Stalls};
+use crate::stats::{
+    PodStats, Snapshot,
+    cgroup::{CgroupStats, Cpu, Memory},
+    host::{self, Interface},
+    stalls::Stalls,
+};
 
 /// The order of an interface's counters.
 const NETWORK_COUNTERS: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
 /// The order of a block device's counters.
 const DISK_COUNTERS: [&str; 4] = ["reads_bytes", "writes_bytes", "reads", "writes"];
 
-/// Of the root cgroup, which is the whole machine.
-pub(super) const ROOT_LABELS: [(&str, &str); 6] =
-    [("container", ""), ("id", "/"), ("image", ""), ("name", ""), ("namespace", ""), ("pod", "")];
+/// The series of one cgroup.
+struct Series<'a> {
+    metrics: &'a mut Exposition,
+    labels: Labels<'a>,
+    now_seconds: i64,
+}
 
-pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64, policy: Policy) -> Exposition {
+#[derive(Clone, Copy, Default)]
+struct Labels<'a> {
+    container: &'a str,
+    id: &'a str,
+    image: &'a str,
+    name: &'a str,
+    namespace: &'a str,
+    pod: &'a str,
+}
+
+pub(super) fn render(snapshot: &Snapshot, cores: usize, info: &NodeSystemInfo) -> Exposition {
     let mut metrics = Exposition::at(snapshot.time);
-    metrics.add("machine_cpu_cores", &[], cores as f64);
-    metrics.add("machine_memory_bytes", &[], memory_bytes as f64);
-    add_stalls(&mut metrics, &ROOT_LABELS, &snapshot.stalls);
+    let ids = [("boot_id", &*info.boot_id), ("machine_id", &info.machine_id), ("system_uuid", &info.system_uuid)];
+    metrics.add("machine_cpu_cores", &ids, cores as f64);
+    metrics.add("machine_memory_bytes", &ids, snapshot.machine.memory.limit as f64);
+    metrics.add("machine_swap_bytes", &ids, snapshot.machine.memory.swap_limit as f64);
+    // A failed measurement fails the whole request.
+    metrics.add("machine_scrape_error", &[], 0.0);
+    metrics.add("container_scrape_error", &[], 0.0);
 
+    let labels = Labels { id: "/", ..Labels::default() };
+    let mut series = Series { metrics: &mut metrics, labels, now_seconds: snapshot.time.as_second() };
+    series.add_cgroup(&snapshot.machine);
+    series.add_network(&snapshot.interfaces);
+    series.add_file_systems(snapshot);
+
+    if let Some((path, cgroup)) = &snapshot.all_pods {
+        series.labels.id = path;
+        series.add_cgroup(cgroup);
+    }
     for stats in &snapshot.pods {
-        for each in &stats.containers {
-            container(&mut metrics, stats, each, memory_bytes, policy, snapshot.time);
-        }
-
-        for interface in &stats.interfaces {
-            let namespace = pod::namespace(&stats.pod);
-            let name = pod::name(&stats.pod);
-            let labels =
-                [("id", &*stats.cgroup), ("interface", &interface.name), ("namespace", namespace), ("pod", name)];
-            for (direction, values) in [("receive", interface.received), ("transmit", interface.transmitted)] {
-                for (counter, value) in NETWORK_COUNTERS.into_iter().zip(values) {
-                    metrics.add(&format!("container_network_{direction}_{counter}_total"), &labels, value as f64);
-                }
-            }
-        }
+        series.add_pod(stats, &snapshot.sandbox_image);
     }
     metrics
 }
 
-fn container(
-    metrics: &mut Exposition,
-    of_pod: &PodStats,
-    container: &Container,
-    machine_memory_bytes: i64,
-    policy: Policy,
-    now: Timestamp,
-) {
-    let pod = &*of_pod.pod;
-    let stats = &container.stats;
-    let Some(spec) = pod::container(pod, &stats.usage.container) else { return };
-    let id = format!("{}/{}", of_pod.cgroup, stats.id);
-    let labels = [
-        ("container", spec.name.as_str()),
-        ("id", &id),
-        ("image", spec.image.as_deref().unwrap_or_default()),
-        ("name", &stats.id),
-        ("namespace", pod::namespace(pod)),
-        ("pod", pod::name(pod)),
-    ];
-
-    let limits = policy.container(pod, spec, machine_memory_bytes);
-    let mut values = vec![
-        ("cpu_usage_seconds_total", stats.usage.cpu_nanoseconds as f64 / 1e9),
-        ("memory_working_set_bytes", stats.usage.memory_bytes as f64),
-        ("memory_usage_bytes", stats.memory_usage_bytes as f64),
-        ("memory_rss", stats.rss_bytes as f64),
-        ("memory_cache", stats.memory_usage_bytes.saturating_sub(stats.rss_bytes) as f64),
-        ("memory_swap", container.swap_bytes as f64),
-        ("oom_events_total", container.oom_kills as f64),
-        ("processes", container.processes as f64),
-        ("last_seen", now.as_second() as f64),
-        ("fs_usage_bytes", stats.layer_bytes as f64),
-        ("spec_cpu_shares", limits.cpu_shares as f64),
-        ("spec_cpu_period", policy.cpu_period.micros() as f64),
-        ("spec_memory_limit_bytes", limits.memory_limit_bytes as f64),
-    ];
-    values.extend(start_seconds(pod, &spec.name).map(|seconds| ("start_time_seconds", seconds)));
-    if limits.cpu_quota_micros > 0 {
-        let stat = |key: &str| container.cpu_stat.get(key).copied().unwrap_or(0) as f64;
-        values.extend([
-            ("spec_cpu_quota", limits.cpu_quota_micros as f64),
-            ("cpu_cfs_periods_total", stat("nr_periods")),
-            ("cpu_cfs_throttled_periods_total", stat("nr_throttled")),
-            // cgroup v1 has the first key, and v2 the second.
-            ("cpu_cfs_throttled_seconds_total", stat("throttled_time") / 1e9 + stat("throttled_usec") / 1e6),
-        ]);
+impl<'a> Series<'a> {
+    fn add(&mut self, metric: &str, further: &[(&str, &str)], value: f64) {
+        let Labels { container, id, image, name, namespace, pod } = self.labels;
+        let own = [
+            ("container", container),
+            ("id", id),
+            ("image", image),
+            ("name", name),
+            ("namespace", namespace),
+            ("pod", pod),
+        ];
+        let mut labels = [&own, further].concat();
+        labels.sort_unstable();
+        self.metrics.add(&format!("container_{metric}"), &labels, value);
     }
-    for (name, value) in values {
-        metrics.add(&format!("container_{name}"), &labels, value);
-    }
-    add_stalls(metrics, &labels, &container.stalls);
 
-    for (device, values) in &container.disk_io {
-        let labels = [&labels[..], &[("device", device)]].concat();
-        for (counter, value) in DISK_COUNTERS.into_iter().zip(values) {
-            metrics.add(&format!("container_fs_{counter}_total"), &labels, *value as f64);
+    fn add_pod(&mut self, stats: &'a PodStats, sandbox_image: &'a str) {
+        let pod = &*stats.pod;
+        let of_pod =
+            Labels { id: &stats.path, namespace: pod::namespace(pod), pod: pod::name(pod), ..Labels::default() };
+        self.labels = of_pod;
+        self.add_cgroup(&stats.cgroup);
+
+        self.labels = Labels { id: &stats.sandbox.path, image: sandbox_image, name: &stats.sandbox.id, ..of_pod };
+        self.add_network(&stats.interfaces);
+        if let Some(cgroup) = &stats.sandbox.cgroup {
+            self.add_cgroup(cgroup);
+        }
+
+        for each in &stats.containers {
+            let container = each.stats.usage.container.as_str();
+            let image = pod::container_status(pod, container).map(|status| status.image.as_str());
+            let image = image.or_else(|| pod::container(pod, container)?.image.as_deref()).unwrap_or_default();
+            self.labels = Labels { container, id: &each.path, image, name: &each.stats.id, ..of_pod };
+
+            let created_seconds = start_seconds(pod, container).unwrap_or(each.cgroup.created_seconds);
+            self.add_cgroup(&CgroupStats { created_seconds, ..each.cgroup.clone() });
+            self.add("fs_usage_bytes", &[], each.stats.layer_bytes as f64);
         }
     }
-}
 
-fn add_stalls(metrics: &mut Exposition, labels: &[(&str, &str)], stalls: &Stalls) {
-    for (resource, psi) in &stalls.0 {
-        for (kind, stall) in [("stalled", psi.full), ("waiting", psi.some)] {
-            let name = format!("container_pressure_{resource}_{kind}_seconds_total");
-            metrics.add(&name, labels, stall.total_micros as f64 / 1e6);
+    fn add_cgroup(&mut self, cgroup: &CgroupStats) {
+        self.add("last_seen", &[], self.now_seconds as f64);
+        self.add("start_time_seconds", &[], cgroup.created_seconds as f64);
+        self.add("processes", &[], cgroup.processes as f64);
+        self.add("threads", &[], cgroup.threads as f64);
+        self.add("threads_max", &[], cgroup.threads_max as f64);
+
+        self.add_cpu(&cgroup.cpu);
+        self.add_memory(&cgroup.memory);
+        self.add_stalls(&cgroup.stalls);
+        for (number, values) in &cgroup.disk_io {
+            let device = host::device_path(number);
+            for (counter, value) in DISK_COUNTERS.into_iter().zip(values) {
+                self.add(&format!("fs_{counter}_total"), &[("device", &device)], *value as f64);
+            }
+        }
+    }
+
+    fn add_cpu(&mut self, cpu: &Cpu) {
+        self.add("cpu_usage_seconds_total", &[("cpu", "total")], cpu.nanoseconds as f64 / 1e9);
+        self.add("cpu_user_seconds_total", &[], cpu.user_micros as f64 / 1e6);
+        self.add("cpu_system_seconds_total", &[], cpu.system_micros as f64 / 1e6);
+        self.add("spec_cpu_shares", &[], cpu.shares as f64);
+        self.add("spec_cpu_period", &[], cpu.period_micros as f64);
+
+        if cpu.quota_micros > 0 {
+            self.add("spec_cpu_quota", &[], cpu.quota_micros as f64);
+            self.add("cpu_cfs_periods_total", &[], cpu.periods as f64);
+            self.add("cpu_cfs_throttled_periods_total", &[], cpu.throttled_periods as f64);
+            self.add("cpu_cfs_throttled_seconds_total", &[], cpu.throttled_micros as f64 / 1e6);
+        }
+    }
+
+    fn add_memory(&mut self, memory: &Memory) {
+        for (name, value) in [
+            ("memory_usage_bytes", memory.usage),
+            ("memory_working_set_bytes", memory.working_set),
+            ("memory_max_usage_bytes", memory.peak),
+            ("memory_rss", memory.rss),
+            ("memory_cache", memory.cache),
+            ("memory_mapped_file", memory.mapped_file),
+            ("memory_total_active_file_bytes", memory.active_file),
+            ("memory_total_inactive_file_bytes", memory.inactive_file),
+            ("memory_kernel_usage", memory.kernel),
+            ("memory_swap", memory.swap),
+            ("memory_failcnt", memory.limit_hits),
+            ("oom_events_total", memory.oom_kills),
+            ("spec_memory_limit_bytes", memory.limit),
+            ("spec_memory_reservation_limit_bytes", memory.reservation),
+            ("spec_memory_swap_limit_bytes", memory.swap_limit),
+        ] {
+            self.add(name, &[], value as f64);
+        }
+
+        for (kind, count) in [("pgfault", memory.page_faults), ("pgmajfault", memory.major_page_faults)] {
+            for scope in ["container", "hierarchy"] {
+                self.add("memory_failures_total", &[("failure_type", kind), ("scope", scope)], count as f64);
+            }
+        }
+    }
+
+    fn add_network(&mut self, interfaces: &[Interface]) {
+        for Interface { name, received, transmitted } in interfaces {
+            for (direction, values) in [("receive", received), ("transmit", transmitted)] {
+                for (counter, value) in NETWORK_COUNTERS.into_iter().zip(values) {
+                    self.add(&format!("network_{direction}_{counter}_total"), &[("interface", name)], *value as f64);
+                }
+            }
+        }
+    }
+
+    fn add_file_systems(&mut self, snapshot: &Snapshot) {
+        let mut all = vec![snapshot.node_fs, snapshot.image_fs];
+        all.retain(|each| each.capacity.bytes > 0);
+        all.dedup_by_key(|each| each.id);
+
+        for each in all {
+            let device = host::device_path(&format!("{}:{}", major(each.id), minor(each.id)));
+            for (name, value) in [
+                ("fs_limit_bytes", each.capacity.bytes),
+                ("fs_usage_bytes", each.used.bytes),
+                ("fs_inodes_total", each.capacity.inodes),
+                ("fs_inodes_free", each.available.inodes),
+            ] {
+                self.add(name, &[("device", &device)], value as f64);
+            }
+        }
+    }
+
+    fn add_stalls(&mut self, stalls: &Stalls) {
+        for (resource, psi) in &stalls.0 {
+            for (kind, stall) in [("stalled", psi.full), ("waiting", psi.some)] {
+                let name = format!("pressure_{resource}_{kind}_seconds_total");
+                self.add(&name, &[], stall.total_micros as f64 / 1e6);
+            }
         }
     }
 }
@@ -116,23 +208,38 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::stats::{host::Interface, stalls::tests::of_io};
+    use crate::stats::{Container, Sandbox, stalls::tests::of_io};
 
     #[test]
     fn a_limited_container_has_throttling_and_its_pod_network_counters() {
         let spec = json!({"containers": [{"name": "c", "image": "i", "resources": {"limits": {"cpu": "500m"}}}]});
         let pod = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "d"}, "spec": spec})).unwrap();
-        let mut container =
-            Container { cpu_stat: [("throttled_usec".into(), 1_500_000)].into(), ..Container::default() };
+        let mut container = Container { path: "/g/1f".into(), ..Container::default() };
+        container.cgroup.cpu = Cpu { quota_micros: 50_000, throttled_micros: 1_500_000, ..Cpu::default() };
         (container.stats.id, container.stats.usage.container) = ("1f".into(), "c".into());
         let interfaces = vec![Interface { name: "eth0".into(), received: [9, 0, 0, 0], transmitted: [0, 0, 0, 4] }];
-        let stats =
-            PodStats { pod, cgroup: "/g".into(), containers: vec![container], interfaces, ..PodStats::default() };
-        let text = render(&Snapshot { pods: vec![stats], ..Snapshot::default() }, 2, 1 << 30, Policy::default()).text();
+        let sandbox = Sandbox { id: "2e".into(), path: "/g/2e".into(), cgroup: None };
+        let stats = PodStats {
+            pod,
+            path: "/g".into(),
+            sandbox,
+            containers: vec![container],
+            interfaces,
+            ..PodStats::default()
+        };
+
+        let text = render(
+            &Snapshot { pods: vec![stats], sandbox_image: "pause".into(), ..Snapshot::default() },
+            2,
+            &Default::default(),
+        )
+        .text();
+
         for line in [
             r#"container_cpu_cfs_throttled_seconds_total{container="c",id="/g/1f",image="i",name="1f",namespace="d",pod="p"} 1.5 0"#,
-            r#"container_network_transmit_packets_dropped_total{id="/g",interface="eth0",namespace="d",pod="p"} 4 0"#,
-            "machine_cpu_cores 2 0",
+            r#"container_network_transmit_packets_dropped_total{container="",id="/g/2e",image="pause",interface="eth0",name="2e",namespace="d",pod="p"} 4 0"#,
+            r#"container_cpu_usage_seconds_total{container="",cpu="total",id="/g",image="",name="",namespace="d",pod="p"} 0 0"#,
+            r#"machine_cpu_cores{boot_id="",machine_id="",system_uuid=""} 2 0"#,
         ] {
             assert!(text.lines().any(|found| found == line), "{line} in {text}");
         }
@@ -140,7 +247,8 @@ mod tests {
 
     #[test]
     fn pressure_metrics_exist_only_for_what_the_kernel_reports() {
-        let text = render(&Snapshot { stalls: of_io(), ..Snapshot::default() }, 2, 1 << 30, Policy::default()).text();
+        let machine = CgroupStats { stalls: of_io(), ..CgroupStats::default() };
+        let text = render(&Snapshot { machine, ..Snapshot::default() }, 2, &Default::default()).text();
 
         let labels = r#"{container="",id="/",image="",name="",namespace="",pod=""}"#;
         assert_eq!(

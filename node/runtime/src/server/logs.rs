@@ -114,6 +114,10 @@ pub(super) async fn serve(
     let Some(found) = kubelet.pod(namespace, name) else {
         return plain(StatusCode::NOT_FOUND, format!("pod {name:?} not found"));
     };
+    if pod::containers(&found).chain(&pod::ephemeral_containers(&found)).all(|spec| spec.name != container) {
+        return plain(StatusCode::NOT_FOUND, format!("container {container:?} not found in pod {name:?}"));
+    }
+
     let actual = match kubelet.settings.runtime.observe(pod::uid(&found)).await {
         Ok(actual) => actual,
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

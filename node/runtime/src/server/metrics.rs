@@ -10,14 +10,14 @@ use xebec_node_core::pod;
 
 use super::{Body, Context, cadvisor, exposition::Exposition, plain};
 use crate::{
-    internal::runtime::{RuntimeError, Usage},
-    kubelet::Kubelet,
-    machine,
-    stats::Snapshot,
+    internal::runtime::RuntimeError,
+    kernel, machine,
+    stats::{PodStats, Snapshot, cgroup::CgroupStats},
+    watchdog,
 };
 
-pub(super) fn pods(kubelet: &Kubelet) -> Response<Body> {
-    let items: Vec<Value> = kubelet.pods().iter().filter_map(|pod| serde_json::to_value(&**pod).ok()).collect();
+pub(super) fn pods(pods: &[Arc<Pod>]) -> Response<Body> {
+    let items: Vec<Value> = pods.iter().filter_map(|pod| serde_json::to_value(&**pod).ok()).collect();
     super::json(&json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items}))
 }
 
@@ -41,34 +41,29 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
                 metrics.add("volume_manager_total_volumes", &[("state", state)], count as f64);
             }
 
-            let version = [("git_version", crate::machine::KUBELET_VERSION)];
+            let version = [("git_version", machine::KUBELET_VERSION)];
             metrics.add("kubernetes_build_info", &version, 1.0);
             metrics.append(xebec_metrics::encode(&crate::metrics::KUBELET_PREFIXES));
         }
         ["probes"] => kubelet.counters.expose("prober_", &mut metrics),
+        ["slis"] => {
+            for (name, is_ok) in [("ping", true), ("syncloop", watchdog::stalled_loop().is_none())] {
+                metrics.add("kubernetes_healthcheck", &[("name", name), ("type", "healthz")], is_ok.into());
+            }
+        }
         ["cadvisor"] => {
-            let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+            let info = machine::system_info(&kubelet.settings.node_name, String::new(), String::new());
             let snapshot = context.stats.snapshot(kubelet).await?;
-            metrics = cadvisor::render(&snapshot, cores, machine::memory_bytes(), kubelet.settings.cgroup_policy);
-            add_usage(&mut metrics, "container", &cadvisor::ROOT_LABELS, &[&node_usage()]);
+            metrics = cadvisor::render(&snapshot, kernel::cpu_count(), &info);
         }
         ["resource"] => {
-            let stats = kubelet.settings.runtime.container_stats(None).await?;
-            let usage: Vec<_> = stats.into_iter().map(|stats| stats.usage).collect();
-            metrics = resource(&node_usage(), &kubelet.pods(), &usage, Timestamp::now());
+            let pods = kubelet.pod_stats_without_volumes(kubelet.running_pods()).await?;
+            metrics = resource(&kubelet.machine_stats(), &pods, Timestamp::now());
         }
         _ => return Ok(plain(StatusCode::NOT_FOUND, "404 page not found")),
     }
 
     Ok(metrics.response())
-}
-
-fn node_usage() -> Usage {
-    Usage {
-        cpu_nanoseconds: machine::cpu_nanoseconds(),
-        memory_bytes: machine::memory_used_bytes(),
-        ..Usage::default()
-    }
 }
 
 fn own(node: &str, snapshot: &Snapshot) -> Exposition {
@@ -84,6 +79,17 @@ fn own(node: &str, snapshot: &Snapshot) -> Exposition {
         claims.extend(
             stats.volumes.iter().filter_map(|volume| Some(((namespace, volume.claim.as_deref()?), volume.file_system))),
         );
+
+        for each in &stats.containers {
+            let name = each.stats.usage.container.as_str();
+            let labels = [
+                ("container", name),
+                ("namespace", namespace),
+                ("pod", pod::name(&stats.pod)),
+                ("uid", pod::uid(&stats.pod)),
+            ];
+            metrics.add("kubelet_container_log_filesystem_used_bytes", &labels, each.logs.bytes as f64);
+        }
     }
 
     for ((namespace, claim), file_system) in claims {
@@ -103,59 +109,64 @@ fn own(node: &str, snapshot: &Snapshot) -> Exposition {
 }
 
 /// What metrics-server scrapes. It needs a timestamp on each sample, and the labels in this order.
-fn resource(node: &Usage, pods: &[Arc<Pod>], usage: &[Usage], now: Timestamp) -> Exposition {
+fn resource(node: &CgroupStats, pods: &[PodStats], now: Timestamp) -> Exposition {
     let mut metrics = Exposition::at(now);
-    add_usage(&mut metrics, "node", &[], &[node]);
-    for pod in pods {
-        let own: Vec<&Usage> = usage.iter().filter(|each| each.pod_uid == pod::uid(pod)).collect();
-        for each in &own {
-            add_container(&mut metrics, pod, each);
+    metrics.add("resource_scrape_error", &[], 0.0);
+    add_usage(&mut metrics, "node", &[], node);
+
+    for PodStats { pod, cgroup, containers, .. } in pods {
+        let of_pod = [("namespace", pod::namespace(pod)), ("pod", pod::name(pod))];
+        add_usage(&mut metrics, "pod", &of_pod, cgroup);
+
+        for each in containers {
+            let name = each.stats.usage.container.as_str();
+            let labels = [("container", name), of_pod[0], of_pod[1]];
+            add_usage(&mut metrics, "container", &labels, &each.cgroup);
+            metrics.add("container_swap_limit_bytes", &labels, each.cgroup.memory.swap_limit as f64);
+
+            // metrics-server tells a restart by it.
+            if let Some(seconds) = start_seconds(pod, name) {
+                metrics.add("container_start_time_seconds", &labels, seconds as f64);
+            }
         }
-        add_usage(&mut metrics, "pod", &[("namespace", pod::namespace(pod)), ("pod", pod::name(pod))], &own);
     }
     metrics
 }
 
-fn add_container(metrics: &mut Exposition, pod: &Pod, usage: &Usage) {
-    let labels = [("container", usage.container.as_str()), ("namespace", pod::namespace(pod)), ("pod", pod::name(pod))];
-    add_usage(metrics, "container", &labels, &[usage]);
-
-    // metrics-server tells a restart by it.
-    if let Some(seconds) = start_seconds(pod, &usage.container) {
-        metrics.add("container_start_time_seconds", &labels, seconds);
-    }
-}
-
 /// When a running container started, since the epoch.
-pub(super) fn start_seconds(pod: &Pod, container: &str) -> Option<f64> {
+pub(super) fn start_seconds(pod: &Pod, container: &str) -> Option<i64> {
     let status = pod::container_statuses(pod).find(|status| status.name == container)?;
-    Some(status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0.as_second() as f64)
+    Some(status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0.as_second())
 }
 
-fn add_usage(metrics: &mut Exposition, level: &str, labels: &[(&str, &str)], usage: &[&Usage]) {
-    let sum = |of: fn(&Usage) -> u64| usage.iter().copied().map(of).sum::<u64>() as f64;
-    metrics.add(&format!("{level}_cpu_usage_seconds_total"), labels, sum(|each| each.cpu_nanoseconds) / 1e9);
-    metrics.add(&format!("{level}_memory_working_set_bytes"), labels, sum(|each| each.memory_bytes));
+fn add_usage(metrics: &mut Exposition, level: &str, labels: &[(&str, &str)], cgroup: &CgroupStats) {
+    metrics.add(&format!("{level}_cpu_usage_seconds_total"), labels, cgroup.cpu.nanoseconds as f64 / 1e9);
+    metrics.add(&format!("{level}_memory_working_set_bytes"), labels, cgroup.memory.working_set as f64);
+    metrics.add(&format!("{level}_swap_usage_bytes"), labels, cgroup.memory.swap as f64);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stats::Container;
 
     #[test]
-    fn resource_metrics_have_timestamps_and_sum_up_pods() {
-        let usage = |container: &str| Usage {
-            pod_uid: "u".into(),
-            container: container.into(),
-            cpu_nanoseconds: 1_500_000_000,
-            memory_bytes: 7,
+    fn resource_metrics_have_timestamps_and_a_pod_has_the_usage_of_its_cgroup() {
+        let usage = |cpu_millis: u64| {
+            let mut cgroup = CgroupStats::default();
+            cgroup.cpu.nanoseconds = cpu_millis * 1_000_000;
+            cgroup.memory.working_set = 7;
+            cgroup
         };
+        let mut container = Container { cgroup: usage(100), ..Container::default() };
+        container.stats.usage.container = "a".into();
         let status =
             json!({"containerStatuses": [{"name": "a", "state": {"running": {"startedAt": "1970-01-01T00:01:00Z"}}}]});
         let pod = json!({"metadata": {"name": "p", "namespace": "d", "uid": "u"}, "status": status});
         let pod = serde_json::from_value(pod).unwrap();
         let now = Timestamp::from_millisecond(99).unwrap();
-        let text = resource(&usage(""), &[Arc::new(pod)], &[usage("a"), usage("b")], now).text();
+        let stats = PodStats { pod, cgroup: usage(3_000), containers: vec![container], ..PodStats::default() };
+        let text = resource(&usage(1_500), &[stats], now).text();
         for line in [
             "node_cpu_usage_seconds_total 1.5 99",
             r#"container_memory_working_set_bytes{container="a",namespace="d",pod="p"} 7 99"#,

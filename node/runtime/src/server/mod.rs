@@ -35,7 +35,7 @@ use xebec_client::{
 use xebec_pki::{ServerTls, server_config};
 
 pub(crate) use self::{exposition::Counters, node_logs::LogAccess};
-use crate::{Error, bootstrap::Identities, config_file, internal::Flags, kubelet::Kubelet};
+use crate::{Error, bootstrap::Identities, config_file, internal::Flags, kubelet::Kubelet, watchdog};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;
@@ -241,7 +241,8 @@ async fn answer(
 
     match (request.method(), parts.as_slice()) {
         (&Method::CONNECT, _) => tunnel::serve(context, request).await,
-        (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
+        (&Method::GET, ["healthz" | "livez" | "readyz"] | ["healthz", "syncloop"]) => health(watchdog::stalled_loop()),
+        (&Method::GET, ["healthz", "ping"]) => health(None),
         (&Method::GET, ["metrics", rest @ ..]) => stats_response(metrics::serve(context, rest).await),
         (&Method::GET, ["stats", "summary"]) => {
             let pairs = query_pairs(request.uri().query().unwrap_or_default());
@@ -252,7 +253,8 @@ async fn answer(
         (&Method::GET, ["logs", rest @ ..]) => {
             context.node_logs.serve(rest, request.uri().query().unwrap_or_default()).await
         }
-        (&Method::GET, ["pods" | "runningpods"]) => metrics::pods(&context.kubelet),
+        (&Method::GET, ["pods"]) => metrics::pods(&context.kubelet.pods()),
+        (&Method::GET, ["runningpods"]) => metrics::pods(&context.kubelet.running_pods()),
         (&Method::GET, ["containerLogs", namespace, pod, container]) => {
             logs::serve(&context.kubelet, namespace, pod, container, request).await
         }
@@ -267,6 +269,14 @@ async fn answer(
             stream::serve(context.kubelet.clone(), "portForward", target, request).await
         }
         _ => plain(StatusCode::NOT_FOUND, "404 page not found"),
+    }
+}
+
+fn health(stalled_loop: Option<&str>) -> Response<Body> {
+    match stalled_loop {
+        // Without a newline, since checkers compare the whole body.
+        None => plain(StatusCode::OK, "").map(|_| full("ok")),
+        Some(name) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("[-]syncloop failed: {name} has stalled")),
     }
 }
 

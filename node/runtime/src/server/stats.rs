@@ -64,7 +64,7 @@ impl Sampler {
         let mut window = self.window.lock().await;
         let next = advance(window.take(), kubelet).await?;
         let (first, last) = window.insert(next);
-        let mut summary = summary(&kubelet.settings.node_name, &kubelet.pods(), first, last);
+        let mut summary = summary(&kubelet.settings.node_name, &kubelet.running_pods(), first, last);
         drop(window);
         if !is_brief {
             super::summary_details::add(&mut summary, &*self.snapshot(kubelet).await?);

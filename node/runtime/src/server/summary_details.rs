@@ -1,5 +1,6 @@
 //! The parts of `/stats/summary` beyond CPU and the working set: file systems, volumes, network, processes and stalls.
 
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_node_core::pod;
 
@@ -7,6 +8,7 @@ use crate::{
     machine,
     stats::{
         PodStats, Snapshot,
+        cgroup::CgroupStats,
         host::{self, DiskUsage, FileSystem, Interface},
         stalls::Stalls,
     },
@@ -15,14 +17,23 @@ use crate::{
 pub(super) fn add(summary: &mut Value, snapshot: &Snapshot) {
     let node = &mut summary["node"];
     let time = snapshot.time.to_string();
-    let available = u64::try_from(machine::memory_bytes()).unwrap_or(0).saturating_sub(machine::memory_used_bytes());
-    node["memory"]["availableBytes"] = available.into();
+    node["startTime"] = start_time(&snapshot.machine);
     node["fs"] = fs(&time, snapshot.node_fs, snapshot.node_fs.used);
     let images = DiskUsage { bytes: snapshot.images_bytes, ..snapshot.image_fs.used };
-    node["runtime"] = json!({"imageFs": fs(&time, snapshot.image_fs, images)});
+    let image_fs = fs(&time, snapshot.image_fs, images);
+    node["runtime"] = json!({"imageFs": image_fs, "containerFs": image_fs});
     node["network"] = network(&time, &snapshot.interfaces);
     node["rlimit"] = json!({"time": time, "maxpid": machine::pids_max(), "curproc": host::processes()});
-    add_stalls(node, &snapshot.stalls, &time);
+    add_cgroup(node, &snapshot.machine, &time);
+    add_available_swap(node, &snapshot.machine);
+
+    if let Some((_, cgroup)) = &snapshot.all_pods {
+        let mut entry = json!({"name": "pods", "startTime": start_time(cgroup)});
+        entry["cpu"] = json!({"time": time, "usageCoreNanoSeconds": cgroup.cpu.nanoseconds});
+        entry["memory"] = json!({"time": time, "workingSetBytes": cgroup.memory.working_set});
+        add_cgroup(&mut entry, cgroup, &time);
+        node["systemContainers"] = json!([entry]);
+    }
 
     for entry in summary["pods"].as_array_mut().into_iter().flatten() {
         if let Some(stats) = snapshot.pods.iter().find(|stats| entry["podRef"]["uid"] == pod::uid(&stats.pod)) {
@@ -38,8 +49,10 @@ fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str)
     entry["network"] = network(time, &stats.interfaces);
     entry["ephemeral-storage"] =
         fs(time, snapshot.node_fs, DiskUsage { bytes: usage.disk_bytes, inodes: usage.inodes });
-    entry["process_stats"] = json!({"process_count": stats.processes});
-    add_stalls(entry, &stats.stalls, time);
+    let processes: u64 = stats.containers.iter().map(|each| each.cgroup.processes).sum();
+    entry["process_stats"] = json!({"process_count": processes});
+    entry["memory"]["workingSetBytes"] = usage.memory_bytes.into();
+    add_cgroup(entry, &stats.cgroup, time);
 
     let volumes = stats.volumes.iter().map(|volume| {
         let mut entry = fs(time, volume.file_system, volume.used);
@@ -64,16 +77,36 @@ fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str)
             json!(state.and_then(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref()));
         entry["rootfs"] = fs(time, snapshot.image_fs, DiskUsage { bytes: own.layer_bytes, inodes: own.layer_inodes });
         entry["logs"] = fs(time, snapshot.node_fs, container.logs);
-        add_stalls(entry, &container.stalls, time);
-        for (name, value) in [
-            ("usageBytes", own.memory_usage_bytes),
-            ("rssBytes", own.rss_bytes),
-            ("pageFaults", own.page_faults),
-            ("majorPageFaults", own.major_page_faults),
-        ] {
-            entry["memory"][name] = value.into();
-        }
+        add_cgroup(entry, &container.cgroup, time);
+        add_available_swap(entry, &container.cgroup);
     }
+}
+
+fn start_time(cgroup: &CgroupStats) -> Value {
+    Timestamp::from_second(cgroup.created_seconds).unwrap_or_default().to_string().into()
+}
+
+fn add_cgroup(entry: &mut Value, cgroup: &CgroupStats, time: &str) {
+    let memory = &cgroup.memory;
+    for (name, value) in [
+        ("usageBytes", memory.usage),
+        ("rssBytes", memory.rss),
+        ("pageFaults", memory.page_faults),
+        ("majorPageFaults", memory.major_page_faults),
+    ] {
+        entry["memory"][name] = value.into();
+    }
+    if memory.limit > 0 {
+        entry["memory"]["availableBytes"] = memory.limit.saturating_sub(memory.working_set).into();
+    }
+
+    entry["swap"] = json!({"time": time, "swapUsageBytes": memory.swap});
+    add_stalls(entry, &cgroup.stalls, time);
+}
+
+/// A pod's cgroup has no limit on swap.
+fn add_available_swap(entry: &mut Value, cgroup: &CgroupStats) {
+    entry["swap"]["swapAvailableBytes"] = cgroup.memory.swap_limit.saturating_sub(cgroup.memory.swap).into();
 }
 
 fn add_stalls(entry: &mut Value, stalls: &Stalls, time: &str) {
@@ -131,11 +164,12 @@ mod tests {
 
     #[test]
     fn the_node_its_pods_and_their_containers_have_the_stalls_that_were_measured() {
-        let container = Container { stalls: of_io(), ..Container::default() };
-        let pods = vec![PodStats { containers: vec![container], stalls: of_io(), ..PodStats::default() }];
+        let stalled = || CgroupStats { stalls: of_io(), ..CgroupStats::default() };
+        let container = Container { cgroup: stalled(), ..Container::default() };
+        let pods = vec![PodStats { containers: vec![container], cgroup: stalled(), ..PodStats::default() }];
         let mut summary = json!({"pods": [{"podRef": {"uid": ""}, "containers": [{"name": ""}]}]});
 
-        add(&mut summary, &Snapshot { pods, stalls: of_io(), ..Snapshot::default() });
+        add(&mut summary, &Snapshot { pods, machine: stalled(), ..Snapshot::default() });
 
         for entry in [&summary["node"], &summary["pods"][0], &summary["pods"][0]["containers"][0]] {
             let some = json!({"total": 2_500_000, "avg10": 1.5, "avg60": 0.25, "avg300": 0.0});

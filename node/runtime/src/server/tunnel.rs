@@ -37,10 +37,10 @@ pub(super) async fn serve(context: &Context, request: Request<Incoming>) -> Resp
     let Some(target) = target else {
         return plain(StatusCode::FORBIDDEN, format!("{authority:?} is not the IP and port of a pod"));
     };
-    if !kubelet.settings.runtime.is_real() {
-        return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: the pods of a hollow node have no network"));
+    match kubelet.route(target) {
+        Ok(address) => open(address, &context.tunnels, request, kubelet.stop.clone()).await,
+        Err(error) => plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: {error}")),
     }
-    open(target, &context.tunnels, request, kubelet.stop.clone()).await
 }
 
 /// The node itself has addresses in that network too, and its own services are no pod's.

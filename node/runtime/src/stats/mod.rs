@@ -1,12 +1,12 @@
 //! Measures what pods and the node use, for eviction, `/stats/summary` and `/metrics/cadvisor`.
 
+pub(crate) mod cgroup;
 mod disk_usage;
 pub(crate) mod host;
 pub(crate) mod stalls;
 mod volumes;
 
 use std::{
-    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     sync::Arc,
@@ -18,12 +18,13 @@ use xebec_node_core::{eviction::PodUsage, pod, validate::path_component};
 
 pub(crate) use self::volumes::VolumeMeters;
 use self::{
+    cgroup::CgroupStats,
     host::{DiskUsage, FileSystem, Interface},
-    stalls::Stalls,
 };
 use crate::{
     internal::runtime::{ContainerStats, RuntimeError},
     kubelet::Kubelet,
+    machine,
 };
 
 /// A running container's usage.
@@ -31,14 +32,19 @@ use crate::{
 pub(crate) struct Container {
     pub(crate) stats: ContainerStats,
     pub(crate) logs: DiskUsage,
-    /// Its cgroup's `cpu.stat`.
-    pub(crate) cpu_stat: BTreeMap<String, u64>,
-    /// See [`host::disk_io`]; by the path of the device.
-    pub(crate) disk_io: BTreeMap<String, [u64; 4]>,
-    pub(crate) swap_bytes: u64,
-    pub(crate) oom_kills: u64,
-    pub(crate) stalls: Stalls,
-    pub(crate) processes: u64,
+    /// The path of its cgroup.
+    pub(crate) path: String,
+    /// With the runtime's own figures where it has them: a container in a virtual machine has no cgroup here.
+    pub(crate) cgroup: CgroupStats,
+}
+
+/// A sandbox's usage.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sandbox {
+    pub(crate) id: String,
+    pub(crate) path: String,
+    /// CRI-O runs no process for most sandboxes.
+    pub(crate) cgroup: Option<CgroupStats>,
 }
 
 /// A volume's usage.
@@ -57,15 +63,15 @@ pub(crate) struct Volume {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PodStats {
     pub(crate) pod: Arc<Pod>,
-    pub(crate) cgroup: String,
+    /// The path of its cgroup.
+    pub(crate) path: String,
+    pub(crate) sandbox: Sandbox,
     pub(crate) containers: Vec<Container>,
     pub(crate) volumes: Vec<Volume>,
     /// Empty on the host's network.
     pub(crate) interfaces: Vec<Interface>,
-    pub(crate) processes: u64,
-    /// Of the pod's cgroup, which is also charged for what exited containers left in a tmpfs.
-    pub(crate) working_set_bytes: Option<u64>,
-    pub(crate) stalls: Stalls,
+    /// It is also charged for containers that have exited, and for what they left in a tmpfs.
+    pub(crate) cgroup: CgroupStats,
 }
 
 /// The part of a pod's disk usage that is on one file system.
@@ -97,10 +103,10 @@ impl PodStats {
 
         let of_containers = self.containers.iter().map(|each| each.stats.usage.memory_bytes).sum();
         PodUsage {
-            memory_bytes: self.working_set_bytes.unwrap_or(0).max(of_containers),
+            memory_bytes: self.cgroup.memory.working_set.max(of_containers),
             disk_bytes: disk.iter().map(|each| each.bytes).sum(),
             inodes: disk.iter().map(|each| each.inodes).sum(),
-            processes: self.processes,
+            processes: self.cgroup.threads,
         }
     }
 }
@@ -113,8 +119,10 @@ pub(crate) struct Snapshot {
     pub(crate) node_fs: FileSystem,
     pub(crate) image_fs: FileSystem,
     pub(crate) images_bytes: u64,
-    /// Of the whole machine.
-    pub(crate) stalls: Stalls,
+    pub(crate) machine: CgroupStats,
+    /// The cgroup of all pods, and its path.
+    pub(crate) all_pods: Option<(String, CgroupStats)>,
+    pub(crate) sandbox_image: String,
     pub(crate) interfaces: Vec<Interface>,
 }
 
@@ -128,78 +136,127 @@ impl Kubelet {
     /// Walks the pods' directories, which may take seconds.
     pub(crate) async fn snapshot(self: &Arc<Self>) -> Result<Snapshot, RuntimeError> {
         let runtime = &self.settings.runtime;
-        let running = self.pods().into_iter().filter(|pod| !pod::has_ended(pod)).collect();
+        let sandbox_image = self.detected().await?.info.sandbox_image.clone().or(self.settings.sandbox_image.clone());
         Ok(Snapshot {
-            pods: self.pod_stats(running).await?,
+            pods: self.pod_stats(self.running_pods()).await?,
             time: Timestamp::now(),
             node_fs: FileSystem::of(self.root_dir()),
             image_fs: runtime.image_dir().await?.map(|dir| FileSystem::of(&dir)).unwrap_or_default(),
             images_bytes: runtime.images().await?.iter().map(|image| image.size_bytes).sum(),
-            stalls: self.settings.cgroups.as_ref().map(|cgroups| Stalls::of(&cgroups.mount)).unwrap_or_default(),
+            machine: self.machine_stats(),
+            all_pods: self.cgroups().and_then(|cgroups| {
+                Some((cgroups.root_path(), CgroupStats::read(|controller| cgroups.root_dir(controller))?))
+            }),
+            sandbox_image: sandbox_image.unwrap_or_default(),
             interfaces: host::interfaces("self"),
         })
     }
 
+    /// CPU and memory are those by which pods are evicted; the root of cgroup v2 has no memory usage.
+    pub(crate) fn machine_stats(&self) -> CgroupStats {
+        let root = self.cgroups().and_then(|cgroups| CgroupStats::read(|controller| cgroups.hierarchy(controller)));
+        let mut stats = root.unwrap_or_default();
+
+        stats.created_seconds = machine::boot_seconds();
+        stats.cpu.nanoseconds = machine::cpu_nanoseconds();
+        stats.memory.working_set = machine::memory_used_bytes();
+        stats.memory.usage = stats.memory.usage.max(stats.memory.working_set + stats.memory.inactive_file);
+        stats.memory.limit = machine::memory_bytes().unsigned_abs();
+        stats.memory.swap = machine::swap_used_bytes();
+        stats.memory.swap_limit = machine::swap_bytes().unsigned_abs();
+        stats
+    }
+
     pub(crate) async fn pod_stats(self: &Arc<Self>, pods: Vec<Arc<Pod>>) -> Result<Vec<PodStats>, RuntimeError> {
+        let volumes = futures::future::join_all(pods.iter().map(|pod| self.volume_meters.read(pod::uid(pod)))).await;
+        let stats = self.pod_stats_without_volumes(pods).await?;
+        Ok(stats.into_iter().zip(volumes).map(|(stats, volumes)| PodStats { volumes, ..stats }).collect())
+    }
+
+    pub(crate) async fn pod_stats_without_volumes(
+        self: &Arc<Self>,
+        pods: Vec<Arc<Pod>>,
+    ) -> Result<Vec<PodStats>, RuntimeError> {
         let only = if let [pod] = pods.as_slice() { Some(pod::uid(pod)) } else { None };
         let containers = self.settings.runtime.container_stats(only).await?;
-        let kubelet = self.clone();
-        let volumes = futures::future::join_all(pods.iter().map(|pod| self.volume_meters.read(pod::uid(pod)))).await;
 
-        let measure = move || {
-            pods.into_iter().zip(volumes).map(|(pod, volumes)| kubelet.measure(pod, volumes, &containers)).collect()
-        };
+        let kubelet = self.clone();
+        let measure = move || pods.into_iter().map(|pod| kubelet.measure(pod, &containers)).collect();
         tokio::task::spawn_blocking(measure).await.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 
-    fn measure(&self, pod: Arc<Pod>, volumes: Vec<Volume>, all: &[ContainerStats]) -> PodStats {
-        let cgroup = |controller: &str| self.cgroups().map(|cgroups| cgroups.pod_dir(controller, &pod));
-        let by_cpu = cgroup("cpu").map(|dir| children(&dir)).unwrap_or_default();
-        let logs = self.pod_logs_dir(&pod);
-
-        let container = |stats: &ContainerStats| {
-            // Each runtime and driver names a container's cgroup differently, but always with its ID.
-            let own = by_cpu.iter().find(|dir| dir.to_string_lossy().contains(&stats.id));
-            let own_in = |controller| Some(cgroup(controller)?.join(own?.file_name()?));
-            let disk_io = own_in("blkio").map(|dir| host::disk_io(&dir)).unwrap_or_default();
-            let memory = own_in("memory");
-            Container {
-                stats: stats.clone(),
-                disk_io: disk_io.into_iter().map(|(number, counters)| (host::device_path(&number), counters)).collect(),
-                logs: DiskUsage::under(&logs.join(&*path_component(&stats.usage.container))),
-                cpu_stat: own.map(|dir| host::key_values(&dir.join("cpu.stat"))).unwrap_or_default(),
-                swap_bytes: memory.as_deref().map_or(0, host::swap_bytes),
-                oom_kills: memory.as_deref().map_or(0, host::oom_kills),
-                stalls: own.map(|dir| Stalls::of(dir)).unwrap_or_default(),
-                processes: own.map_or(0, |dir| host::processes_in(dir)),
-            }
+    fn measure(&self, pod: Arc<Pod>, all: &[ContainerStats]) -> PodStats {
+        let path = self.cgroup_parent(&pod);
+        let dirs = self.cgroups().map(|cgroups| children(&cgroups.pod_dir("cpu", &pod))).unwrap_or_default();
+        let read = |name: &str| {
+            let cgroups = self.cgroups()?;
+            CgroupStats::read(|controller| cgroups.pod_dir(controller, &pod).join(name))
         };
-        let mut containers: Vec<_> =
-            all.iter().filter(|each| each.usage.pod_uid == pod::uid(&pod)).map(container).collect();
+        // Each runtime and driver names a container's cgroup differently, but always with its ID. So does CRI-O its monitor's.
+        let child = |id: &str| {
+            let mut names = dirs.iter().filter_map(|dir| dir.file_name()?.to_str());
+            let name = names.find(|name| name.contains(id) && !name.contains("conmon"));
+            (format!("{path}/{}", name.unwrap_or(id)), name.and_then(read))
+        };
+
+        let logs_dir = self.pod_logs_dir(&pod);
+        let mut containers = Vec::new();
+        for stats in all.iter().filter(|each| each.usage.pod_uid == pod::uid(&pod)) {
+            let (path, cgroup) = child(&stats.id);
+            let logs = DiskUsage::under(&logs_dir.join(&*path_component(&stats.usage.container)));
+            let cgroup = with_runtime_stats(cgroup.unwrap_or_default(), stats);
+            containers.push(Container { stats: stats.clone(), logs, path, cgroup });
+        }
         containers.sort_by(|a, b| a.stats.usage.container.cmp(&b.stats.usage.container));
+
+        let sandbox_id = self.sandbox_ids.lock().get(pod::uid(&pod)).cloned();
+        let sandbox = sandbox_id.map(|id| {
+            let (path, cgroup) = child(&id);
+            Sandbox { id, path, cgroup }
+        });
 
         // Any process of the pod shows its network namespace.
         let process = if pod::host_network(&pod) {
             None
         } else {
-            by_cpu.iter().find_map(|dir| host::number(&dir.join("cgroup.procs")))
+            dirs.iter().find_map(|dir| host::number(&dir.join("cgroup.procs")))
         };
 
         PodStats {
-            cgroup: self.cgroup_parent(&pod),
-            containers,
-            volumes,
-            working_set_bytes: cgroup("memory").and_then(|dir| host::working_set_bytes(&dir)),
-            stalls: cgroup("cpu").map(|dir| Stalls::of(&dir)).unwrap_or_default(),
+            cgroup: read("").unwrap_or_else(|| total(&containers)),
+            sandbox: sandbox.unwrap_or_default(),
             interfaces: process.map(|pid| host::interfaces(&pid.to_string())).unwrap_or_default(),
-            processes: cgroup("pids").and_then(|dir| host::number(&dir.join("pids.current"))).unwrap_or(0),
+            volumes: Vec::new(),
+            containers,
+            path,
             pod,
         }
     }
 }
 
+fn with_runtime_stats(mut cgroup: CgroupStats, stats: &ContainerStats) -> CgroupStats {
+    cgroup.cpu.nanoseconds = stats.usage.cpu_nanoseconds;
+    cgroup.memory.working_set = stats.usage.memory_bytes;
+    cgroup.memory.usage = stats.memory_usage_bytes;
+    cgroup.memory.rss = stats.rss_bytes;
+    cgroup.memory.page_faults = stats.page_faults;
+    cgroup.memory.major_page_faults = stats.major_page_faults;
+    cgroup
+}
+
+/// For a pod without a cgroup.
+fn total(containers: &[Container]) -> CgroupStats {
+    let mut total = CgroupStats::default();
+    for each in containers {
+        total.cpu.nanoseconds += each.cgroup.cpu.nanoseconds;
+        total.memory.working_set += each.cgroup.memory.working_set;
+    }
+    total
+}
+
 fn children(dir: &Path) -> Vec<PathBuf> {
-    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }
 
 #[cfg(test)]
@@ -210,7 +267,8 @@ mod tests {
     fn usage_is_split_by_file_system_and_includes_the_pods_own_memory() {
         let mut container = Container { logs: DiskUsage { bytes: 1, inodes: 0 }, ..Container::default() };
         container.stats.layer_bytes = 2;
-        let stats = PodStats { containers: vec![container], working_set_bytes: Some(9), ..PodStats::default() };
+        let mut stats = PodStats { containers: vec![container], ..PodStats::default() };
+        stats.cgroup.memory.working_set = 9;
 
         let parts = [DiskPart::All, DiskPart::LogsAndVolumes, DiskPart::WritableLayers];
         assert_eq!(parts.map(|part| stats.usage_of(part).disk_bytes), [3, 1, 2]);

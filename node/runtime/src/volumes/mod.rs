@@ -2,6 +2,7 @@
 
 mod atomic;
 mod csi;
+pub(crate) mod deletions;
 mod directory;
 mod host;
 mod host_path;
@@ -24,7 +25,7 @@ use xebec_node_core::internal::{
     files::{self, ProjectedToken},
 };
 
-pub(crate) use self::node::NodeVolumes;
+pub(crate) use self::{csi::DriverStats, node::NodeVolumes};
 pub use self::{host::HostVolumes, pod_dir::PodDirVolumes, request::VolumeRequest};
 use crate::objects::ObjectError;
 

@@ -11,10 +11,8 @@ use std::{
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{NFSVolumeSource, Node, Pod};
-use kube::api::{Api, Patch, PatchParams};
 use parking_lot::Mutex;
-use serde_json::json;
-use xebec_api::typed::csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER};
+use xebec_api::typed::csi::LOCAL_DRIVER;
 use xebec_client::{Cache, EventType, ObjectKey};
 use xebec_node_core::{
     internal::env::{DownwardValues, Objects},
@@ -24,6 +22,7 @@ use xebec_node_core::{
 use super::{
     HostVolumes, Mounted, Mounts, PodDirVolumes, Tokens, VolumeError, VolumeRequest, Volumes,
     csi::{Csi, Source},
+    deletions,
     local::LocalDirs,
     mount_table, ownership,
     records::{Kind, Record, Records},
@@ -216,6 +215,9 @@ impl NodeVolumes {
 
                 let node = nodes.get(&ObjectKey::cluster(&self.csi.node_name));
                 self.adopt_orphans(&kubelet, &pods);
+                if let Some(node) = &node {
+                    self.csi.check_in_use(node).await;
+                }
                 let results = [self.delete_local(node.as_deref()).await, self.csi.report_in_use().await];
                 let error = results.into_iter().find_map(Result::err);
                 if let Some(error) = &error {
@@ -239,10 +241,8 @@ impl NodeVolumes {
 
     /// Carries out the orders in the Node's annotations, and returns the first error.
     async fn delete_local(&self, node: Option<&Node>) -> io::Result<()> {
-        let Some(annotations) = node.and_then(|node| node.metadata.annotations.as_ref()) else { return Ok(()) };
-
         let mut result = Ok(());
-        for handle in annotations.keys().filter_map(|key| key.strip_prefix(DELETE_LOCAL_PREFIX)) {
+        for handle in node.map(deletions::ordered).unwrap_or_default() {
             let deleted = self.delete_unless_used(handle).await;
             result = result.and(deleted.map_err(|error| io::Error::other(format!("volume {handle}: {error}"))));
         }
@@ -259,13 +259,7 @@ impl NodeVolumes {
         tokio::task::spawn_blocking(move || local.delete(&owned)).await??;
         tracing::info!(volume = handle, "local volume deleted");
 
-        let key = format!("{DELETE_LOCAL_PREFIX}{handle}");
-        let done = Patch::Merge(json!({"metadata": {"annotations": {key: null}}}));
-        Api::<Node>::all(self.csi.client.clone())
-            .patch(&self.csi.node_name, &PatchParams::default(), &done)
-            .await
-            .map_err(io::Error::other)?;
-        Ok(())
+        deletions::confirm(&self.csi.client, &self.csi.node_name, handle).await
     }
 }
 
@@ -304,7 +298,8 @@ fn nfs_source(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> String 
 
 #[cfg(test)]
 mod tests {
-    use serde_json::from_value;
+    use serde_json::{from_value, json};
+    use xebec_api::typed::csi::DELETE_LOCAL_PREFIX;
 
     use super::*;
     use crate::fake_api::FakeApi;

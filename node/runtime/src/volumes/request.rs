@@ -32,11 +32,13 @@ pub struct VolumeRequest {
     pub(super) values: DownwardValues,
     /// Events for the pod, with their reasons and messages.
     pub(crate) events: Mutex<Vec<(EventType, &'static str, String)>>,
+    /// Set with the volume, if its driver measures it.
+    pub(crate) driver_stats: Mutex<Option<super::DriverStats>>,
 }
 
 impl VolumeRequest {
     pub(crate) fn new(pod: Arc<Pod>, volume: Volume, sources: VolumeObjects, values: DownwardValues) -> Self {
-        Self { pod, volume, sources, values, files: None, events: Mutex::default() }
+        Self { pod, volume, sources, values, files: None, events: Mutex::default(), driver_stats: Mutex::default() }
     }
 
     /// Computes [`Self::files`], with `pod` as the downward API shows it.

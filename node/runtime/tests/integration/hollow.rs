@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use xebec_node::{
     hollow::HollowRuntime,
-    internal::Settings,
+    internal::{HostKind, Settings},
     kubelet::{Kubelet, PodUpdate},
     objects::NoObjects,
     volumes::{HollowVolumes, Mounts, Tokens, VolumeError, Volumes},
@@ -31,7 +31,10 @@ fn kubelet_with(volumes: Arc<dyn Volumes>, stop: &CancellationToken) -> Arc<Kube
         volumes,
         Arc::new(NoObjects),
     );
-    Kubelet::start(Settings { cpu_milli: 1000, memory_bytes: 1 << 30, ..settings }, stop.clone())
+    Kubelet::start(
+        Settings { host: HostKind::Hollow, cpu_milli: 1000, memory_bytes: 1 << 30, ..settings },
+        stop.clone(),
+    )
 }
 
 fn pod(index: usize) -> Pod {

@@ -26,6 +26,7 @@ pub(in crate::kubelet) struct ContainerInputs {
     pub kubelet: Arc<Kubelet>,
     pub pod: Arc<Pod>,
     pub spec: Container,
+    pub sandbox_id: String,
     pub restart_count: u32,
     pub environment: Vec<(String, String)>,
     pub image: ImageInfo,
@@ -41,6 +42,19 @@ pub(in crate::kubelet) struct ContainerInputs {
 
 /// A container's configuration. It also creates the files and bind mounts that this names.
 pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<cri::ContainerConfig, ConfigError> {
+    build(inputs, |container, variables| mounts::add_all(container, inputs, variables))
+}
+
+pub(in crate::kubelet) fn container_without_mounts(
+    inputs: &ContainerInputs,
+) -> Result<cri::ContainerConfig, ConfigError> {
+    build(inputs, |_, _| Ok(()))
+}
+
+fn build(
+    inputs: &ContainerInputs,
+    add_mounts: impl FnOnce(&mut cri::ContainerConfig, &BTreeMap<String, String>) -> Result<(), ConfigError>,
+) -> Result<cri::ContainerConfig, ConfigError> {
     let ContainerInputs { kubelet, pod, spec, restart_count, .. } = inputs;
     let known: BTreeMap<String, String> = inputs.environment.iter().cloned().collect();
     let expanded = |words: &Option<Vec<String>>| expand_command(words.as_deref(), &known).map_err(ConfigError::new);
@@ -67,9 +81,7 @@ pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<cri::Con
         ..Default::default()
     };
 
-    if kubelet.settings.runtime.is_real() {
-        mounts::add_all(&mut container, inputs, &known)?;
-    }
+    add_mounts(&mut container, &known)?;
 
     // After the mounts, as upstream: a container that fails `runAsNonRoot` still has its `subPath` directories made.
     container.linux = Some(cri::LinuxContainerConfig {

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{labels, pod};
 
 pub(super) use self::{
-    container::{ContainerInputs, container},
+    container::{ContainerInputs, container, container_without_mounts},
     limits::limits,
     sandbox::{resolver, sandbox},
 };

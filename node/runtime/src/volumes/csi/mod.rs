@@ -4,6 +4,7 @@ mod expand;
 mod publish;
 mod registration;
 mod source;
+mod stats;
 #[cfg(test)]
 mod tests;
 
@@ -24,10 +25,24 @@ use tonic::{Code, Status, transport::Channel};
 use xebec_proto::csi::v1::node_client::NodeClient;
 
 pub(super) use self::source::Source;
+pub(crate) use self::stats::DriverStats;
 use super::records::Records;
 
 /// Time for one call of a driver, as upstream's `csiTimeout`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The registered drivers, by name.
+#[derive(Clone, Default)]
+struct Drivers(Arc<Mutex<HashMap<String, Channel>>>);
+
+impl Drivers {
+    fn channel(&self, name: &str) -> io::Result<Channel> {
+        let channel = self.0.lock().get(name).cloned();
+        channel.ok_or_else(|| {
+            io::Error::other(format!("driver name {name} not found in the list of registered CSI drivers"))
+        })
+    }
+}
 
 pub(super) struct Csi {
     /// `--kubelet-dir`.
@@ -35,7 +50,9 @@ pub(super) struct Csi {
     pub(super) node_name: String,
     pub(super) client: kube::Client,
     records: Arc<Records>,
-    drivers: Mutex<HashMap<String, NodeClient<Channel>>>,
+    drivers: Drivers,
+    /// The unique names of the volumes that this process has staged. Their further pods only publish them.
+    staged: Mutex<BTreeSet<String>>,
     /// By the volume's unique name: a driver gets one call at a time for a volume.
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
     /// The size in bytes that each published volume was last seen with on this node, by its target.
@@ -48,15 +65,23 @@ pub(super) struct Csi {
 
 impl Csi {
     pub(super) fn new(dir: PathBuf, node_name: &str, client: kube::Client, records: Arc<Records>) -> Self {
-        let (drivers, locks, sizes, reported, csi_node_turn) = Default::default();
-        Self { dir, node_name: node_name.to_owned(), client, records, drivers, locks, sizes, reported, csi_node_turn }
+        let (drivers, staged, locks, sizes, reported, csi_node_turn) = Default::default();
+        Self {
+            dir,
+            node_name: node_name.to_owned(),
+            client,
+            records,
+            drivers,
+            staged,
+            locks,
+            sizes,
+            reported,
+            csi_node_turn,
+        }
     }
 
     fn driver(&self, name: &str) -> io::Result<NodeClient<Channel>> {
-        let driver = self.drivers.lock().get(name).cloned();
-        driver.ok_or_else(|| {
-            io::Error::other(format!("driver name {name} not found in the list of registered CSI drivers"))
-        })
+        self.drivers.channel(name).map(NodeClient::new)
     }
 
     async fn lock(&self, unique_name: String) -> OwnedMutexGuard<()> {
@@ -68,6 +93,13 @@ impl Csi {
             lock
         };
         lock.lock_owned().await
+    }
+
+    /// Makes the next report a write if another writer has changed the Node's list.
+    pub(super) async fn check_in_use(&self, node: &Node) {
+        let listed = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
+        let listed: BTreeSet<String> = listed.cloned().collect();
+        self.reported.lock().await.take_if(|reported| *reported != listed);
     }
 
     /// Tells the attach-detach controller which volumes it must not detach.

@@ -25,7 +25,7 @@ use xebec_node_core::{
 };
 use xebec_proto::csi::v1::{self as rpc, node_client::NodeClient, volume_capability};
 
-use super::{Csi, Source, call, is_uncertain};
+use super::{Csi, DriverStats, Source, call, is_uncertain};
 use crate::volumes::{
     VolumeRequest,
     mount_table::{self, remove_mount_point},
@@ -108,9 +108,19 @@ impl Csi {
         let publish_context = volume.attachment(&own).await?;
 
         save(Progress::Staged)?;
-        volume.stage(&own, &publish_context).await.map_err(|error| revert_to(Progress::None, error))?;
+        // Taken out until the volume is published, so that an attempt after a failure stages it again.
+        let is_staged = self.staged.lock().remove(&own.unique_name());
+        if !is_staged {
+            volume.stage(&own, &publish_context).await.map_err(|error| revert_to(Progress::None, error))?;
+        }
         let record = save(Progress::Published)?;
         volume.publish(&own, &target, publish_context).await.map_err(|error| revert_to(Progress::Staged, error))?;
+        if own.staging.is_some() {
+            self.staged.lock().insert(own.unique_name());
+        }
+        if volume.has(capability::GET_VOLUME_STATS) {
+            *request.driver_stats.lock() = Some(DriverStats::new(self.drivers.clone(), &own, &target));
+        }
 
         let takes_group = csi::takes_fs_group(volume.driver.as_ref(), &source.fs_type, &source.access_modes);
         if takes_group && !is_complete && !source.read_only && !volume.has(capability::VOLUME_MOUNT_GROUP) {
@@ -160,6 +170,7 @@ impl Csi {
             && own.progress > Progress::None
             && staged == 1
         {
+            self.staged.lock().remove(&own.unique_name());
             let request =
                 rpc::NodeUnstageVolumeRequest { volume_id: own.handle.clone(), staging_target_path: text(staging) };
             call("NodeUnstageVolume", self.driver(&own.driver)?.node_unstage_volume(request)).await?;

@@ -2,7 +2,7 @@
 //! DRA drivers register there too. Each socket is registered by itself, so a plugin that hangs delays no other.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     fs, io,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
     path::{Path, PathBuf},
@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc};
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc, stream::FuturesUnordered};
 use k8s_openapi::api::{
     core::v1::Node,
     storage::v1::{CSIDriver, CSINode, CSINodeDriver, VolumeNodeResources},
@@ -40,6 +40,8 @@ const RETRY_MAX: Duration = Duration::from_secs(120);
 const GET_INFO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sockets that are registered, or wait for a retry, at one time. Further ones wait.
 const REGISTRATIONS_MAX: usize = 256;
+/// Levels of directories in which sockets are found.
+const DEPTH_MAX: usize = 4;
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 
 /// A socket's path, inode and change time: a driver that restarts makes a new one.
@@ -82,7 +84,7 @@ impl Csi {
             }
 
             let is_registered = |name: &str| names.lock().values().any(|own| own == name);
-            is_published &= self.drivers.lock().extract_if(|name, _| !is_registered(name)).count() == 0;
+            is_published &= self.drivers.0.lock().extract_if(|name, _| !is_registered(name)).count() == 0;
             if !is_published {
                 // After a restart of the agent, the CSINode's drivers stay until all plugins have had time to say their names.
                 let are_names_known = names.lock().len() == known.len() || began.elapsed() > GET_INFO_TIMEOUT;
@@ -140,26 +142,33 @@ impl Csi {
             )));
         }
 
-        let driver = NodeClient::new(unix_channel(endpoint(info, socket)));
-        self.publish_driver(&info.name, driver.clone()).await?;
-        self.drivers.lock().insert(info.name.clone(), driver);
+        let channel = unix_channel(endpoint(info, socket));
+        self.publish_driver(&info.name, NodeClient::new(channel.clone())).await?;
+        self.drivers.0.lock().insert(info.name.clone(), channel);
         tracing::info!(driver = info.name, "CSI driver registered");
         Ok(())
     }
 
     /// Asks drivers for their attach limit again, as often as their `nodeAllocatableUpdatePeriodSeconds` says.
     pub(in crate::volumes) async fn update_attach_limits(&self) {
-        let mut due = HashMap::<String, Instant>::new();
+        let mut busy = HashSet::<String>::new();
+        let mut updates = FuturesUnordered::new();
         loop {
-            tokio::time::sleep(SCAN_INTERVAL).await;
-            let drivers = self.drivers.lock().clone();
-            due.retain(|_, time| *time > Instant::now());
-            for (name, driver) in drivers {
-                if due.contains_key(&name) {
-                    continue;
+            tokio::select! {
+                Some(name) = updates.next() => busy.retain(|other| *other != name),
+                () = tokio::time::sleep(SCAN_INTERVAL) => {}
+            }
+
+            // Each by itself, so that a driver that hangs delays no other.
+            let drivers = self.drivers.0.lock().clone();
+            for (name, channel) in drivers {
+                if busy.insert(name.clone()) {
+                    updates.push(async move {
+                        let pause = self.update_attach_limit(&name, NodeClient::new(channel)).await;
+                        tokio::time::sleep(pause.max(SCAN_INTERVAL)).await;
+                        name
+                    });
                 }
-                let pause = self.update_attach_limit(&name, driver).await;
-                due.insert(name, Instant::now() + pause);
             }
         }
     }
@@ -252,17 +261,22 @@ fn endpoint(info: &PluginInfo, socket: &Path) -> PathBuf {
     if info.endpoint.is_empty() { socket.to_owned() } else { info.endpoint.trim_start_matches("unix://").into() }
 }
 
+/// As a kubelet, also in subdirectories.
 fn sockets(dir: &Path) -> Vec<Socket> {
-    let entries = fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
-    let socket = |entry: fs::DirEntry| {
-        let found = entry.metadata().ok().filter(|found| found.file_type().is_socket())?;
-        Some((entry.path(), found.ino(), found.ctime(), found.ctime_nsec()))
-    };
-    entries.filter_map(socket).collect()
+    let mut sockets = Vec::new();
+    let mut dirs = vec![(dir.to_owned(), 1)];
+    while let Some((dir, depth)) = dirs.pop() {
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
+            let Ok(found) = entry.metadata() else { continue };
+            if found.file_type().is_socket() {
+                sockets.push((entry.path(), found.ino(), found.ctime(), found.ctime_nsec()));
+            } else if found.is_dir() && depth < DEPTH_MAX {
+                dirs.push((entry.path(), depth + 1));
+            }
+        }
+    }
+    sockets
 }
 
 #[cfg(test)]
@@ -274,7 +288,8 @@ mod tests {
     #[test]
     fn only_visible_sockets_are_plugins_and_a_replaced_one_is_new() {
         let dir = tempfile::tempdir().unwrap();
-        let [visible, hidden] = ["a.sock", ".b.sock"].map(|name| dir.path().join(name));
+        fs::create_dir(dir.path().join("vendor")).unwrap();
+        let [visible, hidden] = ["vendor/a.sock", ".b.sock"].map(|name| dir.path().join(name));
         let _listeners = [&visible, &hidden].map(|path| UnixListener::bind(path).unwrap());
         fs::write(dir.path().join("file"), "").unwrap();
 

@@ -157,7 +157,7 @@ async fn a_volume_is_where_tools_look_and_its_last_pod_unstages_only_it() {
     for request in [first, second] {
         bench.volumes.unmount(&request.pod).await.unwrap();
     }
-    assert_eq!(bench.driver.take_calls(), "stage publish stage publish unpublish unpublish unstage");
+    assert_eq!(bench.driver.take_calls(), "stage publish publish unpublish unpublish unstage");
     assert_eq!(fs::read_dir(bench.dir.path().join("plugins/kubernetes.io/csi/driver")).unwrap().count(), 0);
 
     assert_eq!(bench.set_up(&claimed("c", "Block")).await, "plugins/kubernetes.io/csi/volumeDevices/publish/pv/c");
@@ -258,4 +258,18 @@ async fn the_attach_limit_is_updated_only_for_a_driver_with_a_period() {
     let csi_node = bench.api.lock().writes.pop().unwrap();
     assert_eq!(csi_node["spec"]["drivers"][0]["allocatable"]["count"], 7);
     assert_eq!(pause.as_secs(), 10);
+}
+
+#[tokio::test]
+async fn the_volumes_in_use_are_reported_again_after_another_writer_has_changed_them() {
+    let bench = Bench::new(json!({})).await;
+    let csi = &bench.volumes.csi;
+    csi.report_in_use().await.unwrap();
+
+    for (listed, patches) in [(json!([]), 0), (json!(["other"]), 1)] {
+        bench.api.lock().patches.clear();
+        csi.check_in_use(&from_value(json!({"status": {"volumesInUse": listed}})).unwrap()).await;
+        csi.report_in_use().await.unwrap();
+        assert_eq!(bench.api.lock().patches.len(), patches);
+    }
 }

@@ -146,3 +146,18 @@ async fn a_containers_status_has_the_health_of_its_devices() {
     let expected = json!([{"name": RESOURCE, "resources": [{"resourceID": "b", "health": "Healthy"}]}]);
     assert_eq!(agent.status("p", "/containerStatuses/0/allocatedResourcesStatus"), expected);
 }
+
+#[tokio::test]
+async fn a_container_restarts_with_its_device_while_the_plugin_is_away() {
+    let machine = Machine::new();
+    let pod = pod("p", json!({"containers": [{"resources": {"limits": {RESOURCE: "1"}}}]}));
+    start(&machine).await.run(&pod).await;
+
+    let devices = Arc::new(DevicePlugins::open(&machine.path("no-plugins"), machine.dir.path()).unwrap());
+    let agent = machine.start_with(Settings { device_plugins: Some(devices), ..machine.settings() });
+    agent.run(&pod).await;
+    machine.exit("c1");
+
+    agent.expect("p", "/containerStatuses/0/restartCount", 1).await;
+    assert_eq!(machine.state.lock().containers["c2"].0.config.as_ref().unwrap().devices[0].host_path, "/dev/b");
+}
