@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Subcommand;
 use nix::fcntl::{Flock, FlockArg};
 use xebec_installer::internal::Release;
@@ -14,7 +14,7 @@ use xebec_machine::{entrance, kubectl, preflight};
 
 use crate::{
     Cluster, ClusterSpec, Host, Placement, Role, State, create_token, example, kill_worker_host, kubernetes_version,
-    progress::Progress, start_host,
+    master, node_args, progress::Progress, start_host,
 };
 
 /// The command line of `xebec cluster`.
@@ -23,11 +23,11 @@ pub struct CommandLine {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
-    options: UpOptions,
+    options: Options,
 }
 
 #[derive(Debug, Default, clap::Args)]
-struct UpOptions {
+struct Options {
     /// With `up`: also apply the guestbook, wait until it answers, and print its address
     #[arg(long, global = true)]
     example: bool,
@@ -37,6 +37,37 @@ struct UpOptions {
     /// With `up`: Kubernetes version at which a new cluster starts, from 1.35 to 1.37 [default: the newest]
     #[arg(long, global = true, value_name = "VERSION")]
     kubernetes_version: Option<Release>,
+    /// With `up`, `join` or `host start`: a flag of `xebec node` for those nodes, such as pod-network=none. Repeatable; the
+    /// flags replace those given before, and an empty one removes them
+    #[arg(long, global = true, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
+    node_arg: Vec<String>,
+    /// With `down` or `host`: act only on this cluster [default: `down` on both, `host` on the first that exists]
+    #[arg(long, global = true, value_name = "CLUSTER")]
+    only: Option<Kind>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Kind {
+    /// The cluster of `up`
+    Reference,
+    /// The cluster of `up --hollow`
+    Hollow,
+}
+
+impl Options {
+    fn check(&self, command: &Command) -> Result<()> {
+        let is_up = matches!(command, Command::Up { .. });
+        let has_containers = matches!(command, Command::Up { hollow: None });
+        let starts_nodes = is_up || matches!(command, Command::Join { .. } | Command::Host(HostCommand::Start { .. }));
+        let chooses = matches!(command, Command::Down | Command::Host(_));
+
+        ensure!(has_containers || !self.dual_stack, "--dual-stack is for `up` without --hollow");
+        ensure!(has_containers || !self.example, "--example is for `up` without --hollow");
+        ensure!(is_up || self.kubernetes_version.is_none(), "--kubernetes-version is for `up`");
+        ensure!(starts_nodes || self.node_arg.is_empty(), "--node-arg is for `up`, `join` and `host start`");
+        ensure!(chooses || self.only.is_none(), "--only is for `down` and `host`");
+        Ok(())
+    }
 }
 
 impl CommandLine {
@@ -45,13 +76,16 @@ impl CommandLine {
     /// # Errors
     /// A prerequisite is missing, or a step failed.
     pub fn run(self) -> Result<()> {
-        match self.command {
-            Command::Up { hollow: None } => up(None, &self.options),
-            _ if self.options.dual_stack => bail!("--dual-stack is for `up` without --hollow"),
-            _ if self.options.example => bail!("--example is for `up` without --hollow"),
-            Command::Up { hollow } => up(hollow, &self.options),
-            _ if self.options.kubernetes_version.is_some() => bail!("--kubernetes-version is for `up`"),
-            command => command.run(),
+        let Self { command, options } = self;
+        options.check(&command)?;
+
+        match command {
+            Command::Up { hollow } => up(hollow, &options),
+            Command::Down => down(options.only),
+            Command::Join { token } => join(&token, &options.node_arg),
+            Command::Host(HostCommand::List) => list(options.only),
+            Command::Host(HostCommand::Kill { name, host }) => kill(options.only, &name, host),
+            Command::Host(HostCommand::Start { name }) => start(&name, &options),
         }
     }
 }
@@ -104,14 +138,7 @@ impl Command {
     /// # Errors
     /// A prerequisite is missing, or a step failed.
     pub fn run(self) -> Result<()> {
-        match self {
-            Self::Up { hollow } => up(hollow, &UpOptions::default()),
-            Self::Down => down(),
-            Self::Join { token } => join(&token),
-            Self::Host(HostCommand::List) => list(),
-            Self::Host(HostCommand::Kill { name, host }) => kill(&name, host),
-            Self::Host(HostCommand::Start { name }) => start(&name),
-        }
+        CommandLine { command: self, options: Options::default() }.run()
     }
 }
 
@@ -121,6 +148,8 @@ const GUESTBOOK: &str = "examples/guestbook/";
 const LOOPBACK_BASE_PORT: u16 = 16440;
 /// Maximum number of hollow nodes that one process simulates.
 const HOLLOW_NODES_MAX: u8 = 100;
+/// In the hollow cluster's directory: its number of nodes, for `host start`.
+const HOLLOW_NODES_FILE: &str = "hollow-nodes";
 
 fn reference(binary: PathBuf) -> ClusterSpec {
     ClusterSpec {
@@ -145,9 +174,15 @@ fn hollow(nodes: u8, binary: PathBuf) -> ClusterSpec {
     }
 }
 
-/// The two clusters that this command can manage.
-fn known_clusters() -> Result<[ClusterSpec; 2]> {
-    Ok([reference(this_program()?), hollow(1, this_program()?)])
+/// The two clusters that this command can manage, or the chosen one.
+fn known_clusters(only: Option<Kind>) -> Result<Vec<ClusterSpec>> {
+    let reference = reference(this_program()?);
+    let hollow = hollow(1, this_program()?);
+    Ok(match only {
+        None => vec![reference, hollow],
+        Some(Kind::Reference) => vec![reference],
+        Some(Kind::Hollow) => vec![hollow],
+    })
 }
 
 /// The running binary, which contains every component.
@@ -155,7 +190,7 @@ fn this_program() -> Result<PathBuf> {
     env::current_exe().context("cannot find this program")
 }
 
-fn up(hollow_nodes: Option<u8>, options: &UpOptions) -> Result<()> {
+fn up(hollow_nodes: Option<u8>, options: &Options) -> Result<()> {
     let spec = match hollow_nodes {
         Some(nodes) if !(1..=HOLLOW_NODES_MAX).contains(&nodes) => {
             bail!("--hollow takes 1 to {HOLLOW_NODES_MAX} nodes")
@@ -177,8 +212,19 @@ fn up(hollow_nodes: Option<u8>, options: &UpOptions) -> Result<()> {
     if let Some(release) = options.kubernetes_version {
         kubernetes_version::set_initial_version(&spec, release)?;
     }
+    if let Some(nodes) = hollow_nodes {
+        master::enable_local_volumes(&spec)?;
+        fs::write(spec.dir.join(HOLLOW_NODES_FILE), nodes.to_string())?;
+    }
 
     let cluster = Cluster::new(spec);
+    if !options.node_arg.is_empty() {
+        for host in hosts(&cluster)?.iter().filter(|host| host.role == Role::Worker) {
+            node_args::set_node_args(&cluster, host, &options.node_arg)?;
+        }
+        node_args::set_default(&cluster.spec, &options.node_arg)?;
+    }
+
     let started = Instant::now();
     crate::install(&cluster)?;
     crate::up(&cluster)?;
@@ -205,10 +251,10 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
     println!("export KUBECONFIG={}", cluster.kubeconfig().display());
     println!("kubectl get nodes -o wide");
     println!("{} dashboard      # the cluster in a browser", this_program()?.display());
+    if Path::new(GUESTBOOK).exists() {
+        println!("kubectl apply -f {GUESTBOOK} && kubectl rollout status deployment/frontend");
+    }
     if cluster.spec.has_hosts() {
-        if Path::new(GUESTBOOK).exists() {
-            println!("kubectl apply -f {GUESTBOOK} && kubectl rollout status deployment/frontend");
-        }
         println!("{entrance} join --token {}      # a third node", create_token(cluster)?);
         println!("{entrance} host kill m1 && {entrance} host start m1      # kill a master, restart it");
     }
@@ -216,13 +262,16 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn down() -> Result<()> {
+fn down(only: Option<Kind>) -> Result<()> {
     let mut found = false;
-    for spec in known_clusters()? {
+    for spec in known_clusters(only)? {
         if spec.dir.exists() {
             found = true;
             if spec.has_hosts() && !preflight::is_root() {
-                bail!("the cluster under {} was started by root; take it down as root", spec.dir.display());
+                bail!(
+                    "the cluster under {} was started by root; take it down as root, or add --only hollow",
+                    spec.dir.display()
+                );
             }
 
             let lock_held = lock(&spec)?;
@@ -237,16 +286,20 @@ fn down() -> Result<()> {
     Ok(())
 }
 
-fn join(token: &str) -> Result<()> {
-    let cluster = running()?;
+fn join(token: &str, flags: &[String]) -> Result<()> {
+    let cluster = running(None)?;
     let _lock = lock(&cluster.spec)?;
+    if !flags.is_empty() {
+        node_args::set_node_args(&cluster, &cluster.spec.worker(crate::up::next_worker(&cluster)?), flags)?;
+    }
+
     let host = crate::join(&cluster, token)?;
     println!("{} has joined", host.name);
     Ok(())
 }
 
-fn list() -> Result<()> {
-    let cluster = running()?;
+fn list(only: Option<Kind>) -> Result<()> {
+    let cluster = running(only)?;
     // Hosts are listed even if a leader cannot be determined.
     let leaders = [
         ("store", cluster.store_leader()),
@@ -270,8 +323,8 @@ fn list() -> Result<()> {
     Ok(())
 }
 
-fn kill(name: &str, whole_host: bool) -> Result<()> {
-    let cluster = running()?;
+fn kill(only: Option<Kind>, name: &str, whole_host: bool) -> Result<()> {
+    let cluster = running(only)?;
     let host = find(&cluster, name)?;
     if whole_host && host.role == Role::Worker {
         kill_worker_host(&cluster, &host)?;
@@ -282,17 +335,24 @@ fn kill(name: &str, whole_host: bool) -> Result<()> {
     Ok(())
 }
 
-fn start(name: &str) -> Result<()> {
-    let cluster = running()?;
-    start_host(&cluster, &find(&cluster, name)?)?;
+fn start(name: &str, options: &Options) -> Result<()> {
+    let cluster = running(options.only)?;
+    let host = find(&cluster, name)?;
+    if !options.node_arg.is_empty() {
+        ensure!(host.role == Role::Worker, "--node-arg is for nodes, and {name} is a master");
+        node_args::set_node_args(&cluster, &host, &options.node_arg)?;
+    }
+
+    start_host(&cluster, &host)?;
     println!("{name} started");
     Ok(())
 }
 
-fn running() -> Result<Cluster> {
-    for spec in known_clusters()? {
+fn running(only: Option<Kind>) -> Result<Cluster> {
+    for spec in known_clusters(only)? {
         if State::load(&spec.dir)?.is_some() {
-            return Ok(Cluster::new(spec));
+            let saved = fs::read_to_string(spec.dir.join(HOLLOW_NODES_FILE)).ok().and_then(|text| text.parse().ok());
+            return Ok(Cluster::new(ClusterSpec { hollow: saved.or(spec.hollow), ..spec }));
         }
     }
     bail!("no cluster is running: {} up", entrance())
@@ -326,4 +386,27 @@ fn lock(spec: &ClusterSpec) -> Result<Flock<fs::File>> {
     let file = fs::File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock)
         .map_err(|(_, _)| anyhow::anyhow!("another command is changing this cluster; wait for it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_chosen_cluster_is_acted_on() {
+        let names = |only| known_clusters(only).unwrap().into_iter().map(|spec| spec.name).collect::<Vec<_>>();
+        assert_eq!(names(None), ["xebec", "xebec-hollow"]);
+        assert_eq!(names(Some(Kind::Reference)), ["xebec"]);
+        assert_eq!(names(Some(Kind::Hollow)), ["xebec-hollow"]);
+    }
+
+    #[test]
+    fn an_option_of_another_subcommand_is_rejected() {
+        let only = Options { only: Some(Kind::Hollow), ..Options::default() };
+        let flags = Options { node_arg: vec!["disable-dns".into()], ..Options::default() };
+        let commands = [Command::Down, Command::Up { hollow: None }];
+
+        assert_eq!(commands.each_ref().map(|command| only.check(command).is_ok()), [true, false]);
+        assert_eq!(commands.each_ref().map(|command| flags.check(command).is_ok()), [false, true]);
+    }
 }

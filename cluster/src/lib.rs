@@ -22,6 +22,7 @@ mod kubernetes_version;
 mod leaders;
 mod master;
 pub mod network;
+mod node_args;
 mod node_mounts;
 pub mod progress;
 mod spec;

@@ -11,7 +11,7 @@ use crate::{
     Cluster, Host, Role, State, Worker,
     admin::Admin,
     cleanup::with_cleanup,
-    images, network,
+    images, network, node_args,
     process::{Launch, wait_for},
     progress::{Progress, Step},
     spec::{ROUTED_WORKER, WORKERS_MAX},
@@ -174,12 +174,17 @@ pub fn start_host(cluster: &Cluster, host: &Host) -> Result<()> {
 /// # Errors
 /// The cluster does not run, is full, or the node does not become ready (a wrong token, for one).
 pub fn join(cluster: &Cluster, token: &str) -> Result<Host> {
+    join_as(cluster, token, next_worker(cluster)?)
+}
+
+/// The number of the worker that [`join`] adds.
+pub(crate) fn next_worker(cluster: &Cluster) -> Result<u8> {
     let workers = State::load(&cluster.spec.dir)?.unwrap_or_default().workers;
     let number = workers.into_iter().filter(|number| *number != ROUTED_WORKER).max().unwrap_or(0) + 1;
     if number > WORKERS_MAX {
         bail!("the address plan holds {WORKERS_MAX} workers, and all are taken");
     }
-    join_as(cluster, token, number)
+    Ok(number)
 }
 
 /// As [`join`], for the one worker that is on a subnet of its own, behind a router.
@@ -257,10 +262,18 @@ fn wait_nodes_ready(cluster: &Cluster, expected: usize, started: &[Host], step: 
 
         let Ok(nodes) = admin.get("/api/v1/nodes") else { return Ok(None) };
         let items = nodes["items"].as_array().cloned().unwrap_or_default();
-        let ready = items.iter().filter(|node| is_ready(node)).count();
+        let ready = items.iter().filter(|node| is_ready(node) || waits_for_cni(cluster, node)).count();
         step.note(&format!("{ready} of {expected}"));
         Ok((ready >= expected).then_some(()))
     })
+}
+
+/// With `--pod-network=none`, a node is not ready until its user has installed a CNI plugin, for which `up` must have returned.
+fn waits_for_cni(cluster: &Cluster, node: &serde_json::Value) -> bool {
+    let number = node["metadata"]["name"].as_str().and_then(|name| name.strip_prefix('n')?.parse().ok());
+    let host = number.filter(|number| (1..=ROUTED_WORKER).contains(number)).map(|number| cluster.spec.worker(number));
+    let flags = host.and_then(|host| node_args::load(&cluster.spec, &host).ok()).unwrap_or_default();
+    flags.iter().any(|flag| flag == "--pod-network=none")
 }
 
 fn is_ready(node: &serde_json::Value) -> bool {

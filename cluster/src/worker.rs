@@ -6,12 +6,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use xebec_machine::{preflight::CNI_BIN_DIR, shell};
+use xebec_machine::shell;
 
 use crate::{
     Cluster, Host,
     images::PAUSE_IMAGE,
-    network, node_mounts,
+    network, node_args,
+    node_mounts::{self, NodePaths},
     process::{Launch, wait_for},
 };
 
@@ -40,20 +41,21 @@ impl Cluster {
         }
         self.start_runtime(host)?;
 
+        let paths = NodePaths::of(host);
         let images = self.spec.dir.join("images");
         let mut argv = self.node_argv(host, entry);
         argv.extend([
             format!("--container-runtime-endpoint=unix://{}", host.dir.join("containerd.sock").display()),
             format!("--image-dir={}", images.display()),
             format!("--cni-conf-dir={}", host.dir.join("cni").display()),
-            format!("--cni-bin-dir={CNI_BIN_DIR}"),
+            format!("--cni-bin-dir={}", paths.cni_bin.display()),
             format!("--cgroup-root={}", self.cgroup_root(host)),
             format!("--memory-dir={}", self.memory_dir(host).display()),
-            format!("--pod-logs-dir={}", host.dir.join("log/pods").display()),
-            format!("--container-logs-dir={}", host.dir.join("log/containers").display()),
+            format!("--pod-logs-dir={}", paths.log.join("pods").display()),
+            format!("--container-logs-dir={}", paths.log.join("containers").display()),
             format!("--pod-manifest-path={}", host.dir.join("manifests").display()),
-            format!("--device-plugin-dir={}", host.dir.join("device-plugins").display()),
-            format!("--kubelet-dir={}", host.dir.join("kubelet").display()),
+            format!("--device-plugin-dir={}", paths.device_plugins.display()),
+            format!("--kubelet-dir={}", paths.kubelet.display()),
             // The disk and the memory are the machine's: others fill them, and the nodes deserve no protection.
             "--image-gc-high-threshold=100".into(),
             "--oom-score-adj=0".into(),
@@ -65,7 +67,7 @@ impl Cluster {
             argv.push(format!("--cluster-cidr=10.244.0.0/16,{}", network::IPV6_POD_CIDR));
         }
 
-        let argv = node_mounts::command(host, argv);
+        let argv = node_mounts::in_node(&self.spec, host, node_args::apply(&self.spec, host, argv)?);
         let launch =
             Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
         self.component(host).start(&launch)?;
@@ -86,6 +88,7 @@ impl Cluster {
         fs::create_dir_all(&host.dir)?;
         let mut argv = self.node_argv(host, entry);
         argv.push(format!("--hollow={}", self.spec.hollow.unwrap_or(1)));
+        let argv = node_args::apply(&self.spec, host, argv)?;
         let launch =
             Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
         self.component(host).start(&launch)?;
@@ -123,7 +126,7 @@ impl Cluster {
         fs::write(&config, self.runtime_config(host)).with_context(|| format!("cannot write {}", config.display()))?;
 
         let argv = vec!["containerd".to_owned(), "--config".to_owned(), config.display().to_string()];
-        let argv = node_mounts::command(host, argv);
+        let argv = node_mounts::in_node(&self.spec, host, argv);
         let launch = Launch { argv, network_namespace: host.network_namespace.clone(), env: vec![] };
         let slot = self.runtime(host);
         slot.start(&launch)?;
@@ -132,13 +135,15 @@ impl Cluster {
         wait_for(RUNTIME_START_LIMIT, &format!("containerd of {}", host.name), || {
             slot.ensure_running()?;
             Ok(shell::succeeds("ctr", &["--address", &socket, "version"]).then_some(()))
-        })
+        })?;
+        node_mounts::link_runtime_socket(host)
     }
 
     /// containerd's configuration. All its state, the pods' network namespaces included, is under the host's directory, so
     /// that nothing stays in `/run/netns` after teardown.
     fn runtime_config(&self, host: &Host) -> String {
         let dir = host.dir.display();
+        let cni_bin_dir = NodePaths::of(host).cni_bin.display().to_string();
         format!(
             r#"version = 2
 root = "{dir}/containerd"
@@ -157,7 +162,7 @@ state = "{dir}/containerd-state"
       [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
         SystemdCgroup = false
   [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "{CNI_BIN_DIR}"
+    bin_dir = "{cni_bin_dir}"
     conf_dir = "{dir}/cni"
 [plugins."io.containerd.internal.v1.opt"]
   path = "{dir}/containerd-opt"

@@ -96,7 +96,7 @@ impl IsolatedCluster {
 
     pub fn down(&self) -> Result<()> {
         if namespace_path(NAMESPACE).exists() {
-            succeed(&mut self.cluster("down"))?;
+            succeed(self.cluster("down").arg("--only=reference"))?;
             shell::run("ip", &["netns", "del", NAMESPACE])?;
         }
         Ok(())
