@@ -114,7 +114,10 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     }
 
     let keys = Keys::load(&machine)?;
-    match Revisions::read(&machine, &keys).await?.current {
+    let Ok(revisions) = Revisions::read(&machine, &keys).await else {
+        return Ok("config.yaml is valid; the cluster's configuration could not be read for a comparison");
+    };
+    match revisions.current {
         None => check_shared(&machine).await?,
         Some(current) if current != shared_config::digest(&shared_config::read(&machine), &keys) => {
             return Ok("config.yaml is valid, and differs from the cluster's configuration; see `xebec config diff`");

@@ -2,7 +2,7 @@
 
 use std::{fs, net::IpAddr, path::PathBuf, time::Duration};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
@@ -20,7 +20,7 @@ use crate::{
     endpoint::Endpoint,
     files,
     machine::{
-        Machine,
+        Installation, Machine,
         config::{Config, parse_duration},
         config_file::ConfigFile,
         containerd, preflight,
@@ -84,6 +84,7 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     let mut must_configure_runtime = !is_master || flags.machine.with_node;
     while_transient(flags.wait, async || {
         let installed = flags.machine.machine(routed_address(&token).await.map_err(transient)?)?;
+        check_role(&installed.installation, flags.role)?;
         if std::mem::take(&mut must_configure_runtime) {
             containerd::configure(&installed, flags.plan.dry_run).await?;
         }
@@ -92,18 +93,18 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     .await
 }
 
+fn check_role(found: &Installation, role: JoinRole) -> Result<()> {
+    match (role, &found.master, &found.node) {
+        (JoinRole::Node, Some(_), _) => bail!("this machine is a master; repeat its `init` or `join` with --with-node"),
+        (JoinRole::Master, None, Some(_)) => bail!("this machine is a node; run `xebec reset` first"),
+        _ => Ok(()),
+    }
+}
+
 async fn attempt(flags: &Join, token: JoinToken, installed: Machine, check_args: CheckArgs) -> Result<()> {
     let is_master = flags.role == JoinRole::Master;
     let machine = flags.machine.readdressed(&installed);
     let roles = &installed.installation;
-    ensure!(
-        is_master || roles.master.is_none(),
-        "this machine is a master; repeat its `init` or `join` with --with-node"
-    );
-    ensure!(
-        !is_master || roles.master.is_some() || roles.node.is_none(),
-        "this machine is a node; run `xebec reset` first"
-    );
 
     let with_node = flags.machine.with_node || roles.node.is_some();
     check_args(&machine.config)?;

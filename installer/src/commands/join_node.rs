@@ -48,7 +48,7 @@ pub(super) async fn run(
     let found = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get(token::CLUSTER_CONFIG_MAP).await;
     let found = found
         .context(
-            "the token is not a node's, has expired or was deleted; create one with `xebec token create --role node`",
+            "the token is not a node's, is not valid yet, has expired or was deleted; create one with `xebec token create --role node`",
         )
         .map_err(transient)?;
     let mut published = found.data.unwrap_or_default();
@@ -94,17 +94,18 @@ pub(super) async fn run(
 /// Only warnings: the node runs its pods all the same.
 async fn warn_of_blocked_ports(machine: &Machine, master: IpAddr) {
     let port = machine.config.node_arg("port").and_then(|port| port.parse().ok()).unwrap_or(KUBELET_PORT);
-    let (reaches_api, reaches_join_port) =
-        tokio::join!(ports::is_open(master, API_PORT), ports::is_open(master, JOIN_PORT));
+    let (reaches_api, is_reached) =
+        tokio::join!(ports::is_open(master, API_PORT), node_requests::is_reached_by(machine, master, port));
 
     if !reaches_api {
         eprintln!("warning: this node cannot connect to {master} on TCP port {API_PORT}; open it on every master");
     }
-    if !reaches_join_port {
+    // A master of release 0.3 takes the connection, but not the request.
+    if is_reached.is_err() && !ports::is_open(master, JOIN_PORT).await {
         eprintln!(
             "note: this node cannot connect to {master} on TCP port {JOIN_PORT}, which `xebec upgrade --nodes` needs"
         );
-    } else if let Ok(false) = node_requests::is_reached_by(machine, master, port).await {
+    } else if let Ok(false) = is_reached {
         eprintln!(
             "warning: {master} cannot connect to this node on TCP port {port}; open it for logs, exec and webhooks"
         );

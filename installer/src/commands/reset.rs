@@ -117,6 +117,7 @@ async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> 
 /// They must not be applied to this machine's next cluster, and this may be their only copy.
 fn remove_manifests(machine: &Machine, options: Options) -> Result<()> {
     let dir = machine.manifests_dir();
+    remove_file(&dir.join(crate::manifests::sync::MARKER_FILE))?;
     if options.purge || !files::has_entries(&dir) {
         return remove_dir(&dir);
     }

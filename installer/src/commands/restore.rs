@@ -48,6 +48,7 @@ use crate::{
         preflight,
         records::{FORMER_MASTERS_KEY, MASTER_TOKENS_PREFIX, MASTERS_PREFIX, SHARED_CONFIG_PREFIX},
         service::Service,
+        shared_config::{self, Revisions},
         store_client::StoreClient,
         store_dir, survey,
     },
@@ -156,6 +157,7 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     let peers = seen.survey.into_iter().flat_map(|survey| survey.peers);
     restoring.contents.manifest.members.extend(peers.map(|peer| peer.member));
 
+    let started = Timestamp::now();
     let result = carry_out(plan, flags.plan.dry_run, async |step| restoring.perform(step).await).await;
     if restoring.must_start_old_master {
         eprintln!("the old store is unchanged; starting the master again");
@@ -163,9 +165,27 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     }
     result?;
 
+    if flags.plan.dry_run {
+        return Ok(());
+    }
+    finish(&restoring.machine, started, flags.without_virtual_ip).await
+}
+
+async fn finish(machine: &Machine, started: Timestamp, may_be_test_copy: bool) -> Result<()> {
+    // The machine may have a file of its own, or the backup be of a master that was behind in a rollout.
+    let revisions = Revisions::read(machine, &Keys::load(machine)?).await?;
+    let mut stored = revisions.history.value().into_iter().flat_map(|history| history.revisions());
+    if let Some(restored) = stored.find(|revision| revision.time < started) {
+        for change in restored.config.changes_to(&shared_config::read(machine), |_| String::new()) {
+            eprintln!(
+                "warning: the restored store has another {}; `xebec config rollback {}` takes that",
+                change.setting, restored.number
+            );
+        }
+    }
+
     // A test copy must add nothing to the live cluster's backups.
-    let machine = &restoring.machine;
-    if !flags.plan.dry_run && !flags.without_virtual_ip && !machine.config.backup.interval.is_zero() {
+    if !may_be_test_copy && !machine.config.backup.interval.is_zero() {
         eprintln!("taking a backup of the restored cluster");
         if let Err(error) = backup::take_now(machine).await {
             eprintln!("warning: failed to take it; run `xebec backup`: {error:#}");

@@ -60,6 +60,12 @@ pub fn begin(dir: &Path, digest: String, last_good: LastGood) -> Result<()> {
     files::write_json(&dir.join(TRIAL_FILE), &Trial { digest, starts: 0, last_good })
 }
 
+/// Whether falling back would leave this file, in base64, as it is.
+pub fn keeps_file(dir: &Path, path: &Path, content: Option<&String>) -> Result<bool> {
+    let trial: Option<Trial> = files::read_json(&dir.join(TRIAL_FILE))?;
+    Ok(trial.is_none_or(|trial| trial.last_good.files.0.get(path) == content))
+}
+
 pub fn end(dir: &Path) -> Result<()> {
     files::remove_file(&dir.join(TRIAL_FILE))?;
     files::sync_parent(&dir.join(TRIAL_FILE))

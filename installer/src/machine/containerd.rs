@@ -29,16 +29,23 @@ pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
     let built_in = shell::run("containerd", &["config", "default"]).unwrap_or_default();
     let Some(wanted) = configuration(&found, &built_in) else { return Ok(()) };
 
-    // Another cgroup driver would break the pods of an earlier kubelet, and the new file imports no others.
-    let mut runtime = preflight::runtime(&machine.config);
-    let sandboxes = runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await;
-    if sandboxes.is_ok_and(|listed| !listed.get_ref().items.is_empty())
-        || files::has_entries(&Path::new(DIR).join("conf.d"))
-    {
+    // The new file imports no others.
+    if files::has_entries(&Path::new(DIR).join("conf.d")) {
         return Ok(());
     }
     if dry_run {
-        println!("0. write {}, and restart containerd", path.display());
+        println!("0. write {}, and restart containerd, unless it has pods", path.display());
+        return Ok(());
+    }
+
+    // Another cgroup driver would break the pods of an earlier kubelet.
+    shell::run("systemctl", &["start", UNIT])?;
+    let mut runtime = preflight::runtime(&machine.config);
+    let has_pods = retry(START_MAX, async || match runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await {
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(false),
+        listed => Ok(!listed?.get_ref().items.is_empty()),
+    });
+    if has_pods.await.context("failed to ask containerd for its pods; see `journalctl -u containerd`")? {
         return Ok(());
     }
 

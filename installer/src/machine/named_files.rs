@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::Read as _,
+    os::unix::fs::{MetadataExt as _, chown},
     path::{Path, PathBuf},
 };
 
@@ -75,7 +76,16 @@ impl NamedFiles {
     pub fn write(&self) -> Result<()> {
         for (path, content) in &self.0 {
             files::create_dir(path.parent().unwrap_or(path), 0o755)?;
+            let before = path.metadata().ok();
             files::replace(path, STANDARD.decode(content)?)?;
+
+            // Other programs may read it too.
+            if let Some(before) = before
+                && before.ino() != path.metadata()?.ino()
+            {
+                chown(path, Some(before.uid()), Some(before.gid()))?;
+                fs::set_permissions(path, before.permissions())?;
+            }
         }
         Ok(())
     }

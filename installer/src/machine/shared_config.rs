@@ -18,12 +18,16 @@ use xebec_installer_core::{
 use super::{
     Machine,
     config_file::ConfigFile,
+    encryption,
     keys::Keys,
     named_files::NamedFiles,
     records::{CONFIG_KEY, MASTERS_PREFIX, SHARED_CONFIG_PREFIX},
     sealed::Sealed,
     store_client::StoreClient,
 };
+
+/// The system keeps the files below these up to date, such as its CA bundle, or they hold one machine's credentials.
+const OWN_DIRS: [&str; 6] = ["/etc/ssl", "/etc/pki", "/usr/share", "/usr/lib", "/run", "/var/run"];
 
 /// What a master publishes.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +92,11 @@ pub async fn masters(store: &StoreClient) -> Result<Masters> {
 /// The shared part of the machine's files. A named file that cannot be read is left out; the configuration check reports it.
 pub fn read(machine: &Machine) -> SharedConfig {
     let entries = machine.config.args.of_master().filter(|arg| config_revisions::is_shared(arg));
-    SharedConfig::new(&json!(machine.config_file()), NamedFiles::of_entries(machine, entries).files.0)
+    let mut files = NamedFiles::of_entries(machine, entries).files.0;
+    files.retain(|path, _| {
+        encryption::own_config(machine) == Some(path) || !OWN_DIRS.iter().any(|dir| path.starts_with(dir))
+    });
+    SharedConfig::new(&json!(machine.config_file()), files)
 }
 
 pub fn digest(shared: &SharedConfig, keys: &Keys) -> String {
@@ -140,6 +148,8 @@ impl Revisions {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
     use crate::testing;
 
@@ -151,12 +161,14 @@ mod tests {
         fs::write(&policy, "new").unwrap();
         let revision = read(&source);
         fs::write(&policy, "old").unwrap();
+        fs::set_permissions(&policy, fs::Permissions::from_mode(0o640)).unwrap();
 
         let (dir, other) = testing::machine("cluster: {tlsSANs: [old]}\nargs: {node: [max-pods=9]}");
         write(&other, &revision).unwrap();
 
         let written = Machine::load(dir.path()).unwrap();
         assert!(read(&written) == revision);
+        assert_eq!(policy.metadata().unwrap().permissions().mode() & 0o777, 0o640);
         assert_eq!(fs::read_to_string(policy).unwrap(), "new");
         assert_eq!(written.config.args.node, ["max-pods=9"]);
         assert_eq!(written.config.data_dir, other.config.data_dir);

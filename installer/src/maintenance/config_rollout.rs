@@ -3,6 +3,7 @@
 
 use std::{
     net::Ipv4Addr,
+    path::PathBuf,
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +25,7 @@ use crate::{
     machine::{
         Machine,
         config_trial::{self, LastGood},
-        encryption::SECRETS_PATH,
+        encryption::{self, SECRETS_PATH},
         keys::Keys,
         named_files::NamedFiles,
         records::SHARED_CONFIG_PREFIX,
@@ -71,6 +72,12 @@ impl RunningConfig {
         self.last_good.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A named file that has changed since the start. The components may have reloaded it.
+    pub fn edited_file(&self, machine: &Machine) -> Option<PathBuf> {
+        let mut on_disk = shared_config::read(machine).files.into_iter();
+        on_disk.find(|(path, content)| self.shared.files.get(path) != Some(content)).map(|(path, _)| path)
+    }
+
     pub fn is_on_trial(&self) -> bool {
         self.is_on_trial.load(Ordering::Relaxed)
     }
@@ -91,12 +98,15 @@ pub(super) async fn run(state: &State) -> Result<()> {
 async fn judge_trial(state: &State) -> Result<()> {
     let dir = &state.machine.dir;
     if state.running.is_on_trial() {
-        if let Err(error) = retry(TRIAL_MAX, async || check_healthy(&state.machine).await).await {
-            return config_trial::fall_back(
-                dir,
-                &format!("it was not healthy within {} s: {error:#}", TRIAL_MAX.as_secs()),
-            )
-            .map(drop);
+        let judged = retry(TRIAL_MAX, async || {
+            within(HEALTH_TIMEOUT, state.machine.check_ready()).await?;
+            keep_new_encryption_keys(state)?;
+            check_healthy(&state.machine).await
+        });
+        if let Err(error) = judged.await
+            && config_trial::fall_back(dir, &format!("it was not healthy within {} s: {error:#}", TRIAL_MAX.as_secs()))?
+        {
+            return Ok(());
         }
 
         if let Err(error) = config_trial::end(dir) {
@@ -105,6 +115,16 @@ async fn judge_trial(state: &State) -> Result<()> {
         state.running.is_on_trial.store(false, Ordering::Relaxed);
     }
     std::future::pending().await
+}
+
+/// A master that serves may have written Secrets with a new key. From then on only a checked restart may take that key away.
+fn keep_new_encryption_keys(State { machine, running, .. }: &State) -> Result<()> {
+    match encryption::own_config(machine) {
+        Some(path) if !config_trial::keeps_file(&machine.dir, path, running.shared.files.get(path))? => {
+            config_trial::end(&machine.dir)
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn check_healthy(machine: &Machine) -> Result<()> {
@@ -126,6 +146,7 @@ async fn keep_published(state: &State) -> Result<()> {
         published: None,
         files: (state.running.shared.clone(), state.running.digest.clone()),
         lost_polls: 0,
+        unhealthy_since: None,
     };
 
     loop {
@@ -147,6 +168,7 @@ struct Publisher<'a> {
     /// What the files last said, and its digest.
     files: (SharedConfig, String),
     lost_polls: u32,
+    unhealthy_since: Option<Instant>,
 }
 
 impl Publisher<'_> {
@@ -173,11 +195,16 @@ impl Publisher<'_> {
         }
     }
 
-    async fn propose(&self, is_edit: bool) -> Result<()> {
+    async fn propose(&mut self, is_edit: bool) -> Result<()> {
         let State { machine, running, .. } = self.state;
         // The operator may have restarted the master, and then nothing has checked the edit.
-        if is_edit {
-            check_healthy(machine).await?;
+        if is_edit && let Err(error) = check_healthy(machine).await {
+            // It gives the edit up, and so follows the cluster again.
+            if self.unhealthy_since.get_or_insert_with(Instant::now).elapsed() > TRIAL_MAX {
+                config_trial::set_base(&machine.dir, &Base::Unknown)?;
+                running.last_good().base = Base::Unknown;
+            }
+            return Err(error.context("this master is not healthy with its edit"));
         }
 
         let stored = &self.revisions.history;
@@ -268,12 +295,12 @@ impl Follower {
         config_trial::begin(dir, shared_config::digest(shared, &state.keys), state.running.last_good().clone())?;
         // After an interruption or a rollback, these files must not count as an edit.
         config_trial::set_base(dir, &Base::Unknown)?;
-        shared_config::write(Machine::load(dir).as_ref().unwrap_or(&state.machine), shared)?;
 
-        if config_watch::would_start(state).await {
-            return Ok(true);
-        }
-        let reason = state.report().config_error.clone().unwrap_or_default();
+        let reason = match shared_config::write(Machine::load(dir).as_ref().unwrap_or(&state.machine), shared) {
+            Err(error) => format!("{error:#}"),
+            Ok(()) if config_watch::would_start(state).await => return Ok(true),
+            Ok(()) => state.report().config_error.clone().unwrap_or_default(),
+        };
         config_trial::fall_back(dir, &reason)?;
         Ok(false)
     }

@@ -41,8 +41,7 @@ pub(super) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const TOKEN_USED: &str = "the token was used by";
 /// One message for every cause, so that it tells nothing of which tokens exist.
-const INVALID_TOKEN: &str =
-    "the token is not a master's, has expired or was deleted; create one with `xebec token create --role master`";
+const INVALID_TOKEN: &str = "the token is not a master's, is not valid yet, has expired or was deleted; create one with `xebec token create --role master`";
 
 #[derive(Serialize, Deserialize)]
 pub struct Request {
@@ -89,7 +88,7 @@ pub struct Grant {
     pub files: NamedFiles,
     #[serde(default)]
     pub manifests: Manifests,
-    /// The shared files as the master runs with them, whatever they say by now. Release 0.3 sends none.
+    /// Those of the files that replace the machine's own. Release 0.3 sends none.
     #[serde(default)]
     pub shared_files: NamedFiles,
 }
@@ -204,6 +203,10 @@ async fn decide(state: &State, store: &StoreClient, message: Message) -> Result<
     let keys = Keys::load(machine)?;
     let is_rotating_ca = keys.shared.rotation.as_ref().is_some_and(|rotation| rotation.kinds.contains(&KeyKind::Ca));
     ensure!(!is_rotating_ca, "a rotation of the CAs is in progress; finish it with `xebec certs rotate` on a master");
+
+    if let Some(path) = state.running.edited_file(machine) {
+        bail!("{} has changed on {}; run `xebec config apply` there first", path.display(), machine.installation.name);
+    }
 
     if let Message::Ports { address, .. } = message {
         return Ok(ports::blocked(address).await.into());

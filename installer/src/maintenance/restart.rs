@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use xebec_installer_core::restart::{self, Action, Observation};
 
@@ -17,6 +17,7 @@ use crate::machine::{
     keys::{Keys, SharedKeys},
     preflight,
     records::{KEYRING_KEY, RESTART_LOCK_KEY, RESTART_REQUESTS_PREFIX},
+    shared_config,
     store_client::StoreClient,
     survey,
 };
@@ -143,6 +144,11 @@ async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
 async fn check_all_healthy(machine: &Machine) -> Result<()> {
     let survey = survey::running(machine).await;
     survey.require_all_healthy()?;
+
+    // A trial may outlast the lock, and end in another restart.
+    let mut others = shared_config::masters(&StoreClient::local(machine)?).await?;
+    others.remove(&machine.installation.name);
+    ensure!(others.values().flatten().all(|other| !other.is_on_trial), "another master is trying a change");
 
     // The lock of a master whose store came back without its API server expires.
     for peer in &survey.peers {

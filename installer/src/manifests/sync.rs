@@ -12,6 +12,9 @@ use crate::{
     machine::{Machine, SYNCED_MANIFESTS_FILE, keys::Keys, sealed::Sealed},
 };
 
+/// A hidden file, by which a directory that the operator has emptied differs from a new one, or from a bare mount point.
+pub const MARKER_FILE: &str = ".xebec";
+
 /// The store's copy.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct StoredManifests {
@@ -50,10 +53,13 @@ impl<'a> Merge<'a> {
     fn plan(machine: &'a Machine, keys: &Keys, listing: &'a Listing, stored: &StoredManifests) -> Result<Self> {
         // A directory that is lost as a whole removes nothing, and is filled again.
         let note = machine.dir.join(SYNCED_MANIFESTS_FILE);
-        if !machine.manifests_dir().exists() {
+        let marker = machine.manifests_dir().join(MARKER_FILE);
+        if listing.manifests.0.is_empty() && !marker.exists() {
             files::remove_file(&note)?;
             files::create_dir(&machine.manifests_dir(), 0o700)?;
         }
+        // A read-only directory has none, and never counts as emptied.
+        files::write(&marker, "").ok();
         let synced: Synced = files::read_json(&note)?.unwrap_or_default();
 
         let local = listing.manifests.digests(keys);
@@ -176,6 +182,14 @@ mod tests {
     }
 
     #[test]
+    fn the_last_file_can_be_removed() {
+        let mut cluster = Cluster::new();
+        fs::remove_file(cluster.path(0, "app.yaml")).unwrap();
+        cluster.sync(0);
+        assert!(cluster.sync(1).is_empty());
+    }
+
+    #[test]
     fn the_later_of_two_edits_is_kept_and_reported() {
         let mut cluster = Cluster::new();
         fs::write(cluster.path(0, "app.yaml"), "one").unwrap();
@@ -191,6 +205,7 @@ mod tests {
     fn a_lost_directory_or_an_unreadable_file_removes_nothing() {
         let mut cluster = Cluster::new();
         fs::remove_dir_all(cluster.path(0, "")).unwrap();
+        fs::create_dir(cluster.path(0, "")).unwrap();
         assert_eq!(cluster.sync(0), ["app.yaml: first"]);
 
         fs::remove_file(cluster.path(0, "app.yaml")).unwrap();
