@@ -49,6 +49,18 @@ impl Client {
         Ok((name, created["metadata"]["resourceVersion"].as_str().context("a Secret has no version")?.parse()?))
     }
 
+    pub fn config_maps(&self, host: &Host) -> Result<BTreeSet<String>> {
+        let request = Request::get(format!("{NAMESPACE}/configmaps")).body(Vec::new())?;
+        let list = self.send(host, host.address, request, LIST_TIMEOUT)?;
+        let items = list["items"].as_array().into_iter().flatten();
+        Ok(items.filter_map(|item| item["metadata"]["name"].as_str()).map(str::to_owned).collect())
+    }
+
+    pub fn delete_config_map(&self, host: &Host, name: &str) -> Result<()> {
+        let request = Request::delete(format!("{NAMESPACE}/configmaps/{name}")).body(Vec::new())?;
+        self.send(host, host.address, request, WRITE_TIMEOUT).map(drop)
+    }
+
     /// The names of a master's Secrets. Fails unless each decrypts to what was written.
     pub fn read_all(&self, host: &Host) -> Result<BTreeSet<String>> {
         let list = self.send(

@@ -19,6 +19,8 @@ pub enum Fault {
     None,
     /// The command is killed
     Interrupt,
+    /// The command is killed, and run again after the cluster was repaired and its leader has moved
+    ResumeLate,
     /// All processes of one host are killed
     Kill,
     /// One host is cut off
@@ -40,12 +42,16 @@ pub enum Fault {
 }
 
 impl Fault {
+    pub fn only_kills_the_command(self) -> bool {
+        matches!(self, Self::Interrupt | Self::ResumeLate)
+    }
+
     pub fn inject(self, cluster: &Cluster, victim: &Host) -> Result<()> {
         let hung = Conditions { sync_delay: HANG, write_delay: HANG, ..Conditions::default() };
         let set_clock = |days| victim.clock.set(Time { ahead_seconds: days * DAY_SECONDS, drift_ppm: 0 });
 
         match self {
-            Self::None | Self::Interrupt => {}
+            Self::None | Self::Interrupt | Self::ResumeLate => {}
             Self::Kill => victim.kill()?,
             Self::Partition => victim.set_connected(false)?,
             Self::PowerLoss => cut_power(std::slice::from_ref(victim))?,

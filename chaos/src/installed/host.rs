@@ -39,6 +39,7 @@ pub const BRIDGE: &str = "br0";
 const NAMESPACE_PREFIX: &str = "xebec-installed-";
 /// The number of the host of a hollow node, after the masters'.
 const NODE: u8 = 11;
+const CLONE: u8 = 12;
 const KILL_MAX: Duration = Duration::from_secs(60);
 
 pub struct Host {
@@ -165,7 +166,7 @@ impl Host {
 
     /// Puts back what `reset` removes. Without config.yaml, a command would use the real machine's directories.
     pub fn prepare(&self) -> Result<()> {
-        if !self.config_dir().join("config.yaml").exists() {
+        if !["config.yaml", "config.last-good.yaml"].iter().any(|name| self.config_dir().join(name).exists()) {
             self.write_config(|_| {})?;
         }
         if self.service().log().symlink_metadata().is_err() {
@@ -233,6 +234,25 @@ impl Host {
         symlink(node.log(), slot.log())?;
         slot.start(&Launch { argv, network_namespace: Some(node.namespace.clone()), env: Vec::new() })?;
         Ok(node)
+    }
+
+    /// A further host with a copy of this stopped master's files.
+    pub fn clone_machine(&self) -> Result<Self> {
+        let name = format!("clone{:04x}", rand::random::<u16>());
+        let clone = Self::create(name, CLONE, &self.folder, &self.scratch, Names::Journal)?;
+        clone.install_package(&self.program())?;
+        clone.prepare()?;
+
+        let copy = |from: PathBuf, to: PathBuf| {
+            shell::run("cp", &["-rT", "--sparse=always", &from.to_string_lossy(), &to.to_string_lossy()])
+        };
+        copy(self.config_dir(), clone.config_dir())?;
+        copy(self.data_dir().join("master"), clone.data_dir().join("master"))?;
+
+        // The hosts share one file tree, in which these files name the original's data.
+        clone.write_config(|_| {})?;
+        fs::remove_file(clone.config_dir().join("config.last-good.yaml"))?;
+        Ok(clone)
     }
 
     pub fn check_no_panic(&self) -> Result<()> {

@@ -11,6 +11,8 @@ pub struct Ledger {
     writes: Vec<(String, u64)>,
     /// The writes that a restore said it would lose.
     forfeited: Vec<Range<usize>>,
+    /// The files that the manifests directories must have.
+    pub manifests: BTreeSet<String>,
 }
 
 impl Ledger {

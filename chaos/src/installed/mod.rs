@@ -15,6 +15,7 @@ mod operator;
 mod round;
 mod runner;
 mod schedule;
+mod shared_state;
 mod slow;
 
 pub(crate) use runner::run;

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::{
     cluster::{Cluster, words},
     host::Host,
+    shared_state,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -29,6 +30,18 @@ pub enum Operation {
     Upgrade,
     /// Change a flag in every config.yaml, and restart the masters
     Reconfigure,
+    /// Change a flag on one master only, and apply it
+    EditOne,
+    /// Add, rename and remove manifests while a master is down
+    ChangeManifests,
+    /// The same while a master is removed, and join it again
+    RejoinStale,
+    /// Lose a master's config.yaml, and restart the masters
+    LoseConfig,
+    /// Mistake: two operators force different edits at once
+    TwoOperators,
+    /// Mistake: boot a copy of a master's disk, and reset it
+    CloneMaster,
     /// Stop two masters, and roll the third back to a backup
     Rollback,
     /// Lose two masters, and restore from the third
@@ -61,6 +74,21 @@ impl Operation {
                 | Self::RemoveSecond
                 | Self::MistypeFlag
                 | Self::ChangeRange
+                | Self::TwoOperators
+                | Self::CloneMaster
+        )
+    }
+
+    /// Whether it needs masters that keep their configuration and manifests in the store, which release 0.3 does not.
+    pub fn needs_shared_state(self) -> bool {
+        matches!(
+            self,
+            Self::EditOne
+                | Self::ChangeManifests
+                | Self::RejoinStale
+                | Self::LoseConfig
+                | Self::TwoOperators
+                | Self::CloneMaster
         )
     }
 
@@ -73,8 +101,8 @@ impl Operation {
     pub fn usual_time(self) -> Duration {
         Duration::from_secs(match self {
             Self::RotateKey | Self::RotateAll => 40,
-            Self::Upgrade | Self::Reconfigure => 25,
-            Self::Join | Self::Rollback | Self::RestoreSurvivor => 10,
+            Self::Upgrade | Self::Reconfigure | Self::EditOne | Self::LoseConfig => 25,
+            Self::Join | Self::RejoinStale | Self::Rollback | Self::RestoreSurvivor => 10,
             _ => 2,
         })
     }
@@ -92,7 +120,10 @@ impl Operation {
             Self::Remove | Self::RemoveSecond => words(&format!("member remove {}", second.name)),
             Self::RotateKey | Self::MistypeFlag => words("certs rotate --encryption-key"),
             Self::RotateAll => words("certs rotate --ca --service-account-key --encryption-key"),
-            Self::Upgrade | Self::Reconfigure | Self::ChangeRange => words("upgrade"),
+            Self::Upgrade | Self::Reconfigure | Self::ChangeRange | Self::LoseConfig => words("upgrade"),
+            Self::EditOne | Self::TwoOperators => words("config apply"),
+            Self::ChangeManifests | Self::CloneMaster => words("config show"),
+            Self::RejoinStale => cluster.join_command(own, second)?,
             Self::RestoreSurvivor | Self::RestoreStopped | Self::RestoreCutOff => words("restore --from-this-master"),
             Self::Rollback | Self::RollbackLive => {
                 let printed = cluster.require(third, &words("backup"))?;
@@ -120,6 +151,19 @@ impl Operation {
             | Self::RotateKey
             | Self::RotateAll
             | Self::RollbackLive => Ok(()),
+            Self::EditOne => shared_state::edit(own),
+            Self::TwoOperators => shared_state::apply_at_once(cluster, [own, second]),
+            Self::ChangeManifests => shared_state::change_manifests(cluster, own, third),
+            Self::RejoinStale => {
+                shared_state::change_manifests(cluster, second, own)?;
+                cluster.require(second, &words(&format!("member remove {}", own.name))).map(drop)
+            }
+            Self::LoseConfig => {
+                second.kill()?;
+                std::fs::remove_file(second.config_dir().join("config.yaml"))?;
+                second.start()
+            }
+            Self::CloneMaster => shared_state::boot_and_reset_clone(cluster, second),
             Self::Upgrade => hosts.iter().try_for_each(|host| host.install_package(&cluster.package)),
             Self::Reconfigure => hosts.iter().try_for_each(|host| set_flag(host, "max-requests-inflight=500")),
             Self::MistypeFlag => others.iter().try_for_each(|host| set_flag(host, "max-request-inflight=500")),

@@ -68,6 +68,11 @@ fn follow(cluster: &Cluster, host: &Host, status: &str) -> Result<()> {
     }
 
     for other in &cluster.hosts {
+        let must_apply = ["has an edit that is not applied", "failed with the cluster's configuration"];
+        if must_apply.iter().any(|advice| says(&format!("{} {advice}", other.name))) {
+            return apply(cluster, other);
+        }
+
         let is_listed = status.lines().any(|line| line.starts_with(&format!("{}  ", other.name)));
         if says(&format!("repeat `xebec join` on {}", other.address)) || (says("add masters") && !is_listed) {
             return join(cluster, other, host);
@@ -91,5 +96,12 @@ pub fn install(cluster: &Cluster) -> Result<()> {
 fn join(cluster: &Cluster, host: &Host, master: &Host) -> Result<()> {
     cluster.require(host, &cluster.join_command(host, master)?)?;
     host.set_left_out(false);
+    Ok(())
+}
+
+fn apply(cluster: &Cluster, host: &Host) -> Result<()> {
+    if cluster.run(host, &words("config apply"))?.output.contains("`xebec config rollback --edit`") {
+        cluster.run(host, &words("config rollback --edit"))?;
+    }
     Ok(())
 }

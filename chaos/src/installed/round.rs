@@ -11,6 +11,7 @@ use super::{
     operations::Operation,
     operator::{self, CONTENT},
     schedule::Round,
+    shared_state,
 };
 
 /// Time for which a fault lasts before `xebec status` is checked. A command that has not ended by then is killed.
@@ -40,6 +41,12 @@ pub fn play(cluster: &Cluster, round: &Round) -> Result<()> {
 
     faults::heal(cluster)?;
     operator::follow_advice(cluster)?;
+    if round.fault == Fault::ResumeLate {
+        cluster.require(own, &words(&format!("member transfer-leader {}", hosts[1].name)))?;
+        let ended = cluster.run(own, &command)?;
+        println!("  {} when run again", if ended.is_success { "carried out" } else { "refused" });
+        operator::follow_advice(cluster)?;
+    }
     check_healthy(cluster)
 }
 
@@ -68,7 +75,7 @@ fn run_under_fault(cluster: &Cluster, round: &Round, command: &[String]) -> Resu
         round.fault.inject(cluster, victim)?;
     }
 
-    if round.fault != Fault::Interrupt {
+    if !round.fault.only_kills_the_command() {
         thread::sleep(FAULT_TIME);
     }
     let outcome = running.outcome()?;
@@ -105,5 +112,6 @@ fn check_healthy(cluster: &Cluster) -> Result<()> {
         cluster.check_writes(host)?;
         host.check_no_panic()?;
     }
+    shared_state::check(cluster)?;
     cluster.ledger().check_revisions()
 }

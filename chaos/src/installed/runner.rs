@@ -43,11 +43,11 @@ pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Resu
 
 fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> Result<()> {
     let seed = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let rounds = schedule::rounds(
-        seed,
-        schedule::chosen("--workload", &flags.workload)?,
-        schedule::chosen("--faults", &flags.faults)?,
-    );
+    let mut operations: Vec<Operation> = schedule::chosen("--workload", &flags.workload)?;
+    if flags.upgrade_to.is_some() && flags.workload.is_empty() {
+        operations.retain(|operation| !operation.needs_shared_state());
+    }
+    let rounds = schedule::rounds(seed, operations, schedule::chosen("--faults", &flags.faults)?);
 
     ensure!(preflight::is_root(), "--installed needs root, for network namespaces and simulated disks");
     for binary in flags.binary.iter().chain(&flags.upgrade_to) {

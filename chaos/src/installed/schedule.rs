@@ -34,12 +34,12 @@ pub fn rounds(seed: u64, operations: Vec<Operation>, faults: Vec<Fault>) -> impl
         hosts.shuffle(&mut rng);
 
         let fault = if operation.is_mistake() { Fault::None } else { faults[rng.random_range(0..faults.len())] };
-        let victim = if operation.is_restore() || fault == Fault::Interrupt {
+        let victim = if operation.is_restore() || fault.only_kills_the_command() {
             hosts[0]
         } else {
             rng.random_range(0..hosts.len())
         };
-        let is_during = fault == Fault::Interrupt || rng.random_ratio(3, 4);
+        let is_during = fault.only_kills_the_command() || rng.random_ratio(3, 4);
         let delay = is_during.then(|| operation.usual_time().mul_f64(rng.random_range(0.0..1.0)));
         Some(Round { operation, hosts, fault, victim, delay })
     })
