@@ -33,8 +33,6 @@ jobs:
           fi
       # In a container, git rejects a checkout that belongs to another user.
       - run: XEBEC_COMMIT="${GITHUB_SHA:0:7}" cargo xtask dist
-      - run: sha256sum xebec* >SHA256SUMS
-        working-directory: target/packages
       - uses: actions/upload-artifact@v6
         with:
           name: packages

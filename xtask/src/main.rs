@@ -47,8 +47,8 @@ struct Arguments {
 enum Command {
     /// Build `xebec` as it is shipped, and print where it is
     Build,
-    /// Build `xebec` as it is shipped, and make a Debian package and a tarball of it
-    Dist,
+    /// Build `xebec` as it is shipped, and make a .deb, an RPM and a tarball of it, with an SBOM and checksums
+    Dist(dist::Flags),
     /// Build, and start the reference cluster: three masters and two nodes, each in its own network namespace
     #[command(after_help = "--example: also run the guestbook, and print its address\n\
                       --hollow N: three masters and N hollow nodes on the loopback address instead; no root, no containers")]
@@ -82,6 +82,8 @@ enum Command {
     Operator,
     /// Install a cluster on hosts made of namespaces, then replace a master, rotate all keys, and restore a backup
     Lifecycle,
+    /// Install five such hosts at once from prepared files, change their configuration, and upgrade the nodes
+    Fleet,
     #[command(flatten)]
     Scenario(scenarios::Scenario),
     /// Run what CI leaves out, and print one table; a second run resumes
@@ -168,7 +170,7 @@ enum Bench {
     /// Three masters with hollow nodes and 30 pods on each: their cost beside stock Kubernetes, overload, failover, a soak
     #[command(after_help = "--nodes N (1000) --phases pods,overload,heartbeats,failover --no-faults \
         --against BINARY --turns N (1) --no-stock --stock-nodes N (100) --service-percent N (20) \
-        --config-percent N (10) --idle-seconds N (40) --soak DURATION --soak-rate N (60)")]
+        --config-percent N (10) --idle-seconds N (120) --soak DURATION --soak-rate N (60)")]
     Scale(Forwarded),
     /// The store's write gap after its leader is killed and after it loses power, beside another build's
     Failover(bench::failover::Flags),
@@ -200,7 +202,7 @@ fn run(arguments: Arguments) -> Result<()> {
             println!("{}", build::xebec(Profile::Dist)?.display());
             Ok(())
         }
-        Command::Dist => dist::run(),
+        Command::Dist(flags) => dist::run(&flags),
         Command::Up(Forwarded { words }) => cluster::run("up", &words),
         Command::Down(Forwarded { words }) => cluster::run("down", &words),
         Command::Join(Forwarded { words }) => cluster::run("join", &words),
@@ -212,6 +214,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Dashboard => tests::dashboard(),
         Command::Aws => aws::test(),
         Command::Lifecycle => lifecycle::run(),
+        Command::Fleet => lifecycle::fleet::run(),
         Command::Scenario(scenario) => scenario.run(),
         Command::ReleaseCheck(flags) => release_check::run(&flags),
         Command::Flags => dist::write_flag_reference(),

@@ -68,6 +68,8 @@ pub struct Library {
     /// The directory that the linker searches.
     pub dir: PathBuf,
     optimisation: &'static [&'static str],
+    compiler: String,
+    archiver: String,
 }
 
 impl Library {
@@ -81,7 +83,22 @@ impl Library {
 
         // The flags are part of the directory's name, because cargo notices a changed library only by its path.
         let flags = BuildHasherDefault::<DefaultHasher>::default().hash_one((FLAGS, TUNING, optimisation, ARC4RANDOM));
-        Ok(Self { dir: cache_dir().join(format!("rocksdb-{version}-{flags:016x}")), optimisation })
+        Ok(Self {
+            dir: cache_dir().join(format!("rocksdb-{version}-{flags:016x}")),
+            optimisation,
+            compiler: compiler(),
+            archiver: "ar".into(),
+        })
+    }
+
+    /// The same library for another architecture, whose GNU tools begin with `triple`.
+    pub fn cross(self, triple: &str) -> Self {
+        Self {
+            dir: self.dir.with_added_extension(triple),
+            compiler: format!("{triple}-g++"),
+            archiver: format!("{triple}-ar"),
+            ..self
+        }
     }
 
     pub fn exists(&self) -> bool {
@@ -105,14 +122,14 @@ impl Library {
         let work = self.dir.join("build");
         fs::create_dir_all(&work)?;
         let parts = Sources::find()?.write_parts(&work)?;
-        compile(&parts, self.optimisation)?;
+        compile(&parts, self)?;
         self.add_static_cxx_library()?;
 
         let staged = work.join("librocksdb.a");
         if staged.exists() {
             fs::remove_file(&staged)?;
         }
-        succeed(Command::new("ar").arg("crs").arg(&staged).args(parts.iter().map(Part::object)))?;
+        succeed(Command::new(&self.archiver).arg("crs").arg(&staged).args(parts.iter().map(Part::object)))?;
         fs::rename(&staged, self.archive())?;
         Ok(fs::remove_dir_all(&work)?)
     }
@@ -120,7 +137,7 @@ impl Library {
     /// The linker searches this directory first, and so takes the static C++ library for `-lstdc++`. Some distributions have
     /// only the shared one by default; `dist` rejects the resulting binary.
     fn add_static_cxx_library(&self) -> Result<()> {
-        let found = shell::run(&compiler(), &["-print-file-name=libstdc++.a"])?;
+        let found = shell::run(&self.compiler, &["-print-file-name=libstdc++.a"])?;
         let found = Path::new(found.trim());
         if found.is_absolute() {
             fs::copy(found, self.dir.join("libstdc++.a"))
@@ -154,10 +171,10 @@ impl Part {
     }
 
     /// The object file gets its name only when it is complete.
-    fn compile(&self, optimisation: &[&str]) -> Result<()> {
+    fn compile(&self, library: &Library) -> Result<()> {
         let staged = self.source.with_extension("partial");
-        let mut compiler = Command::new(compiler());
-        compiler.args(FLAGS).args(TUNING).args(optimisation).arg(&self.source).arg("-o").arg(&staged);
+        let mut compiler = Command::new(&library.compiler);
+        compiler.args(FLAGS).args(TUNING).args(library.optimisation).arg(&self.source).arg("-o").arg(&staged);
         for dir in &self.includes {
             compiler.arg("-I").arg(dir);
         }
@@ -203,12 +220,12 @@ impl Sources {
 }
 
 /// Compiles the missing parts on half of the cores, since cargo runs meanwhile.
-fn compile(parts: &[Part], optimisation: &[&str]) -> Result<()> {
+fn compile(parts: &[Part], library: &Library) -> Result<()> {
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
             if !part.object().exists() {
-                part.compile(optimisation)?;
+                part.compile(library)?;
                 let done = parts.iter().filter(|part| part.object().exists()).count();
                 eprintln!("RocksDB: {done} of {} parts compiled", parts.len());
             }

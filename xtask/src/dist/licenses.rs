@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::Result;
 
+use super::Architecture;
 use crate::{build, dependency_tree};
 
 /// SPDX identifiers. MPL-2.0 asks only that the source of its own, unchanged files is available.
@@ -18,17 +19,20 @@ const FILE_PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", 
 /// Deep enough for the C libraries that crates bundle, such as `liblz4/lib/LICENSE`.
 const SUBDIRECTORIES_MAX: usize = 2;
 
-struct Dependency {
-    /// Name and version.
-    title: String,
+pub(super) struct Dependency {
+    pub name: String,
+    pub version: String,
     /// An SPDX expression.
-    license: String,
-    dir: PathBuf,
+    pub license: String,
+    pub dir: PathBuf,
 }
 
-/// The third-party crates that are linked into `xebec`.
-fn dependencies() -> Result<Vec<Dependency>> {
-    let linked = dependency_tree::crates(&["--package=xebec-cli", "--edges=normal,no-proc-macro"])?;
+/// The third-party crates that are linked into `xebec`, by default for this machine.
+pub(super) fn dependencies(architecture: Option<Architecture>) -> Result<Vec<Dependency>> {
+    let target = architecture.map(|architecture| format!("--target={}", architecture.rust_target()));
+    let mut selection = vec!["--package=xebec-cli", "--edges=normal,no-proc-macro"];
+    selection.extend(target.as_deref());
+    let linked = dependency_tree::crates(&selection)?;
 
     let mut dependencies = Vec::new();
     for package in dependency_tree::packages(&[])? {
@@ -36,7 +40,8 @@ fn dependencies() -> Result<Vec<Dependency>> {
         let is_linked = linked.iter().any(|used| used.name == text("name") && used.version == text("version"));
         if is_linked && !package["source"].is_null() {
             dependencies.push(Dependency {
-                title: format!("{} {}", text("name"), text("version")),
+                name: text("name").to_owned(),
+                version: text("version").to_owned(),
                 license: text("license").to_owned(),
                 dir: Path::new(text("manifest_path")).with_file_name(""),
             });
@@ -46,8 +51,8 @@ fn dependencies() -> Result<Vec<Dependency>> {
 }
 
 pub fn check() -> Result<Vec<String>> {
-    let rejected = dependencies()?.into_iter().filter(|dependency| !is_allowed(&dependency.license));
-    Ok(rejected.map(|it| format!("{} has the license {:?}, which is not on the list", it.title, it.license)).collect())
+    let rejected = dependencies(None)?.into_iter().filter(|dependency| !is_allowed(&dependency.license));
+    Ok(rejected.map(|it| format!("{} has the license {:?}, which is not on the list", it.name, it.license)).collect())
 }
 
 /// Crates write their expressions as conjunctions of choices.
@@ -56,13 +61,14 @@ fn is_allowed(expression: &str) -> bool {
 }
 
 /// Xebec's license, the list of its dependencies, and each of their license texts once.
-pub fn notices() -> Result<String> {
+pub(super) fn notices(architecture: Architecture) -> Result<String> {
     let mut notices = fs::read_to_string(build::root().join("LICENSE"))?;
     notices += "\nXebec contains Rust's standard library (MIT OR Apache-2.0), GCC's libstdc++ (GPL-3.0 WITH GCC-exception-3.1),\n\
                 and these crates, unchanged, whose sources are published under these names:\n\n";
 
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for Dependency { title, license, dir } in dependencies()? {
+    for Dependency { name, version, license, dir } in dependencies(Some(architecture))? {
+        let title = format!("{name} {version}");
         writeln!(notices, "  {title}: {license}")?;
         for file in license_files(&dir, SUBDIRECTORIES_MAX)? {
             let text = String::from_utf8_lossy(&fs::read(&file)?).trim().to_owned();

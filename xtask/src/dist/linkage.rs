@@ -54,6 +54,10 @@ impl Linkage {
         Ok(())
     }
 
+    pub fn rpm_dependencies(&self) -> String {
+        format!("glibc >= {}, libgcc", show(self.glibc))
+    }
+
     pub fn debian_dependencies(&self) -> String {
         format!("libc6 (>= {}), libgcc-s1", show(self.glibc))
     }

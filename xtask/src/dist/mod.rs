@@ -1,7 +1,12 @@
-//! `cargo xtask dist`: a Debian package and a tarball, each with the binary, units, completions, man pages and docs.
+//! `cargo xtask dist`: a Debian package, an RPM and a tarball, each with the binary, units, completions, man pages and docs.
 
+mod architecture;
+#[cfg(test)]
+mod install_script_tests;
 pub mod licenses;
 mod linkage;
+mod rpm;
+mod sbom;
 
 use std::{
     fs,
@@ -12,8 +17,10 @@ use anyhow::Result;
 use xebec_machine::shell;
 
 use crate::build::{self, Need, Profile};
+use architecture::Architecture;
 use linkage::Linkage;
 
+const INSTALL_SCRIPT: &str = "installer/install.sh";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// It restarts nothing: masters must restart one at a time.
 const RELOAD_UNITS: &str = "#!/bin/sh\nset -e\nif [ -d /run/systemd/system ]; then systemctl daemon-reload; fi\n";
@@ -31,14 +38,38 @@ pub struct Packages {
     pub tarball: PathBuf,
 }
 
-pub fn run() -> Result<()> {
-    build::install_missing(Need::Build)?;
-    let binary = build::xebec(Profile::Dist)?;
-    Linkage::of(&binary)?.check_portable()?;
+#[derive(clap::Args)]
+pub struct Flags {
+    /// Architecture of the packages [default: this machine's]
+    #[arg(long, value_enum)]
+    arch: Option<Architecture>,
+}
 
-    let Packages { deb, tarball } = package(&binary, &build::target_dir().join("packages"))?;
+pub fn run(flags: &Flags) -> Result<()> {
+    build::install_missing(Need::Build)?;
+    build::install_optional(&[("rpmbuild", "rpm")]);
+    let architecture = flags.arch.map_or_else(Architecture::native, Ok)?;
+    let binary = architecture.build()?;
+    let linkage = Linkage::of(&binary)?;
+    linkage.check_portable()?;
+
+    let dir = build::target_dir().join("packages");
+    let Packages { deb, tarball } = package_for(architecture, &binary, &dir)?;
     println!("{}\n{}", deb.display(), tarball.display());
-    Ok(())
+    if shell::find_program("rpmbuild").is_some() {
+        println!("{}", rpm::package(&tarball, &dir, architecture, &linkage)?.display());
+    }
+
+    let sbom = dir.join(format!("xebec-{VERSION}-linux-{}.cdx.json", architecture.debian_name()));
+    fs::write(sbom, format!("{:#}\n", sbom::document(architecture)?))?;
+    fs::copy(build::root().join(INSTALL_SCRIPT), dir.join("install.sh"))?;
+    write_checksums(&dir)
+}
+
+/// Of this version's files, also those that an earlier run made for another architecture.
+fn write_checksums(dir: &Path) -> Result<()> {
+    let script = format!("cd \"$0\" && sha256sum install.sh xebec[-_]{VERSION}[-_]* >SHA256SUMS");
+    shell::run("sh", &["-c", &script, &dir.to_string_lossy()]).map(drop)
 }
 
 /// `cargo xtask flags`.
@@ -48,15 +79,19 @@ pub fn write_flag_reference() -> Result<()> {
     Ok(fs::write(build::root().join("docs/flags.md"), page)?)
 }
 
-/// Packs `binary` into files in `dir`.
+/// Packs a `binary` for this machine into files in `dir`.
 pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
+    package_for(Architecture::native()?, binary, dir)
+}
+
+fn package_for(architecture: Architecture, binary: &Path, dir: &Path) -> Result<Packages> {
     let root = dir.join("package-staging");
     if root.exists() {
         fs::remove_dir_all(&root)?;
     }
-    stage(binary, &root.join("usr"))?;
+    stage(architecture, binary, &root.join("usr"))?;
 
-    let architecture = shell::run("dpkg", &["--print-architecture"])?.trim().to_owned();
+    let architecture = architecture.debian_name();
     let deb = dir.join(format!("xebec_{VERSION}_{architecture}.deb"));
     let tarball = dir.join(format!("xebec-{VERSION}-linux-{architecture}.tar.gz"));
 
@@ -77,7 +112,7 @@ pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
     )?;
 
     fs::create_dir(root.join("DEBIAN"))?;
-    fs::write(root.join("DEBIAN/control"), control(&architecture, &Linkage::of(binary)?))?;
+    fs::write(root.join("DEBIAN/control"), control(architecture, &Linkage::of(binary)?))?;
     for (name, text) in SCRIPTS {
         let script = root.join("DEBIAN").join(name);
         fs::write(&script, text)?;
@@ -92,11 +127,12 @@ pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
     Ok(Packages { deb, tarball })
 }
 
-fn stage(binary: &Path, prefix: &Path) -> Result<()> {
+fn stage(architecture: Architecture, binary: &Path, prefix: &Path) -> Result<()> {
     let target = prefix.to_string_lossy();
     let checkout = build::root();
-    shell::run("install", &["-D", "--strip", &binary.to_string_lossy(), &format!("{target}/bin/xebec")])?;
-    shell::run(&binary.to_string_lossy(), &["package-files", &target])?;
+    let strip = format!("--strip-program={}", architecture.tool("strip"));
+    shell::run("install", &["-D", "--strip", &strip, &binary.to_string_lossy(), &format!("{target}/bin/xebec")])?;
+    architecture.run(binary, &["package-files", &target])?;
     shell::run("gzip", &["-9nr", &format!("{target}/share/man")])?;
 
     for (dir, sources) in [("share/doc/xebec", DOCS), ("share/xebec", &["monitoring", "installer/manifests"])] {
@@ -105,7 +141,7 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
             shell::run("cp", &["-r", &checkout.join(source).to_string_lossy(), &format!("{target}/{dir}")])?;
         }
     }
-    fs::write(prefix.join("share/doc/xebec/copyright"), licenses::notices()?)?;
+    fs::write(prefix.join("share/doc/xebec/copyright"), licenses::notices(architecture)?)?;
 
     shell::run("chmod", &["-R", "u=rwX,go=rX", &format!("{target}/..")]).map(drop)
 }

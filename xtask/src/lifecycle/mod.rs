@@ -2,6 +2,7 @@
 //! commands, while a client writes and a Service is polled.
 
 mod client;
+pub mod fleet;
 pub mod hosts;
 
 use std::{fs, path::PathBuf, sync::atomic::Ordering, thread, time::Duration};
@@ -41,6 +42,10 @@ struct Run {
 
 /// Runs the scenario. The hosts' disks and logs stay in the cache until the next run.
 pub fn run() -> Result<()> {
+    prepare()?.scenario()
+}
+
+fn prepare() -> Result<Run> {
     ensure!(preflight::is_root(), "the hosts are namespaces, which need root");
     build::install_missing(Need::Cluster)?;
     let xebec = build::xebec(Profile::Release)?;
@@ -56,7 +61,7 @@ pub fn run() -> Result<()> {
     let client =
         Client { kubectl, kubeconfig: dir.join("kubeconfig"), history: Default::default(), is_done: false.into() };
     let package = dist::package(&xebec, &dir)?.deb;
-    Run { dir, package, client, network }.scenario()
+    Ok(Run { dir, package, client, network })
 }
 
 impl Run {
@@ -108,13 +113,7 @@ impl Run {
             "a node joined without a runtime"
         );
 
-        // The hosts share one cgroup tree.
-        node.run(&format!(
-            "mkdir -p /etc/xebec /etc/containerd; echo 'args: {{node: [cgroup-root=/xebec-lifecycle-{name}, eviction-hard=nodefs.available<1Gi]}}' >/etc/xebec/config.yaml
-             echo '{CONTAINERD}' >/etc/containerd/config.toml; setsid containerd >/var/log/containerd.log 2>&1 &"
-        ))?;
-
-        wait::until("containerd responds", STEP_MAX, || node.run("ctr version"))?;
+        start_runtime(&node)?;
         node.run(join)?;
         Ok((node, registry))
     }
@@ -241,4 +240,14 @@ fn reset(host: &Host) -> Result<()> {
     )?;
     ensure!(left.is_empty(), "reset left on {}: {left}", host.name);
     Ok(())
+}
+
+fn start_runtime(node: &Host) -> Result<()> {
+    // The hosts share one cgroup tree.
+    let flags = format!("cgroup-root=/xebec-lifecycle-{}, eviction-hard=nodefs.available<1Gi", node.name);
+    node.run(&format!(
+        "mkdir -p /etc/xebec /etc/containerd; echo 'args: {{node: [{flags}]}}' >/etc/xebec/config.yaml
+         echo '{CONTAINERD}' >/etc/containerd/config.toml; setsid containerd >/var/log/containerd.log 2>&1 &"
+    ))?;
+    wait::until("containerd responds", STEP_MAX, || node.run("ctr version")).map(drop)
 }

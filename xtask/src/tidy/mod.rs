@@ -8,6 +8,7 @@ mod field_names;
 mod go;
 mod java;
 mod missing_gates;
+mod provisioning;
 mod sizes;
 mod sources;
 mod tokens;
@@ -36,6 +37,7 @@ pub fn run(quick: bool) -> Result<()> {
     if !quick {
         violations.extend(go::check()?);
         violations.extend(java::check());
+        violations.extend(provisioning::check());
     }
 
     for violation in &violations {
