@@ -196,11 +196,15 @@ impl Executor {
         }
     }
 
-    /// The object's version after an update whose response was lost. It may have been committed, and the next reconcile must not
+    /// The object's version after a write whose response was lost. It may have been committed, and the next reconcile must not
     /// decide on a cache without it: a Deployment would exceed its surge.
     async fn read_back(&self, action: &Action, error: Option<&Error>) -> Option<PendingWrite> {
-        let (Action::Update { target, subresource: None, .. }, Error::Request { source, .. }) = (action, error?) else {
-            return None;
+        let Error::Request { source, .. } = error? else { return None };
+        let target = match action {
+            Action::Update { target, subresource: None, .. } => target,
+            // The next reconcile may be of another template, and create another name.
+            Action::Create { target, .. } if target.resource.kind == "ReplicaSet" => target,
+            _ => return None,
         };
         if failure::status(source).is_some_and(|(code, _)| code != http::StatusCode::GATEWAY_TIMEOUT) {
             return None;

@@ -60,6 +60,8 @@ use crate::{
 pub(crate) const NODE_LEASES: &str = "kube-node-lease";
 /// How long a new leader waits for its caches.
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(30);
+/// Attempts at each of a new leader's lists. Its first request may still meet the master that has failed.
+const LATEST_ATTEMPTS_MAX: usize = 2;
 /// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
 const LATEST_PAGE_OBJECTS: u32 = 2000;
 /// Addresses of API servers that are remembered; at the limit, only the current ones are kept.
@@ -350,10 +352,15 @@ impl Informers {
             Resource::of::<ControllerRevision>(),
         ]
         .map(|resource| async move {
-            latest(client, &resource).await.unwrap_or_else(|error| {
-                tracing::debug!(%resource, error = with_causes(&error), "failed to read the latest resourceVersion");
-                None
-            })
+            for _ in 0..LATEST_ATTEMPTS_MAX {
+                match latest(client, &resource).await {
+                    Ok(newest) => return newest,
+                    Err(error) => {
+                        tracing::debug!(%resource, error = with_causes(&error), "failed to read the latest resourceVersion");
+                    }
+                }
+            }
+            None
         });
 
         let writes: Vec<PendingWrite> = futures::future::join_all(newest).await.into_iter().flatten().collect();

@@ -48,7 +48,7 @@ fn a_budget_is_counted_again_after_discovery_has_failed() {
 
 #[test]
 fn a_rollout_keeps_its_surge_after_a_response_was_lost() {
-    let (passed, output) = simulate(&["--seed=377"]);
+    let (passed, output) = simulate(&["--seed=65,377"]);
     assert!(passed, "{output}");
 }
 

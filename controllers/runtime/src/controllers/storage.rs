@@ -190,10 +190,18 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
 /// Keys are claims, and without a namespace volumes.
 pub(crate) static LOCAL_VOLUMES: Controller = Controller {
     name: "local-volume-controller",
-    synced: synced!(nodes, claims, volumes, classes, csi_drivers),
+    synced: synced!(nodes, pods, claims, volumes, classes, csi_drivers),
     wake: |context, queue| {
         context.informers.claims.feed(queue);
         context.informers.volumes.feed(queue);
+        context.informers.pods.feed_if(
+            queue,
+            |old, new| meta::uid(old) != meta::uid(new),
+            |pod| {
+                let names = protection::claims_of(pod).into_iter();
+                names.map(|name| ObjectKey::new(meta::namespace(pod), name)).collect()
+            },
+        );
 
         // A released volume waits for its Node to return.
         let informers = Arc::downgrade(&context.informers);
@@ -236,8 +244,14 @@ fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
         return Some(local_volume::reclaim(&volume, node(local_volume::node_of(&volume)?).as_deref()));
     }
 
+    let claim = informers.claims.get(key)?;
+    if let Some(action) = local_volume::class_on_use(&claim, &informers.classes.list(), || informers.volumes.list()) {
+        let is_used = !informers.pods.indexed(CLAIM, &key.to_string()).is_empty();
+        return is_used.then(|| vec![action]);
+    }
+
     let has_volume = |claim: &_| informers.volumes.get(&ObjectKey::cluster(local_volume::volume_name(claim))).is_some();
-    let claim = informers.claims.get(key).filter(|claim| local_volume::is_waiting(claim) && !has_volume(claim))?;
+    let claim = Some(claim).filter(|claim| local_volume::is_waiting(claim) && !has_volume(claim))?;
     let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)))?;
 
     let selected = meta::annotation(&*claim, volume::SELECTED_NODE);
