@@ -3,7 +3,7 @@
 use std::{
     env, fs,
     path::{Path, PathBuf},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -14,7 +14,7 @@ use xebec_machine::{entrance, kubectl, preflight};
 
 use crate::{
     Cluster, ClusterSpec, Host, Placement, Role, State, create_token, example, kill_worker_host, kubernetes_version,
-    master, node_args, progress::Progress, start_host,
+    local_volumes, node_args, progress::Progress, start_host,
 };
 
 /// The command line of `xebec cluster`.
@@ -146,6 +146,8 @@ impl Command {
 const GUESTBOOK: &str = "examples/guestbook/";
 /// The first port of the loopback cluster.
 const LOOPBACK_BASE_PORT: u16 = 16440;
+/// Time in which an agent exits if a flag's value is invalid.
+const FLAG_CHECK_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of hollow nodes that one process simulates.
 const HOLLOW_NODES_MAX: u8 = 100;
 /// In the hollow cluster's directory: its number of nodes, for `host start`.
@@ -213,7 +215,10 @@ fn up(hollow_nodes: Option<u8>, options: &Options) -> Result<()> {
         kubernetes_version::set_initial_version(&spec, release)?;
     }
     if let Some(nodes) = hollow_nodes {
-        master::enable_local_volumes(&spec)?;
+        // An existing cluster may have a class of that name.
+        if State::load(&spec.dir)?.is_none() {
+            local_volumes::enable_local_volumes(&spec)?;
+        }
         fs::write(spec.dir.join(HOLLOW_NODES_FILE), nodes.to_string())?;
     }
 
@@ -344,6 +349,10 @@ fn start(name: &str, options: &Options) -> Result<()> {
     }
 
     start_host(&cluster, &host)?;
+    if !options.node_arg.is_empty() {
+        std::thread::sleep(FLAG_CHECK_TIME);
+        cluster.component(&host).ensure_running().context("start it with other flags, or with none: --node-arg=")?;
+    }
     println!("{name} started");
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
-use xebec_machine::{cgroups, mounts, shell};
+use xebec_machine::cgroups;
 
 use crate::{
     Cluster, Host, State, network, node_mounts,
@@ -104,9 +104,6 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
         Ok(pids.is_empty().then_some(()))
     })?;
 
-    for mount in mounts::under(&host.dir)? {
-        shell::run("umount", &["--lazy", &mount])?;
-    }
     node_mounts::unshare(host)?;
 
     for cgroup in &cgroups {
@@ -125,7 +122,7 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
 }
 
 /// containerd's shims outlive it by design; each names the socket of its containerd.
-fn shims(socket: &Path) -> Vec<i32> {
+pub(crate) fn shims(socket: &Path) -> Vec<i32> {
     let socket = socket.to_string_lossy();
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries

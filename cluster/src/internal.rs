@@ -3,7 +3,7 @@
 pub use crate::{
     cleanup::with_cleanup,
     kubernetes_version::{INITIAL_VERSION_VARIABLE, require_version, set_initial_version},
-    master::enable_local_volumes,
+    local_volumes::enable_local_volumes,
     node_args::set_node_args,
     node_mounts::in_node,
     spec::master,

@@ -20,6 +20,7 @@ pub mod internal;
 pub mod kubectl;
 mod kubernetes_version;
 mod leaders;
+mod local_volumes;
 mod master;
 pub mod network;
 mod node_args;

@@ -3,21 +3,10 @@
 use anyhow::Result;
 use xebec_pki::{ClusterAuthorities, MasterNames};
 
-use crate::{Cluster, ClusterSpec, Host, kubernetes_version, process::Launch};
+use crate::{Cluster, Host, kubernetes_version, local_volumes, process::Launch};
 
 /// Time without a heartbeat after which a node is marked not ready; upstream's default is 50 s.
 pub(crate) const NODE_MONITOR_GRACE_PERIOD: &str = "8s";
-/// An empty file in the cluster's directory.
-const LOCAL_VOLUMES_FILE: &str = "local-volumes";
-
-/// Gives the cluster the default StorageClass `local`, which installed masters have anyway. Call it before [`crate::up()`].
-///
-/// # Errors
-/// The cluster's directory cannot be written.
-pub fn enable_local_volumes(spec: &ClusterSpec) -> Result<()> {
-    std::fs::create_dir_all(&spec.dir)?;
-    Ok(std::fs::write(spec.dir.join(LOCAL_VOLUMES_FILE), "")?)
-}
 
 impl Cluster {
     pub(crate) fn prepare_master(&self, authorities: &ClusterAuthorities, host: &Host) -> Result<()> {
@@ -71,7 +60,7 @@ impl Cluster {
             format!("--initial-cluster-token={}", self.spec.name),
             format!("--node-monitor-grace-period={NODE_MONITOR_GRACE_PERIOD}"),
         ];
-        if self.spec.dir.join(LOCAL_VOLUMES_FILE).exists() {
+        if local_volumes::are_enabled(&self.spec) {
             argv.push("--controllers-arg=local-volumes=true".to_owned());
         }
         if !self.spec.has_hosts() {

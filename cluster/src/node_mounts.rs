@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use xebec_machine::{preflight::CNI_BIN_DIR, shell};
+use xebec_machine::{mounts, preflight::CNI_BIN_DIR, shell};
 
 use crate::{ClusterSpec, Host};
 
@@ -50,8 +50,8 @@ pub(crate) fn share(host: &Host) -> Result<()> {
     let dir = host.dir.to_string_lossy();
     if !is_shared(host) {
         // Private first, to leave the peer group of the machine's mount.
-        shell::run("mount", &["--rbind", "--make-private", &dir, &dir])?;
-        shell::run("mount", &["--make-shared", &dir])?;
+        shell::run("mount", &["--rbind", "--make-rprivate", &dir, &dir])?;
+        shell::run("mount", &["--make-rshared", &dir])?;
     }
     Ok(())
 }
@@ -84,10 +84,14 @@ pub(crate) fn link_runtime_socket(host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// Undoes [`share`], and empties `/run` as a reboot does. Nothing may be mounted below the host's directory.
+/// Unmounts all that is in the host's directory, and empties `/run` as a reboot does.
 pub(crate) fn unshare(host: &Host) -> Result<()> {
     if is_shared(host) {
         shell::run("umount", &["--lazy", &host.dir.to_string_lossy()])?;
+    }
+    // Only now: what was mounted before the directory was shared is listed twice until then.
+    for mount in mounts::under(&host.dir)? {
+        shell::run("umount", &["--lazy", &mount])?;
     }
 
     let run = host.dir.join(RUN_DIR);

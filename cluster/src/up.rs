@@ -11,7 +11,7 @@ use crate::{
     Cluster, Host, Role, State, Worker,
     admin::Admin,
     cleanup::with_cleanup,
-    images, network, node_args,
+    images, local_volumes, network, node_args,
     process::{Launch, wait_for},
     progress::{Progress, Step},
     spec::{ROUTED_WORKER, WORKERS_MAX},
@@ -99,6 +99,9 @@ fn start(cluster: &Cluster, master_arguments: &[String]) -> Result<()> {
 
     let mut state = State::load(&spec.dir)?.unwrap_or_default();
     if state.workers.is_empty() {
+        if local_volumes::are_enabled(spec) {
+            local_volumes::create_class(cluster)?;
+        }
         state.workers = (1..=spec.workers).collect();
     }
     state.save(&spec.dir)?;

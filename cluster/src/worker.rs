@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use xebec_machine::shell;
 
 use crate::{
-    Cluster, Host,
+    Cluster, Host, down,
     images::PAUSE_IMAGE,
     network, node_args,
     node_mounts::{self, NodePaths},
@@ -36,7 +36,8 @@ pub struct Worker {
 
 impl Cluster {
     pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
-        if self.runtime(host).pid().is_none() {
+        // A runtime that restarts must find its shims where it has left them.
+        if self.runtime(host).pid().is_none() && down::shims(&host.dir.join("containerd.sock")).is_empty() {
             node_mounts::share(host)?;
         }
         self.start_runtime(host)?;

@@ -28,6 +28,7 @@ use crate::{action::Action, meta, volume::PROVISIONER};
 const CLASS: &str = "local";
 /// Keeps a volume with the policy `Delete` until its node has the order, also if the volume is deleted before its claim.
 const FINALIZER: &str = "local.xebec.io/delete-data";
+const DEFAULT_ON_USE: &str = "local.xebec.io/default-on-use";
 /// The volume attribute that names the node.
 const NODE: &str = "node";
 
@@ -59,6 +60,32 @@ pub fn install(has_driver: bool, classes: &[Arc<StorageClass>]) -> Vec<Action> {
             json!({"metadata": {"name": LOCAL_DRIVER}, "spec": {"attachRequired": false, "fsGroupPolicy": "File"}}),
         )],
     }
+}
+
+/// Gives a claim without a class, which a pod waits for, the class with the annotation `local.xebec.io/default-on-use`. Unlike a
+/// default class, that leaves claims to volumes without a class, and to a default that is installed later.
+#[doc(hidden)]
+pub fn class_on_use(
+    claim: &PersistentVolumeClaim,
+    classes: &[Arc<StorageClass>],
+    volumes: impl FnOnce() -> Vec<Arc<PersistentVolume>>,
+) -> Option<Action> {
+    let class = classes.iter().find(|class| meta::annotation(&***class, DEFAULT_ON_USE) == Some("true"))?;
+    let spec = claim.spec.as_ref()?;
+    let has_class = spec.storage_class_name.is_some() || !crate::volume::class_of(claim).is_empty();
+    if has_class || spec.volume_name.is_some() || classes.iter().any(|class| crate::volume::is_default_class(class)) {
+        return None;
+    }
+
+    let may_fit = |volume: &Arc<PersistentVolume>| {
+        volume.spec.as_ref().is_some_and(|spec| {
+            spec.storage_class_name.as_deref().unwrap_or_default().is_empty()
+                && spec.claim_ref.as_ref().is_none_or(|reserved| reserved.name == claim.metadata.name)
+        })
+    };
+    let metadata = json!({"resourceVersion": claim.metadata.resource_version});
+    let patch = json!({"metadata": metadata, "spec": {"storageClassName": meta::name(&**class)}});
+    (!volumes().iter().any(may_fit)).then(|| Action::patch(claim, patch))
 }
 
 /// The name of a claim's volume.
@@ -244,5 +271,20 @@ mod tests {
             let actions = provision(&claim, &parse(json!({ "provisioner": provisioner })), Some(&node));
             assert_eq!(actions.iter().any(|action| matches!(action, Action::Create { .. })), is_served);
         }
+    }
+
+    #[test]
+    fn a_used_claim_gets_the_marked_class_unless_it_has_one_or_a_volume_may_fit() {
+        let gets_class = |mark: &str, spec: Value, volumes: Value| {
+            let class = serde_json::from_value(json!({"metadata": {"annotations": {DEFAULT_ON_USE: mark}}})).unwrap();
+            let claim = serde_json::from_value(json!({"metadata": {"name": "c"}, "spec": spec})).unwrap();
+            let volumes: Vec<PersistentVolume> = serde_json::from_value(volumes).unwrap();
+            class_on_use(&claim, &[Arc::new(class)], || volumes.into_iter().map(Arc::new).collect()).is_some()
+        };
+
+        assert!(gets_class("true", json!({}), json!([{"spec": {"storageClassName": "other"}}])));
+        assert!(!gets_class("true", json!({}), json!([{"spec": {}}])));
+        assert!(!gets_class("true", json!({"storageClassName": ""}), json!([])));
+        assert!(!gets_class("false", json!({}), json!([])));
     }
 }
