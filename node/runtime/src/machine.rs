@@ -102,7 +102,7 @@ impl Machine {
         let mut capacity: Resources = [
             ("cpu".to_owned(), Quantity(kernel::cpu_count().to_string())),
             ("memory".to_owned(), Quantity(format!("{}Ki", memory_bytes() / 1024))),
-            ("ephemeral-storage".to_owned(), Quantity(format!("{}Ki", disk_bytes / 1024))),
+            ("ephemeral-storage".to_owned(), Quantity(disk_bytes.to_string())),
             ("pods".to_owned(), Quantity(flags.max_pods.to_string())),
         ]
         .into();
@@ -152,8 +152,12 @@ impl Machine {
                 let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
                 let left =
                     amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity))).saturating_sub(set_aside);
-                allocatable
-                    .insert(name.to_owned(), resources::binary_quantity(i64::try_from(left).unwrap_or(i64::MAX)));
+                // In the notation of the capacity, as a kubelet's.
+                let quantity = match i64::try_from(left) {
+                    Ok(bytes) if capacity[name].0.ends_with('i') => resources::binary_quantity(bytes),
+                    _ => Quantity(left.to_string()),
+                };
+                allocatable.insert(name.to_owned(), quantity);
             }
         }
 

@@ -139,6 +139,7 @@ fn excess_usage(stats: &PodStats, resource: &str) -> String {
 async fn evict(kubelet: &Arc<Kubelet>, policy: &Policy, shortage: Option<Shortage>) -> Result<bool, RuntimeError> {
     let Some(shortage) = shortage else { return Ok(false) };
 
+    kubelet.volume_meters.expire();
     let stats = kubelet.pod_stats(kubelet.active_pods()).await?;
     let part = disk_part(kubelet, shortage.signal).await;
     let pods: Vec<_> = stats.iter().map(|each| (&*each.pod, each.usage_of(part))).collect();

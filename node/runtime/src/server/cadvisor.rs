@@ -107,6 +107,7 @@ impl<'a> Series<'a> {
     fn add_cgroup(&mut self, cgroup: &CgroupStats) {
         self.add("last_seen", &[], self.now_seconds as f64);
         self.add("start_time_seconds", &[], cgroup.created_seconds as f64);
+        self.add("creation_time_seconds", &[], cgroup.created_seconds as f64);
         self.add("processes", &[], cgroup.processes as f64);
         self.add("threads", &[], cgroup.threads as f64);
         self.add("threads_max", &[], cgroup.threads_max as f64);
@@ -132,6 +133,8 @@ impl<'a> Series<'a> {
         if cpu.quota_micros > 0 {
             self.add("spec_cpu_quota", &[], cpu.quota_micros as f64);
             self.add("cpu_cfs_periods_total", &[], cpu.periods as f64);
+            self.add("cpu_cfs_burst_periods_total", &[], cpu.burst_periods as f64);
+            self.add("cpu_cfs_burst_seconds_total", &[], cpu.burst_micros as f64 / 1e6);
             self.add("cpu_cfs_throttled_periods_total", &[], cpu.throttled_periods as f64);
             self.add("cpu_cfs_throttled_seconds_total", &[], cpu.throttled_micros as f64 / 1e6);
         }
@@ -150,6 +153,14 @@ impl<'a> Series<'a> {
             ("memory_kernel_usage", memory.kernel),
             ("memory_swap", memory.swap),
             ("memory_failcnt", memory.limit_hits),
+            ("memory_events_max_total", memory.limit_hits),
+            ("memory_events_high_total", memory.high_hits),
+            ("memory_file_dirty_bytes", memory.dirty),
+            ("memory_file_writeback_bytes", memory.writeback),
+            ("memory_pgscan_total", memory.pages_scanned),
+            ("memory_pgsteal_total", memory.pages_reclaimed),
+            ("memory_workingset_refault_anon_total", memory.anon_refaults),
+            ("memory_workingset_refault_file_total", memory.file_refaults),
             ("oom_events_total", memory.oom_kills),
             ("spec_memory_limit_bytes", memory.limit),
             ("spec_memory_reservation_limit_bytes", memory.reservation),

@@ -37,6 +37,8 @@ pub(crate) struct Cpu {
     pub(crate) periods: u64,
     pub(crate) throttled_periods: u64,
     pub(crate) throttled_micros: u64,
+    pub(crate) burst_periods: u64,
+    pub(crate) burst_micros: u64,
     pub(crate) shares: u64,
     pub(crate) period_micros: u64,
     pub(crate) quota_micros: u64,
@@ -53,6 +55,8 @@ pub(crate) struct Memory {
     pub(crate) mapped_file: u64,
     pub(crate) active_file: u64,
     pub(crate) inactive_file: u64,
+    pub(crate) dirty: u64,
+    pub(crate) writeback: u64,
     pub(crate) kernel: u64,
     pub(crate) swap: u64,
     pub(crate) limit: u64,
@@ -63,7 +67,15 @@ pub(crate) struct Memory {
     pub(crate) major_page_faults: u64,
     /// How often the usage has reached the limit.
     pub(crate) limit_hits: u64,
+    /// How often it was throttled at `memory.high`.
+    pub(crate) high_hits: u64,
     pub(crate) oom_kills: u64,
+    /// Pages that reclaim has looked at, and those that it has taken.
+    pub(crate) pages_scanned: u64,
+    pub(crate) pages_reclaimed: u64,
+    /// Reclaimed pages that were needed again.
+    pub(crate) anon_refaults: u64,
+    pub(crate) file_refaults: u64,
 }
 
 impl CgroupStats {
@@ -104,6 +116,8 @@ impl Cpu {
             periods: stat("nr_periods"),
             throttled_periods: stat("nr_throttled"),
             throttled_micros: stat("throttled_usec") + stat("throttled_time") / 1_000,
+            burst_periods: stat("nr_bursts"),
+            burst_micros: stat("burst_usec") + stat("burst_time") / 1_000,
             shares: of_weight.or_else(|| number("cpu.shares")).unwrap_or(0),
             period_micros: of_max(1).or_else(|| number("cpu.cfs_period_us")).unwrap_or(0),
             quota_micros: of_max(0).or_else(|| number("cpu.cfs_quota_us")).unwrap_or(0),
@@ -119,6 +133,7 @@ impl Memory {
         let number = |name: &str| host::number(&dir.join(format!("memory.{name}")));
         let file = |v2, v1| number(v2).or_else(|| number(v1)).filter(|bytes| *bytes < LIMIT_BYTES_MAX).unwrap_or(0);
 
+        let events = host::key_values(&dir.join("memory.events"));
         let usage = file("current", "usage_in_bytes");
         let inactive_file = stat("inactive_file", "total_inactive_file");
         Self {
@@ -130,6 +145,8 @@ impl Memory {
             mapped_file: stat("file_mapped", "total_mapped_file"),
             active_file: stat("active_file", "total_active_file"),
             inactive_file,
+            dirty: stat("file_dirty", "total_dirty"),
+            writeback: stat("file_writeback", "total_writeback"),
             kernel: values.get("kernel").copied().or_else(|| number("kmem.usage_in_bytes")).unwrap_or(0),
             swap: host::swap_bytes(dir),
             limit: file("max", "limit_in_bytes"),
@@ -137,9 +154,12 @@ impl Memory {
             swap_limit: file("swap.max", "memsw.limit_in_bytes"),
             page_faults: stat("pgfault", "total_pgfault"),
             major_page_faults: stat("pgmajfault", "total_pgmajfault"),
-            limit_hits: number("failcnt")
-                .or_else(|| host::key_values(&dir.join("memory.events")).remove("max"))
-                .unwrap_or(0),
+            limit_hits: number("failcnt").or(events.get("max").copied()).unwrap_or(0),
+            high_hits: events.get("high").copied().unwrap_or(0),
+            pages_scanned: stat("pgscan", "total_pgscan"),
+            pages_reclaimed: stat("pgsteal", "total_pgsteal"),
+            anon_refaults: stat("workingset_refault_anon", "total_workingset_refault_anon"),
+            file_refaults: stat("workingset_refault_file", "total_workingset_refault_file"),
             oom_kills: host::oom_kills(dir),
         }
     }

@@ -116,6 +116,13 @@ impl VolumeMeters {
         self.0.lock().entry(pod::uid(pod).to_owned()).or_default().insert(volume.name.clone(), meter);
     }
 
+    /// Makes the next reading of each volume on this host a new one: by an old figure, the wrong pod could be evicted.
+    pub(crate) fn expire(&self) {
+        for meter in self.0.lock().values().flat_map(BTreeMap::values).filter(|meter| meter.reuse_min.is_zero()) {
+            meter.state.send_modify(|state| state.reused_until = None);
+        }
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.0.lock().values().map(BTreeMap::len).sum()
     }
