@@ -11,12 +11,38 @@ use xebec_cluster::Cluster;
 /// Attempts of one request: the masters share the machine with hundreds of starting containers.
 const ATTEMPTS_MAX: usize = 10;
 const RETRY: Duration = Duration::from_secs(1);
+const CLUSTER_SCOPED: [&str; 7] = [
+    "CSIDriver",
+    "ClusterRole",
+    "ClusterRoleBinding",
+    "DeviceClass",
+    "PersistentVolume",
+    "ResourceSlice",
+    "ValidatingWebhookConfiguration",
+];
 
 pub(crate) struct Api(kube::Client);
 
 /// The path of a core resource, or of something below it, in the namespace `default`.
 pub(crate) fn path(rest: &str) -> String {
     format!("/api/v1/namespaces/default/{rest}")
+}
+
+pub(crate) fn path_of(object: &Value) -> String {
+    let version = text(&object["apiVersion"]);
+    let kind = text(&object["kind"]);
+    let root = if version == "v1" { "api" } else { "apis" };
+    let scope = if CLUSTER_SCOPED.contains(&kind) { "" } else { "namespaces/default/" };
+    let plural = kind.to_lowercase() + if kind.ends_with('s') { "es" } else { "s" };
+    format!("/{root}/{version}/{scope}{plural}/{}", text(&object["metadata"]["name"]))
+}
+
+/// An object with these further top-level fields.
+pub(crate) fn object(version: &str, kind: &str, name: &str, mut fields: Value) -> Value {
+    fields["apiVersion"] = version.into();
+    fields["kind"] = kind.into();
+    fields["metadata"]["name"] = name.into();
+    fields
 }
 
 /// The items of a list that may be absent.
@@ -39,15 +65,22 @@ impl Api {
         self.send(Method::GET, path, "application/json", &Value::Null).await
     }
 
+    /// A path of a node's kubelet, through the API server.
+    pub(crate) async fn of_kubelet(&self, node: &str, path: &str) -> Result<String> {
+        let request = Request::get(format!("/api/v1/nodes/{node}/proxy/{path}")).body(Vec::new())?;
+        self.0.request_text(request).await.with_context(|| format!("/{path} of {node}"))
+    }
+
     /// Creates or updates an object by server-side apply, which can be retried.
     pub(crate) async fn apply(&self, object: &Value) -> Result<()> {
-        let collection = match text(&object["kind"]) {
-            "PersistentVolume" => "/api/v1/persistentvolumes".to_owned(),
-            "EndpointSlice" => "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices".to_owned(),
-            kind => path(&format!("{}s", kind.to_lowercase())),
-        };
-        let path = format!("{collection}/{}?fieldManager=parity", text(&object["metadata"]["name"]));
+        let path = format!("{}?fieldManager=parity&force=true", path_of(object));
         self.send(Method::PATCH, &path, "application/apply-patch+yaml", object).await.map(drop)
+    }
+
+    /// One attempt, unlike all other requests.
+    pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<Value> {
+        let request = Request::post(path).header(CONTENT_TYPE, "application/json").body(serde_json::to_vec(object)?)?;
+        self.0.request(request).await.with_context(|| format!("POST {path}"))
     }
 
     pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<()> {

@@ -26,7 +26,7 @@ use crate::{
     snapshot::Snapshot,
 };
 
-const OURS: &str = "10.96.0.10";
+pub(crate) const OURS: &str = "10.96.0.10";
 const STOCK: &str = "127.0.0.1";
 const SERVICES: usize = 12;
 const TYPES: [RecordType; 5] = [RecordType::A, RecordType::AAAA, RecordType::SRV, RecordType::CNAME, RecordType::TXT];

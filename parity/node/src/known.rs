@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{api::items, events::Event, node::SANDBOX, snapshot::Difference};
+use crate::{api::items, events::Event, node::SANDBOX, snapshot::Difference, stock};
 
 const NO_DATA: &str = "NoError [] [soa] []";
 const NO_NAME: &str = "NXDomain [] [soa] []";
@@ -44,6 +44,10 @@ const KNOWN: &[Known] = &[
         },
     },
     Known {
+        row: "A restarted container keeps its `lastState`",
+        matches: |path, _, stock| path.contains(".lastState.terminated.") && stock.is_empty(),
+    },
+    Known {
         row: "A pod that has ended keeps its `podIP`",
         matches: |path, _, stock| path.starts_with("status.podIP") && stock.is_empty(),
     },
@@ -61,7 +65,96 @@ const KNOWN: &[Known] = &[
         row: "A pod that has ended has its totals in `status.resources`",
         matches: |path, _, _| path.starts_with(ENDED_RESOURCES),
     },
+    Known {
+        row: "`containerRuntimeVersion` keeps a distribution's suffix",
+        matches: |path, ours, stock| {
+            path.ends_with(".containerRuntimeVersion") && ours.starts_with(&format!("{stock}~"))
+        },
+    },
+    Known {
+        row: "The kubelet's port authorizes a request before it looks at its path",
+        matches: |path, ours, stock| {
+            path.starts_with("access./absent") && ["401", "403"].contains(&ours) && stock == "404"
+        },
+    },
+    Known {
+        row: "`/exec`, `/attach` and `/portForward` need the verb `create`",
+        matches: |path, ours, _| path.starts_with("access./exec/") && ours == "403",
+    },
+    Known {
+        row: "The kubelet's port lacks",
+        matches: |path, ours, _| has_any(path, "access./debug/ access./flagz access./statusz") && ours == "404",
+    },
+    Known {
+        row: "Of the agent's own metrics",
+        matches: |path, ours, stock| match path.strip_prefix("metrics.") {
+            Some(name) if stock.is_empty() => {
+                has_any(name, "kubeproxy_ xebec_ certificate_manager_ _renew_errors _operations_errors_")
+            }
+            Some(name) if ours.is_empty() => !has_any(name, DASHBOARD_METRICS),
+            Some(name) => has_any(name, "build_info storage_operation_ volume_manager_"),
+            None => ours.is_empty() && has_any(path, "probes.prober_probe_duration_ probes.process_"),
+        },
+    },
+    Known {
+        row: "`/metrics/cadvisor` lacks",
+        matches: |path, ours, _| {
+            let is_of_other_file_system = path.contains("_fs_") && path.ends_with(",id]");
+            path.starts_with("metrics/cadvisor.")
+                && ours.is_empty()
+                && (is_of_other_file_system || has_any(path, CADVISOR_ABSENT))
+        },
+    },
+    Known {
+        row: "On cgroup v1 the summary has no `psi`",
+        matches: |path, ours, _| ours.is_empty() && has_any(path, ".psi. .io.time") && !stock::has_cgroup_v2(),
+    },
+    Known {
+        row: "A Node has no `runningInUserNamespace`",
+        matches: |path, ours, _| ours.is_empty() && path.ends_with(".runningInUserNamespace"),
+    },
+    Known {
+        row: "A container has `container_fs_usage_bytes`",
+        matches: |path, _, stock| path.contains("container_fs_usage_bytes[container=") && stock.is_empty(),
+    },
+    Known {
+        row: "The summary's only system container is `pods`",
+        matches: |path, ours, _| {
+            ours.is_empty()
+                && has_any(path, "Containers[kubelet] Containers[runtime] Containers[pods].cpu.usageNanoCores")
+        },
+    },
+    Known {
+        row: "A node's own flows to an external address without endpoints are rejected",
+        matches: |path, ours, stock| {
+            path.ends_with(".unserved]")
+                && has_any(path, ".Node.ExternalIp[ .Node.LoadBalancer[")
+                && (ours, stock) == ("refused", "dropped")
+        },
+    },
+    Known {
+        row: "A UDP flow to a node port ends with the last endpoint",
+        matches: |path, ours, stock| {
+            path.contains(".NodePort[") && path.ends_with("[UDP.unserved]") && (ours, stock) == ("refused", "stays")
+        },
+    },
+    Known {
+        row: "Node ports at 127.0.0.1 need the agent",
+        matches: |path, ours, _| has_any(path, "Loopback[Stopped] open.Node.Loopback[Restarted]") && ours == "refused",
+    },
 ];
+
+/// What kube-prometheus reads of a kubelet's `/metrics`.
+const DASHBOARD_METRICS: &str = "kubelet_node_name kubelet_running_ kubelet_runtime_operations_total \
+    kubelet_runtime_operations_duration kubelet_pleg_relist_ kubelet_pod_start_duration kubelet_pod_worker_duration \
+    kubelet_cgroup_manager_ kubelet_volume_stats_ kubelet_container_log_ kubernetes_build_info process_cpu_ process_resident_ \
+    rest_client_requests_total rest_client_request_duration storage_operation_duration volume_manager_total_";
+const CADVISOR_ABSENT: &str = "cadvisor_version_info _blkio_ _cpu_load_ _file_descriptors _sockets _tasks_state _ulimits_ \
+    _health_state machine_cpu_books machine_cpu_drawers machine_cpu_physical_ machine_nvm_";
+
+fn has_any(text: &str, parts: &str) -> bool {
+    parts.split_whitespace().any(|part| text.contains(part))
+}
 
 /// A request such as `100m`, as a kubelet reads it back from the `cpu.weight` of cgroup v2. It shows none for the least weight.
 fn through_cpu_weight(request: &str) -> Option<String> {

@@ -14,6 +14,7 @@ use crate::{known, snapshot::Difference};
 
 pub(crate) struct Report {
     pub(crate) pods: usize,
+    pub(crate) flow_scenarios: usize,
     pub(crate) values: usize,
     dir: PathBuf,
     /// The cases that have each kind of difference.
@@ -28,7 +29,14 @@ pub(crate) fn is_known(difference: &Difference) -> bool {
 impl Report {
     pub(crate) fn new(dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir)?;
-        Ok(Self { pods: 0, values: 0, dir: dir.to_owned(), unexplained: BTreeMap::new(), explained: BTreeMap::new() })
+        Ok(Self {
+            pods: 0,
+            flow_scenarios: 0,
+            values: 0,
+            dir: dir.to_owned(),
+            unexplained: BTreeMap::new(),
+            explained: BTreeMap::new(),
+        })
     }
 
     /// Prints the first difference of each kind. The case's file gets all of them, and the `details`.
@@ -64,7 +72,10 @@ impl Report {
 
     /// Fails if a difference is unexplained.
     pub(crate) fn finish(self) -> Result<()> {
-        println!("compared {} values, of {} pods and of DNS", self.values, self.pods);
+        println!(
+            "compared {} values, with {} seeded pods and {} flow scenarios",
+            self.values, self.pods, self.flow_scenarios
+        );
         for (explanation, cases) in &self.explained {
             println!("known, in {} cases: {explanation}", cases.len());
         }

@@ -6,6 +6,8 @@ use serde_json::Value;
 
 /// The fields that identify an item of a list, whose order is then not compared.
 const ITEM_KEYS: [&str; 4] = ["destination", "mountPath", "name", "type"];
+/// The part by which two measurements may differ.
+const TOLERANCE: f64 = 0.2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Snapshot(BTreeMap<String, String>);
@@ -21,6 +23,11 @@ impl Snapshot {
     /// A path that is added again gets both values.
     pub(crate) fn add(&mut self, path: String, value: &str) {
         self.0.entry(path).and_modify(|earlier| *earlier += &format!(", {value}")).or_insert_with(|| value.to_owned());
+    }
+
+    /// Adds a measured value. It equals another that is within `slack` and [`TOLERANCE`] of it.
+    pub(crate) fn add_measured(&mut self, path: String, value: f64, slack: f64) {
+        self.0.insert(path, format!("{value}±{slack}"));
     }
 
     /// Adds each leaf of `value`. Of times and container IDs only the presence counts.
@@ -63,7 +70,7 @@ impl Snapshot {
     pub(crate) fn differences(&self, stock: &Self) -> Vec<Difference> {
         let mut differences = Vec::new();
         for path in self.0.keys().chain(stock.0.keys()).collect::<BTreeSet<_>>() {
-            if self.0.get(path) == stock.0.get(path) {
+            if self.0.get(path).zip(stock.0.get(path)).is_some_and(|(ours, stock)| are_equal(ours, stock)) {
                 continue;
             }
 
@@ -81,6 +88,17 @@ impl Snapshot {
     fn presence(&self, prefix: &str) -> Option<String> {
         let (next, _) = self.0.range(prefix.to_owned()..).next()?;
         next.starts_with(prefix).then(|| "present".to_owned())
+    }
+}
+
+fn are_equal(ours: &str, stock: &str) -> bool {
+    let measured = |text: &str| -> Option<(f64, f64)> {
+        let (value, slack) = text.split_once('±')?;
+        value.parse().ok().zip(slack.parse().ok())
+    };
+    match (measured(ours), measured(stock)) {
+        (Some((ours, _)), Some((stock, slack))) => (ours - stock).abs() <= slack + stock.abs() * TOLERANCE,
+        _ => ours == stock,
     }
 }
 
@@ -104,5 +122,10 @@ mod tests {
 
         let paths: Vec<String> = ours.differences(&stock).into_iter().map(|difference| difference.path).collect();
         assert_eq!(paths, ["pod.args", "pod.list[y].ready"]);
+    }
+
+    #[test]
+    fn measurements_are_equal_within_their_tolerance() {
+        assert_eq!(["124±5", "126±5", "100"].map(|ours| are_equal(ours, "100±5")), [true, false, false]);
     }
 }

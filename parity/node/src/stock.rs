@@ -1,23 +1,26 @@
-//! A stock kubelet in place of a host's node agent, with that agent's certificate and CNI configuration.
+//! A stock kubelet and kube-proxy in place of a host's node agent, with that agent's certificates, routes and CNI configuration.
 //!
-//! It shares a mount namespace with its containerd. There its fixed paths lead into the host's directory, and the kernel
-//! settings that it would change for the whole machine are plain files. The machine's own containerd is out of its reach.
+//! The kubelet has the node's own mounts. There the kernel settings that it would change for the whole machine are plain files, and
+//! the machine's own containerd is out of its reach.
 
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use xebec_cluster::{Cluster, Host};
+use xebec_cluster::{Cluster, Host, internal::in_node};
 use xebec_machine::{
     process::{Launch, wait_for},
     shell,
 };
 
-use crate::api::{Api, text};
+use crate::{
+    api::{Api, text},
+    node::on_host,
+};
 
 const START_MAX: Duration = Duration::from_secs(120);
-/// Where the kubelet's cAdvisor looks for containerd. No setting changes that, and no comparison needs its statistics.
-const MACHINE_SOCKET: &str = "/run/containerd/containerd.sock";
+/// The agent's serving certificate and key, without their extensions.
+const SERVING: &str = "data/pki/kubelet-server";
 /// The values that the kubelet wants below `/proc/sys`.
 const KERNEL_SETTINGS: [(&str, u32); 6] = [
     ("vm/overcommit_memory", 1),
@@ -49,18 +52,20 @@ fn release(version: &str) -> Option<&str> {
 /// Replaces the host's agent, and returns how to start the kubelet again.
 pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path) -> Result<Launch> {
     let dir = host.dir.display();
+    ensure!(host.dir.join("run").exists(), "{} has no mounts of its own: the xebec binary is too old", host.name);
     let socket = format!("{dir}/containerd.sock");
     let has_images = || {
         let images = shell::run("ctr", &["--address", &socket, "--namespace=k8s.io", "images", "list", "--quiet"]);
         Ok(images.ok().filter(|images| images.contains("busybox") && images.contains("pause")))
     };
     wait_for(START_MAX, "the agent to import the images", has_images)?;
+    let is_set_up = || {
+        let has_route = !on_host(host, &["ip", "route", "list", "proto", "88"])?.is_empty();
+        Ok((has_route && host.dir.join(format!("{SERVING}.crt")).exists()).then_some(()))
+    };
+    wait_for(START_MAX, "the agent's routes and serving certificate", is_set_up)?;
     cluster.component(host).stop()?;
-
-    let runtime = cluster.runtime(host);
-    runtime.stop()?;
-    runtime.start(&launch(host, &["unshare", "--mount", "sh", "-ec", &runtime_script(host)]))?;
-    wait_for(START_MAX, "the kubelet's containerd", || runtime.ensure_running().and_then(|()| has_images()))?;
+    on_host(host, &["nft", "add table ip xebec-proxy; delete table ip xebec-proxy"])?;
 
     // Below the host's own cgroup, which the cluster's teardown removes.
     let cgroup_root = format!("xebec/{}-{}", cluster.spec.name, host.name);
@@ -69,16 +74,21 @@ pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path) -> Result<La
     fs::write(host.dir.join("kubeconfig"), kubeconfig(cluster).to_string())?;
 
     let argv = [
-        "nsenter",
-        &format!("--mount=/proc/{}/ns/mnt", runtime.pid().context("containerd has exited")?),
+        "unshare",
+        "--mount",
+        "--propagation=unchanged",
+        "sh",
+        "-ec",
+        &kernel_settings_script(host),
+        "sh",
         &kubelet.to_string_lossy(),
         &format!("--config={dir}/kubelet.json"),
         &format!("--kubeconfig={dir}/kubeconfig"),
-        &format!("--root-dir={dir}/kubelet"),
         &format!("--hostname-override={}", host.name),
         &format!("--node-ip={}", host.address),
     ];
-    let launch = launch(host, &argv);
+    let mut launch = launch(host, &argv);
+    launch.argv = in_node(&cluster.spec, host, launch.argv);
     cluster.component(host).start(&launch)?;
     Ok(launch)
 }
@@ -91,19 +101,35 @@ fn launch(host: &Host, argv: &[&str]) -> Launch {
     }
 }
 
-fn runtime_script(host: &Host) -> String {
-    let mut script = format!("cd {}\nmkdir -p log kubelet sysctl /var/lib/kubelet\n", host.dir.display());
+/// kube-proxy in its default mode. All settings that it changes belong to the host's network namespace.
+pub(crate) fn proxy(cluster: &Cluster, host: &Host, program: &Path) -> Launch {
+    let argv = [
+        &*program.to_string_lossy(),
+        "--proxy-mode=iptables",
+        "--cluster-cidr=10.244.0.0/16",
+        "--conntrack-max-per-core=0",
+        "--oom-score-adj=0",
+        &format!("--kubeconfig={}", cluster.kubeconfig().display()),
+        &format!("--hostname-override={}", host.name),
+    ];
+    launch(host, &argv)
+}
+
+fn kernel_settings_script(host: &Host) -> String {
+    let mut script = format!("cd {}\nmkdir -p sysctl\nmount --make-rprivate /proc\n", host.dir.display());
     for (index, (name, value)) in KERNEL_SETTINGS.iter().enumerate() {
         script += &format!("echo {value} >sysctl/{index}\nmount --bind sysctl/{index} /proc/sys/{name}\n");
     }
-    script += &format!("[ ! -S {MACHINE_SOCKET} ] || mount --bind /dev/null {MACHINE_SOCKET}\n");
-    script
-        + "mount --bind log /var/log\nmount --bind kubelet /var/lib/kubelet\nmount --make-rshared /\nexec containerd --config containerd.toml"
+    script + r#"exec "$@""#
+}
+
+pub(crate) fn has_cgroup_v2() -> bool {
+    Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
 fn create_cgroup(name: &str) -> Result<()> {
     let mount = Path::new("/sys/fs/cgroup");
-    if mount.join("cgroup.controllers").exists() {
+    if has_cgroup_v2() {
         return Ok(fs::create_dir_all(mount.join(name))?);
     }
     for hierarchy in fs::read_dir(mount)? {
@@ -118,7 +144,10 @@ fn configuration(host: &Host, cgroup_root: &str) -> Value {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
         "containerRuntimeEndpoint": format!("unix://{dir}/containerd.sock"),
-        "podLogsDir": format!("{dir}/log/pods"),
+        "tlsCertFile": format!("{dir}/{SERVING}.crt"),
+        "tlsPrivateKeyFile": format!("{dir}/{SERVING}.key"),
+        "authentication": {"x509": {"clientCAFile": format!("{dir}/data/pki/ca.crt")}},
+        "volumeStatsAggPeriod": "10s",
         "volumePluginDir": format!("{dir}/kubelet/volume-plugins"),
         "cgroupRoot": format!("/{cgroup_root}"),
         "clusterDNS": ["10.96.0.10"],

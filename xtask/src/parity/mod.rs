@@ -2,7 +2,7 @@
 
 mod api;
 pub mod loops;
-mod node;
+pub mod node;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -16,8 +16,8 @@ pub enum Component {
     /// The controllers and the scheduler
     #[command(after_help = "--seeds N --seed S --families NAMES --stock-twice --no-shrink; all of them: -- --help")]
     Loops(Forwarded),
-    /// The node agent, beside a kubelet and CoreDNS; needs root
-    #[command(after_help = "--pods N --seed S --batch N")]
+    /// The node agent, beside a kubelet, kube-proxy and CoreDNS; needs root
+    #[command(after_help = "--only dns,status,port,pods,plugins,flows --pods N --flows N --seed S --batch N")]
     Node(Forwarded),
 }
 

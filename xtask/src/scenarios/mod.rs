@@ -21,6 +21,9 @@ use testbed::{Flags, Testbed};
 
 #[derive(Subcommand)]
 pub enum Scenario {
+    /// Restart the agents one by one under probed pods, a webhook and open flows
+    #[command(after_help = "--pods N --previous BINARY --downtime SECONDS")]
+    AgentUpgrade(crate::Forwarded),
     /// Serve the guestbook over HTTPS through an Ingress and an HTTPRoute, and kill the leading master
     Ingress(Flags),
     /// Move a kubeadm cluster with running pods to three Xebec masters, and back
@@ -42,6 +45,7 @@ pub enum Scenario {
 impl Scenario {
     pub fn run(&self) -> Result<()> {
         match self {
+            Self::AgentUpgrade(arguments) => crate::parity::node::upgrade(&arguments.words),
             Self::Ingress(flags) => Testbed::run("ingress", flags, &images::applications()?, ingress::run),
             Self::Kubeadm(flags) => Testbed::run("kubeadm", flags, &images::kubernetes()?, kubeadm::run),
             Self::Tutorial(flags) => Testbed::run("tutorial", flags, &images::applications()?, tutorial::run),
