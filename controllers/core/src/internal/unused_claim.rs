@@ -1,9 +1,9 @@
 //! The condition `Unused` of a bound PersistentVolumeClaim, whose `lastTransitionTime` says since when no pod has needed the
 //! volume (upstream `pkg/controller/volume/pvcprotection`).
 //!
-//! Unlike for the claim's protection, a pod without a node counts, and one that has terminated does not. The API server admits the
-//! condition in every release, so no field shows whether the feature is on. The controller's role does: it has the permission
-//! to write the status exactly while the feature is on.
+//! Unlike for the claim's protection, a pod without a node counts, and one that has terminated, or is deleted and runs nothing,
+//! does not. The API server admits the condition in every release, so no field shows whether the feature is on. The controller's
+//! role does: it has the permission to write the status exactly while the feature is on.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use xebec_api::typed::{
     volume::is_ephemeral_of,
 };
 
-use crate::{Action, meta, pods, protection};
+use super::attach_detach::needs_volumes;
+use crate::{Action, meta, protection};
 
 /// The role that [`is_on`] reads.
 pub const ROLE: &str = "system:controller:pvc-protection-controller";
@@ -40,9 +41,9 @@ pub fn reconcile(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestam
         return None;
     }
 
-    let is_used = pods.iter().any(|pod| {
-        !pods::is_terminated(pod) && protection::mounts(pod, claim, is_ephemeral_of(claim, meta::uid(&**pod)))
-    });
+    let is_used = pods
+        .iter()
+        .any(|pod| needs_volumes(pod) && protection::mounts(pod, claim, is_ephemeral_of(claim, meta::uid(&**pod))));
     let (status, reason, message) = if is_used {
         (ConditionStatus::False, "PodUsingPVC", "A pod is currently referencing this PVC")
     } else {
@@ -97,5 +98,9 @@ mod tests {
         let unused = step(&used, &[pod("Succeeded")]).unwrap();
         assert_eq!(unused["status"]["conditions"][0]["status"], "True");
         assert_eq!(step(&unused, &[]), None);
+
+        let mut deleted = pod("Pending");
+        Arc::make_mut(&mut deleted).metadata.deletion_timestamp = Some(meta::wire_time(Timestamp::UNIX_EPOCH));
+        assert_eq!(step(&unused, &[deleted]), None);
     }
 }
