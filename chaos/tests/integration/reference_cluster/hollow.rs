@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use xebec_api::internal::Release;
 use xebec_cluster::{
     Cluster, ClusterSpec, Placement,
-    internal::{require_version, set_initial_version},
+    internal::{enable_local_volumes, require_version, set_initial_version},
     process::wait_for,
 };
 
@@ -34,6 +34,7 @@ pub fn a_deployment_becomes_available() -> Result<()> {
 
 fn run(cluster: &Cluster) -> Result<()> {
     set_initial_version(&cluster.spec, Release::OLDEST)?;
+    enable_local_volumes(&cluster.spec)?;
     xebec_cluster::up(cluster)?;
     require_version(cluster, Release::OLDEST)?;
     ensure!(require_version(cluster, Release::NEWEST).is_err(), "another version than the cluster's was accepted");
@@ -48,5 +49,17 @@ fn run(cluster: &Cluster) -> Result<()> {
     let pods = pods["items"].as_array().context("no items")?;
     let nodes: std::collections::BTreeSet<_> = pods.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect();
     ensure!(nodes.len() == usize::from(NODES), "pods are spread over every hollow node: {nodes:?}");
-    Ok(())
+    guestbook_gets_its_volume(cluster)
+}
+
+fn guestbook_gets_its_volume(cluster: &Cluster) -> Result<()> {
+    let kubectl = cluster.kubectl();
+    let guestbook = format!("{}/../examples/guestbook", env::var("CARGO_MANIFEST_DIR")?);
+    kubectl.run(&["apply", "-f", &guestbook])?;
+    kubectl.run(&["rollout", "status", "deployment/backend", "--timeout=120s"])?;
+
+    kubectl.run(&["delete", "-f", &guestbook, "--wait=false"])?;
+    wait_for(LIMIT, "the volume, and the order to delete it, to go", || {
+        Ok((!kubectl.run(&["get", "persistentvolumes,nodes", "-o", "json"])?.contains("local.xebec.io")).then_some(()))
+    })
 }

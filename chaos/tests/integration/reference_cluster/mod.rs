@@ -1,6 +1,7 @@
 //! End to end: a three-master cluster runs real containers and survives losing its leader, as seen by a stock kubectl. Waits
 //! have generous limits; the benchmark measures speed.
 
+mod addons;
 mod applications;
 mod containers;
 mod failover;
@@ -23,7 +24,7 @@ type Step = fn(&Setting) -> anyhow::Result<()>;
 #[test]
 fn the_main_job_runs_end_to_end() {
     let setting = Setting::up().expect("the cluster comes up");
-    let steps: [(&str, Step); 14] = [
+    let steps: [(&str, Step); 16] = [
         ("guestbook is applied and rolls out", applications::apply_and_roll_out),
         ("kubectl's verbs and tables", applications::kubectl_verbs),
         ("pods reach each other by name and address across nodes", containers::network),
@@ -37,6 +38,8 @@ fn the_main_job_runs_end_to_end() {
         ("a third node joins with a token", nodes::third_node_joins),
         ("a node dies and its pods move", nodes::node_dies),
         ("both IP families cross a router", networking::dual_stack_across_a_router),
+        ("a node has the usual paths and port 53 to itself", addons::node_is_like_a_machine),
+        ("a node gives up its network for another plugin's", addons::network_is_switched_off),
         ("a second start resumes the cluster with its data", failover::whole_cluster_restarts),
     ];
     for (title, step) in steps {
