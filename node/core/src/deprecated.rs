@@ -5,6 +5,7 @@
 
 #![allow(deprecated, reason = "wrappers name the released types")]
 
+pub(crate) mod dns_failover;
 pub mod env;
 pub mod files;
 pub mod plan;
@@ -34,7 +35,6 @@ use crate::{
     eviction::Threshold,
     internal::{
         cgroup::Config,
-        dns_rules::DnsRules,
         resource_managers::{Managers, Refusal},
         udp_flows::Frontends,
     },
@@ -152,18 +152,6 @@ pub fn misdirected_flows<A: Family>(
     node_addresses: &[IpAddr],
 ) -> BTreeSet<UdpTarget<A>> {
     Frontends::with_endpoints(ports, |port| &port.cluster | &port.local).stale_flows(listing, node_addresses)
-}
-
-/// The table of a node that serves DNS at port 53 of `addresses`. `peers` are the candidates that respond.
-#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
-pub fn dns_ruleset(addresses: &[IpAddr], own_ranges: &[IpNet], peers: &[IpAddr]) -> String {
-    DnsRules { addresses, listen_port: 53 }.with_failover(own_ranges, peers)
-}
-
-/// The table of a node that serves DNS at port 53 of `addresses`, beside kube-proxy.
-#[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
-pub fn untracked_ruleset(addresses: &[IpAddr]) -> String {
-    DnsRules { addresses, listen_port: 53 }.untracked()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 #[allow(deprecated)]
-pub use crate::deprecated::{dns_ruleset as ruleset, untracked_ruleset};
+pub use crate::deprecated::dns_failover::{ruleset, untracked_ruleset};
 
 /// Name of the nftables table.
 pub const TABLE: &str = "xebec-dns";
