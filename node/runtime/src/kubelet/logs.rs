@@ -52,6 +52,16 @@ impl LogPaths {
         self.all().into_iter().filter(|path| !is_compressed(path)).collect()
     }
 
+    /// The compressed files, oldest first, but for copies of those that were listed as `uncompressed` a moment ago.
+    pub(crate) fn compressed_except(&self, uncompressed: &[PathBuf]) -> Vec<PathBuf> {
+        let mut files = self.all();
+        files.retain(|path| {
+            path.extension().is_some_and(|found| found == COMPRESSED)
+                && !uncompressed.contains(&path.with_extension(""))
+        });
+        files
+    }
+
     /// Rotated files, oldest first, then the current one.
     pub fn all(&self) -> Vec<PathBuf> {
         let prefix = format!("{}.log.", self.restart_count);

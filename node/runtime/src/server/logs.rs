@@ -24,7 +24,7 @@ use xebec_node_core::{
     pod,
 };
 
-use super::{Body, log_socket, plain, query_pairs, websocket};
+use super::{Body, compressed_logs::CompressedRecords, log_socket, plain, query_pairs, websocket};
 use crate::kubelet::{Kubelet, LogPaths};
 
 /// Pieces of a log waiting for a slow reader.
@@ -256,11 +256,12 @@ impl Cursor {
 impl Reader {
     async fn run(mut self, paths: LogPaths) -> io::Result<()> {
         let files = paths.uncompressed();
-        let (first, position) = match self.wanted.tail {
+        let (first, position, missing) = match self.wanted.tail {
             Some(lines) => tail_start(&files, lines).await?,
-            None => (0, 0),
+            None => (0, 0, 0),
         };
         let mut cursor = Cursor { file: open(&files[first], position).await?, partial: Vec::new() };
+        self.send_compressed(paths.compressed_except(&files), self.wanted.tail.and(Some(missing))).await?;
 
         let mut may_grow = self.wanted.follow;
         let mut quiet = 0;
@@ -287,6 +288,24 @@ impl Reader {
         }
     }
 
+    async fn send_compressed(&mut self, mut files: Vec<PathBuf>, last: Option<usize>) -> io::Result<()> {
+        // A collector that asks for recent lines must not have all files decompressed each time.
+        if let Some(since) = self.wanted.since {
+            files.retain(|path| std::fs::metadata(path).is_ok_and(|file| file.mtime() >= since.as_second()));
+        }
+
+        let mut records = CompressedRecords::open(files, last).await?;
+        while let Some((batch, rest)) = records.next_batch().await? {
+            records = rest;
+            for record in batch {
+                if let Some(shown) = self.wanted.shown(&record, &mut self.is_mid_line) {
+                    self.send(shown).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn send(&mut self, mut piece: Vec<u8>) -> io::Result<()> {
         let room = usize::try_from(self.left).unwrap_or(usize::MAX);
         piece.truncate(room);
@@ -297,10 +316,10 @@ impl Reader {
     }
 }
 
-/// The file and the offset at which the last `lines` records begin. Only those records are read.
-async fn tail_start(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
+/// The file and the offset at which the last `lines` records begin, and how many of them the files lack. Only those records are read.
+async fn tail_start(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64, usize)> {
     let mut newlines = 0;
-    let mut start = (0, 0);
+    let mut oldest = 0;
     for (index, path) in files.iter().enumerate().rev() {
         let Some(mut file) = open(path, 0).await? else { continue };
         let mut end = file.get_ref().metadata().await?.len();
@@ -312,15 +331,15 @@ async fn tail_start(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)>
 
             for (at, _) in block.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
                 if newlines == lines {
-                    return Ok((index, begin + at as u64 + 1));
+                    return Ok((index, begin + at as u64 + 1, 0));
                 }
                 newlines += 1;
             }
             end = begin;
         }
-        start = (index, 0);
+        oldest = index;
     }
-    Ok(start)
+    Ok((oldest, 0, lines - newlines))
 }
 
 async fn open(path: &PathBuf, position: u64) -> io::Result<Option<BufReader<File>>> {
@@ -386,7 +405,7 @@ mod tests {
         let files = ["old", "new"].map(|name| dir.path().join(name));
         std::fs::write(&files[0], "a\nb\n").unwrap();
         std::fs::write(&files[1], "c\nd\nunfinished").unwrap();
-        for (lines, start) in [(0, (1, 4)), (1, (1, 2)), (2, (0, 4)), (3, (0, 2)), (9, (0, 0))] {
+        for (lines, start) in [(0, (1, 4, 0)), (1, (1, 2, 0)), (2, (0, 4, 0)), (3, (0, 2, 0)), (9, (0, 0, 5))] {
             assert_eq!(tail_start(&files, lines).await.unwrap(), start, "{lines}");
         }
     }

@@ -5,6 +5,7 @@
 
 mod access;
 mod cadvisor;
+mod compressed_logs;
 mod exposition;
 mod log_query;
 mod log_socket;
