@@ -1,7 +1,7 @@
 //! A node's part in `xebec upgrade --nodes` (ADR 142).
 //!
 //! If its own configuration directory allows it, the node names its binary in an annotation of its Node, and watches for a request.
-//! The program comes only from a master, so whoever may annotate Nodes cannot choose what they run.
+//! The binary comes only from a master, so permission to annotate a Node does not allow choosing it.
 
 use std::{
     fs::{self, Permissions},
