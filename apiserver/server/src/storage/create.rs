@@ -18,12 +18,29 @@ const NAME_ATTEMPTS_MAX: u64 = 8;
 /// Attempts to commit while other API servers allocate the same addresses or charge the same quotas.
 const COMMIT_ATTEMPTS_MAX: usize = 64;
 
-/// Stores a new object. Mutating admission runs once, however often the commit is retried.
+pub(super) enum Creation {
+    Created(WrittenObject),
+    NameTaken(String),
+}
+
+/// Stores a new object; 409 if its name is taken.
 pub async fn create_object(
+    request: &ResourceRequest,
+    object: Value,
+    options: &WriteOptions,
+) -> Result<Written, Status> {
+    match try_create(request, object, options).await? {
+        Creation::Created(object) => Ok(Written { object, created: true }),
+        Creation::NameTaken(name) => Err(name_taken(request, &name).await),
+    }
+}
+
+/// Mutating admission runs once, however often the commit is retried.
+pub(super) async fn try_create(
     request: &ResourceRequest,
     mut object: Value,
     options: &WriteOptions,
-) -> Result<Written, Status> {
+) -> Result<Creation, Status> {
     let descriptor = &request.served.descriptor;
     let namespace = request.info.namespace.as_str();
     let crd_exists = crd_exists(request, meta::name(&object))?;
@@ -48,9 +65,9 @@ pub async fn create_object(
         request.recorder.warn_all(request.rules().warnings(&new, None));
         let name = meta::name(&new).to_owned();
         if let Some(object) = insert(request, &admission, new, options, crd_exists.as_ref()).await? {
-            return Ok(Written { object, created: true });
+            return Ok(Creation::Created(object));
         } else if !generates_name {
-            return Err(name_taken(request, &name).await);
+            return Ok(Creation::NameTaken(name));
         }
     }
 

@@ -7,11 +7,12 @@
 //! | the store | done | the store again | done |
 //!
 //! A commit proves the watch cache right, and saves a read. No other result counts until the store agrees. A commit that fails
-//! ends the request, since it may have been applied.
+//! ends the request, since it may have been applied. An update that would create its object, and finds the name taken, is a conflict.
 
 use super::attempt::{Outcome, Partial, attempt};
+use super::create::{Creation, try_create};
 use super::partial::{self, Undecoded};
-use super::{Written, WrittenObject, create_object};
+use super::{Written, WrittenObject};
 use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
 use crate::store::Kv;
@@ -67,7 +68,10 @@ pub async fn update_object(
             source = match source {
                 Source::PartOfCached(cached) => Source::Cached(cached),
                 Source::Cached(_) => Source::Store,
-                Source::Store => return create_absent(request, name, options, change).await,
+                Source::Store => match create_absent(request, name, options, change).await? {
+                    Creation::Created(object) => return Ok(Written { object, created: true }),
+                    Creation::NameTaken(_) => Source::Store,
+                },
             };
             continue;
         };
@@ -120,8 +124,8 @@ async fn create_absent(
     name: &str,
     options: &WriteOptions,
     change: &mut dyn ObjectUpdater,
-) -> Result<Written, Status> {
+) -> Result<Creation, Status> {
     let object = change.absent()?.ok_or_else(|| Status::not_found(&request.served.descriptor.resource, name))?;
     request.authorize_create().await?;
-    Box::pin(create_object(request, object, options)).await
+    Box::pin(try_create(request, object, options)).await
 }

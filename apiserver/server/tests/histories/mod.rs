@@ -30,6 +30,23 @@ fn spec() -> Value {
 }
 
 #[tokio::test]
+async fn of_concurrent_applies_one_creates_the_object_and_the_others_update_it() {
+    let world = World::new();
+    let api = admin(&world).await;
+    let path = format!("{MAPS}/m");
+    let config = map("m");
+    let managers = ["a", "b", "c", "d", "e", "f"];
+
+    let responses = futures::future::join_all(managers.map(|manager| apply_as(&api, manager, &path, &config))).await;
+
+    let mut codes: Vec<u16> = responses.iter().map(|(code, _)| code.as_u16()).collect();
+    codes.sort_unstable();
+    assert_eq!(codes, [200, 200, 200, 200, 200, 201]);
+    let (_, stored) = api.get(&path).await;
+    assert!(managers.iter().all(|manager| entry(&stored, manager).is_object()), "{stored}");
+}
+
+#[tokio::test]
 async fn a_manager_that_only_agrees_has_no_time() {
     let world = World::new();
     let api = admin(&world).await;
