@@ -9,12 +9,7 @@ use crate::pod;
 const VOLUME_SOURCES: &str =
     "configMap csi downwardAPI emptyDir ephemeral hostPath image nfs persistentVolumeClaim projected secret";
 /// Paths below `spec`, without list indexes. `=value` limits an entry to one value, and a final `*` stands for any text.
-const POD_FIELDS: [&str; 4] = [
-    "resources.claims",
-    "securityContext.windowsOptions.hostProcess=true",
-    "volumes.projected.sources.podCertificate.keyType=RSA3072",
-    "volumes.projected.sources.podCertificate.keyType=RSA4096",
-];
+const POD_FIELDS: [&str; 2] = ["resources.claims", "securityContext.windowsOptions.hostProcess=true"];
 /// Likewise, below a container of any kind.
 const CONTAINER_FIELDS: [&str; 4] = [
     "lifecycle.postStart.tcpSocket",

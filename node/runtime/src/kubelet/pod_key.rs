@@ -1,7 +1,6 @@
 //! The private key of a `podCertificate` source, and the PKCS #10 request that proves its possession.
 //!
-//! The request is a stub: it has no subject and no extensions, since the signer decides those. No library of this program generates
-//! RSA keys, so admission rejects those key types.
+//! The request is a stub: it has no subject and no extensions, since the signer decides those.
 
 use p521::{
     SecretKey,
@@ -10,6 +9,7 @@ use p521::{
     pkcs8::{self, EncodePrivateKey as _, EncodePublicKey as _},
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384};
+use tokio::{sync::Semaphore, task::JoinError};
 use xebec_node_core::internal::pem;
 
 /// An Ed25519 key in PKCS #8 version 1, up to its seed (RFC 8410). ring generates version 2, which OpenSSL 3.0 cannot read.
@@ -23,13 +23,21 @@ const NO_UNUSED_BITS: &[u8] = b"\x00";
 const BIT_STRING: u8 = 0x03;
 const SEQUENCE: u8 = 0x30;
 const PEM_LABEL: &str = "PRIVATE KEY";
+/// An RSA key takes seconds of a core, which pods with many sources must not take from the agent's other work.
+const RSA_GENERATIONS_MAX: usize = 1;
+
+static RSA_GENERATIONS: Semaphore = Semaphore::const_new(RSA_GENERATIONS_MAX);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KeyError {
-    #[error("key type {0:?} is not supported; use ECDSAP256, ECDSAP384, ECDSAP521 or ED25519")]
+    #[error("key type {0:?} is not supported; use RSA3072, RSA4096, ECDSAP256, ECDSAP384, ECDSAP521 or ED25519")]
     Unsupported(String),
     #[error("failed to generate a key: {0}")]
     Generate(#[from] rcgen::Error),
+    #[error("failed to generate an RSA key: {0}")]
+    GenerateRsa(#[from] rsa::Error),
+    #[error("the generation of a key was interrupted: {0}")]
+    Interrupted(#[from] JoinError),
     #[error("failed to encode a private key: {0}")]
     EncodePrivate(#[from] pkcs8::Error),
     #[error("failed to encode a public key: {0}")]
@@ -44,8 +52,10 @@ pub(super) struct PodKey {
 }
 
 impl PodKey {
-    pub(super) fn generate(key_type: &str) -> Result<Self, KeyError> {
+    pub(super) async fn generate(key_type: &str) -> Result<Self, KeyError> {
         let pair = match key_type {
+            "RSA3072" => generate_rsa(3072).await?,
+            "RSA4096" => generate_rsa(4096).await?,
             "ECDSAP256" => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?,
             "ECDSAP384" => KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?,
             "ECDSAP521" => return Self::generate_p521(),
@@ -77,6 +87,17 @@ impl PodKey {
     }
 }
 
+async fn generate_rsa(bits: usize) -> Result<KeyPair, KeyError> {
+    let permit = RSA_GENERATIONS.acquire().await.expect("the semaphore is never closed");
+    tokio::task::spawn_blocking(move || {
+        // Held by the thread, which goes on if the pod is deleted.
+        let _permit = permit;
+        let key = rsa::PrivateKey::new(&mut rand::rng(), bits)?;
+        Ok(KeyPair::try_from(key.to_pkcs8_der()?.as_bytes())?)
+    })
+    .await?
+}
+
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a stub request has a few hundred bytes");
@@ -94,14 +115,14 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn openssl_verifies_each_request_and_finds_its_key() {
+    #[tokio::test]
+    async fn openssl_verifies_each_request_and_finds_its_key() {
         let dir = tempfile::tempdir().unwrap();
         let openssl =
             |args: &str| Command::new("openssl").current_dir(dir.path()).args(args.split(' ')).output().unwrap();
 
-        for key_type in ["ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"] {
-            let key = PodKey::generate(key_type).unwrap();
+        for key_type in ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"] {
+            let key = PodKey::generate(key_type).await.unwrap();
             fs::write(dir.path().join("key"), key.pem).unwrap();
             fs::write(dir.path().join("request"), key.stub_request).unwrap();
 

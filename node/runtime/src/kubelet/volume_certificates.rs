@@ -38,7 +38,7 @@ use super::{
     shared_watch::{SharedWatch, Subscription},
 };
 
-/// Time for the creation of a request, and for the first list of bundles.
+/// Time for an API request, and for the first list of bundles.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for a signer to issue a volume's first certificates before the volume is reported as failed.
 const SIGNER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,8 +100,8 @@ impl VolumeCertificates {
         }
         let client = self.kubelet.settings.client.clone().ok_or(CertificateError::NoClient)?;
 
-        let deadline = Instant::now() + SIGNER_TIMEOUT;
         self.requests.advance(&self.kubelet, &client, pod).await;
+        let deadline = Instant::now() + SIGNER_TIMEOUT;
         while self.requests.awaits_first() && timeout_at(deadline, self.requests.decided()).await.is_ok() {
             self.requests.advance(&self.kubelet, &client, pod).await;
         }
@@ -141,9 +141,8 @@ impl Requests {
                 match action {
                     Action::Warn(reason, message) => kubelet.event(pod, None, EventType::Warning, reason, message),
                     Action::CreateRequest => {
-                        let created = timeout(REQUEST_TIMEOUT, create(kubelet, client, pod, source)).await;
-                        let created = created.unwrap_or(Err(CertificateError::Timeout("podcertificaterequests")));
-                        note_creation(issuance, pod, created, now);
+                        let created = create(kubelet, client, pod, source).await;
+                        note_creation(issuance, pod, created, kubelet.settings.clock.now());
                     }
                 }
             }
@@ -202,15 +201,18 @@ async fn create(
 ) -> Result<Created, CertificateError> {
     let node_uid = kubelet.node().and_then(|node| node.metadata.uid.clone()).ok_or(CertificateError::NoNode)?;
     let accounts = Api::<ServiceAccount>::namespaced(client.clone(), pod::namespace(pod));
-    let account = accounts.get(pod_certificate::service_account(pod)).await?;
+    let account = timeout(REQUEST_TIMEOUT, accounts.get(pod_certificate::service_account(pod))).await;
+    let account = account.map_err(|_| CertificateError::Timeout("serviceaccounts"))??;
     let requester = Requester { service_account_uid: account.metadata.uid.unwrap_or_default(), node_uid };
 
-    let key = PodKey::generate(&source.key_type)?;
+    // Without a timeout: a slow node would never finish an RSA key.
+    let key = PodKey::generate(&source.key_type).await?;
     let body = pod_certificate::request(pod, source, &requester, key.stub_request).to_string();
 
     let url = kube::core::Request::new(PodCertificateRequest::url_path(&(), Some(pod::namespace(pod))));
     let request = url.create(&PostParams::default(), body.into_bytes()).map_err(kube::Error::BuildRequest)?;
-    let created: PodCertificateRequest = client.request(request).await?;
+    let created = timeout(REQUEST_TIMEOUT, client.request::<PodCertificateRequest>(request)).await;
+    let created = created.map_err(|_| CertificateError::Timeout("podcertificaterequests"))??;
     Ok(Created { name: created.metadata.name.unwrap_or_default(), key_pem: key.pem })
 }
 

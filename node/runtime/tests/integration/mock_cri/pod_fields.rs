@@ -46,7 +46,9 @@ const NOT_THE_NODES: &str = "affinity automountServiceAccountToken nodeName pree
     fsGroupChangePolicy windowsOptions";
 
 /// Fields whose effect needs time or a server that this test lacks.
-const OUT_OF_REACH: [&str; 12] = [
+const OUT_OF_REACH: [&str; 13] = [
+    // See the tests of `kubelet::pod_key`.
+    "PodCertificateProjection.keyType",
     // See the tests of `dra`.
     "PodSpec.resourceClaims",
     "ResourceRequirements.claims",

@@ -116,6 +116,5 @@
           credentialBundlePath: e
           keyPath: f
           certificateChainPath: g
-- volumes: [{name: v, projected: {sources: [{podCertificate: {keyType: RSA4096}}]}}]
 # Last: without its restartPolicy, which has been tried by now, it would never finish.
 - initContainers: [{name: s, image: "app:1", restartPolicy: Always}]
