@@ -29,8 +29,8 @@ pub struct Accounting {
 }
 
 impl Accounting {
-    /// With the feature. `pods` and `claims` are those of one namespace: at least each claim whose usage is asked for, its
-    /// [owner](Self::pod_of), and that pod's other claims.
+    /// With the feature. `pods` and `claims` are those of one namespace: at least each claim whose usage is asked for, and its
+    /// [owner](Self::pod_of).
     pub fn with_devices(classes: &[Value], pods: &[Value], claims: &[Value], now: Timestamp) -> Self {
         let mut accounting = Self { counts_devices: true, ..Self::default() };
         for class in classes {
@@ -39,16 +39,11 @@ impl Accounting {
             }
         }
 
-        // Anyone may annotate a claim. Only one of a pod is exempt: the one that its status names, or until then the oldest.
-        let mut extended: Vec<_> = claims.iter().filter_map(|claim| Some((claim, Self::pod_of(claim)?))).collect();
-        extended.sort_by_key(|&(claim, _)| (meta::creation_timestamp(claim), meta::name(claim)));
-        let mut unmatched: HashMap<_, _> = pods.iter().map(|pod| ((meta::name(pod), meta::uid(pod)), pod)).collect();
-
-        for (claim, owner) in extended {
-            let Some(&pod) = unmatched.get(&owner) else { continue };
-            let recorded = meta::str_at(pod, &["status", "extendedResourceClaimStatus", "resourceClaimName"]);
-            if recorded.is_empty() || recorded == meta::name(claim) {
-                unmatched.remove(&owner);
+        // Anyone may annotate a claim, so only the one that a pod's status names is exempt.
+        let pods: HashMap<_, _> = pods.iter().map(|pod| ((meta::name(pod), meta::uid(pod)), pod)).collect();
+        for claim in claims {
+            let Some(&pod) = Self::pod_of(claim).and_then(|owner| pods.get(&owner)) else { continue };
+            if meta::str_at(pod, &["status", "extendedResourceClaimStatus", "resourceClaimName"]) == meta::name(claim) {
                 let charged = accounting.usage(&GroupResource::new("", "pods"), pod, now);
                 accounting.charged_to_pods.insert(meta::name(claim).to_owned(), charged);
             }
@@ -187,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_claim_of_a_pod_is_exempt_from_what_the_pod_is_charged() {
+    fn only_the_claim_that_a_pod_names_is_exempt_from_what_the_pod_is_charged() {
         let both = [claim_of_pod("b"), claim_of_pod("a")];
         let usage = |pod: &Value| {
             let accounting = Accounting::with_devices(&classes(), std::slice::from_ref(pod), &both, NOW);
@@ -195,7 +190,7 @@ mod tests {
         };
 
         let mut pod = pod(&json!({"example.com/gpu": "2"}));
-        assert_eq!(usage(&pod), [[2, 2], [0, 2]]);
+        assert_eq!(usage(&pod), [[2, 2], [2, 2]]);
 
         pod["status"] = json!({"extendedResourceClaimStatus": {"resourceClaimName": "b"}});
         assert_eq!(usage(&pod), [[0, 2], [2, 2]]);

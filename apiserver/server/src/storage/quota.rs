@@ -93,13 +93,16 @@ async fn accounting(request: &ResourceRequest, object: &Value) -> Result<Account
     request.freshness.cache(objects, objects.served(GROUP, "deviceclasses")?).await?;
     let classes = objects.all_cached(GROUP, "deviceclasses", "").await?;
 
-    let mut pods = Vec::new();
-    let mut claims = Vec::new();
+    let mut pod = None;
     if let Some((name, _)) = Accounting::pod_of(object) {
-        let pod = objects.get(objects.served("", "pods")?, namespace, name).await?;
-        pods.extend(pod.map(|stored| stored.object));
-        claims = objects.all_cached(GROUP, "resourceclaims", namespace).await?;
-        claims.push(object.clone());
+        pod = objects.get(objects.served("", "pods")?, namespace, name).await?.map(|stored| stored.object);
     }
-    Ok(Accounting::with_devices(&classes, &pods, &claims, request.ctx.now))
+
+    // A stock scheduler names the claim in the pod's status only after it has created it.
+    if let Some(pod) = &mut pod
+        && request.ctx.user.name == "system:kube-scheduler"
+    {
+        meta::set(pod, &["status", "extendedResourceClaimStatus", "resourceClaimName"], meta::name(object).into());
+    }
+    Ok(Accounting::with_devices(&classes, pod.as_slice(), std::slice::from_ref(object), request.ctx.now))
 }
