@@ -5,6 +5,8 @@
 //! webhook which is down, is shown in `Running`, and the migration begins again after the others have had their turn. Every API
 //! server runs each migration. That is safe, because only stale objects are written, each by compare-and-set, and a server reports
 //! success only after it has seen every object itself.
+//!
+//! A CRD shows its migration as `StorageMigrating`. If it has not changed meanwhile, a success leaves it one stored version.
 
 use super::update_status;
 use crate::app::App;
@@ -61,6 +63,9 @@ fn has_ended(migration: &Value) -> bool {
 
 async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
     let [group, plural] = ["group", "resource"].map(|field| meta::str_at(migration, &["spec", "resource", field]));
+    // Before the resource is looked up, so that an unchanged CRD proves which version was written.
+    let crd =
+        app.objects.get(app.objects.definitions(), "", &format!("{plural}.{group}")).await?.map(|stored| stored.object);
     let crds = app.objects.current_crd_registry().await;
     let served = app.objects.registry.preferred(group, plural).or_else(|| crds.stored(&format!("{plural}.{group}")));
 
@@ -74,17 +79,23 @@ async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
     };
 
     if meta::list_at(migration, &["status", "conditions"]).is_empty() {
+        let message = format!("Migration {} is running", meta::name(migration));
+        report_in_crd(app, crd.as_ref(), served, "Running", &message).await?;
         report(app, migration, "Running", "The objects are being written again").await?;
     }
 
-    match rewrite_stale(app, served).await {
-        Ok(()) => report(app, migration, "Succeeded", "Migration completed").await,
+    let (state, message) = match rewrite_stale(app, served).await {
+        Ok(()) => ("Succeeded", "Migration completed".to_owned()),
         Err(status) if status.code == 429 || status.code >= 500 => {
             report(app, migration, "Running", &status.message).await?;
-            Err(status)
+            return Err(status);
         }
-        Err(status) => report(app, migration, "Failed", &status.message).await,
-    }
+        Err(status) => ("Failed", status.message.clone()),
+    };
+
+    // The CRD first, since nothing is retried after the migration's end.
+    report_in_crd(app, crd.as_ref(), served, state, &message).await?;
+    report(app, migration, state, &message).await
 }
 
 async fn rewrite_stale(app: &Arc<App>, served: &Arc<ServedResource>) -> Result<(), Status> {
@@ -135,6 +146,36 @@ async fn report(app: &Arc<App>, migration: &Value, state: &str, message: &str) -
         set_condition(&mut new, condition(state));
         if meta::str_at(stored, &["status", "resourceVersion"]).is_empty() {
             new["status"]["resourceVersion"] = meta::resource_version(stored).into();
+        }
+        Some(new)
+    })
+    .await
+}
+
+/// `crd` is as it was when this attempt began; a built-in resource has none.
+async fn report_in_crd(
+    app: &Arc<App>,
+    crd: Option<&Value>,
+    served: &ServedResource,
+    state: &str,
+    message: &str,
+) -> Result<(), Status> {
+    let Some(crd) = crd else { return Ok(()) };
+    let generation = &crd["metadata"]["generation"];
+    let condition = json!({"type": "StorageMigrating", "status": if state == "Running" { "True" } else { "False" },
+        "reason": format!("Migration{state}"), "message": message, "observedGeneration": generation,
+        "lastTransitionTime": time::format_time(jiff::Timestamp::now())});
+
+    update_status(app, "apiextensions.k8s.io", "customresourcedefinitions", crd, |stored| {
+        if meta::uid(stored) != meta::uid(crd) {
+            return None;
+        }
+
+        let mut new = stored.clone();
+        set_condition(&mut new, condition.clone());
+        if state == "Succeeded" && stored["metadata"]["generation"] == *generation {
+            // If this server's cache has lagged, validation rejects the version, and the migration is retried.
+            new["status"]["storedVersions"] = json!([served.storage.version]);
         }
         Some(new)
     })

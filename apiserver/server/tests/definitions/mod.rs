@@ -3,6 +3,7 @@
 mod changes;
 mod conversion;
 mod evolution;
+mod migration;
 mod schemas;
 mod serving;
 
