@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use xebec_api::internal::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, all_resources};
-use xebec_api::meta;
+use xebec_api::{meta, pod_resources};
 
 use crate::admission::newly_violated;
 use crate::default_changes::default_changes;
@@ -20,8 +20,10 @@ use crate::warnings::pod_template;
 const OLD_AGENT_VERSION: &str = "v1.35.0";
 /// Minor versions by which a kubelet may be older than the API server (upstream's version skew policy).
 const KUBELET_SKEW_MAX: u32 = 3;
-/// Findings of one kind about one object.
-const FINDINGS_MAX: usize = 5;
+/// Findings about one object; the rest are counted.
+const FINDINGS_MAX: usize = 10;
+/// Followed by a DeviceClass's name, it is an extended resource.
+const DEVICE_CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 
 /// A running API server, as its lease describes it.
 #[derive(Clone, Debug, Default)]
@@ -116,18 +118,23 @@ pub fn feature_changes(from: Features, to: Features) -> Vec<String> {
 pub fn rehearse_object(descriptor: &ResourceDescriptor, object: &Value, from: Features, to: Features) -> Vec<String> {
     let errors = |features| WriteRules::new(descriptor, features).errors_of_new(object);
 
-    let invalid = validate::ratchet(errors(to), || errors(from)).into_iter().take(FINDINGS_MAX);
+    let invalid = validate::ratchet(errors(to), || errors(from)).into_iter();
     let mut findings: Vec<_> = invalid.map(|error| format!("could not be created again: {error}")).collect();
 
     if let Some(ty) = descriptor.built_in_type() {
-        let lost = validate::lost_fields(from, to, ty, object).into_iter().take(FINDINGS_MAX);
+        let lost = validate::lost_fields(from, to, ty, object).into_iter();
         findings.extend(lost.map(|path| format!("uses {}, which new objects would lose", path.as_str())));
-        findings.extend(default_changes(descriptor, object, from, to).into_iter().take(FINDINGS_MAX));
+        findings.extend(default_changes(descriptor, object, from, to));
 
         let violated = pod_template(object).and_then(|(pod, _)| newly_violated(pod, from.release, to.release));
         findings.extend(violated.map(|violated| format!("would violate {violated}")));
         findings.extend(deprecated_writers(descriptor, object, to.release));
         findings.extend(device_findings(&descriptor.gvk.kind, object, from, to));
+    }
+
+    if findings.len() > FINDINGS_MAX {
+        let rest = findings.split_off(FINDINGS_MAX);
+        findings.push(format!("has {} more findings", rest.len()));
     }
 
     let name = match meta::namespace(object) {
@@ -137,9 +144,10 @@ pub fn rehearse_object(descriptor: &ResourceDescriptor, object: &Value, from: Fe
     findings.iter().map(|finding| format!("{} {name} {finding}", descriptor.gvk.kind)).collect()
 }
 
-/// What is valid in both releases, and yet can stop a workload once a gate turns on.
+/// What is valid in both releases, and yet affects workloads once a gate turns on or off.
 fn device_findings(kind: &str, object: &Value, from: Features, to: Features) -> Vec<String> {
     let turns_on = |gate| !from.is_on(gate) && to.is_on(gate);
+    let turns_off = |gate| from.is_on(gate) && !to.is_on(gate);
 
     match kind {
         "DeviceTaintRule" if turns_on("DRADeviceTaintRules") => {
@@ -149,14 +157,27 @@ fn device_findings(kind: &str, object: &Value, from: Features, to: Features) -> 
                 _ => Vec::new(),
             }
         }
+        "DeviceTaintRule" if turns_off("DRADeviceTaintRules") && object["spec"]["taint"]["effect"] != "None" => {
+            vec!["would lose its effect, and its devices could be allocated".to_owned()]
+        }
         "ResourceClaim" if turns_on("DRAResourceClaimGranularStatusAuthorization") => {
             let devices = meta::list_at(object, &["status", "devices"]);
             let drivers: BTreeSet<_> = devices.iter().map(|device| meta::str_at(device, &["driver"])).collect();
             let finding = |driver| format!("has a status from {driver}, which would need resourceclaims/driver");
-            drivers.into_iter().take(FINDINGS_MAX).map(finding).collect()
+            drivers.into_iter().map(finding).collect()
+        }
+        _ if turns_off("DRAExtendedResource") && uses_device_class_as_resource(object) => {
+            vec!["gets an extended resource from a DeviceClass, which new pods could not".to_owned()]
         }
         _ => Vec::new(),
     }
+}
+
+fn uses_device_class_as_resource(object: &Value) -> bool {
+    let Some((pod, _)) = pod_template(object) else { return false };
+    let limits = pod_resources::of_pod(pod, "limits");
+    pod["status"]["extendedResourceClaimStatus"].is_object()
+        || limits.keys().any(|name| name.starts_with(DEVICE_CLASS_PREFIX))
 }
 
 fn deprecated_writers(descriptor: &ResourceDescriptor, object: &Value, release: Release) -> Vec<String> {
@@ -225,11 +246,26 @@ mod tests {
 
         assert!(device_findings("DeviceTaintRule", &rule("NoExecute"), oldest, newest)[0].contains("evict"));
         assert!(device_findings("DeviceTaintRule", &rule("None"), oldest, newest).is_empty());
-        assert!(device_findings("DeviceTaintRule", &rule("NoExecute"), newest, oldest).is_empty());
         assert_eq!(
             device_findings("ResourceClaim", &claim, oldest, newest),
             ["has a status from gpu.example.com, which would need resourceclaims/driver"]
         );
+    }
+
+    #[test]
+    fn lowering_names_taint_rules_and_the_users_of_a_device_class_as_a_resource() {
+        let findings = |object: Value| {
+            device_findings(meta::kind(&object), &object, Features::of(Release::NEWEST), Features::of(Release::OLDEST))
+                .len()
+        };
+        let spec = |resource: &str| json!({"containers": [{"resources": {"limits": {resource: "1"}}}]});
+        let template = json!({"spec": spec("deviceclass.resource.kubernetes.io/gpu")});
+        let status = json!({"extendedResourceClaimStatus": {}});
+
+        assert_eq!(findings(json!({"kind": "DeviceTaintRule", "spec": {"taint": {"effect": "NoSchedule"}}})), 1);
+        assert_eq!(findings(json!({"kind": "Deployment", "spec": {"template": template}})), 1);
+        assert_eq!(findings(json!({"kind": "Pod", "spec": spec("example.com/gpu"), "status": status})), 1);
+        assert_eq!(findings(json!({"kind": "Pod", "spec": spec("example.com/gpu")})), 0);
     }
 
     #[test]

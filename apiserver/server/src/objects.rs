@@ -6,7 +6,7 @@ use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
 use crate::registry::{Registry, ServedResource};
 use crate::storage::OwnWrites;
-use crate::store::{BatchedReads, Kv, Store, prefix_end};
+use crate::store::{BatchedReads, Kv, Store, StoreError, prefix_end};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -415,7 +415,7 @@ impl Objects {
         &self,
         served: &ServedResource,
         start: &str,
-    ) -> Result<(Vec<Kv>, Option<String>), Status> {
+    ) -> Result<(Vec<Kv>, Option<String>), StoreError> {
         let end = prefix_end(self.prefix_of(served).as_bytes());
         let page = self.store.list(start.as_bytes(), &end, PAGE_OBJECTS, 0).await?;
 

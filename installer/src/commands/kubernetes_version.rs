@@ -209,8 +209,13 @@ async fn rehearse(server: &Client, url: &str) -> Result<Rehearsal> {
 async fn deprecated_requests(cluster: &Cluster, target: Release) -> Vec<String> {
     let mut last_requests: BTreeMap<String, String> = BTreeMap::new();
     for server in &cluster.servers {
-        // A master that is too old for this path is a blocker.
-        let Ok(state) = call::<State>(server, Method::GET, PATH).await else { continue };
+        let state = match call::<State>(server, Method::GET, PATH).await {
+            Ok(state) => state,
+            Err(error) => {
+                eprintln!("warning: one master's requests to deprecated APIs are not shown: {error:#}");
+                continue;
+            }
+        };
 
         for request in state.deprecated_requests {
             if request.deprecated_in.parse::<Release>().is_ok_and(|release| release <= target) {

@@ -5,15 +5,17 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use xebec_api::internal::Release;
-use xebec_apiserver_core::User;
+use xebec_apiserver_core::{User, warnings};
 
 /// Beyond this, the client that has been silent for longest is forgotten.
 const CLIENTS_MAX: usize = 256;
 /// Of a user's name or a user agent.
 const TEXT_BYTES_MAX: usize = 128;
-/// They follow discovery, and so use every API that is served.
-const GENERIC_CLIENTS: [&str; 4] = [
+/// Xebec's own: they keep Endpoints, or follow discovery and so use every API that is served.
+const CONTROLLERS: [&str; 6] = [
     "system:kube-controller-manager",
+    "system:serviceaccount:kube-system:endpoint-controller",
+    "system:serviceaccount:kube-system:endpointslicemirroring-controller",
     "system:serviceaccount:kube-system:generic-garbage-collector",
     "system:serviceaccount:kube-system:namespace-controller",
     "system:serviceaccount:kube-system:resourcequota-controller",
@@ -34,9 +36,10 @@ pub struct DeprecatedUse(Mutex<BTreeMap<Client, jiff::Timestamp>>);
 impl DeprecatedUse {
     /// Notes a request, if its resource's version is deprecated in any release.
     pub fn record(&self, served: &ServedResource, user: &User, user_agent: &str, now: jiff::Timestamp) {
-        let Some(deprecated_in) = served.lifecycle.deprecated else { return };
+        let in_every_release = warnings::of_resource(&served.api.group, &served.api.plural).map(|_| Release::OLDEST);
+        let Some(deprecated_in) = served.lifecycle.deprecated.or(in_every_release) else { return };
         // An agent is upgraded with the masters.
-        if GENERIC_CLIENTS.contains(&user.name.as_str()) || user.node_name().is_some() {
+        if CONTROLLERS.contains(&user.name.as_str()) || user.node_name().is_some() {
             return;
         }
 

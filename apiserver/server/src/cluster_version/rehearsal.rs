@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::crd_registry::CrdRegistry;
 use crate::objects::{Objects, decode_stored};
 use crate::registry::ServedResource;
-use crate::store::Kv;
+use crate::store::{Kv, StoreError};
 use serde_json::Value;
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Part {
     pub next: Option<String>,
 }
 
-/// Judges the objects from the key `start` on.
+/// Judges the objects from the key `start` on. An unreadable one is only a finding, since it takes 1.37 to delete it.
 pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> Result<Part, Status> {
     let objects = &app.objects;
     let crds = objects.current_crd_registry().await;
@@ -45,10 +45,22 @@ pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> R
             }
 
             let page;
-            (page, next) = objects.undecoded_page(served, &key).await?;
+            (page, next) = match objects.undecoded_page(served, &key).await {
+                Err(StoreError::Encryption(error)) => {
+                    part.findings.push(format!("not all {} are checked: {error}", served.descriptor.resource));
+                    break;
+                }
+                page => page?,
+            };
             for kv in page {
-                let (version, object) = read(objects, &crds, served, &kv).await?;
-                part.findings.extend(rehearse_object(&version.descriptor, &object, from, to));
+                match read(objects, &crds, served, &kv).await {
+                    Ok((version, object)) => {
+                        part.findings.extend(rehearse_object(&version.descriptor, &object, from, to))
+                    }
+                    Err(status) => {
+                        part.findings.push(format!("{}: {}", String::from_utf8_lossy(&kv.key), status.message))
+                    }
+                }
                 part.checked += 1;
                 tokio::task::yield_now().await;
             }

@@ -97,6 +97,21 @@ async fn a_rehearsal_names_objects_and_clients_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_rehearsal_names_an_unreadable_object_and_a_client_of_endpoints() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    world.store("/registry/devicetaintrules/broken", "no object".into()).await;
+    api.get("/api/v1/endpoints").await;
+
+    let report = put_version(&api, "version=1.37&dryRun=All").await.1;
+    assert!(report["objects"][0].as_str().unwrap().starts_with("/registry/devicetaintrules/broken: "), "{report}");
+    assert_eq!(api.get(PATH).await.1["deprecatedRequests"][0]["api"], "v1 endpoints");
+
+    set_version(&api, "1.37").await;
+    set_version(&api, "1.35").await;
+}
+
+#[tokio::test]
 async fn an_old_node_or_master_and_a_bad_request_leave_the_version_as_it_is() {
     let world = World::new();
     let url = world.server().await;
