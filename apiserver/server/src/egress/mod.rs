@@ -9,6 +9,7 @@ mod balancer;
 mod ca_leaf;
 mod connection;
 mod proxy;
+mod staggered;
 pub mod tls;
 mod webhook_client;
 
@@ -56,6 +57,12 @@ impl ServiceReference {
     pub fn server_name(&self) -> String {
         format!("{}.{}.svc", self.name, self.namespace)
     }
+}
+
+/// Why an endpoint was not reached through its own node.
+enum FailedAttempt {
+    NoAgent(Endpoint),
+    Other(EgressError),
 }
 
 /// Opens outgoing connections.
@@ -131,16 +138,19 @@ impl Egress {
             candidates.sort_by_key(|one| one.endpoint.host != preferred.host || one.endpoint.port != preferred.port);
         }
 
+        candidates.truncate(ENDPOINT_ATTEMPTS_MAX);
+        let attempts = candidates.into_iter().map(|candidate| self.attempt(candidate.endpoint, tls)).collect();
+        let failures = match staggered::first_success(attempts).await {
+            Ok(connection) => return Ok(connection),
+            Err(failures) => failures,
+        };
+
         let mut failure = EgressError::Failed("no endpoint was tried".into());
         let mut without_agent = Vec::new();
-        for candidate in candidates.into_iter().take(ENDPOINT_ATTEMPTS_MAX) {
-            let Some(connection) = self.through_own_node(&candidate.endpoint).await else {
-                without_agent.push(candidate.endpoint);
-                continue;
-            };
-            match async { connection?.secure(tls).await }.await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => failure = error,
+        for failed in failures {
+            match failed {
+                FailedAttempt::NoAgent(endpoint) => without_agent.push(endpoint),
+                FailedAttempt::Other(error) => failure = error,
             }
         }
 
@@ -152,6 +162,11 @@ impl Egress {
             }
         }
         Err(failure)
+    }
+
+    async fn attempt(&self, endpoint: Endpoint, tls: &Tls) -> Result<Connection, FailedAttempt> {
+        let connection = self.through_own_node(&endpoint).await.ok_or(FailedAttempt::NoAgent(endpoint))?;
+        async { connection?.secure(tls).await }.await.map_err(FailedAttempt::Other)
     }
 
     /// The ready endpoints of a Service's port, beginning with a random one.
