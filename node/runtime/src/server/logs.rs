@@ -204,11 +204,29 @@ struct Cursor {
     file: Option<BufReader<File>>,
     /// The beginning of a record that is still being written.
     partial: Vec<u8>,
+    /// Of a tail that is not followed: the log may grow while it is read.
+    records_left: Option<usize>,
 }
 
 impl Cursor {
+    /// Also returns how many records of the wanted tail the files lack.
+    async fn open(files: &[PathBuf], wanted: &Wanted) -> io::Result<(Self, usize)> {
+        let (first, position, missing) = match wanted.tail {
+            Some(lines) => tail_start(files, lines).await?,
+            None => (0, 0, 0),
+        };
+        let records_left = if wanted.follow { None } else { wanted.tail.map(|lines| lines - missing) };
+        Ok((Self { file: open(&files[first], position).await?, partial: Vec::new(), records_left }, missing))
+    }
+
     /// The next whole record, if there is one yet. `files` lists the log's files, oldest first.
     async fn next(&mut self, files: impl Fn() -> Vec<PathBuf>) -> io::Result<Option<Vec<u8>>> {
+        match &mut self.records_left {
+            Some(0) => return Ok(None),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+
         loop {
             if let Some(record) = self.next_in_file().await? {
                 return Ok(Some(record));
@@ -218,7 +236,8 @@ impl Cursor {
             if let Some(record) = self.next_in_file().await? {
                 return Ok(Some(record));
             }
-            *self = Self { file: Some(successor), partial: Vec::new() };
+            self.file = Some(successor);
+            self.partial.clear();
         }
     }
 
@@ -256,11 +275,7 @@ impl Cursor {
 impl Reader {
     async fn run(mut self, paths: LogPaths) -> io::Result<()> {
         let files = paths.uncompressed();
-        let (first, position, missing) = match self.wanted.tail {
-            Some(lines) => tail_start(&files, lines).await?,
-            None => (0, 0, 0),
-        };
-        let mut cursor = Cursor { file: open(&files[first], position).await?, partial: Vec::new() };
+        let (mut cursor, missing) = Cursor::open(&files, &self.wanted).await?;
         self.send_compressed(paths.compressed_except(&files), self.wanted.tail.and(Some(missing))).await?;
 
         let mut may_grow = self.wanted.follow;
@@ -386,7 +401,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = ["log.1", "log.2", "log"].map(|name| dir.path().join(name));
         std::fs::write(&files[2], "a").unwrap();
-        let mut cursor = Cursor { file: None, partial: Vec::new() };
+        let mut cursor = Cursor { file: None, partial: Vec::new(), records_left: None };
         assert_eq!(cursor.next(|| files.to_vec()).await.unwrap(), None);
 
         std::fs::rename(&files[2], &files[0]).unwrap();
@@ -396,6 +411,21 @@ mod tests {
         }
         for record in records {
             assert_eq!(cursor.next(|| files.to_vec()).await.unwrap().unwrap(), record.as_bytes());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_tail_gets_no_later_line_unless_it_is_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = [dir.path().join("log")];
+        for follow in [false, true] {
+            std::fs::write(&files[0], "a\nb\n").unwrap();
+            let (mut cursor, _) =
+                Cursor::open(&files, &Wanted { tail: Some(1), follow, ..Wanted::default() }).await.unwrap();
+            std::fs::write(&files[0], "a\nb\nc\n").unwrap();
+
+            assert_eq!(cursor.next(|| files.to_vec()).await.unwrap().unwrap(), b"b\n");
+            assert_eq!(cursor.next(|| files.to_vec()).await.unwrap().is_some(), follow);
         }
     }
 
