@@ -17,14 +17,16 @@ use xebec_client::failure;
 use xebec_client::internal::server_message;
 use xebec_controllers_core::{Resource, internal::namespace::Remaining};
 
+use crate::group_versions::{self, GroupVersion};
+
 /// Age at which discovery is refreshed.
 const FRESH: Duration = Duration::from_secs(30);
 /// The same for a result in which some groups failed.
 const FRESH_AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Time for one group version's discovery, so that a hanging aggregated server delays the others only this long.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kinds that are listed concurrently.
-const LISTS_AT_ONCE_MAX: usize = 8;
+/// Kinds that are listed concurrently. The API server needs one read of the store for all lists that wait together.
+const LISTS_AT_ONCE_MAX: usize = 20;
 /// Objects per page of a listing.
 const PAGE_OBJECTS: u32 = 500;
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -100,6 +102,11 @@ impl Discovery {
         {
             return Ok(Arc::clone(catalog));
         }
+        self.refresh(client).await
+    }
+
+    /// What is served now. Other callers keep the cached discovery meanwhile.
+    pub(crate) async fn refresh(&self, client: &Client) -> Result<Arc<DiscoveredResources>, kube::Error> {
         let catalog = Arc::new(discover(client).await?);
         *self.last.lock() = Some((Instant::now(), Arc::clone(&catalog)));
         Ok(catalog)
@@ -139,32 +146,29 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
     }
 }
 
-async fn group_versions(client: &Client) -> Result<Vec<String>, kube::Error> {
-    let mut versions = Vec::new();
-    for group in client.list_api_groups().await?.groups {
-        // Not every resource exists in its group's preferred version: each CRD has versions of its own.
-        let preferred = group.preferred_version.as_ref();
-        let others = group.versions.iter().filter(|version| Some(*version) != preferred);
-        versions.extend(preferred.into_iter().chain(others).map(|version| version.group_version.clone()));
-    }
-    Ok(versions)
+async fn is_listed(client: &Client, version: &str) -> Result<bool, kube::Error> {
+    Ok(group_versions::list(client).await?.iter().any(|listed| listed.name == version))
 }
 
 async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
     let mut catalog = DiscoveredResources::default();
     catalog.add("v1", client.list_core_api_resources("v1").await?);
 
-    let requests = stream::iter(group_versions(client).await?).map(|version| async move {
-        let response = tokio::time::timeout(GROUP_TIMEOUT, client.list_api_group_resources(&version)).await;
-        (version, response)
-    });
+    let requests =
+        stream::iter(group_versions::list(client).await?).map(|GroupVersion { name, resources }| async move {
+            let response = match resources {
+                Some(resources) => Ok(Ok(resources)),
+                None => tokio::time::timeout(GROUP_TIMEOUT, client.list_api_group_resources(&name)).await,
+            };
+            (name, response)
+        });
     let responses: Vec<_> = requests.buffered(LISTS_AT_ONCE_MAX).collect().await;
 
     for (version, response) in responses {
         match response {
             Ok(Ok(list)) => catalog.add(&version, list),
             // Its last CRD was deleted meanwhile. A broken aggregated server stays listed.
-            Ok(Err(error)) if failure::is_not_found(&error) && !group_versions(client).await?.contains(&version) => {}
+            Ok(Err(error)) if failure::is_not_found(&error) && !is_listed(client, &version).await? => {}
             Ok(Err(error)) => catalog.failures.push(format!("{version}: {}", server_message(&error))),
             Err(_) => catalog.failures.push(format!("{version}: no response within {GROUP_TIMEOUT:?}")),
         }
@@ -218,10 +222,10 @@ impl DiscoveredResources {
         Self { kinds, failures: self.failures.clone(), ..Self::default() }
     }
 
-    /// The kinds that an `earlier` discovery did not have.
+    /// The kinds that an `earlier` discovery did not have, and the groups that may hide more.
     pub(crate) fn added_since(&self, earlier: &Self) -> Self {
         let kinds = self.kinds.iter().filter(|kind| !earlier.kinds.contains(kind)).cloned().collect();
-        Self { kinds, ..Self::default() }
+        Self { kinds, failures: self.failures.clone(), ..Self::default() }
     }
 
     /// Adds the resources of a version that no earlier one has.

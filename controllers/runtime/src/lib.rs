@@ -24,6 +24,7 @@ mod fake;
 mod first_seen;
 mod flags;
 mod garbage;
+mod group_versions;
 mod health;
 mod indexes;
 mod informer;

@@ -13,6 +13,11 @@ use xebec_apiserver_core::internal::is_unsafe_deletion;
 use xebec_apiserver_core::registry::deletion;
 use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions, Verb};
 
+/// A collection is deleted in this many rounds, each of which waits for the store. So a small one goes in order, as upstream's does.
+const DELETION_ROUNDS: usize = 4;
+/// A large collection takes more rounds.
+const DELETIONS_AT_ONCE_MAX: usize = 32;
+
 /// DELETE of one object.
 pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let (options, is_unsafe) = options(request, payload)?;
@@ -65,15 +70,11 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
     request.recorder.warn_all(deletion::warning(&request.served.descriptor, &options).map(str::to_owned));
 
     let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
-    for entry in &listed.entries {
-        let object = request.served.read(entry);
-        let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
-        match delete_object(&one, meta::name(&object), &options).await {
-            // As upstream, the response has the objects as they were listed.
-            Ok(_) => items.push(list_body::item(&request.served, object)),
-            // Another client deleted it since the list.
-            Err(status) if status.code == 404 => {}
-            Err(status) => return Err(status),
+    let at_once = listed.entries.len().div_ceil(DELETION_ROUNDS).clamp(1, DELETIONS_AT_ONCE_MAX);
+    for round in listed.entries.chunks(at_once) {
+        let deletions = round.iter().map(|entry| delete_listed(request, request.served.read(entry), &options));
+        for deleted in futures::future::join_all(deletions).await {
+            items.extend(deleted?);
         }
     }
 
@@ -85,4 +86,18 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
         list["metadata"]["continue"] = "".into();
     }
     respond::value(request, StatusCode::OK, &list)
+}
+
+/// Returns the object as it was listed, as upstream does; `None` if another client has deleted it since.
+async fn delete_listed(
+    request: &ResourceRequest,
+    object: Value,
+    options: &DeleteOptions,
+) -> Result<Option<Value>, Status> {
+    let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
+    match delete_object(&one, meta::name(&object), options).await {
+        Ok(_) => Ok(Some(list_body::item(&request.served, object))),
+        Err(status) if status.code == 404 => Ok(None),
+        Err(status) => Err(status),
+    }
 }

@@ -86,8 +86,7 @@ fn empty_namespace<'a>(
 
         // Objects of a kind that is newer than the cached discovery would outlive their namespace.
         if matches!(actions.last(), Some(Action::Update { subresource: Some("finalize"), .. })) {
-            context.discovery.forget();
-            let served = context.discovery.catalog(&executor.client).await?;
+            let served = context.discovery.refresh(&executor.client).await?;
             let (remaining, failures) = served.added_since(&listed).contents(&executor.client, &key.name).await?;
             if !remaining.is_empty() || !failures.is_empty() {
                 return Ok(vec![Action::Wake { after: KINDS_CHANGED }]);
