@@ -477,6 +477,12 @@ items:
                                 method:
                                   type: object
                                   properties: {type: *matchType, service: *string, method: *string}
+                                  # A controller may put exact names into its own rules unescaped.
+                                  anyOf:
+                                    - properties:
+                                        service: {pattern: '^\.?[A-Za-z_]\w*(\.[A-Za-z_]\w*)*$'}
+                                        method: {pattern: '^[A-Za-z_]\w*$'}
+                                    - properties: {type: {enum: [RegularExpression]}}
                                 headers: *valueMatches
                           filters: *grpcFilters
                           backendRefs:

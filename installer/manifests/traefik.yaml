@@ -90,7 +90,7 @@ spec:
           - {name: net.ipv4.ip_unprivileged_port_start, value: "80"}
       containers:
         - name: traefik
-          image: traefik:v3.7.1
+          image: docker.io/library/traefik:v3.7.23
           args:
             - --global.checkNewVersion=false
             - --global.sendAnonymousUsage=false

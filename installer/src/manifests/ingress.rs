@@ -7,7 +7,7 @@ use super::directory::{ManifestFile, Manifests};
 const TRAEFIK: &str = include_str!("../../manifests/traefik.yaml");
 const GATEWAY_API: &str = include_str!("../../manifests/gateway-api.yaml");
 /// As the manifest has it.
-pub const IMAGE: &str = "traefik:v3.7.1";
+pub const IMAGE: &str = "docker.io/library/traefik:v3.7.23";
 
 pub fn manifests(image: &str) -> Manifests {
     let traefik = TRAEFIK.replace(IMAGE, &format!("{image:?}"));

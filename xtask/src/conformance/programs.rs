@@ -46,7 +46,7 @@ pub fn kubeadm() -> Result<PathBuf> {
     from_conda_forge("kubernetes", "kubernetes-node=1.34.3", "kubeadm")
 }
 
-/// Traefik, in the version of the installer's manifest.
+/// Traefik, in conda-forge's build of the minor version of the installer's manifest.
 pub fn traefik() -> Result<PathBuf> {
     from_conda_forge("traefik", "traefik=3.7.1", "traefik")
 }

@@ -17,7 +17,8 @@ use crate::{
 
 /// The version of the stock programs.
 pub const KUBERNETES_VERSION: &str = "v1.34.3";
-const TRAEFIK: &str = "traefik:v3.7.1";
+/// As the installer's manifest has it.
+const TRAEFIK: &str = "traefik:v3.7.23";
 
 pub fn busybox() -> Result<PathBuf> {
     cached("busybox", |_, _| Ok(()))
