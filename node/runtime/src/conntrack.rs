@@ -1,7 +1,11 @@
 //! The kernel's connection tracking: its settings, and the listing and deletion of flows. Without the program `conntrack`, flows
 //! time out by themselves.
 
-use std::{fs, io, net::IpAddr, path::Path};
+use std::{
+    fs, io,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
 
 use tokio::process::Command;
 use xebec_node_core::proxy::{Family, UdpTarget};
@@ -44,6 +48,18 @@ pub(crate) async fn delete_udp<A: Family>(target: &UdpTarget<A>) -> io::Result<(
     conntrack.args(["-D", "-f", &A::NAME.to_lowercase(), "-p", "udp", "--orig-port-dst", &target.port.to_string()]);
     for (flag, address) in [("--orig-dst", target.address), ("--reply-src", target.endpoint)] {
         conntrack.args(address.iter().flat_map(|address| [flag.to_owned(), address.to_string()]));
+    }
+    delete(conntrack).await
+}
+
+/// Deletes the UDP flows to an address that `endpoint` answers, or all of them.
+pub(crate) async fn delete_udp_to(address: SocketAddr, endpoint: Option<IpAddr>) -> io::Result<()> {
+    let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
+    let mut conntrack = Command::new("conntrack");
+    conntrack.args(["-D", "-f", family, "-p", "udp", "--orig-dst", &address.ip().to_string()]);
+    conntrack.args(["--orig-port-dst", &address.port().to_string()]);
+    if let Some(endpoint) = endpoint {
+        conntrack.args(["--reply-src", &endpoint.to_string()]);
     }
     delete(conntrack).await
 }

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use ipnet::IpNet;
 use k8s_openapi::api::{
     core::v1::{Node, Service},
@@ -37,7 +38,7 @@ use crate::{
     network_policy::Sources,
     nftables,
     proxy::{HealthServers, Proxy},
-    restart::Loops,
+    restart::{Loops, after_panics},
     routes,
 };
 
@@ -139,16 +140,18 @@ impl Network {
             has_other_proxy: self.flags.disable_proxy,
             listen_port: Arc::default(),
         };
+
+        let drained = CancellationToken::new();
         for address in self.dns_addresses() {
-            loops.spawn(
-                "DNS",
-                (self.clone(), failover.clone(), stop.clone()),
-                move |(network, failover, stop)| async move {
-                    network.serve_dns(address, failover.listen_port().await, stop).await;
-                },
-            );
+            let inputs = (self.clone(), failover.clone(), drained.clone());
+            let serve = after_panics("DNS", inputs, move |(network, failover, drained)| async move {
+                network.serve_dns(address, failover.listen_port().await, drained).await;
+            });
+            loops.tasks.spawn(drained.clone().run_until_cancelled_owned(serve).map(drop));
         }
-        loops.spawn("DNS failover", failover, Failover::run);
+
+        let run = after_panics("DNS failover", (failover, stop.clone()), |(failover, stop)| failover.run(stop));
+        loops.tasks.spawn(run.map(move |()| drained.cancel()));
     }
 
     /// Removes what an earlier run left of the services that are now off; it would shadow their replacements.

@@ -35,6 +35,15 @@ pub struct DnsRules<'a> {
 impl DnsRules<'_> {
     /// The table as one transaction. `peers` are the [candidates](crate::dns_failover::candidates) that respond.
     pub fn with_failover(&self, own_ranges: &[IpNet], peers: &[IpAddr]) -> String {
+        self.failover(own_ranges, peers, &PROTOCOLS)
+    }
+
+    /// The table of an agent that stops: new flows go to the peers, while it answers what it has received.
+    pub fn draining(&self, own_ranges: &[IpNet], peers: &[IpAddr]) -> String {
+        self.failover(own_ranges, peers, &[])
+    }
+
+    fn failover(&self, own_ranges: &[IpNet], peers: &[IpAddr], local_protocols: &[&str]) -> String {
         let port = self.listen_port;
         let mut rules = String::new();
         for address in self.addresses {
@@ -50,7 +59,7 @@ impl DnsRules<'_> {
             }
 
             // A socket is looked up by the packet's port, so the query has the agent's for just that long.
-            for protocol in PROTOCOLS {
+            for protocol in local_protocols {
                 let field = format!("{protocol} dport");
                 rules +=
                     &format!("{ip} daddr {address} {field} 53 {field} set {port} {HAS_SOCKET} {field} set 53 return\n");
@@ -120,5 +129,14 @@ mod tests {
             udp dport 10253 udp dport set 53\n\
             meta l4proto { tcp, udp } th dport 53 dnat ip to numgen random mod 1 map { 0 : 10.244.2.0 }\n";
         assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn a_draining_node_keeps_new_flows_only_without_a_peer() {
+        let rules = DnsRules { addresses: &["10.96.0.10".parse().unwrap()], listen_port: LISTEN_PORT };
+        assert_eq!(rules.draining(&[], &[]), rules.with_failover(&[], &[]));
+
+        let text = rules.draining(&[], &["10.244.2.0".parse().unwrap()]);
+        assert!(text.contains("numgen") && !text.contains("set 53 return"), "{text}");
     }
 }

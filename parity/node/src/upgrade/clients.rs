@@ -66,8 +66,10 @@ impl Clients {
         }
 
         for pod in pods {
-            // As a resolver, with a second attempt: a query is lost if its agent ends before it has read it.
-            clients.add(format!("DNS from {}", pod.address), move || pod.enter(|| resolve().or_else(|_| resolve()))?);
+            // As nginx's resolver does.
+            let kept = pod.enter(dns_socket)??;
+            clients.add(format!("DNS from one socket of {}", pod.address), move || resolve(&kept));
+            clients.add(format!("DNS from {}", pod.address), move || resolve(&pod.enter(dns_socket)??));
         }
         Ok(clients)
     }
@@ -116,13 +118,16 @@ impl Clients {
     }
 }
 
-fn resolve() -> Result<()> {
-    let mut query = Message::query();
-    query.add_query(Query::query(Name::from_ascii("kubernetes.default.svc.cluster.local.")?, RecordType::A));
-
+fn dns_socket() -> Result<UdpSocket> {
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     socket.connect((dns::OURS, 53))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
+    Ok(socket)
+}
+
+fn resolve(socket: &UdpSocket) -> Result<()> {
+    let mut query = Message::query();
+    query.add_query(Query::query(Name::from_ascii("kubernetes.default.svc.cluster.local.")?, RecordType::A));
     socket.send(&query.to_vec()?)?;
 
     let mut buffer = [0; 512];
