@@ -99,6 +99,9 @@ fn write_all(store: &Store, programs: &Path) -> Result<()> {
     let proxy = store.layer(|tree| tree.program(&programs.join("socket-proxy"), "/hostpathplugin"))?;
     store.image("hostpathplugin:v1.17.1", &[&base, &proxy], json!({"Entrypoint": ["/hostpathplugin"]}))?;
 
+    let plugin = store.layer(|tree| tree.program(&programs.join("sample-device-plugin"), "/plugin"))?;
+    store.image("sample-device-plugin:1.8.0", &[&base, &plugin], json!({"Entrypoint": ["/plugin"]}))?;
+
     let nginx = store.layer(|tree| {
         tree.program(&installed("nginx")?, "/usr/sbin/nginx")?;
         tree.file("/etc/nginx/nginx.conf", NGINX_CONF)?;

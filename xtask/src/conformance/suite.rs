@@ -15,7 +15,7 @@ const MODULE: &str = "xtask/conformance-suite";
 /// The release of the module's `go.mod`. An earlier one has its own file, such as `v1.35.mod`.
 pub const NEWEST: u32 = 37;
 /// The binaries of the module's `tool` directives, and its own program.
-const TOOLS: [&str; 4] = ["ginkgo", "agnhost", "sample-apiserver", "socket-proxy"];
+const TOOLS: [&str; 5] = ["ginkgo", "agnhost", "sample-apiserver", "sample-device-plugin", "socket-proxy"];
 
 /// Image volumes need containerd 2.1, and Debian's is older.
 const CONTAINERD_MODULE: &str = "xtask/stock-containerd";
