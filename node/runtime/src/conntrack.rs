@@ -52,15 +52,29 @@ pub(crate) async fn delete_udp<A: Family>(target: &UdpTarget<A>) -> io::Result<(
     delete(conntrack).await
 }
 
-/// Deletes the UDP flows to an address that `endpoint` answers, or all of them.
-pub(crate) async fn delete_udp_to(address: SocketAddr, endpoint: Option<IpAddr>) -> io::Result<()> {
-    let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
+/// Some of the UDP flows of a server on this node.
+#[derive(Clone, Copy)]
+pub(crate) enum ServerFlows {
+    /// It answers them itself.
+    Local,
+    /// Destination NAT sends them elsewhere.
+    Redirected,
+    /// They began with its response, since the query's entry had been deleted.
+    Reversed,
+}
+
+pub(crate) async fn delete_udp_of_server(server: SocketAddr, flows: ServerFlows) -> io::Result<()> {
+    let family = if server.is_ipv4() { "ipv4" } else { "ipv6" };
+    let address = &server.ip().to_string();
+    let port = &server.port().to_string();
+
     let mut conntrack = Command::new("conntrack");
-    conntrack.args(["-D", "-f", family, "-p", "udp", "--orig-dst", &address.ip().to_string()]);
-    conntrack.args(["--orig-port-dst", &address.port().to_string()]);
-    if let Some(endpoint) = endpoint {
-        conntrack.args(["--reply-src", &endpoint.to_string()]);
-    }
+    conntrack.args(["-D", "-f", family, "-p", "udp"]);
+    match flows {
+        ServerFlows::Local => conntrack.args(["--orig-dst", address, "--orig-port-dst", port, "--reply-src", address]),
+        ServerFlows::Redirected => conntrack.args(["--orig-dst", address, "--orig-port-dst", port, "--dst-nat"]),
+        ServerFlows::Reversed => conntrack.args(["--orig-src", address, "--orig-port-src", port]),
+    };
     delete(conntrack).await
 }
 

@@ -25,7 +25,7 @@ use xebec_node_core::{
 
 use super::{PORT, forward};
 use crate::{
-    conntrack,
+    conntrack::{self, ServerFlows},
     nftables::{self, Table},
 };
 
@@ -90,7 +90,9 @@ impl Failover {
         loop {
             table.check().await;
             match table.set(self.ruleset().await).await {
-                Ok(()) if !has_reclaimed_flows => has_reclaimed_flows = self.reclaim_flows().await.is_ok(),
+                Ok(()) if !has_reclaimed_flows => {
+                    has_reclaimed_flows = self.delete_flows(ServerFlows::Redirected).await.is_ok()
+                }
                 Err(error) if !has_warned => {
                     tracing::warn!(%error, "failed to set up DNS failover; the kernel may lack the module nft_socket");
                     has_warned = true;
@@ -101,9 +103,9 @@ impl Failover {
         }
     }
 
-    async fn reclaim_flows(&self) -> io::Result<()> {
+    async fn delete_flows(&self, flows: ServerFlows) -> io::Result<()> {
         for address in &self.addresses {
-            conntrack::delete_udp_to((*address, PORT).into(), None).await?;
+            conntrack::delete_udp_of_server((*address, PORT).into(), flows).await?;
         }
         Ok(())
     }
@@ -121,11 +123,9 @@ impl Failover {
         }
 
         nftables::apply(&self.rules().await.draining(&own, &peers)).await?;
-        for address in &self.addresses {
-            conntrack::delete_udp_to((*address, PORT).into(), Some(*address)).await?;
-        }
+        let deleted = self.delete_flows(ServerFlows::Local).await;
         tokio::time::sleep(DRAIN_TIME).await;
-        Ok(())
+        deleted.and(self.delete_flows(ServerFlows::Reversed).await)
     }
 
     fn can_fail_over(&self) -> bool {
