@@ -91,15 +91,18 @@ pub fn is_outdated(quota: &ResourceQuota) -> bool {
     hard != status(|status| status.hard.as_ref()) || status(|status| status.used.as_ref()).len() < hard.len()
 }
 
-/// Whether an update of a pod may free quota: it ends, leaves the `NotTerminating` scope, or has been resized.
+/// Whether an update of a pod may free quota: it ends, leaves the `NotTerminating` scope, has been resized, or names its extended claim.
 #[must_use]
 pub fn may_use_less(old: &Pod, new: &Pod) -> bool {
     let deadline = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
+    let names_claim =
+        |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
     let mut containers = container_statuses(old).zip(container_statuses(new));
 
     pods::is_terminated(old) != pods::is_terminated(new)
         || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
         || deadline(old) != deadline(new)
+        || names_claim(old) != names_claim(new)
         || old.metadata.generation != new.metadata.generation
         || containers.any(|(old, new)| {
             old.resources.is_some()
