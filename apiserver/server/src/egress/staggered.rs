@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     async fn after(seconds: u64, result: Result<u8, u8>) -> Result<u8, u8> {
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        tokio::time::timeout(Duration::from_secs(seconds), std::future::pending::<()>()).await.unwrap_err();
         result
     }
 

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::{Status, meta, time};
+use xebec_apiserver_core::custom;
 use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::subresource::set_condition;
 
@@ -77,6 +78,11 @@ async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
         }
         return report(app, migration, "Failed", &message).await;
     };
+
+    let crd = crd.filter(|_| served.descriptor.custom.is_some());
+    if crd.as_ref().is_some_and(|crd| custom::storage_version(crd) != Some(&served.storage.version)) {
+        return Err(Status::service_unavailable("this server has not seen the resource's current definition yet"));
+    }
 
     if meta::list_at(migration, &["status", "conditions"]).is_empty() {
         let message = format!("Migration {} is running", meta::name(migration));
@@ -174,7 +180,6 @@ async fn report_in_crd(
         let mut new = stored.clone();
         set_condition(&mut new, condition.clone());
         if state == "Succeeded" && stored["metadata"]["generation"] == *generation {
-            // If this server's cache has lagged, validation rejects the version, and the migration is retried.
             new["status"]["storedVersions"] = json!([served.storage.version]);
         }
         Some(new)
