@@ -38,8 +38,8 @@ impl DeprecatedUse {
     pub fn record(&self, served: &ServedResource, user: &User, user_agent: &str, now: jiff::Timestamp) {
         let in_every_release = warnings::of_resource(&served.api.group, &served.api.plural).map(|_| Release::OLDEST);
         let Some(deprecated_in) = served.lifecycle.deprecated.or(in_every_release) else { return };
-        // An agent is upgraded with the masters.
-        if CONTROLLERS.contains(&user.name.as_str()) || user.node_name().is_some() {
+        // Agents, and commands such as `xebec status`, are upgraded with the masters.
+        if CONTROLLERS.contains(&user.name.as_str()) || user.node_name().is_some() || user_agent.starts_with("xebec-") {
             return;
         }
 

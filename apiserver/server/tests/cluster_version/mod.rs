@@ -102,6 +102,7 @@ async fn a_rehearsal_names_an_unreadable_object_and_a_client_of_endpoints() {
     let api = world.client(&world.server().await, Some("admin"));
     world.store("/registry/devicetaintrules/broken", "no object".into()).await;
     api.get("/api/v1/endpoints").await;
+    api.with("user-agent", "xebec-cluster/1").get("/api/v1/componentstatuses").await;
 
     let report = put_version(&api, "version=1.37&dryRun=All").await.1;
     assert!(report["objects"][0].as_str().unwrap().starts_with("/registry/devicetaintrules/broken: "), "{report}");
