@@ -30,7 +30,7 @@ cover() (
     mkdir -p "$host/$1"
     stop_propagation "$2"
     stop_propagation "$host/.."
-    cd "$2"
+    cd "$2" || exit
     mount --bind --make-private "$host/$1" "$2"
 
     for dir in $kept; do

@@ -1,4 +1,4 @@
-//! The install script must pass ShellCheck, and the examples for cloud-init and Ansible yamllint.
+//! The shell scripts must pass ShellCheck, and the examples for cloud-init and Ansible yamllint.
 
 use xebec_machine::{shell, skip};
 
@@ -7,8 +7,11 @@ use crate::build;
 const YAML_RULES: &str =
     "{extends: default, rules: {line-length: {max: 120}, document-start: disable, comments: disable}}";
 /// The program, which is also its package, its flags, and what it checks.
-const LINTERS: [(&str, &[&str], &str); 2] =
-    [("shellcheck", &[], "installer/install.sh"), ("yamllint", &["--strict", "-d", YAML_RULES], "examples/unattended")];
+const LINTERS: [(&str, &[&str], &str); 3] = [
+    ("shellcheck", &[], "installer/install.sh"),
+    ("shellcheck", &["--shell=sh"], "cluster/src/enter-node.sh"),
+    ("yamllint", &["--strict", "-d", YAML_RULES], "examples/unattended"),
+];
 
 pub fn check() -> Vec<String> {
     let mut violations = Vec::new();
