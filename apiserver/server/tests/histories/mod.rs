@@ -47,6 +47,21 @@ async fn of_concurrent_applies_one_creates_the_object_and_the_others_update_it()
 }
 
 #[tokio::test]
+async fn a_collection_that_is_deleted_in_rounds_is_returned_whole_and_in_order() {
+    let world = World::new();
+    let api = admin(&world).await;
+    let names: Vec<_> = (10..23).map(|number| format!("m{number}")).collect();
+    for name in &names {
+        api.create(MAPS, &map(name)).await;
+    }
+
+    let (_, deleted) = api.delete(MAPS).await;
+
+    assert_eq!(Vec::from_iter(deleted["items"].as_array().unwrap().iter().map(xebec_api::meta::name)), names);
+    assert_eq!(api.get(MAPS).await.1["items"], json!([]));
+}
+
+#[tokio::test]
 async fn a_manager_that_only_agrees_has_no_time() {
     let world = World::new();
     let api = admin(&world).await;
