@@ -14,7 +14,13 @@ pub const RESYNCED_KINDS: [&str; 6] =
     ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
 
 /// Parts of the names that only one side uses.
-const KNOWN_NAMES: [&str; 4] = ["WaitForPodScheduled", "MissSchedule", "NotDeleted", "FailedUpdate of a StatefulSet"];
+const KNOWN_NAMES: [&str; 5] = [
+    "WaitForPodScheduled",
+    "MissSchedule",
+    "NotDeleted",
+    "FailedUpdate of a StatefulSet",
+    "namespace-controller writes a EndpointSlice",
+];
 
 pub fn is_known_name(name: &str) -> bool {
     KNOWN_NAMES.iter().any(|known| name.contains(known))

@@ -69,8 +69,8 @@ impl Objects {
         self.of(kind).filter(|object| meta::controller_of(object).is_some_and(|found| found.uid == meta::uid(owner)))
     }
 
-    /// Whether a direct or indirect dependent is being deleted.
-    fn has_deleting_descendant(&self, object: &Value) -> bool {
+    /// Whether a direct or indirect dependent is being deleted, or is reached on two paths, so that one may delete it first.
+    fn may_look_like_cycle(&self, object: &Value) -> bool {
         let mut descendants = BTreeSet::new();
         let mut owners = vec![meta::uid(object)];
         while let Some(owner) = owners.pop() {
@@ -80,7 +80,14 @@ impl Objects {
                     .any(|reference| reference["uid"] == owner)
             };
             let dependents = self.all().filter(is_dependent).map(|dependent| meta::uid(dependent));
-            owners.extend(dependents.filter(|uid| descendants.insert(*uid)));
+            for uid in dependents {
+                if !descendants.insert(uid) {
+                    return true;
+                }
+                if uid != meta::uid(object) {
+                    owners.push(uid);
+                }
+            }
         }
         self.all().any(|object| descendants.contains(meta::uid(object)) && is_deleting(object))
     }
@@ -234,7 +241,7 @@ impl Driver {
                 writer.delete(&self.find(target)?, &options)?
             }
             Step::FirstForegroundDelete(target) => {
-                if self.objects.has_deleting_descendant(&*self.find(target)?) {
+                if self.objects.may_look_like_cycle(&*self.find(target)?) {
                     return Err(Status::path_not_found());
                 }
                 return self.write(writer, &Step::Delete(target.clone(), Propagation::Foreground));

@@ -48,7 +48,7 @@ pub enum Step {
     /// A strategic merge patch of a subresource, or of the object if that is empty.
     Patch(Target, &'static str, Value),
     Delete(Target, Propagation),
-    /// A deletion in the foreground, unless a direct or indirect dependent is already being deleted.
+    /// A deletion in the foreground, unless a direct or indirect dependent is already being deleted, or is reached on two paths.
     FirstForegroundDelete(Target),
     /// A deletion without a grace period.
     ForceDelete(Target),
