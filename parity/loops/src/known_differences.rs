@@ -19,7 +19,7 @@ const KNOWN_NAMES: [&str; 5] = [
     "MissSchedule",
     "NotDeleted",
     "FailedUpdate of a StatefulSet",
-    "namespace-controller writes a EndpointSlice",
+    "namespace-controller writes a Endpoint",
 ];
 
 pub fn is_known_name(name: &str) -> bool {
