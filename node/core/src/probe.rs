@@ -89,14 +89,10 @@ impl Machine {
     /// Moves a first attempt that is overdue at `now` to where the container's start puts it in the period. Otherwise a
     /// restart of the agent would run all probes of the node at once, and keep them in step.
     ///
-    /// A container that waits to become ready is still probed at once, and so is a young one's startup.
+    /// A young container that waits to start or to become ready is still probed at once.
     pub fn keep_phase(&mut self, now: Timestamp) {
         let overdue = now.duration_since(self.due);
-        let can_wait = match self.kind {
-            Kind::Liveness => overdue.is_positive(),
-            Kind::Startup => overdue >= self.period,
-            Kind::Readiness => self.verdict && overdue.is_positive(),
-        };
+        let can_wait = if self.verdict { overdue.is_positive() } else { overdue >= self.period };
 
         if can_wait {
             let elapsed = SignedDuration::from_nanos_i128(overdue.as_nanos() % self.period.as_nanos());
@@ -223,6 +219,6 @@ mod tests {
 
         assert_eq!([3, 17, 998].map(|started| due(Kind::Liveness, started)), [1_003, 1_007, 1_008]);
         assert_eq!([3, 998].map(|started| due(Kind::Startup, started)), [1_003, 998]);
-        assert_eq!(due(Kind::Readiness, 3), 3, "it is not ready");
+        assert_eq!([3, 17, 998].map(|started| due(Kind::Readiness, started)), [1_003, 1_007, 998]);
     }
 }

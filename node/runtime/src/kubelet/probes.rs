@@ -94,7 +94,7 @@ impl Probes {
         }
 
         // Dropping a task stops it.
-        self.tasks.retain(|key, _| wanted.contains_key(key));
+        let ended: Vec<_> = self.tasks.extract_if(|key, _| !wanted.contains_key(key)).map(|(key, _)| key).collect();
 
         let shared_pod = std::cell::LazyCell::new(|| Arc::new(pod.clone()));
         for (key, (container, spec, probe)) in wanted {
@@ -121,7 +121,10 @@ impl Probes {
             if let Some(verdict) = self.state.lock().verdicts.get(&key) {
                 machine.resume(*verdict);
             }
-            machine.keep_phase(jiff::Timestamp::now());
+            // A container whose startup probe has just passed must not wait a period to become ready.
+            if key.1 != Kind::Readiness || !ended.contains(&(key.0.clone(), Kind::Startup)) {
+                machine.keep_phase(jiff::Timestamp::now());
+            }
 
             let task = ProbeTask {
                 kubelet: self.kubelet.clone(),
