@@ -44,6 +44,8 @@ use crate::{
 
 /// Time that rules and routes stay as they are after a start, before they are set from the checkpoints, which may be older.
 const MASTERS_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Attempts to remove the state of disabled services. A host without nftables would fail for ever.
+const REMOVAL_ATTEMPTS_MAX: u32 = 10;
 /// Pause before DNS tries again to listen.
 const DNS_RETRY: Duration = Duration::from_secs(2);
 
@@ -156,6 +158,17 @@ impl Network {
 
     /// Removes what an earlier run left of the services that are now off; it would shadow their replacements.
     async fn remove_disabled(self) {
+        for _ in 0..REMOVAL_ATTEMPTS_MAX {
+            if self.try_to_remove_disabled().await {
+                return;
+            }
+            tokio::time::sleep(nftables::CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether every part succeeded. One that fails does not keep the others from being removed.
+    async fn try_to_remove_disabled(&self) -> bool {
+        let mut is_complete = true;
         let removal = |table| format!("add table inet {table}\ndelete table inet {table}\n");
         let mut transaction = String::new();
         if self.flags.disable_proxy {
@@ -168,6 +181,7 @@ impl Network {
             transaction += &removal(egress::TABLE);
             if let Err(error) = self.remove_pod_network().await {
                 tracing::warn!(%error, "failed to remove the built-in pod network");
+                is_complete = false;
             }
         }
         if self.dns_addresses().is_empty() {
@@ -175,13 +189,16 @@ impl Network {
         }
         if let Err(error) = dns::interface::remove_others(&self.dns_addresses()).await {
             tracing::warn!(%error, "failed to remove a former address of cluster DNS");
+            is_complete = false;
         }
 
         if !transaction.is_empty()
             && let Err(error) = nftables::apply(&transaction).await
         {
             tracing::warn!(%error, "failed to remove the rules of disabled network services");
+            is_complete = false;
         }
+        is_complete
     }
 
     async fn wait_for_masters(&self) {

@@ -14,7 +14,7 @@ use xebec_node_core::{
     pod_network::{self, Peer},
 };
 
-use super::{Network, firewall};
+use super::{Network, checkpoint::Checkpoint, firewall};
 use crate::{
     internal::runtime::{Runtime, RuntimeError},
     nftables::{self, Table},
@@ -37,18 +37,29 @@ impl Network {
 
         let key = ObjectKey::cluster(&self.node_name);
         let mut table = Table::new(["inet", egress::TABLE, egress::CHAIN]);
-        let mut former_ranges = pod_addresses::configured_ranges(&self.cni_config());
+        // The CNI configuration is rewritten before the pods of its former ranges are stopped, and the agent may restart between.
+        let checkpoint = Checkpoint::new(&self.flags.data_dir, "former-ranges");
+        let mut former_ranges: Vec<IpNet> = checkpoint.load().unwrap_or_default();
+        former_ranges.extend(pod_addresses::configured_ranges(&self.cni_config()));
+
         loop {
             let ranges = self.nodes.cache.get(&key).map(|node| Peer::of(&node).ranges).unwrap_or_default();
             if !ranges.is_empty() {
+                former_ranges.retain(|range| !ranges.contains(range));
+                if !former_ranges.is_empty() {
+                    checkpoint.save(&former_ranges).await;
+                }
+
                 self.set_rules(&mut table, &ranges).await;
                 // Last, since it makes the node ready.
                 self.write_cni_config(&ranges, self.pod_mtu().await.unwrap_or(0));
 
-                former_ranges.retain(|range| !ranges.contains(range));
-                match stop_sandboxes_in(&*runtime, &former_ranges, &ranges).await {
-                    Ok(()) => former_ranges.clear(),
-                    Err(error) => tracing::warn!(%error, "failed to stop the pods of a former podCIDR; retrying"),
+                if !former_ranges.is_empty() {
+                    match stop_sandboxes_in(&*runtime, &former_ranges, &ranges).await {
+                        Ok(()) => former_ranges.clear(),
+                        Err(error) => tracing::warn!(%error, "failed to stop the pods of a former podCIDR; retrying"),
+                    }
+                    checkpoint.save(&former_ranges).await;
                 }
                 former_ranges.extend(ranges);
             }
@@ -94,7 +105,12 @@ impl Network {
         if path.exists() {
             fs::remove_file(path)?;
         }
-        routes::remove_all().await
+        routes::remove_all().await?;
+
+        for range in self.cluster_cidrs() {
+            firewall::remove(range).await?;
+        }
+        Ok(())
     }
 
     /// Empty if there is none.
@@ -118,10 +134,6 @@ impl Network {
 /// A Node that registers again may get another range, and nothing routes to the addresses of its old one. A pod's worker
 /// replaces a stopped sandbox.
 async fn stop_sandboxes_in(runtime: &dyn Runtime, former: &[IpNet], current: &[IpNet]) -> Result<(), RuntimeError> {
-    if former.is_empty() {
-        return Ok(());
-    }
-
     for fingerprint in runtime.relist().await? {
         let actual = runtime.observe(&fingerprint.pod.uid).await?;
         let Some(sandbox) = actual.sandbox().filter(|sandbox| pod_addresses::is_stranded(sandbox, former, current))

@@ -5,7 +5,7 @@ use std::{fs, io};
 use ipnet::IpNet;
 use tokio::process::Command;
 use xebec_machine::shell::find_program;
-use xebec_node_core::firewall;
+use xebec_node_core::firewall::{self, CHAIN};
 
 use crate::process;
 
@@ -33,11 +33,50 @@ fn programs(range: IpNet) -> Vec<String> {
 }
 
 async fn accept_with(program: &str, cluster_cidr: IpNet) -> io::Result<()> {
-    let listing = process::output(Command::new(program).args(LOCK_WAIT).arg("-S"), &[], process::TIMEOUT).await?;
-    let Some(input) = firewall::accept_pods(&String::from_utf8_lossy(&listing), cluster_cidr) else { return Ok(()) };
+    let Some(input) = firewall::accept_pods(&list(program).await?, cluster_cidr) else { return Ok(()) };
 
-    let mut restore = Command::new(format!("{program}-restore"));
-    process::output(restore.args(LOCK_WAIT).arg("--noflush"), input.as_bytes(), process::TIMEOUT).await?;
+    restore(program, &input).await?;
     tracing::info!(program, "the FORWARD chain drops by default; added rules that accept pods' traffic");
     Ok(())
+}
+
+/// Removes those rules. They would accept what another CNI plugin leaves to the chain's default.
+pub(super) async fn remove(cluster_cidr: IpNet) -> io::Result<()> {
+    for program in programs(cluster_cidr) {
+        if let Some(input) = removal(&list(&program).await?) {
+            restore(&program, &input).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The input of `iptables-restore --noflush`; `None` if the listing lacks our chain.
+fn removal(listing: &str) -> Option<String> {
+    let count = |wanted: String| listing.lines().filter(|line| *line == wanted).count();
+    let jumps = format!("-D FORWARD -j {CHAIN}\n").repeat(count(format!("-A FORWARD -j {CHAIN}")));
+    (count(format!("-N {CHAIN}")) > 0).then(|| format!("*filter\n{jumps}-F {CHAIN}\n-X {CHAIN}\nCOMMIT\n"))
+}
+
+async fn list(program: &str) -> io::Result<String> {
+    let listing = process::output(Command::new(program).args(LOCK_WAIT).arg("-S"), &[], process::TIMEOUT).await?;
+    Ok(String::from_utf8_lossy(&listing).into_owned())
+}
+
+async fn restore(program: &str, input: &str) -> io::Result<()> {
+    let mut restore = Command::new(format!("{program}-restore"));
+    process::output(restore.args(LOCK_WAIT).arg("--noflush"), input.as_bytes(), process::TIMEOUT).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_our_chain_and_its_jumps_are_removed() {
+        let docker = "-P FORWARD DROP\n-N DOCKER-USER\n-A FORWARD -j DOCKER-USER\n";
+        assert_eq!(removal(docker), None);
+
+        let input = removal(&format!("{docker}-N XEBEC-FORWARD\n-A FORWARD -j XEBEC-FORWARD\n")).unwrap();
+        assert_eq!(input, "*filter\n-D FORWARD -j XEBEC-FORWARD\n-F XEBEC-FORWARD\n-X XEBEC-FORWARD\nCOMMIT\n");
+    }
 }
