@@ -1,8 +1,8 @@
 //! The steps in the life of a Service's load balancer.
 //!
 //! A Service goes through `Mark`, then `Ensure` for as long as it wants a load balancer, then `Delete`. The mark is an
-//! annotation that names the provider, plus a finalizer if the load balancer would outlive the Service. It is written
-//! before anything is created and removed only after the deletion, so that a crash in between leaks nothing.
+//! annotation that names the provider, plus a finalizer. It is written before anything is created and removed only after the
+//! deletion, so that a crash in between leaks nothing.
 //!
 //! Services with a `loadBalancerClass`, and those of the AWS Load Balancer Controller, get no load balancer here.
 

@@ -21,7 +21,7 @@ pub(super) trait Provider: Send + Sync {
     /// `None` only if the cloud says that there is no such instance.
     async fn instance(&self, node: &Node) -> Result<Option<Instance>>;
 
-    /// Whether a load balancer is more than its Service's status, and so needs a finalizer and updates of its nodes.
+    /// Whether a load balancer is more than its Service's status, and so needs updates of its nodes.
     fn has_load_balancer_resources(&self) -> bool;
 
     /// Creates or updates the load balancer.

@@ -28,6 +28,8 @@ const WORKERS: usize = 4;
 const RETRY_MIN: Duration = Duration::from_secs(5);
 /// Time between two comparisons with the cloud, which repair what was changed there.
 const RESYNC: Duration = Duration::from_secs(300);
+/// With every provider, as in upstream's service controller: clients take the finalizer to mean that a load balancer exists.
+const NEEDS_FINALIZER: bool = true;
 
 struct Term<'a> {
     flags: &'a Flags,
@@ -162,7 +164,7 @@ impl Term<'_> {
     async fn sync_service(&self, key: ObjectKey) -> Option<Outcome> {
         let service = self.services.get(&key)?;
         let provider = &self.provider;
-        let actions = match service::next_step(&service, provider.name(), provider.has_load_balancer_resources()) {
+        let actions = match service::next_step(&service, provider.name(), NEEDS_FINALIZER) {
             Step::None => return None,
             Step::Mark(action) => Ok(vec![*action]),
             Step::Delete => provider.delete_load_balancer(&service).await.map(|()| service::deleted(&service)),
