@@ -49,7 +49,7 @@ impl ServiceAccountToken {
         }
 
         let failed = |reason: String| TokenError { account: self.name.clone(), reason };
-        let response = self.request().await.map_err(|error| failed(error.to_string()))?;
+        let response = self.request().await.map_err(|error| failed(crate::error_text::server_message(&error)))?;
         let token = response.status.ok_or_else(|| failed("the response has no token".to_owned()))?.token;
 
         let mut header = HeaderValue::try_from(format!("Bearer {token}")).map_err(|error| failed(error.to_string()))?;

@@ -178,8 +178,12 @@ impl Security {
             return Ok(());
         }
 
-        let failed =
-            |error: kube::Error| (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to review the request: {error}"));
+        let failed = |error: kube::Error| {
+            (
+                StatusCode::INTERNAL_SERVER_ERROR,
+                format!("failed to review the request: {}", crate::error_text::server_message(&error)),
+            )
+        };
         let user = match self.certificate_user(chain, headers) {
             None => self.authentication.authenticate(headers).await.map_err(failed)?,
             user => user,

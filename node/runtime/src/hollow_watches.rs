@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{api::ListParams, client::Body};
 use serde_json::Value;
 use xebec_api::{internal::endpoint_differences, typed::network_policy};
-use xebec_client::cache::LIST_PAGE_OBJECTS;
+use xebec_client::{cache::LIST_PAGE_OBJECTS, internal::with_causes};
 
 use crate::peers;
 
@@ -50,7 +50,7 @@ async fn follow(client: &kube::Client, path: &str) {
         };
         match outcome {
             Ok(next) => version = next,
-            Err(error) => tracing::warn!(path, %error, "failed to list or watch; retrying"),
+            Err(error) => tracing::warn!(path, error = with_causes(&error), "failed to list or watch; retrying"),
         }
         tokio::time::sleep(xebec_client::jitter(RETRY, 0.5)).await;
     }

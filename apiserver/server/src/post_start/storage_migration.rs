@@ -79,7 +79,7 @@ async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
         return report(app, migration, "Failed", &message).await;
     };
 
-    let crd = crd.filter(|_| served.descriptor.custom.is_some());
+    let crd = if served.descriptor.custom.is_some() { crd } else { None };
     if crd.as_ref().is_some_and(|crd| custom::storage_version(crd) != Some(&served.storage.version)) {
         return Err(Status::service_unavailable("this server has not seen the resource's current definition yet"));
     }

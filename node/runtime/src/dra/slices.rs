@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use tokio::time::Instant;
+use xebec_client::internal::with_causes;
 
 use super::DynamicResources;
 
@@ -17,7 +18,10 @@ pub(crate) async fn wipe_abandoned_slices(resources: Arc<DynamicResources>, node
     let mut wiper = Wiper::new(resources, &node);
     loop {
         if let Err(error) = wiper.check(Instant::now()).await {
-            tracing::warn!(%error, "failed to delete the ResourceSlices of absent drivers; retrying");
+            tracing::warn!(
+                error = with_causes(&error),
+                "failed to delete the ResourceSlices of absent drivers; retrying"
+            );
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, DeleteParams, PostParams, Preconditions};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
-use xebec_client::{Cache, ObjectKey, failure};
+use xebec_client::{Cache, ObjectKey, failure, internal::with_causes};
 use xebec_node_core::{pod, static_pod};
 
 use super::{
@@ -63,7 +63,12 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, client: kube::Client, pods: Cache
         let missing: Vec<Pod> = unmirrored.iter().map(|pod| static_pod::mirror(pod, node_name, &node_uid)).collect();
         for pod in stale.into_iter().map(AsRef::as_ref).chain(&missing) {
             if let Err(error) = delete_or_create(&client, pod).await {
-                tracing::warn!(pod = pod::name(pod), namespace = pod::namespace(pod), %error, "failed to write a mirror pod");
+                tracing::warn!(
+                    pod = pod::name(pod),
+                    namespace = pod::namespace(pod),
+                    error = with_causes(&error),
+                    "failed to write a mirror pod"
+                );
                 writes_due = Instant::now() + RETRY;
             }
         }

@@ -10,8 +10,7 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_client::failure;
-use xebec_client::panics;
+use xebec_client::{failure, internal::with_causes, panics};
 use xebec_node_core::{
     internal::device_health::{self, PodHealth},
     pod,
@@ -158,7 +157,11 @@ impl Writer {
                     }
                 }
                 Outcome::Failed(error) => {
-                    tracing::warn!(pod = self.name, %error, "failed to update pod status; retrying");
+                    tracing::warn!(
+                        pod = self.name,
+                        error = with_causes(&error),
+                        "failed to update pod status; retrying"
+                    );
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                 }

@@ -58,7 +58,7 @@ pub(super) enum CertificateError {
     NoNode,
     #[error("no response for {0} within {limit:?}", limit = REQUEST_TIMEOUT)]
     Timeout(&'static str),
-    #[error(transparent)]
+    #[error("{}", xebec_client::internal::server_message(.0))]
     Api(#[from] kube::Error),
     #[error(transparent)]
     Key(#[from] KeyError),

@@ -9,7 +9,7 @@ use k8s_openapi::{
 };
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
-use xebec_client::{failure, jitter};
+use xebec_client::{failure, internal::with_causes, jitter};
 
 use super::{JITTER, NodeUpdater, RETRY};
 
@@ -31,7 +31,11 @@ impl NodeUpdater {
             match &outcome {
                 Ok(()) if failing => tracing::info!(node = self.config.name, "node lease renewed again"),
                 Err(error) if !failing => {
-                    tracing::warn!(node = self.config.name, %error, "failed to renew the node lease")
+                    tracing::warn!(
+                        node = self.config.name,
+                        error = with_causes(error),
+                        "failed to renew the node lease"
+                    )
                 }
                 _ => {}
             }

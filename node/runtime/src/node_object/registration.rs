@@ -12,7 +12,7 @@ use xebec_api::{
     internal::{NEWEST_RELEASE_ANNOTATION, Release},
     typed::enums::TaintEffect,
 };
-use xebec_client::{ObjectKey, failure};
+use xebec_client::{ObjectKey, failure, internal::with_causes};
 
 use super::{NodeUpdater, RETRY};
 use crate::machine;
@@ -45,7 +45,7 @@ impl NodeUpdater {
 
         let patch = Patch::Merge(json!({"metadata": {"labels": wanted}}));
         if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &patch).await {
-            tracing::warn!(%error, "failed to update node labels; retrying");
+            tracing::warn!(error = with_causes(&error), "failed to update node labels; retrying");
         }
     }
 
@@ -87,10 +87,12 @@ impl NodeUpdater {
                         json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
                     match self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
                         Ok(_) => return,
-                        Err(error) => tracing::warn!(%error, "failed to update node labels; retrying"),
+                        Err(error) => {
+                            tracing::warn!(error = with_causes(&error), "failed to update node labels; retrying")
+                        }
                     }
                 }
-                Err(error) => tracing::warn!(%error, "failed to register the node; retrying"),
+                Err(error) => tracing::warn!(error = with_causes(&error), "failed to register the node; retrying"),
             }
             tokio::time::sleep(RETRY).await;
         }

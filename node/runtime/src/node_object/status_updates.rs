@@ -7,7 +7,7 @@ use kube::api::{GetParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
-use xebec_client::{ObjectKey, failure, jitter};
+use xebec_client::{ObjectKey, failure, internal::with_causes, jitter};
 use xebec_node_core::internal::declared_features::Declaration;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
@@ -79,7 +79,7 @@ impl NodeUpdater {
                         tracing::error!("the Node was deleted; restart the agent to register it again");
                         tokio::time::sleep(CHECK_PERIOD).await;
                     }
-                    Err(error) => tracing::warn!(%error, "failed to update node status; retrying"),
+                    Err(error) => tracing::warn!(error = with_causes(&error), "failed to update node status; retrying"),
                 }
             }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use xebec_api::internal::{NEWEST_RELEASE_ANNOTATION, Release};
-use xebec_client::{ObjectKey, jitter};
+use xebec_client::{ObjectKey, internal::with_causes, jitter};
 use xebec_node_core::internal::declared_features;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
@@ -34,7 +34,7 @@ impl NodeUpdater {
 
             let patch = json!({"metadata": {"annotations": {NEWEST_RELEASE_ANNOTATION: newest}}});
             if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
-                tracing::warn!(%error, "failed to update node annotations; retrying");
+                tracing::warn!(error = with_causes(&error), "failed to update node annotations; retrying");
             }
         }
     }
@@ -51,7 +51,7 @@ impl NodeUpdater {
                     if release.is_some_and(declared_features::are_dropped_in) { VERSION_RETRY } else { VERSION_PERIOD }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "failed to read the cluster's version; retrying");
+                    tracing::warn!(error = with_causes(&error), "failed to read the cluster's version; retrying");
                     VERSION_RETRY
                 }
             };

@@ -16,7 +16,7 @@ use k8s_openapi::api::{
 use kube::Api;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
-use xebec_client::ObjectKey;
+use xebec_client::{ObjectKey, internal::server_message};
 use xebec_node_core::{
     internal::{
         env::Objects,
@@ -65,7 +65,7 @@ pub(super) async fn bounded<T>(
     request: impl Future<Output = kube::Result<T>>,
 ) -> Result<T, ObjectError> {
     match tokio::time::timeout(limit, request).await {
-        Ok(response) => response.map_err(|error| ObjectError::new(what, error)),
+        Ok(response) => response.map_err(|error| ObjectError::new(what, server_message(&error))),
         Err(_) => Err(ObjectError::new(what, format!("no response within {limit:?}"))),
     }
 }
@@ -296,5 +296,16 @@ mod tests {
         let volume = from_value(json!({"persistentVolumeClaim": {"claimName": "c"}})).unwrap();
         let error = ApiObjects::new(client).bound_volume(&pod("p"), &volume).await.unwrap_err();
         assert!(error.to_string().ends_with("is not bound to this claim"));
+    }
+
+    #[tokio::test]
+    async fn a_rejected_request_is_reported_without_a_dump_of_its_status() {
+        let status = json!({"status": "Failure", "reason": "Forbidden", "code": 403, "message": "c is forbidden"});
+        let rejected: kube::Result<()> = Err(kube::Error::Api(from_value(status).unwrap()));
+
+        let what = "the volume of persistentvolumeclaim d/c";
+        let error = bounded(what, WAIT_MAX, std::future::ready(rejected)).await.unwrap_err();
+
+        assert_eq!(error.to_string(), "failed to get the volume of persistentvolumeclaim d/c: c is forbidden");
     }
 }

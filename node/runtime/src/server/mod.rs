@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::{
     connection_shares::{ConnectionShares, Slot},
     delegation::Reviewer,
+    internal::{server_message, with_causes},
 };
 use xebec_pki::{ServerTls, server_config};
 
@@ -208,7 +209,7 @@ async fn answer(
         Ok(Some(peer)) => peer,
         Ok(None) => return plain(StatusCode::UNAUTHORIZED, "Unauthorized"),
         Err(error) => {
-            tracing::warn!(%error, "failed to review a bearer token");
+            tracing::warn!(error = with_causes(&error), "failed to review a bearer token");
             return plain(StatusCode::UNAUTHORIZED, "Unauthorized");
         }
     };
@@ -231,7 +232,10 @@ async fn answer(
             let message = format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource={subresource})");
             return plain(StatusCode::FORBIDDEN, message);
         }
-        Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, format!("Authorization error: {error}")),
+        Err(error) => {
+            let message = format!("Authorization error: {}", server_message(&error));
+            return plain(StatusCode::INTERNAL_SERVER_ERROR, message);
+        }
     }
 
     // The API server follows logs for all tenants, so each namespace's count as a client of their own.

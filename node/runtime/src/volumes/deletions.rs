@@ -12,6 +12,8 @@ use tokio::sync::Notify;
 use xebec_api::typed::csi::DELETE_LOCAL_PREFIX;
 use xebec_client::Cache;
 
+use super::api_error;
+
 const RETRY: Duration = Duration::from_secs(30);
 
 /// The handles of the volumes to delete.
@@ -23,7 +25,7 @@ pub(super) async fn confirm(client: &kube::Client, node_name: &str, handle: &str
     let key = format!("{DELETE_LOCAL_PREFIX}{handle}");
     let done = Patch::Merge(json!({"metadata": {"annotations": {key: null}}}));
     let patched = Api::<Node>::all(client.clone()).patch(node_name, &PatchParams::default(), &done).await;
-    patched.map(drop).map_err(io::Error::other)
+    patched.map(drop).map_err(api_error::into_io)
 }
 
 /// For a hollow node, whose volumes have no data. `own` has only that Node.

@@ -1,5 +1,6 @@
 //! Volumes on the host. Those that end with their pod are in `pod_dir`, the persistent ones in `node`, `local` and `csi`.
 
+mod api_error;
 mod atomic;
 mod csi;
 pub(crate) mod deletions;

@@ -63,10 +63,6 @@ impl NodeVolumes {
         })
     }
 
-    fn save(&self, request: &VolumeRequest, record: &Record) -> io::Result<()> {
-        self.records.set(pod::uid(&request.pod), &request.volume.name, Some(record))
-    }
-
     /// Sets up a CSI, NFS or local volume; `None` for any other. A volume that has a record keeps the paths in it.
     async fn set_up_persistent(&self, request: &VolumeRequest) -> io::Result<Option<Record>> {
         let key = (pod::uid(&request.pod).to_owned(), request.volume.name.clone());
@@ -97,7 +93,7 @@ impl NodeVolumes {
         }
 
         record.is_complete = true;
-        self.save(request, &record)?;
+        self.records.save(request, &record)?;
         self.ready.lock().insert(key);
         Ok(Some(record))
     }
@@ -118,7 +114,7 @@ impl NodeVolumes {
         let read_only = request.is_read_only_claim() || nfs.read_only == Some(true);
         let record =
             known.unwrap_or_else(|| Record::new(self.pod_dirs.volume_dir(request, "nfs"), Kind::Mount, read_only));
-        self.save(request, &record)?;
+        self.records.save(request, &record)?;
 
         let mut options = mount_options(request);
         options.extend(read_only.then(|| "ro".to_owned()));
@@ -141,7 +137,7 @@ impl NodeVolumes {
 
         let record =
             Record { source: Some(path.clone()), ..known.unwrap_or(Record::new(target, Kind::Mount, read_only)) };
-        self.save(request, &record)?;
+        self.records.save(request, &record)?;
         if record.kind == Kind::Mount {
             let options = [mount_options(request), vec!["bind".to_owned()]].concat();
             mount_table::mount("none", &options, &path.to_string_lossy(), &record.target).await?;

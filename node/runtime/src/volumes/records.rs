@@ -11,6 +11,12 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xebec_api::typed::csi;
 use xebec_machine::files::write_atomically;
+use xebec_node_core::pod;
+
+use super::VolumeRequest;
+
+/// The kubelet's words.
+const IN_USE: &str = "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
 
 /// One volume of one pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,6 +41,13 @@ impl Record {
     /// Whether its pod uses this directory of the host.
     pub(super) fn uses(&self, dir: &Path) -> bool {
         self.source.as_ref().unwrap_or(&self.target) == dir
+    }
+
+    fn is_of_same_volume(&self, other: &Self) -> bool {
+        match (&self.kind, &other.kind) {
+            (Kind::Csi(own), Kind::Csi(other)) => own.unique_name() == other.unique_name(),
+            _ => other.uses(self.source.as_ref().unwrap_or(&self.target)),
+        }
     }
 }
 
@@ -76,10 +89,13 @@ impl CsiVolume {
     }
 }
 
-/// By the pod's UID and the volume's name; one file.
+/// By the pod's UID and the volume's name.
+type ByPod = BTreeMap<String, BTreeMap<String, Record>>;
+
+/// All records, in one file.
 pub(super) struct Records {
     path: PathBuf,
-    all: Mutex<BTreeMap<String, BTreeMap<String, Record>>>,
+    all: Mutex<ByPod>,
 }
 
 impl Records {
@@ -112,8 +128,28 @@ impl Records {
             .collect()
     }
 
-    pub(super) fn set(&self, uid: &str, name: &str, record: Option<&Record>) -> io::Result<()> {
+    /// Records a volume that is being set up, unless it is `ReadWriteOncePod` and another pod has it. The scheduler cannot
+    /// prevent that for a pod that names its node, or whose predecessor was deleted by force and still runs.
+    pub(super) fn save(&self, request: &VolumeRequest, record: &Record) -> io::Result<()> {
+        let uid = pod::uid(&request.pod);
+        let modes = request.persistent_spec().and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
+        let has_volume =
+            |records: &BTreeMap<String, Record>| records.values().any(|other| record.is_of_same_volume(other));
+
         let mut all = self.all.lock();
+        // Pods that an earlier release let share the volume keep it.
+        let is_new_user = !all.get(uid).is_some_and(has_volume);
+        if is_new_user && modes.iter().any(|mode| mode == "ReadWriteOncePod") && all.values().any(has_volume) {
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, IN_USE));
+        }
+        self.write(&mut all, uid, &request.volume.name, Some(record))
+    }
+
+    pub(super) fn set(&self, uid: &str, name: &str, record: Option<&Record>) -> io::Result<()> {
+        self.write(&mut self.all.lock(), uid, name, record)
+    }
+
+    fn write(&self, all: &mut ByPod, uid: &str, name: &str, record: Option<&Record>) -> io::Result<()> {
         let mut new = all.clone();
         let own = new.entry(uid.to_owned()).or_default();
         own.remove(name);
@@ -125,5 +161,54 @@ impl Records {
             *all = new;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::objects::VolumeObjects;
+
+    fn request(uid: &str, mode: &str) -> VolumeRequest {
+        let pod = from_value(json!({"metadata": {"uid": uid}})).unwrap();
+        let volume = from_value(json!({"name": "data"})).unwrap();
+        let persistent = from_value(json!({"spec": {"accessModes": [mode]}})).unwrap();
+        VolumeRequest::new(
+            Arc::new(pod),
+            volume,
+            VolumeObjects { persistent, ..Default::default() },
+            Default::default(),
+        )
+    }
+
+    fn local(uid: &str, handle: &str) -> Record {
+        Record { source: Some(handle.into()), ..Record::new(uid.into(), Kind::Mount, false) }
+    }
+
+    fn of_driver(uid: &str, handle: &str) -> Record {
+        let volume = from_value(json!({"driver": "d", "handle": handle, "isAttachable": false})).unwrap();
+        Record::new(uid.into(), Kind::Csi(volume), false)
+    }
+
+    #[test]
+    fn a_read_write_once_pod_volume_has_one_pod_at_a_time_also_across_restarts() {
+        for record in [local, of_driver] {
+            let dir = tempfile::tempdir().unwrap();
+            let restarted = || Records::open(dir.path().join("mounts.json")).unwrap();
+            let save = |uid, handle| restarted().save(&request(uid, "ReadWriteOncePod"), &record(uid, handle));
+
+            save("first", "one").unwrap();
+            assert_eq!(save("second", "one").unwrap_err().to_string(), IN_USE);
+            save("first", "one").unwrap();
+            save("third", "another").unwrap();
+
+            restarted().set("first", "data", None).unwrap();
+            save("second", "one").unwrap();
+            restarted().save(&request("sharing", "ReadWriteOnce"), &record("sharing", "one")).unwrap();
+        }
     }
 }

@@ -19,7 +19,7 @@ use super::{
     publish::{Volume, text},
     status_of,
 };
-use crate::volumes::records::CsiVolume;
+use crate::volumes::{api_error, records::CsiVolume};
 
 impl Volume<'_> {
     pub(super) async fn expand(&self, own: &CsiVolume, target: &Path) -> io::Result<()> {
@@ -28,7 +28,7 @@ impl Volume<'_> {
             _ => return Ok(()),
         };
 
-        let claim = self.claims().get(name).await.map_err(io::Error::other)?;
+        let claim = self.claims().get(name).await.map_err(api_error::into_io)?;
         let capacity = csi::capacity_bytes(&claim);
         let seen = *self.csi.sizes.lock().entry(target.to_owned()).or_insert(capacity);
         if csi::pending_expansion(&claim).is_none() {
@@ -62,7 +62,10 @@ impl Volume<'_> {
     }
 
     async fn patch_claim(&self, name: &str, patch: Value) -> io::Result<PersistentVolumeClaim> {
-        self.claims().patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await.map_err(io::Error::other)
+        self.claims()
+            .patch_status(name, &PatchParams::default(), &Patch::Merge(patch))
+            .await
+            .map_err(api_error::into_io)
     }
 
     async fn grow(&self, own: &CsiVolume, target: &Path, required_bytes: i64) -> io::Result<()> {

@@ -26,7 +26,7 @@ use xebec_proto::csi::v1::node_client::NodeClient;
 
 pub(super) use self::source::Source;
 pub(crate) use self::stats::DriverStats;
-use super::records::Records;
+use super::{api_error, records::Records};
 
 /// Time for one call of a driver, as upstream's `csiTimeout`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -116,7 +116,7 @@ impl Csi {
             Api::<Node>::all(self.client.clone())
                 .patch_status(&self.node_name, &PatchParams::default(), &patch)
                 .await
-                .map_err(io::Error::other)?;
+                .map_err(api_error::into_io)?;
             *reported = Some(in_use);
         }
         Ok(())

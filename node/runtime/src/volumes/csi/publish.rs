@@ -27,7 +27,7 @@ use xebec_proto::csi::v1::{self as rpc, node_client::NodeClient, volume_capabili
 
 use super::{Csi, DriverStats, Source, call, is_uncertain};
 use crate::volumes::{
-    VolumeRequest,
+    VolumeRequest, api_error,
     mount_table::{self, remove_mount_point},
     ownership,
     records::{CsiVolume, Kind, Progress, Record},
@@ -60,7 +60,7 @@ impl Csi {
         let listed = call("NodeGetCapabilities", client.node_get_capabilities(rpc::Empty {})).await?.capabilities;
         let capabilities = listed.into_iter().filter_map(|capability| Some(capability.rpc?.r#type)).collect();
         let driver =
-            Api::<CSIDriver>::all(self.client.clone()).get_opt(&source.driver).await.map_err(io::Error::other)?;
+            Api::<CSIDriver>::all(self.client.clone()).get_opt(&source.driver).await.map_err(api_error::into_io)?;
 
         Ok(Volume {
             csi: self,
@@ -95,7 +95,7 @@ impl Csi {
         let save = |progress: Progress| {
             let kind = Kind::Csi(CsiVolume { progress: progress.max(own.progress), ..own.clone() });
             let record = Record { is_complete, ..Record::new(target.clone(), kind, source.read_only) };
-            self.records.set(pod::uid(&request.pod), &request.volume.name, Some(&record)).map(|()| record)
+            self.records.save(request, &record).map(|()| record)
         };
         let revert_to = |progress: Progress, error: io::Error| {
             if is_uncertain(&error) { error } else { save(progress).err().unwrap_or(error) }
@@ -353,8 +353,10 @@ impl Volume<'_> {
             return Ok(Strings::new());
         };
 
-        let secret =
-            Api::<Secret>::namespaced(self.csi.client.clone(), namespace).get(name).await.map_err(io::Error::other)?;
+        let secret = Api::<Secret>::namespaced(self.csi.client.clone(), namespace)
+            .get(name)
+            .await
+            .map_err(api_error::into_io)?;
         Ok(secret
             .data
             .into_iter()
@@ -386,7 +388,7 @@ impl Volume<'_> {
             let issued = accounts
                 .create_token_request(account, &PostParams::default(), &TokenRequest { spec, ..Default::default() })
                 .await;
-            tokens.insert(&wanted.audience, issued.map_err(io::Error::other)?.status);
+            tokens.insert(&wanted.audience, issued.map_err(api_error::into_io)?.status);
         }
 
         Ok(if tokens.is_empty() { None } else { Some(serde_json::to_string(&tokens)?) })

@@ -30,7 +30,7 @@ use xebec_proto::{
 };
 
 use super::{Csi, call};
-use crate::{cri::unix_channel, device_plugins, kubelet::Kubelet};
+use crate::{cri::unix_channel, device_plugins, kubelet::Kubelet, volumes::api_error};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// First and longest pause after a registration has failed.
@@ -193,7 +193,7 @@ impl Csi {
             accessible_topology.into_iter().flat_map(|topology| topology.segments).collect();
 
         // Volumes are bound by these labels, so a driver must not change them.
-        let node = Api::<Node>::all(self.client.clone()).get(&self.node_name).await.map_err(io::Error::other)?;
+        let node = Api::<Node>::all(self.client.clone()).get(&self.node_name).await.map_err(api_error::into_io)?;
         for (key, existing) in node.metadata.labels.iter().flatten() {
             if let Some(value) = labels.get(key).filter(|value| *value != existing) {
                 return Err(io::Error::other(format!(
@@ -226,7 +226,7 @@ impl Csi {
             })
             .await
         };
-        published.await.map_err(io::Error::other)
+        published.await.map_err(api_error::into_io)
     }
 
     async fn update_csi_node(&self, change: impl FnOnce(&mut Vec<CSINodeDriver>)) -> Result<(), kube::Error> {
