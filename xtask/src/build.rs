@@ -80,6 +80,12 @@ pub fn install_optional(programs: &[(&str, &str)]) {
     }
 }
 
+/// Installs the package of each program that is not on the path.
+pub fn install_programs(programs: &[(&str, &str)]) -> Result<()> {
+    let missing = programs.iter().filter(|(program, _)| !installed(program));
+    install(&missing.map(|(_, package)| *package).collect::<Vec<_>>())
+}
+
 /// Installs Debian packages, if there are any to install.
 pub fn install(packages: &[&str]) -> Result<()> {
     if packages.is_empty() {
@@ -189,12 +195,16 @@ impl Profile {
         Ok(command)
     }
 
-    fn directory(self) -> PathBuf {
-        target_dir().join(match self {
-            Self::Dev => "debug",
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Dev => "dev",
             Self::Release => "release",
             Self::Dist => "dist",
-        })
+        }
+    }
+
+    pub fn directory_name(self) -> &'static str {
+        if self == Self::Dev { "debug" } else { self.name() }
     }
 }
 
@@ -248,7 +258,7 @@ pub fn xebec(profile: Profile) -> Result<PathBuf> {
         return Ok(binary.into());
     }
     run_visibly(&mut profile.cargo(&["build", "--package=xebec-cli", "--bin=xebec"])?)?;
-    Ok(profile.directory().join("xebec"))
+    Ok(target_dir().join(profile.directory_name()).join("xebec"))
 }
 
 /// Where cargo puts what it makes.

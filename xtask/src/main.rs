@@ -49,6 +49,8 @@ enum Command {
     Build,
     /// Build `xebec` as it is shipped, and make a .deb, an RPM and a tarball of it, with an SBOM and checksums
     Dist(dist::Flags),
+    /// Cross-compile for arm64, and under QEMU run a hollow cluster on a store that amd64 wrote
+    Arm64(dist::arm64::Flags),
     /// Build, and start the reference cluster: three masters and two nodes, each in its own network namespace
     #[command(after_help = "--example: also run the guestbook, and print its address\n\
                       --hollow N: three masters and N hollow nodes on the loopback address instead; no root, no containers")]
@@ -203,6 +205,7 @@ fn run(arguments: Arguments) -> Result<()> {
             Ok(())
         }
         Command::Dist(flags) => dist::run(&flags),
+        Command::Arm64(flags) => dist::arm64::run(&flags),
         Command::Up(Forwarded { words }) => cluster::run("up", &words),
         Command::Down(Forwarded { words }) => cluster::run("down", &words),
         Command::Join(Forwarded { words }) => cluster::run("join", &words),

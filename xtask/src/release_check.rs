@@ -19,12 +19,15 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 19] = [
+const STEPS: [(&str, &str); 28] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
     ("kubeadm", "kubeadm"),
     ("lifecycle", "lifecycle"),
+    ("fleet", "fleet"),
+    ("agent-upgrade", "agent-upgrade"),
+    ("addons", "addons"),
     ("clients", "clients"),
     ("parity-api", "parity api"),
     ("parity-node", "parity node"),
@@ -39,6 +42,12 @@ const STEPS: [(&str, &str); 19] = [
     ("failover", "bench failover --against PREVIOUS --out OUT"),
     ("slow", "slow --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
+    ("pod-security", "conformance --set pod-security --out OUT"),
+    ("dra", "conformance --set dra --out OUT"),
+    ("local-volumes", "conformance --set local-volumes --out OUT"),
+    ("csi", "conformance --set csi --out OUT"),
+    ("network", "conformance --set network --out OUT"),
+    ("autoscaling", "conformance --set autoscaling --out OUT"),
 ];
 /// Hashes the checkout as it is, committed or not, without the pages that no step reads.
 const HASH_SOURCES: &str = "cd \"$0\"; { git ls-files -zco --exclude-standard ':!*.md'; printf 'docs/tutorial.md\\0'; } \

@@ -10,14 +10,16 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use xebec_machine::shell;
 
-use super::{programs::succeed, registry};
+use super::{programs::succeed, registry, sets::Set};
 
 /// The namespace that holds the cluster's bridge and load balancer, and the specs.
 const NAMESPACE: &str = "conformance";
-/// Where `xebec cluster up` keeps the cluster, its kubeconfig, and the namespaces of its nodes.
+/// Where `xebec cluster up` keeps the cluster and its kubeconfig.
 const CLUSTER_DIR: &str = "/var/lib/xebec/cluster";
 pub const KUBECONFIG: &str = "/var/lib/xebec/cluster/kubeconfig";
-const NODE_NAMESPACES: [&str; 2] = ["xebec-n1", "xebec-n2"];
+/// Reaches the load balancers' addresses from another network. The specs take a source in the nodes' /16 for a masqueraded one.
+const EXTERNAL_CLIENT: &str =
+    "address replace 192.0.2.1/32 dev lo\nroute replace 10.77.0.192/26 dev xebec-br0 src 192.0.2.1\n";
 
 pub struct IsolatedCluster {
     xebec: PathBuf,
@@ -66,13 +68,24 @@ impl IsolatedCluster {
         succeed(&mut self.cluster("up"))
     }
 
-    /// Starts the cluster at Kubernetes 1.`minor`, with the containerd in a directory.
-    pub fn up_at(&self, minor: u32, containerd: &Path) -> Result<()> {
+    /// Starts the cluster that a set needs, at Kubernetes 1.`minor`, with the containerd in a directory.
+    pub(super) fn up_for(&self, set: Set, minor: u32, containerd: &Path) -> Result<()> {
         let inherited = env::var_os("PATH").unwrap_or_default();
         let path = env::join_paths([containerd.to_owned()].into_iter().chain(env::split_paths(&inherited)))?;
 
         Self::ensure_namespace()?;
-        succeed(self.cluster("up").arg(format!("--kubernetes-version=1.{minor}")).env("PATH", path))
+        let mut up = self.cluster("up");
+        up.arg(format!("--kubernetes-version=1.{minor}")).args(set.is_dual_stack().then_some("--dual-stack"));
+        succeed(up.env("PATH", &path))?;
+
+        if set == Set::Network {
+            Self::output(Path::new("ip"), &["-batch", "-"], EXTERNAL_CLIENT)?;
+        }
+        for _ in node_namespaces().len()..set.nodes() {
+            let (token, _) = self.join_credentials()?;
+            succeed(self.cluster("join").args(["--token", &token]).env("PATH", &path))?;
+        }
+        Ok(())
     }
 
     fn ensure_namespace() -> Result<()> {
@@ -104,7 +117,15 @@ impl IsolatedCluster {
 
     /// Starts a registry on each node's loopback address, from which containerd pulls without TLS.
     pub fn start_registries(&self, images: &Path, logs: &Path) -> Result<Vec<Background>> {
-        NODE_NAMESPACES.iter().map(|namespace| start_registry(namespace, images, logs, &[])).collect()
+        let port = format!("sport = :{}", registry::PORT);
+        let mut registries = Vec::new();
+        for namespace in node_namespaces() {
+            // Another run on a kept cluster may be serving it.
+            if shell::run("ss", &["--net", &namespace, "-Hltn", &port])?.trim().is_empty() {
+                registries.push(start_registry(&namespace, images, logs, &[])?);
+            }
+        }
+        Ok(registries)
     }
 
     /// Starts a registry beside the cluster's bridge that asks for a password; `auth` is `user:password` in base64.
@@ -146,6 +167,11 @@ impl Drop for Background {
             eprintln!("failed to stop a process: {error}");
         }
     }
+}
+
+fn node_namespaces() -> Vec<String> {
+    let names = (1..=u8::MAX).map(|number| format!("xebec-n{number}"));
+    names.take_while(|name| namespace_path(name).exists()).collect()
 }
 
 fn namespace_path(namespace: &str) -> PathBuf {

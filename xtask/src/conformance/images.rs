@@ -10,11 +10,15 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 use xebec_machine::{preflight::BUSYBOX, shell};
 
-use super::oci::{Layer, Store, Tree};
+use super::{
+    csi_driver,
+    oci::{Layer, Store, Tree},
+    suite,
+};
 use crate::build;
 
 /// The programs that the images are built from or with, and the Debian package of each.
-const PROGRAMS: [(&str, &str); 13] = [
+const PROGRAMS: [(&str, &str); 14] = [
     ("bash", "bash"),
     ("cc", "gcc"),
     ("curl", "curl"),
@@ -28,6 +32,7 @@ const PROGRAMS: [(&str, &str); 13] = [
     ("nslookup", "bind9-dnsutils"),
     ("openssl", "openssl"),
     ("ss", "iproute2"),
+    ("stress", "stress"),
 ];
 
 const PAUSE_C: &str = "#include <signal.h>\n#include <unistd.h>\nvoid end(int s) { _exit(0); }\n\
@@ -43,10 +48,11 @@ const SH_C: &str = "#include <string.h>\n#include <unistd.h>\nextern char **envi
     execv(shell, argv); return 127; }\n";
 const NGINX_CONF: &str =
     "user nobody nobody; pid /tmp/nginx.pid; events {}\nhttp { server { listen 80; root /usr/share/nginx/html; } }\n";
-const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n\
-    user-defined-in-image:x:1000:1000::/:/bin/sh\n";
-const GROUP: &str = "root:x:0:\nnobody:x:65534:\nuser-defined-in-image:x:1000:\n\
-    group-defined-in-image:x:50000:user-defined-in-image\n";
+const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n";
+const GROUP: &str = "root:x:0:\nnobody:x:65534:\n";
+/// Only in agnhost: the storage specs expect busybox to show group 1000 by its number.
+const AGNHOST_PASSWD: &str = "user-defined-in-image:x:1000:1000::/:/bin/sh\n";
+const AGNHOST_GROUP: &str = "user-defined-in-image:x:1000:\ngroup-defined-in-image:x:50000:user-defined-in-image\n";
 
 /// The names under which the specs of any release ask for an image (`test/utils/image/manifest.go`).
 const BUSYBOX_NAMES: [&str; 2] = ["busybox:1.37.0-1", "busybox:1.37.0-2"];
@@ -60,21 +66,20 @@ const AGNHOST_NAMES: [&str; 3] = ["agnhost:2.55", "agnhost:2.59", "agnhost:2.66.
 
 /// Returns `dir/images`, built first if it is missing or was built by another version of this code. `dir` holds the suite's
 /// programs.
-pub fn ensure(dir: &Path) -> Result<PathBuf> {
+pub fn ensure(dir: &Path, minor: u32) -> Result<PathBuf> {
     let images = dir.join("images");
     let staged = dir.join("images.new");
-    let sources = (include_str!("images.rs"), include_str!("oci.rs"));
+    let sources = (include_str!("images.rs"), include_str!("oci.rs"), include_str!("csi_driver.rs"));
     let version = format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(sources));
     if fs::read_to_string(images.join("version")).is_ok_and(|built| built == version) {
         return Ok(images);
     }
 
-    let missing = PROGRAMS.iter().filter(|(program, _)| shell::find_program(program).is_none());
-    build::install(&missing.map(|(_, package)| *package).collect::<Vec<_>>())?;
+    build::install_programs(&[&PROGRAMS[..], &csi_driver::PROGRAMS].concat())?;
 
     eprintln!("building the stand-in images");
     remove_if_present(&staged)?;
-    write_all(&Store::create(&staged)?, dir)?;
+    write_all(&Store::create(&staged)?, dir, minor)?;
     fs::write(staged.join("version"), version)?;
 
     remove_if_present(&images)?;
@@ -82,13 +87,16 @@ pub fn ensure(dir: &Path) -> Result<PathBuf> {
     Ok(images)
 }
 
-fn write_all(store: &Store, programs: &Path) -> Result<()> {
+fn write_all(store: &Store, programs: &Path, minor: u32) -> Result<()> {
     let base = store.layer(base)?;
     let tools = store.layer(network_tools)?;
     write(store, &BUSYBOX_NAMES, &[&base], &json!({"Cmd": ["sh"]}))?;
     write(store, &NONROOT_NAMES, &[&base], &json!({"Cmd": ["sh"], "User": "1234"}))?;
     write(store, &DNS_NAMES, &[&base, &tools], &json!({"Cmd": ["bash"]}))?;
     write_agnhost_images(store, programs, [&base, &tools])?;
+    if minor == suite::NEWEST {
+        write_images_of_further_sets(store, programs, &base)?;
+    }
 
     let pause = store.layer(pause)?;
     write(store, &PAUSE_NAMES, &[&pause], &json!({"Entrypoint": ["/pause"], "User": "65535:65535"}))?;
@@ -116,10 +124,26 @@ fn write_all(store: &Store, programs: &Path) -> Result<()> {
     store.image("sample-apiserver:1.29.2", &[&base, &sample], json!({"Entrypoint": ["/sample-apiserver"]}))
 }
 
+fn write_images_of_further_sets(store: &Store, programs: &Path, base: &Layer) -> Result<()> {
+    let consumer = store.layer(|tree| {
+        tree.program(&programs.join("resource-consumer"), "/consumer")?;
+        tree.program(&programs.join("consume-cpu"), "/consume-cpu/consume-cpu")?;
+        tree.program(&installed("stress")?, "/usr/bin/stress")
+    })?;
+    store.image("resource-consumer:1.14", &[base, &consumer], json!({"Entrypoint": ["/consumer"]}))?;
+
+    let server = store.layer(|tree| tree.program(&programs.join("regression-issue-74839"), "/server"))?;
+    store.image("regression-issue-74839:1.5", &[base, &server], json!({"Entrypoint": ["/server"]}))?;
+
+    csi_driver::write_image(store, base, &suite::csi_driver()?)
+}
+
 fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 2]) -> Result<()> {
     let agnhost = store.layer(|tree| {
         tree.program(&programs.join("agnhost"), "/agnhost")?;
         tree.link("/agnhost-2", "agnhost")?;
+        tree.file("/etc/passwd", &[PASSWD, AGNHOST_PASSWD].concat())?;
+        tree.file("/etc/group", &[GROUP, AGNHOST_GROUP].concat())?;
 
         let key = tree.at("/localhost.key")?;
         let certificate = tree.at("/localhost.crt")?;
@@ -156,7 +180,9 @@ pub fn pause(tree: &Tree) -> Result<()> {
 /// The layer of busybox.
 pub fn base(tree: &Tree) -> Result<()> {
     tree.program(Path::new(BUSYBOX), "/bin/busybox")?;
-    for applet in shell::run(BUSYBOX, &["--list"])?.lines().filter(|applet| !["busybox", "sh"].contains(applet)) {
+    // With nsenter, a spec would enter the namespaces of the machine, which it takes for a node.
+    let left_out = ["busybox", "sh", "nsenter"];
+    for applet in shell::run(BUSYBOX, &["--list"])?.lines().filter(|applet| !left_out.contains(applet)) {
         tree.link(&format!("/bin/{applet}"), "busybox")?;
     }
     tree.program(&installed("bash")?, "/bin/bash")?;
@@ -171,14 +197,16 @@ pub fn base(tree: &Tree) -> Result<()> {
 fn network_tools(tree: &Tree) -> Result<()> {
     // Debian's busybox shell would run its own nc and nslookup, whatever PATH says.
     tree.link("/bin/sh", "bash")?;
-    // Debian's static busybox crashes on `wget -T`.
-    for name in ["dig", "nslookup", "curl", "wget", "ip", "ss", "getent"] {
+    // Debian's static busybox crashes on `wget -T`, and its dd lacks `oflag=nocache`.
+    for name in ["dig", "nslookup", "curl", "wget", "ip", "ss", "getent", "dd"] {
         tree.program(&installed(name)?, &format!("/usr/bin/{name}"))?;
     }
+    // The specs expect busybox's wget, which tries once.
+    tree.file("/etc/wgetrc", "tries = 1\n")?;
     tree.program(&installed("nc.openbsd")?, "/usr/bin/nc")
 }
 
-fn installed(program: &str) -> Result<PathBuf> {
+pub fn installed(program: &str) -> Result<PathBuf> {
     shell::find_program(program).with_context(|| format!("{program} is not on PATH"))
 }
 

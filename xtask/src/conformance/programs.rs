@@ -51,6 +51,33 @@ pub fn traefik() -> Result<PathBuf> {
     from_conda_forge("traefik", "traefik=3.7.1", "traefik")
 }
 
+/// Prometheus. Debian's build lacks the discovery of Kubernetes objects.
+pub fn prometheus() -> Result<PathBuf> {
+    from_conda_forge("prometheus", "prometheus=2.34.0", "prometheus")
+}
+
+/// Debian's node-exporter. The package is only unpacked, since installing it starts a service.
+pub fn node_exporter() -> Result<PathBuf> {
+    let dir = std::path::absolute(build::cache_dir().join("node-exporter"))?;
+    let program = dir.join("usr/bin/prometheus-node-exporter");
+    if !program.exists() {
+        std::fs::create_dir_all(&dir)?;
+        let unpack =
+            "apt-get update -q; apt-get download prometheus-node-exporter; dpkg --extract ./*.deb .; rm ./*.deb";
+        succeed(Command::new("sh").args(["-ec", unpack]).current_dir(dir))?;
+    }
+    Ok(program)
+}
+
+/// The prefix of a conda environment with PostgreSQL, and with Patroni from PyPI.
+pub fn patroni() -> Result<PathBuf> {
+    let pip = from_conda_forge("patroni", "postgresql=17 psycopg2 python=3.12 pip", "pip")?;
+    if !pip.with_file_name("patroni").exists() {
+        succeed(Command::new(&pip).args(["install", "--quiet", "patroni[kubernetes]==4.1.6"]))?;
+    }
+    Ok(pip.ancestors().nth(2).context("pip is in no environment")?.to_owned())
+}
+
 /// Builds the main package of a Go module of the checkout.
 pub fn go_build(module: &str, binary: &Path) -> Result<()> {
     succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))
@@ -82,15 +109,16 @@ pub(super) fn go(module: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Returns a program of the conda environment `name` in the cache, installing `package` there first if it is missing.
-fn from_conda_forge(name: &str, package: &str, program: &str) -> Result<PathBuf> {
+/// Returns a program of the conda environment `name` in the cache, installing `packages` there first if it is missing.
+fn from_conda_forge(name: &str, packages: &str, program: &str) -> Result<PathBuf> {
     let prefix = std::path::absolute(build::cache_dir().join(name))?;
     let path = prefix.join("bin").join(program);
     if !path.exists() {
         let micromamba = shell::find_program("micromamba").context("micromamba is not installed")?;
         let verb = if prefix.join("conda-meta").exists() { "install" } else { "create" };
-        eprintln!("installing {package} from conda-forge");
-        succeed(Command::new(micromamba).args([verb, "-y", "-q", "-c", "conda-forge", package, "-p"]).arg(prefix))?;
+        eprintln!("installing {packages} from conda-forge");
+        let mut install = Command::new(micromamba);
+        succeed(install.args([verb, "-y", "-q", "-c", "conda-forge", "-p"]).arg(prefix).args(packages.split(' ')))?;
     }
     Ok(path)
 }

@@ -11,11 +11,13 @@ use super::{
 use crate::build;
 
 /// The Go module that links the specs into one test binary, relative to the checkout.
-const MODULE: &str = "xtask/conformance-suite";
+pub(super) const MODULE: &str = "xtask/conformance-suite";
 /// The release of the module's `go.mod`. An earlier one has its own file, such as `v1.35.mod`.
 pub const NEWEST: u32 = 37;
 /// The binaries of the module's `tool` directives, and its own program.
 const TOOLS: [&str; 5] = ["ginkgo", "agnhost", "sample-apiserver", "sample-device-plugin", "socket-proxy"];
+/// Those that only `go.mod` has, for the sets beyond conformance.
+const NEWEST_TOOLS: [&str; 3] = ["consume-cpu", "regression-issue-74839", "resource-consumer"];
 
 /// Image volumes need containerd 2.1, and Debian's is older.
 const CONTAINERD_MODULE: &str = "xtask/stock-containerd";
@@ -30,22 +32,37 @@ pub fn ensure(minor: u32) -> Result<PathBuf> {
     let module_file = format!("-modfile={file}");
     let dir = cache(&format!("conformance/v1.{minor}"))?;
 
+    let tools = [&TOOLS[..], if minor == NEWEST { &NEWEST_TOOLS } else { &[] }].concat();
+    let has_tools = tools.iter().all(|tool| dir.join(tool).exists());
+
+    // A cache that lacks a tool also lacks the specs that run it.
     let suite = dir.join("suite.test");
-    if !suite.exists() {
+    if !suite.exists() || !has_tools {
         eprintln!("building the specs of Kubernetes 1.{minor}; this is done once, and takes long");
         // Some specs choose their Pod Security fixtures by the linked version.
         let flags = [&module_file, NO_DWARF, &stock::linker_flags(minor, patch)];
         succeed(go(MODULE)?.args(["test", "-c", "-vet=off"]).args(flags).arg("-o").arg(suite))?;
     }
 
-    if !TOOLS.iter().all(|tool| dir.join(tool).exists()) {
-        eprintln!("building {}", TOOLS.join(", "));
+    if !has_tools {
+        eprintln!("building {}", tools.join(", "));
         // With the trailing slash, `-o` names a directory.
         let mut build = go(MODULE)?;
         build.args(["build", &module_file]).args(STRIPPED).arg("-o").arg(dir.join(""));
         succeed(build.args(["tool", "./socket-proxy"]))?;
     }
     Ok(dir)
+}
+
+/// The CSI driver for tests. It is vetted and built unless it is there.
+pub fn csi_driver() -> Result<PathBuf> {
+    let program = cache(&format!("conformance/v1.{NEWEST}"))?.join("csi-driver");
+    if !program.exists() {
+        eprintln!("building the CSI driver; this is done once");
+        succeed(go(MODULE)?.args(["vet", NO_DWARF, "./csi-driver"]))?;
+        succeed(go(MODULE)?.arg("build").args(STRIPPED).arg("-o").arg(&program).arg("./csi-driver"))?;
+    }
+    Ok(program)
 }
 
 /// The directory of containerd's programs. They are built unless they are there.

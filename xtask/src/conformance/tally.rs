@@ -9,32 +9,35 @@ const MESSAGE_CHARS_MAX: usize = 300;
 
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// Specs that the filters selected.
+    /// Specs that the filters selected, and that apply.
     selected: u64,
     /// Passed and run specs, by SIG.
     groups: BTreeMap<String, (u64, u64)>,
     /// Name and reason of each spec or setup step that did not pass.
     failures: BTreeMap<String, String>,
+    /// The number of specs that skipped themselves for each reason that the set allows.
+    inapplicable: BTreeMap<String, u64>,
 }
 
 impl Tally {
-    pub fn of(report: &Value) -> Self {
+    /// A spec does not apply if it skips itself for a reason that contains one of `inapplicable`.
+    pub fn of(report: &Value, inapplicable: &[&str]) -> Self {
         let mut tally = Self::default();
         for suite in items(report) {
             tally.selected += suite["PreRunStats"]["SpecsThatWillRun"].as_u64().unwrap_or(0);
             for spec in items(&suite["SpecReports"]) {
-                tally.add(spec);
+                tally.add(spec, inapplicable);
             }
         }
         tally
     }
 
-    /// Whether every selected spec ran and passed. A spec that skips itself has not passed.
+    /// Whether every selected spec ran and passed. A spec that skips itself for another reason has not passed.
     pub fn all_passed(&self) -> bool {
         self.selected > 0 && self.passed() == self.selected && self.failures.is_empty()
     }
 
-    fn add(&mut self, spec: &Value) {
+    fn add(&mut self, spec: &Value, inapplicable: &[&str]) {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let state = text(&spec["State"]);
         let node_type = text(&spec["LeafNodeType"]);
@@ -42,6 +45,11 @@ impl Tally {
 
         // Specs that the filters left out are reported as skipped too, but without a reason.
         if state == "pending" || (state == "skipped" && message.is_empty()) {
+            return;
+        }
+        if state == "skipped" && inapplicable.iter().any(|reason| message.contains(reason)) {
+            self.selected = self.selected.saturating_sub(1);
+            *self.inapplicable.entry(message).or_default() += 1;
             return;
         }
 
@@ -71,6 +79,9 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (reason, count) in &self.inapplicable {
+            writeln!(out, "{count:>4} do not apply: {reason}")?;
+        }
         for (name, reason) in &self.failures {
             writeln!(out, "FAIL {name}\n     {reason}")?;
         }
@@ -102,7 +113,7 @@ mod tests {
     }
 
     fn tally(selected: u64, specs: &[Value]) -> Tally {
-        Tally::of(&json!([{"PreRunStats": {"SpecsThatWillRun": selected}, "SpecReports": specs}]))
+        Tally::of(&json!([{"PreRunStats": {"SpecsThatWillRun": selected}, "SpecReports": specs}]), &["no snapshots"])
     }
 
     #[test]
@@ -112,6 +123,16 @@ mod tests {
         assert_eq!(tally(2, &specs).to_string(), expected);
         assert!(!tally(2, &specs).all_passed());
         assert!(tally(1, &[spec("a", "passed", ""), spec("c", "skipped", "")]).all_passed());
+    }
+
+    #[test]
+    fn a_spec_may_skip_itself_only_for_a_reason_of_the_set() {
+        let beside_a_pass = |state| tally(2, &[spec("a", "passed", ""), spec("b", state, "has no snapshots")]);
+
+        assert!(beside_a_pass("skipped").all_passed());
+        assert!(beside_a_pass("skipped").to_string().starts_with("   1 do not apply: has no snapshots\n"));
+        assert!(!beside_a_pass("failed").all_passed());
+        assert!(!tally(1, &[spec("a", "skipped", "has no snapshots")]).all_passed(), "nothing ran");
     }
 
     #[test]

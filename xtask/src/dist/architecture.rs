@@ -67,37 +67,57 @@ impl Architecture {
         if self.is_native() {
             return shell::run(&binary, args);
         }
-        let libraries = format!("/usr/{}", self.gnu_triple());
-        shell::run(&format!("qemu-{}", self.machine()), &[&["-L", &libraries, &binary], args].concat())
+        shell::run(&self.emulator(), &[&["-L", &self.libraries(), &binary], args].concat())
+    }
+
+    fn emulator(self) -> String {
+        format!("qemu-{}", self.machine())
+    }
+
+    /// The root of the cross compiler's shared libraries.
+    pub fn libraries(self) -> String {
+        format!("/usr/{}", self.gnu_triple())
     }
 
     /// Builds `xebec` as it is shipped; `$XEBEC_BINARY` names one to use instead.
     pub fn build(self) -> Result<PathBuf> {
-        if !self.is_native() {
-            let compiler = format!("g++-{}", self.gnu_triple().replace('_', "-"));
-            build::install_optional(&[
-                (&self.tool("g++"), &compiler),
-                (&format!("qemu-{}", self.machine()), "qemu-user"),
-            ]);
-        }
         if self.is_native() || env::var_os("XEBEC_BINARY").is_some() {
+            self.install_tools();
             return build::xebec(Profile::Dist);
         }
+        self.cross_build(Profile::Dist)
+    }
 
+    pub fn install_tools(self) {
+        if !self.is_native() {
+            let compiler = format!("g++-{}", self.gnu_triple().replace('_', "-"));
+            build::install_optional(&[(&self.tool("g++"), &compiler), (&self.emulator(), "qemu-user")]);
+        }
+    }
+
+    pub fn cross_build(self, profile: Profile) -> Result<PathBuf> {
+        self.install_tools();
         let target = self.rust_target();
         let standard_library = shell::run("rustc", &["--print=target-libdir", "--target", &target])?;
         Path::new(standard_library.trim())
             .metadata()
             .with_context(|| format!("run `rustup target add {target}` first"))?;
 
-        let rocksdb = rocksdb::Library::of(Profile::Dist)?.cross(&self.gnu_triple());
+        let rocksdb = rocksdb::Library::of(profile)?.cross(&self.gnu_triple());
         rocksdb.build()?;
 
         // Without the PGO profile, whose symbol names are those of another target.
-        let mut cargo =
-            build::plain_cargo(&["build", "--package=xebec-cli", "--bin=xebec", "--profile=dist", "--target", &target]);
+        let mut cargo = build::plain_cargo(&[
+            "build",
+            "--package=xebec-cli",
+            "--bin=xebec",
+            "--profile",
+            profile.name(),
+            "--target",
+            &target,
+        ]);
         cargo.env(format!("CARGO_TARGET_{}_LINKER", target.replace('-', "_").to_uppercase()), self.tool("gcc"));
         build::run_visibly(cargo.env("ROCKSDB_LIB_DIR", &rocksdb.dir).env_remove("ROCKSDB_STATIC"))?;
-        Ok(build::target_dir().join(target).join("dist/xebec"))
+        Ok(build::target_dir().join(target).join(profile.directory_name()).join("xebec"))
     }
 }

@@ -1,6 +1,7 @@
 //! `cargo xtask dist`: a Debian package, an RPM and a tarball, each with the binary, units, completions, man pages and docs.
 
 mod architecture;
+pub mod arm64;
 #[cfg(test)]
 mod install_script_tests;
 pub mod licenses;

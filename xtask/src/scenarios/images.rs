@@ -18,17 +18,19 @@ use crate::{
 /// The version of the stock programs.
 pub const KUBERNETES_VERSION: &str = "v1.34.3";
 /// As the installer's manifest has it.
-const TRAEFIK: &str = "traefik:v3.7.23";
+pub const TRAEFIK: &str = "traefik:v3.7.23";
 
 pub fn busybox() -> Result<PathBuf> {
     cached("busybox", |_, _| Ok(()))
 }
 
 pub fn applications() -> Result<PathBuf> {
-    cached(TRAEFIK, |store, base| {
-        let traefik = store.layer(|tree| tree.program(&programs::traefik()?, "/usr/bin/traefik"))?;
-        store.image(TRAEFIK, &[base, &traefik], json!({"Entrypoint": ["traefik"]}))
-    })
+    cached(TRAEFIK, write_traefik)
+}
+
+pub fn write_traefik(store: &Store, base: &Layer) -> Result<()> {
+    let traefik = store.layer(|tree| tree.program(&programs::traefik()?, "/usr/bin/traefik"))?;
+    store.image(TRAEFIK, &[base, &traefik], json!({"Entrypoint": ["traefik"]}))
 }
 
 /// What kubeadm pulls.
@@ -62,7 +64,7 @@ pub fn kubernetes() -> Result<PathBuf> {
 }
 
 /// A directory with `pause`, `busybox`, and what `add` writes.
-fn cached(name: &str, add: impl FnOnce(&Store, &Layer) -> Result<()>) -> Result<PathBuf> {
+pub fn cached(name: &str, add: impl FnOnce(&Store, &Layer) -> Result<()>) -> Result<PathBuf> {
     let dir = std::path::absolute(build::cache_dir().join("scenario-images").join(name))?;
     if dir.exists() {
         return Ok(dir);

@@ -12,18 +12,23 @@ use crate::{build, lifecycle::hosts::Host};
 
 const VIRTUAL_IP: &str = "10.78.0.100";
 const API_NAME: &str = "api.example.com";
-const NODE_ADDRESSES: [&str; 2] = ["10.78.0.21", "10.78.0.22"];
+pub const NODE_ADDRESSES: [&str; 2] = ["10.78.0.21", "10.78.0.22"];
+
+/// What another scenario adds to the installation.
+#[derive(Default)]
+pub struct Setup {
+    /// Commands for the first master, before `xebec init`.
+    pub before_init: &'static str,
+    /// Commands for each node, before `xebec join`.
+    pub before_join: &'static str,
+    pub join_flags: &'static str,
+}
 
 pub fn run(testbed: &mut Testbed) -> Result<()> {
     let client = testbed.boot("client", 2)?;
-    let mut masters = install(testbed, &client)?;
+    let mut masters = install(testbed, &client, &Setup::default())?;
     deploy(testbed, &client)?;
-
-    let holder = "kubectl -n kube-system get lease kube-controller-manager -o jsonpath={.spec.holderIdentity}";
-    let name = client.script(holder)?;
-    let leader = masters.remove(masters.iter().position(|master| master.name == name).context("no master leads")?);
-    leader.script(&format!("xebec member list | grep '{name} .*leader' || xebec member transfer-leader {name}"))?;
-    testbed.report(&format!("killing {name}:\n{}", leader.eventually("xebec status")?));
+    let leader = take_leader(testbed, &client, &mut masters)?;
 
     let polls = Polls::during(&client, &visit(&["ingress", "gateway"]), || {
         testbed.kill(leader)?;
@@ -36,8 +41,19 @@ pub fn run(testbed: &mut Testbed) -> Result<()> {
     Ok(())
 }
 
+/// Takes the master that leads the controllers from the list, and makes it lead the store too.
+pub fn take_leader(testbed: &Testbed, client: &Host, masters: &mut Vec<Arc<Host>>) -> Result<Arc<Host>> {
+    let holder = "kubectl -n kube-system get lease kube-controller-manager -o jsonpath={.spec.holderIdentity}";
+    let name = client.script(holder)?;
+    let leader = masters.remove(masters.iter().position(|master| master.name == name).context("no master leads")?);
+
+    leader.script(&format!("xebec member list | grep '{name} .*leader' || xebec member transfer-leader {name}"))?;
+    testbed.report(&format!("killing {name}:\n{}", leader.eventually("xebec status")?));
+    Ok(leader)
+}
+
 /// Commands that fetch the guestbook with its entry, by each host name from each node.
-fn visit(hosts: &[&str]) -> String {
+pub fn visit(hosts: &[&str]) -> String {
     let mut commands = String::new();
     for host in hosts {
         for address in NODE_ADDRESSES {
@@ -48,19 +64,21 @@ fn visit(hosts: &[&str]) -> String {
     commands
 }
 
-fn install(testbed: &mut Testbed, client: &Arc<Host>) -> Result<Vec<Arc<Host>>> {
+pub fn install(testbed: &mut Testbed, client: &Arc<Host>, setup: &Setup) -> Result<Vec<Arc<Host>>> {
     let masters = vec![testbed.boot("m1", 11)?, testbed.boot("m2", 12)?, testbed.boot("m3", 13)?];
     let nodes = [testbed.boot_with_containerd("n1", 21)?, testbed.boot_with_containerd("n2", 22)?];
     for host in masters.iter().chain(&nodes).chain([client]) {
         host.script(&format!("echo {VIRTUAL_IP} {API_NAME} >>/etc/hosts"))?;
     }
 
+    masters[0].script(setup.before_init)?;
     let printed = masters[0].script(&format!("xebec init --ingress --virtual-ip {VIRTUAL_IP} --server {API_NAME}"))?;
     let joins = join_commands(&printed)?;
     ensure!(joins.iter().all(|join| join.contains(&format!("@{API_NAME}/"))), "a token has more than the name");
     for node in &nodes {
         node.configure_node()?;
-        node.script(joins[2])?;
+        node.script(setup.before_join)?;
+        node.script(&format!("{} {}", joins[2], setup.join_flags))?;
     }
     masters[1].script(joins[0])?;
     masters[2].script(joins[1])?;
@@ -77,7 +95,7 @@ fn install(testbed: &mut Testbed, client: &Arc<Host>) -> Result<Vec<Arc<Host>>> 
     Ok(masters)
 }
 
-fn deploy(testbed: &Testbed, client: &Host) -> Result<()> {
+pub fn deploy(testbed: &Testbed, client: &Host) -> Result<()> {
     client.eventually("kubectl -n traefik rollout status deployment/traefik --timeout=30s")?;
     let examples = build::root().join("examples");
     client.script(&format!(
@@ -110,7 +128,7 @@ fn deploy(testbed: &Testbed, client: &Host) -> Result<()> {
 }
 
 /// Traefik's watches, the scheduler and the controllers must all have moved to the other masters.
-fn change_routes(testbed: &Testbed, client: &Host) -> Result<()> {
+pub fn change_routes(testbed: &Testbed, client: &Host) -> Result<()> {
     client.eventually("kubectl scale deployment/frontend --replicas=4 --request-timeout=5s")?;
     client.script(
         r#"kubectl create ingress second --rule='ingress-2.example.com/*=frontend:80'

@@ -1,5 +1,6 @@
 //! Scenarios that follow the manual on machines made of namespaces (`docs/testing/scenarios.md`).
 
+mod addons;
 mod faults;
 mod images;
 mod ingress;
@@ -21,6 +22,8 @@ use testbed::{Flags, Testbed};
 
 #[derive(Subcommand)]
 pub enum Scenario {
+    /// Run Patroni, Prometheus, Traefik and a CSI driver while the agents are upgraded and a master is killed
+    Addons(Flags),
     /// Restart the agents one by one under probed pods, a webhook and open flows
     #[command(after_help = "--pods N --previous BINARY --downtime SECONDS")]
     AgentUpgrade(crate::Forwarded),
@@ -45,6 +48,7 @@ pub enum Scenario {
 impl Scenario {
     pub fn run(&self) -> Result<()> {
         match self {
+            Self::Addons(flags) => addons::run(flags),
             Self::AgentUpgrade(arguments) => crate::parity::node::upgrade(&arguments.words),
             Self::Ingress(flags) => Testbed::run("ingress", flags, &images::applications()?, ingress::run),
             Self::Kubeadm(flags) => Testbed::run("kubeadm", flags, &images::kubernetes()?, kubeadm::run),

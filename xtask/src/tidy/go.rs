@@ -26,8 +26,8 @@ pub fn check() -> Result<Vec<String>> {
         }
     }
 
-    // Not the conformance suite, whose one file only imports Kubernetes' specs, nor the stock programs, which are vetted when
-    // they are built. Each takes a quarter of an hour to compile.
+    // Not the conformance suite, which only calls Kubernetes' tests, nor its CSI driver and the stock programs, which are vetted
+    // when they are built. Each takes a quarter of an hour to compile.
     for module in [operator::MODULE, clients::GO_MODULE, crate::robustness::GO_MODULE, kubernetes_release::GENERATOR] {
         violations.extend(programs::go_vet(module).err().map(|error| format!("{error:#}")));
     }

@@ -13,6 +13,8 @@ use super::{GUEST_ADDRESS, HOST_ADDRESS, REGISTRY, guest::SHELL_PORT};
 
 const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,systemd-resolved,udev,dbus,procps,\
     containerd,runc,containernetworking-plugins,nftables,iproute2,conntrack,iptables";
+const PACKAGED_CONFIG: &str =
+    r#"dpkg --fsys-tarfile "$0"/var/cache/apt/archives/containerd_*.deb | tar -xO ./etc/containerd/config.toml"#;
 const DISK_SIZE: &str = "6G";
 
 /// Returns the root file system of `suite`, which is installed once.
@@ -53,11 +55,13 @@ pub enum Containerd {
     Recommended,
     /// With cgroupfs, and `/opt/cni/bin`, where Debian installs nothing.
     UpstreamDefaults,
+    /// With the file of Debian's package, which names no registry.
+    Untouched,
 }
 
 /// Writes the configuration into `root`, and returns a disk image of it.
 pub fn write_image(dir: &Path, root: &Path, runtime: Containerd) -> Result<PathBuf> {
-    for (path, content) in configuration(runtime) {
+    for (path, content) in configuration(containerd(root, runtime)?) {
         let path = root.join(path);
         fs::create_dir_all(path.parent().context("a file has no directory")?)?;
         fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))?;
@@ -71,7 +75,7 @@ pub fn write_image(dir: &Path, root: &Path, runtime: Containerd) -> Result<PathB
     Ok(image)
 }
 
-fn configuration(runtime: Containerd) -> [(String, String); 8] {
+fn configuration(containerd: String) -> [(String, String); 8] {
     let file = |path: &str, content: String| (path.to_owned(), content);
     [
         file("etc/hostname", "vm\n".into()),
@@ -89,17 +93,19 @@ fn configuration(runtime: Containerd) -> [(String, String); 8] {
             format!("[Socket]\nListenStream={SHELL_PORT}\nAccept=yes\n[Install]\nWantedBy=multi-user.target\n"),
         ),
         file("etc/systemd/system/shell@.service", "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\n".into()),
-        file("etc/containerd/config.toml", containerd(runtime)),
+        file("etc/containerd/config.toml", containerd),
         file(&format!("etc/containerd/certs.d/{REGISTRY}/hosts.toml"), format!("[host.\"http://{REGISTRY}\"]\n")),
     ]
 }
 
-fn containerd(runtime: Containerd) -> String {
+fn containerd(root: &Path, runtime: Containerd) -> Result<String> {
     let (is_systemd, bin_dir) = match runtime {
         Containerd::Recommended => (true, "/usr/lib/cni"),
         Containerd::UpstreamDefaults => (false, "/opt/cni/bin"),
+        // Another scenario may have replaced the installed file.
+        Containerd::Untouched => return shell::run("sh", &["-ec", PACKAGED_CONFIG, &root.to_string_lossy()]),
     };
-    format!(
+    Ok(format!(
         r#"version = 2
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{REGISTRY}/pause:1"
@@ -112,5 +118,5 @@ fn containerd(runtime: Containerd) -> String {
   [plugins."io.containerd.grpc.v1.cri".registry]
     config_path = "/etc/containerd/certs.d"
 "#
-    )
+    ))
 }

@@ -8,13 +8,14 @@ mod guest;
 mod installation;
 mod join;
 mod master;
+mod unattended;
 
 use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use serde_json::json;
-use xebec_machine::{preflight, shell};
+use xebec_machine::preflight;
 
 use crate::{
     build::{self, Need, Profile},
@@ -54,7 +55,7 @@ pub struct Flags {
     #[arg(long)]
     prepare: bool,
     /// The scenarios to run, each on a fresh disk
-    #[arg(long, value_delimiter = ',', default_value = "agent,join,init")]
+    #[arg(long, value_delimiter = ',', default_value = "agent,join,init,unattended")]
     only: Vec<Scenario>,
     /// The same as --only=init
     #[arg(long, conflicts_with = "only")]
@@ -69,14 +70,15 @@ enum Scenario {
     Join,
     /// `xebec init --with-node`
     Init,
+    /// `xebec init --prepared` with Debian's untouched containerd, and the guestbook
+    Unattended,
 }
 
 /// Builds the machine, and boots it for each scenario.
 pub fn run(flags: &Flags) -> Result<()> {
     ensure!(preflight::is_root(), "debootstrap and the reference cluster need root");
     build::install_missing(Need::Cluster)?;
-    let missing = PROGRAMS.iter().filter(|(program, _)| shell::find_program(program).is_none());
-    build::install(&missing.map(|(_, package)| *package).collect::<Vec<_>>())?;
+    build::install_programs(&PROGRAMS)?;
 
     let dir = std::path::absolute(build::cache_dir().join("vm").join(&flags.suite))?;
     let root = disk::ensure_root(&dir, &flags.suite)?;
@@ -110,6 +112,9 @@ pub fn run(flags: &Flags) -> Result<()> {
                 let master = Master::init(&xebec, &kubectl, &dir.join("master"))?;
                 boot(Containerd::UpstreamDefaults, &|guest| join::run(&master, guest))
             })?,
+            Scenario::Unattended => {
+                IsolatedCluster::with_bridge_only(HOST_ADDRESS, || boot(Containerd::Untouched, &unattended::run))?;
+            }
             Scenario::Init => {
                 IsolatedCluster::with_bridge_only(HOST_ADDRESS, || boot(Containerd::Recommended, &installation::run))?;
             }
@@ -125,7 +130,11 @@ pub fn write_images(dir: &Path) -> Result<()> {
     }
     let store = Store::create(dir)?;
     let pause = store.layer(images::pause)?;
-    store.image("pause:1", &[&pause], json!({"Entrypoint": ["/pause"]}))?;
+    // The further tags are the defaults of containerd's releases.
+    for tag in ["1", "3.6", "3.8", "3.10", "3.10.1"] {
+        store.image(&format!("pause:{tag}"), &[&pause], json!({"Entrypoint": ["/pause"]}))?;
+    }
+
     // A group that `supplementalGroupsPolicy: Strict` must leave out.
     let groups = store.layer(|tree| tree.file("/etc/group", "root:x:0:\nimplicit:x:5000:root\n"))?;
     store.image("private:1", &[&store.layer(images::base)?, &groups], json!({"Cmd": ["sleep", "86400"]}))
