@@ -1,9 +1,10 @@
 //! The directories that each node has to itself, at the paths that the manifests of plugins name.
 //!
-//! A node's runtime and agent each run in a mount namespace in which those paths lead into the host's directory. That directory
-//! is a shared mount, so the volumes that one of them mounts there are seen by the other, by the machine, and after a restart.
+//! A node's runtime has a mount namespace in which those paths lead into the host's directory, and its agent joins it. That
+//! directory is a shared mount, so the volumes that are mounted there are seen by the machine, and by a runtime that has restarted.
 
 use std::{
+    fmt::Display,
     fs,
     path::{Path, PathBuf},
 };
@@ -119,6 +120,7 @@ pub fn in_node(spec: &ClusterSpec, host: &Host, argv: Vec<String>) -> Vec<String
     let program = argv.first().and_then(|program| shell::find_program(program));
     let mut kept: Vec<&Path> = KEPT_DIRS.into_iter().chain([FIFO_DIR]).map(Path::new).collect();
     kept.extend(program.as_deref().and_then(Path::parent));
+    kept.extend(spec.binary.parent());
     kept.push(&spec.dir);
     kept.retain(|dir| dir.is_dir());
 
@@ -128,4 +130,11 @@ pub fn in_node(spec: &ClusterSpec, host: &Host, argv: Vec<String>) -> Vec<String
     command.push("--".to_owned());
     command.extend(argv);
     command
+}
+
+/// The command line that runs `argv` in the mount namespace of the node's runtime, as on a real machine. From another one, a bind
+/// mount would reach the runtime without its options.
+pub(crate) fn beside_runtime(runtime_pid: impl Display, argv: Vec<String>) -> Vec<String> {
+    let enter = ["nsenter", "--mount", "--wd", &format!("--target={runtime_pid}"), "--"].map(str::to_owned);
+    enter.into_iter().chain(argv).collect()
 }

@@ -68,7 +68,8 @@ impl Cluster {
             argv.push(format!("--cluster-cidr=10.244.0.0/16,{}", network::IPV6_POD_CIDR));
         }
 
-        let argv = node_mounts::in_node(&self.spec, host, node_args::apply(&self.spec, host, argv)?);
+        let runtime = self.runtime(host).pid().with_context(|| format!("containerd of {} has exited", host.name))?;
+        let argv = node_mounts::beside_runtime(runtime, node_args::apply(&self.spec, host, argv)?);
         let launch =
             Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
         self.component(host).start(&launch)?;
