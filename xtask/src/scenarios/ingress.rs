@@ -17,8 +17,8 @@ pub const NODE_ADDRESSES: [&str; 2] = ["10.78.0.21", "10.78.0.22"];
 /// What another scenario adds to the installation.
 #[derive(Default)]
 pub struct Setup {
-    /// Commands for the first master, before `xebec init`.
-    pub before_init: &'static str,
+    /// The first master's `args`, in YAML.
+    pub args: Option<&'static str>,
     /// Commands for each node, before `xebec join`.
     pub before_join: &'static str,
     pub join_flags: &'static str,
@@ -71,7 +71,10 @@ pub fn install(testbed: &mut Testbed, client: &Arc<Host>, setup: &Setup) -> Resu
         host.script(&format!("echo {VIRTUAL_IP} {API_NAME} >>/etc/hosts"))?;
     }
 
-    masters[0].script(setup.before_init)?;
+    if let Some(args) = setup.args {
+        let config = format!("{{cluster: {{virtualIP: {VIRTUAL_IP}, tlsSANs: [{API_NAME}]}}, args: {args}}}");
+        masters[0].script(&format!("mkdir /etc/xebec; echo '{config}' >/etc/xebec/config.yaml"))?;
+    }
     let printed = masters[0].script(&format!("xebec init --ingress --virtual-ip {VIRTUAL_IP} --server {API_NAME}"))?;
     let joins = join_commands(&printed)?;
     ensure!(joins.iter().all(|join| join.contains(&format!("@{API_NAME}/"))), "a token has more than the name");

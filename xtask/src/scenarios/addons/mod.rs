@@ -20,7 +20,7 @@ use super::{
 use crate::{build, conformance::csi_driver::Volumes, lifecycle::hosts::Host};
 
 const SETUP: Setup = Setup {
-    before_init: prometheus::OPEN_METRICS_PORTS,
+    args: Some(prometheus::OPEN_METRICS_PORTS),
     // A byte at its end gives a node's program another hash than the masters'.
     before_join: "cd /usr/local/bin; cp xebec xebec.other; echo >>xebec.other; mv xebec.other xebec",
     join_flags: "--allow-upgrades",

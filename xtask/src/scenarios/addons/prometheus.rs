@@ -16,12 +16,8 @@ use crate::{
 };
 
 /// As `docs/monitoring.md` has it.
-pub const OPEN_METRICS_PORTS: &str = r#"mkdir -p /etc/xebec; cat >/etc/xebec/config.yaml <<END
-args:
-  store: ["listen-metrics-urls=http://0.0.0.0:2381"]
-  scheduler: [bind-address=0.0.0.0]
-  controllers: [bind-address=0.0.0.0]
-END"#;
+pub const OPEN_METRICS_PORTS: &str = r#"{
+  store: ["listen-metrics-urls=http://0.0.0.0:2381"], scheduler: [bind-address=0.0.0.0], controllers: [bind-address=0.0.0.0]}"#;
 const MASTER_JOBS: [&str; 4] = ["apiserver", "kube-etcd", "kube-scheduler", "kube-controller-manager"];
 const NODE_JOBS: [&str; 4] = ["kubelet", "cadvisor", "kube-proxy", "node-exporter"];
 /// The indentation of the jobs in the chart's values, beyond that in Prometheus' configuration.
