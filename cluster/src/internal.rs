@@ -8,4 +8,5 @@ pub use crate::{
     node_mounts::in_node,
     spec::master,
     up::start_or_resume,
+    worker::restart_agent,
 };

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use xebec_machine::shell;
+use xebec_pki::ClusterAuthorities;
 
 use crate::{
     Cluster, Host, down,
@@ -34,6 +35,20 @@ pub struct Worker {
     pub ca_hash: String,
 }
 
+/// Restarts the agent of a node that has joined, as a service manager does: the host is not set up again in between.
+///
+/// # Errors
+/// The node's runtime does not run, or the agent cannot be stopped or started.
+pub fn restart_agent(cluster: &Cluster, host: &Host, downtime: std::time::Duration) -> Result<()> {
+    let ca_hash = ClusterAuthorities::load_or_create(&cluster.spec.dir.join("pki"))?.ca_hash()?;
+    let launch = cluster.agent_launch(host, &Worker { token: String::new(), ca_hash })?;
+
+    let agent = cluster.component(host);
+    agent.stop()?;
+    std::thread::sleep(downtime);
+    agent.start(&launch).map(drop)
+}
+
 impl Cluster {
     pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
         // A runtime that restarts must find its shims where it has left them.
@@ -41,7 +56,10 @@ impl Cluster {
             node_mounts::share(host)?;
         }
         self.start_runtime(host)?;
+        self.component(host).start(&self.agent_launch(host, entry)?).map(drop)
+    }
 
+    fn agent_launch(&self, host: &Host, entry: &Worker) -> Result<Launch> {
         let paths = NodePaths::of(host);
         let images = self.spec.dir.join("images");
         let mut argv = self.node_argv(host, entry);
@@ -70,10 +88,7 @@ impl Cluster {
 
         let runtime = self.runtime(host).pid().with_context(|| format!("containerd of {} has exited", host.name))?;
         let argv = node_mounts::beside_runtime(runtime, node_args::apply(&self.spec, host, argv)?);
-        let launch =
-            Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
-        self.component(host).start(&launch)?;
-        Ok(())
+        Ok(Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) })
     }
 
     /// The cgroup of a host's pods: no two hosts on the machine share one, whatever clusters they belong to.

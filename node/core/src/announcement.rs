@@ -20,6 +20,8 @@ pub const ANNOTATION: &str = "xebec.io/load-balancer";
 pub const INTERVAL: Duration = Duration::from_millis(500);
 /// Silence after which the first candidate takes over.
 const SILENCE: Duration = Duration::from_secs(2);
+/// Silence that shows a presumed holder that no other node announces the address.
+const PRESUMED_SILENCE: Duration = Duration::from_millis(850);
 /// Candidates wait up to this much longer, each by its own amount, so that they rarely take over together.
 const SKEW_MAX_MILLIS: u64 = 800;
 /// The time within which a holder that has fallen silent gets its address back. Later, the new connections count for more.
@@ -51,6 +53,8 @@ pub struct Candidate {
     mac: Mac,
     patience: Duration,
     is_holder: bool,
+    /// It may have held the address before its start, and has heard no other holder yet.
+    is_presumed: bool,
     /// The last announcement, its own or another's.
     last: Duration,
     /// The last other holder, and when it was heard.
@@ -68,6 +72,7 @@ impl Candidate {
             mac,
             patience,
             is_holder: false,
+            is_presumed: false,
             last: now,
             predecessor: None,
             resuming_until: Duration::ZERO,
@@ -82,6 +87,12 @@ impl Candidate {
         self.resuming_until = now + RESUMING;
     }
 
+    /// For an agent that cannot know whether it was the holder. It then takes a silent address ahead of the other candidates.
+    #[doc(hidden)]
+    pub fn presume_holder(&mut self) {
+        self.is_presumed = true;
+    }
+
     /// Whether it responds to requests for the address.
     pub fn is_holder(&self) -> bool {
         self.is_holder
@@ -89,7 +100,8 @@ impl Candidate {
 
     /// Whether to announce the address now.
     pub fn is_due(&mut self, now: Duration) -> bool {
-        let is_due = now.saturating_sub(self.last) >= if self.is_holder { INTERVAL } else { self.patience };
+        let patience = if self.is_presumed { PRESUMED_SILENCE } else { self.patience };
+        let is_due = now.saturating_sub(self.last) >= if self.is_holder { INTERVAL } else { patience };
         if is_due {
             (self.is_holder, self.last) = (true, now);
         }
@@ -105,6 +117,7 @@ impl Candidate {
         let has_returned = self.predecessor.is_some_and(|(mac, heard)| mac == from && now < heard + RETURN_MAX);
         if !self.is_holder || has_returned || from < self.mac {
             self.is_holder = false;
+            self.is_presumed = false;
             self.last = now;
             self.predecessor = Some((from, now));
             self.restarting = None;
@@ -147,6 +160,20 @@ mod tests {
             announcing.iter().for_each(|mac| candidates.iter_mut().for_each(|one| one.hear(*mac, now)));
         }
         candidates.iter().filter(|one| one.is_holder()).map(|one| one.mac[0]).collect()
+    }
+
+    #[test]
+    fn an_upgrade_from_a_release_without_a_checkpoint_moves_no_address() {
+        for upgraded in [0, 1] {
+            let mut nodes = [Candidate::new([2; 6], 0, Duration::ZERO), Candidate::new([1; 6], 100, Duration::ZERO)];
+            assert_eq!(run(&mut nodes, 0, 5_000), [2]);
+
+            run(std::slice::from_mut(&mut nodes[1 - upgraded]), 5_000, 5_700);
+            nodes[upgraded] = Candidate::new(nodes[upgraded].mac, 0, Duration::from_millis(5_700));
+            nodes[upgraded].presume_holder();
+
+            assert_eq!(run(&mut nodes, 5_700, 10_000), [2]);
+        }
     }
 
     #[test]

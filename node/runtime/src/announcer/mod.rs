@@ -74,12 +74,22 @@ impl Announcer {
         if self.checkpoint.age().is_some_and(|age| age < announcement::RETURN_MAX) {
             state.resumed = self.checkpoint.load().unwrap_or_default();
         }
+        let has_checkpoint = self.checkpoint.age().is_some();
+
         // Announcements must not wait for a disk.
         let (saved, held) = watch::channel(state.resumed.clone());
         let _saver = AbortOnDropHandle::new(tokio::spawn(save_held(self.checkpoint.clone(), held)));
 
         let started = Instant::now();
         state.choose(&self.wanted(), started.elapsed());
+        // Release 0.3 did not save what it held.
+        if !has_checkpoint {
+            for (_, candidate) in state.candidates.values_mut() {
+                candidate.presume_holder();
+            }
+            saved.send_replace(BTreeSet::new());
+        }
+
         let mut chosen = Instant::now();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -37,8 +37,8 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// `pods` has one on each node.
-    pub(super) async fn start(api: &Api, nodes: &[Node; 2], pods: Vec<Site>) -> Result<Self> {
+    /// `pods` has one on each node. A DNS query is retried for `dns_gap_max`.
+    pub(super) async fn start(api: &Api, nodes: &[Node; 2], pods: Vec<Site>, dns_gap_max: Duration) -> Result<Self> {
         let ports =
             ["TCP", "UDP"].map(|protocol| json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": PORT}));
         let spec = json!({"type": "LoadBalancer", "selector": {"app": SERVERS}, "ports": ports});
@@ -68,8 +68,8 @@ impl Clients {
         for pod in pods {
             // As nginx's resolver does.
             let kept = pod.enter(dns_socket)??;
-            clients.add(format!("DNS from one socket of {}", pod.address), move || resolve(&kept));
-            clients.add(format!("DNS from {}", pod.address), move || resolve(&pod.enter(dns_socket)??));
+            clients.add(format!("DNS from one socket of {}", pod.address), move || resolve(&kept, dns_gap_max));
+            clients.add(format!("DNS from {}", pod.address), move || resolve(&pod.enter(dns_socket)??, dns_gap_max));
         }
         Ok(clients)
     }
@@ -125,7 +125,17 @@ fn dns_socket() -> Result<UdpSocket> {
     Ok(socket)
 }
 
-fn resolve(socket: &UdpSocket) -> Result<()> {
+fn resolve(socket: &UdpSocket, gap_max: Duration) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        match query(socket) {
+            Err(_) if began.elapsed() < gap_max => thread::sleep(PAUSE),
+            result => return result,
+        }
+    }
+}
+
+fn query(socket: &UdpSocket) -> Result<()> {
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii("kubernetes.default.svc.cluster.local.")?, RecordType::A));
     socket.send(&query.to_vec()?)?;

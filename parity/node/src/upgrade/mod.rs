@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
-use xebec_cluster::{Cluster, ClusterSpec, Host};
+use xebec_cluster::{Cluster, ClusterSpec, internal::restart_agent};
 
 use self::clients::Clients;
 use crate::{
@@ -29,6 +29,8 @@ const CLIENTS: &str = "client";
 const PROBE_PERIOD_SECONDS: u64 = 10;
 /// Time after each restart, in which every probe runs twice.
 const OBSERVED: Duration = Duration::from_secs(2 * PROBE_PERIOD_SECONDS + 5);
+/// An agent of release 0.3 drops the queries that it has when it stops. This leaves a resolver its one retry.
+const PREVIOUS_DNS_GAP_MAX: Duration = Duration::from_secs(6);
 /// Pods that start at once.
 const BATCH: usize = 10;
 
@@ -49,14 +51,22 @@ pub(crate) async fn run(flags: &Flags, api: &Api, cluster: &Cluster) -> Result<(
     let nodes = [1, 2].map(|number| Node::ours(cluster, number));
     if let Some(binary) = &flags.previous {
         let previous = Cluster::new(ClusterSpec { binary: binary.canonicalize()?, ..cluster.spec.clone() });
-        nodes.iter().try_for_each(|node| restart(&previous, &node.host, Duration::ZERO))?;
+        for node in &nodes {
+            restart_agent(&previous, &node.host, Duration::ZERO)?;
+            // The node has joined with this build, and a node of release 0.3 lacks this file.
+            let checkpoint = node.host.dir.join("data/network/announced.json");
+            if checkpoint.exists() {
+                std::fs::remove_file(checkpoint)?;
+            }
+        }
     }
 
     let servers = start_sites(api, &nodes, SERVERS).await?;
     servers.iter().try_for_each(Site::serve)?;
     let reviews = webhook::start(api, &cluster.spec.dir, &servers).await?;
     start_probed_pods(api, &nodes, flags.pods).await?;
-    let clients = Clients::start(api, &nodes, start_sites(api, &nodes, CLIENTS).await?).await?;
+    let dns_gap_max = if flags.previous.is_some() { PREVIOUS_DNS_GAP_MAX } else { Duration::ZERO };
+    let clients = Clients::start(api, &nodes, start_sites(api, &nodes, CLIENTS).await?, dns_gap_max).await?;
     let before = containers(api).await?;
 
     let upgraded = cluster.clone();
@@ -75,16 +85,12 @@ pub(crate) async fn run(flags: &Flags, api: &Api, cluster: &Cluster) -> Result<(
     Ok(())
 }
 
-fn restart(cluster: &Cluster, host: &Host, downtime: Duration) -> Result<()> {
-    cluster.component(host).stop()?;
-    std::thread::sleep(downtime);
-    xebec_cluster::start_host(cluster, host)
-}
-
 fn restart_all(cluster: &Cluster, downtime: Duration) -> Result<()> {
     for host in [1, 2].map(|number| cluster.spec.worker(number)) {
-        eprintln!("restarting the agent of {}", host.name);
-        restart(cluster, &host, downtime)?;
+        let began = std::time::Instant::now();
+        restart_agent(cluster, &host, downtime)?;
+        eprintln!("restarted the agent of {} in {:.1?}", host.name, began.elapsed());
+
         std::thread::sleep(OBSERVED);
         cluster.component(&host).ensure_running()?;
     }
