@@ -123,7 +123,7 @@ pub fn run(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
-/// Writes `pause:1`, and a busybox as `private:1`.
+/// Writes `pause`, `busybox:1`, and a busybox that needs a password as `private:1`.
 pub fn write_images(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir)?;
@@ -135,7 +135,9 @@ pub fn write_images(dir: &Path) -> Result<()> {
         store.image(&format!("pause:{tag}"), &[&pause], json!({"Entrypoint": ["/pause"]}))?;
     }
 
+    let base = store.layer(images::base)?;
+    store.image("busybox:1", &[&base], json!({"Cmd": ["sh"]}))?;
     // A group that `supplementalGroupsPolicy: Strict` must leave out.
     let groups = store.layer(|tree| tree.file("/etc/group", "root:x:0:\nimplicit:x:5000:root\n"))?;
-    store.image("private:1", &[&store.layer(images::base)?, &groups], json!({"Cmd": ["sleep", "86400"]}))
+    store.image("private:1", &[&base, &groups], json!({"Cmd": ["sleep", "86400"]}))
 }

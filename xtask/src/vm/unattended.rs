@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 
-use super::{GUEST_ADDRESS, Guest, REGISTRY, REGISTRY_AUTH};
+use super::{GUEST_ADDRESS, Guest, REGISTRY};
 use crate::{build, conformance::cluster::IsolatedCluster, wait};
 
 const START_MAX: Duration = Duration::from_secs(600);
@@ -39,10 +39,13 @@ fn write_files(guest: &Guest) -> Result<()> {
 
     for file in fs::read_dir(build::root().join("examples/guestbook"))? {
         let file = file?;
-        let manifest = fs::read_to_string(file.path())?.replace("xebec.local/busybox", "registry.k8s.io/private");
+        let manifest = fs::read_to_string(file.path())?;
         write(&format!("/etc/xebec/manifests/{}", file.file_name().display()), &manifest)?;
     }
 
-    let mirror = format!("[host.'http://{REGISTRY}'.header]\nauthorization = 'Basic {REGISTRY_AUTH}'");
-    write("/etc/containerd/certs.d/registry.k8s.io/hosts.toml", &mirror).map(drop)
+    let mirror = format!("server = 'http://{REGISTRY}'\n[host.'http://{REGISTRY}']");
+    for registry in ["registry.k8s.io", "xebec.local"] {
+        write(&format!("/etc/containerd/certs.d/{registry}/hosts.toml"), &mirror)?;
+    }
+    Ok(())
 }
