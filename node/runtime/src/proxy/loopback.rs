@@ -1,6 +1,6 @@
-//! TCP node ports at 127.0.0.1, where runtimes pull from a registry inside the cluster.
+//! Node ports at 127.0.0.1, where runtimes pull from a registry inside the cluster.
 //!
-//! The agent relays these connections itself. Rules could do it only with `route_localnet`, which lets neighbours reach whatever
+//! The agent relays these flows itself. Rules could do it only with `route_localnet`, which lets neighbours reach whatever
 //! listens on this node's loopback address as soon as a guarding rule is missing (CVE-2020-8558).
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
 };
 
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpStream, UdpSocket},
     task::JoinSet,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -20,12 +20,21 @@ use tokio_util::task::AbortOnDropHandle;
 const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct NodePort {
+    pub(super) number: u16,
+    pub(super) is_udp: bool,
+}
+
+/// Where the flows to each node port go.
+pub(super) type Targets = BTreeMap<NodePort, SocketAddr>;
+
 /// By node port: its target, and its task unless another program has the port.
 #[derive(Default)]
-pub(super) struct LoopbackPorts(BTreeMap<u16, (SocketAddr, Option<AbortOnDropHandle<()>>)>);
+pub(super) struct LoopbackPorts(BTreeMap<NodePort, (SocketAddr, Option<AbortOnDropHandle<()>>)>);
 
 impl LoopbackPorts {
-    pub(super) async fn update(&mut self, wanted: &BTreeMap<u16, SocketAddr>) {
+    pub(super) async fn update(&mut self, wanted: &Targets) {
         // The port is free only once its task has ended.
         let outdated: Vec<_> = self.0.extract_if(.., |port, (target, _)| wanted.get(port) != Some(target)).collect();
         for task in outdated.into_iter().filter_map(|(_, (_, task))| task) {
@@ -39,14 +48,22 @@ impl LoopbackPorts {
                 known => known.is_some(),
             };
 
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).await;
-            if !has_failed_before && let Err(error) = &listener {
-                tracing::warn!(port, %error, "failed to serve a node port at 127.0.0.1");
+            let task = listen(*port, *target).await;
+            if !has_failed_before && let Err(error) = &task {
+                tracing::warn!(port = port.number, %error, "failed to serve a node port at 127.0.0.1");
             }
-            let task = listener.ok().map(|listener| AbortOnDropHandle::new(tokio::spawn(serve(listener, *target))));
-            self.0.insert(*port, (*target, task));
+            self.0.insert(*port, (*target, task.ok()));
         }
     }
+}
+
+async fn listen(port: NodePort, target: SocketAddr) -> io::Result<AbortOnDropHandle<()>> {
+    let address = (Ipv4Addr::LOCALHOST, port.number);
+    Ok(AbortOnDropHandle::new(if port.is_udp {
+        tokio::spawn(super::udp_relay::serve(UdpSocket::bind(address).await?, target))
+    } else {
+        tokio::spawn(serve(TcpListener::bind(address).await?, target))
+    }))
 }
 
 async fn serve(listener: TcpListener, target: SocketAddr) {

@@ -5,9 +5,9 @@
 mod health;
 mod loopback;
 mod table;
+mod udp_relay;
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
@@ -26,7 +26,10 @@ use xebec_node_core::{
 };
 
 pub(crate) use self::health::HealthServers;
-use self::{loopback::LoopbackPorts, table::Table};
+use self::{
+    loopback::{LoopbackPorts, Targets},
+    table::Table,
+};
 use crate::{conntrack, metrics, nftables};
 
 #[allow(deprecated)]
@@ -142,7 +145,7 @@ impl Proxy {
                 conntrack::tune(entries_per_core);
             }
             if let Some(loopback) = &mut loopback {
-                loopback.update(&self.loopback_targets(node.as_deref(), ipv4.tcp_node_ports())).await;
+                loopback.update(&self.loopback_targets(node.as_deref(), ipv4.node_ports())).await;
             }
 
             // Waits for a change, and checks meanwhile that no other program has removed the rules.
@@ -164,10 +167,10 @@ impl Proxy {
     }
 
     /// The node port at the node's own address if it is served there, since `internalTrafficPolicy` applies to the ClusterIP.
-    fn loopback_targets(&self, node: Option<&Node>, by_port: &BTreeMap<u16, SocketAddr>) -> BTreeMap<u16, SocketAddr> {
+    fn loopback_targets(&self, node: Option<&Node>, by_port: &Targets) -> Targets {
         let mut addresses = node.into_iter().flat_map(|node| Peer::of(node).addresses);
         match addresses.find(|address| address.is_ipv4() && !address.is_loopback() && self.has_node_ports(*address)) {
-            Some(address) => by_port.keys().map(|port| (*port, SocketAddr::new(address, *port))).collect(),
+            Some(address) => by_port.keys().map(|port| (*port, SocketAddr::new(address, port.number))).collect(),
             None => by_port.clone(),
         }
     }

@@ -13,6 +13,7 @@ use xebec_node_core::{
     proxy::{Family, Options, Ruleset},
 };
 
+use super::loopback::{NodePort, Targets};
 use crate::{conntrack, nftables, routes};
 
 /// Deletions of UDP flows in one round. The next round follows at the next check.
@@ -24,7 +25,7 @@ pub(super) struct Table<A: Family> {
     udp: Frontends<A>,
     /// The frontends since the last complete comparison with the kernel's flows; `None` if nothing has changed.
     former: Option<Frontends<A>>,
-    tcp_node_ports: BTreeMap<u16, SocketAddr>,
+    node_ports: Targets,
     checked: Instant,
 }
 
@@ -35,14 +36,14 @@ impl<A: Family> Table<A> {
             applied: None,
             udp: Frontends::default(),
             former: None,
-            tcp_node_ports: BTreeMap::new(),
+            node_ports: BTreeMap::new(),
             checked: Instant::now(),
         }
     }
 
-    /// The ClusterIP and port behind each TCP node port.
-    pub(super) fn tcp_node_ports(&self) -> &BTreeMap<u16, SocketAddr> {
-        &self.tcp_node_ports
+    /// The ClusterIP and port behind each TCP or UDP node port.
+    pub(super) fn node_ports(&self) -> &Targets {
+        &self.node_ports
     }
 
     pub(super) async fn sync(
@@ -65,9 +66,13 @@ impl<A: Family> Table<A> {
             tracing::debug!(family = A::NAME, ports = ports.len(), "service rules applied");
         }
 
-        let tcp_ports = ports.iter().filter(|port| port.protocol == "tcp");
-        self.tcp_node_ports = tcp_ports
-            .filter_map(|port| Some((port.node_port?, SocketAddr::new(port.cluster_ip.into(), port.port))))
+        // A relay cannot reject a datagram, so a UDP port without endpoints stays closed.
+        let relayed = ports.iter().filter(|port| port.protocol == "tcp" || port.protocol == "udp" && port.any);
+        self.node_ports = relayed
+            .filter_map(|port| {
+                let node_port = NodePort { number: port.node_port?, is_udp: port.protocol == "udp" };
+                Some((node_port, SocketAddr::new(port.cluster_ip.into(), port.port)))
+            })
             .collect();
 
         // Also without a change of the rules: those have no terminating endpoint while another is ready.
