@@ -21,15 +21,15 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::Action;
 
-/// Former name of [`crate::pod_gc::NodeState`].
+/// Former name of [`crate::internal::pod_gc::NodeState`].
 #[deprecated(note = "renamed to `NodeState`")]
-pub type Home = crate::pod_gc::NodeState;
+pub type Home = crate::internal::pod_gc::NodeState;
 
-/// Former name of [`crate::disruption::clear_stale_target`].
+/// Former name of [`crate::internal::disruption::clear_stale_target`].
 #[deprecated(note = "renamed to `clear_stale_target`")]
 #[must_use]
 pub fn spare(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Action> {
-    crate::disruption::clear_stale_target(pod, since, now)
+    crate::internal::disruption::clear_stale_target(pod, since, now)
 }
 
 #[cfg(test)]

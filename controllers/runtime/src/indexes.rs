@@ -10,13 +10,13 @@ use k8s_openapi::api::{
 };
 use xebec_api::typed::{enums::ClaimPhase, volume::held_by};
 use xebec_controllers_core::{
-    disruption,
-    endpoint::SERVICE_NAME,
-    ephemeral_volume,
-    internal::{device_taint, job},
+    internal::{
+        device_taint, disruption,
+        endpoint::SERVICE_NAME,
+        ephemeral_volume, job, network_policy, pods, protection,
+        resource_claim::{self, reservations},
+    },
     meta::{self, Object},
-    network_policy, pods, protection,
-    resource_claim::{self, reservations},
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.

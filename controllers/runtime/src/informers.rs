@@ -35,15 +35,16 @@ use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
 use xebec_client::internal::with_causes;
 use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
-    Action, Resource, bootstrap_signer, disruption,
-    endpoint::MANAGED_BY,
+    Action, Resource, bootstrap_signer,
     internal::{
+        disruption,
+        endpoint::MANAGED_BY,
         later_kinds::{ClusterTrustBundle, DeviceTaintRule},
-        node, templates,
+        legacy_token, node, protection, templates,
     },
-    legacy_token, local_volume,
+    local_volume,
     meta::{self, Object},
-    protection, service_account, token, unknown_fields,
+    service_account, token, unknown_fields,
 };
 
 use crate::{

@@ -22,7 +22,7 @@ use xebec_api::typed::{
     enums::{ConditionStatus, NodeConditionType},
 };
 
-use crate::{action::Action, meta, pods};
+use crate::{action::Action, internal::pods, meta};
 
 /// Time for which a node that is not ready may keep a volume that no pod needs there (upstream's `maxWaitForUnmountDuration`).
 const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);

@@ -32,10 +32,11 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
-    internal::node,
-    meta,
-    pods::{self, Availability},
-    selector,
+    internal::{
+        node,
+        pods::{self, Availability},
+    },
+    meta, selector,
     set_revision::{self, REVISION_LABEL},
 };
 

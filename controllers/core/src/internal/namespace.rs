@@ -20,8 +20,11 @@ use xebec_api::typed::enums::NamespaceConditionType;
 use crate::{
     Failure,
     action::Action,
-    internal::job::{INDEX_FAILURES, is_tracked},
-    meta, pods,
+    internal::{
+        job::{INDEX_FAILURES, is_tracked},
+        pods,
+    },
+    meta,
     resource::Resource,
 };
 

@@ -23,7 +23,8 @@ pub use xebec_api::typed::taint::tolerates;
 pub use self::zones::{EvictionLimiter, EvictionLimits, ZoneStates};
 use crate::{
     action::{Action, Target},
-    meta, pods,
+    internal::pods,
+    meta,
 };
 
 /// Taint of a node that reports it is not ready.

@@ -10,7 +10,7 @@ use k8s_openapi::{
 };
 use xebec_api::typed::enums::PodConditionType;
 
-use crate::{meta, pods, selector};
+use crate::{internal::pods, meta, selector};
 
 /// Whether an update can change how a ReplicaSet counts the pod.
 #[must_use]

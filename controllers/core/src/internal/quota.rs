@@ -24,7 +24,8 @@ use xebec_api::{GroupResource, Quantity, quantity::Format};
 
 use crate::{
     action::{Action, Target},
-    meta, pods,
+    internal::pods,
+    meta,
     resource::Resource,
 };
 

@@ -18,7 +18,7 @@ use xebec_api::typed::{
 };
 
 use super::attach_detach::needs_volumes;
-use crate::{Action, meta, protection};
+use crate::{Action, internal::protection, meta};
 
 /// The role that [`is_on`] reads.
 pub const ROLE: &str = "system:controller:pvc-protection-controller";

@@ -7,9 +7,12 @@ use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::LabelSe
 use xebec_client::{ObjectKey, cache::Cached};
 use xebec_controllers_core::{
     Failure,
-    internal::{deployment, pod_changes::affects_replicas},
+    internal::{
+        deployment,
+        pod_changes::affects_replicas,
+        replicaset::{self, Replicating},
+    },
     meta::{self, Object},
-    replicaset::{self, Replicating},
     selector,
 };
 

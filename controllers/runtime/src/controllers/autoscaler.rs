@@ -12,8 +12,11 @@ use xebec_api::selector::{LabelSelector, Operator};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
-    internal::autoscaler::{self, Scale},
-    meta, pods,
+    internal::{
+        autoscaler::{self, Scale},
+        pods,
+    },
+    meta,
 };
 
 use super::synced;

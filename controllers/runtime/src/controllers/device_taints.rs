@@ -19,9 +19,9 @@ use xebec_controllers_core::{
     internal::{
         device_taint::{self, Eviction, STATUS_PERIOD},
         later_kinds::DeviceTaintRule,
+        resource_claim::reservations,
     },
     meta::{self, Object},
-    resource_claim::reservations,
 };
 
 use super::synced;

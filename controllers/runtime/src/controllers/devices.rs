@@ -10,8 +10,9 @@ use kube::{
 };
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    Action, meta,
-    resource_claim::{self, reservations},
+    Action,
+    internal::resource_claim::{self, reservations},
+    meta,
 };
 
 use super::synced;

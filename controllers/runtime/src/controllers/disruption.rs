@@ -12,9 +12,11 @@ use serde_json::Value;
 use xebec_client::{Cache, ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action,
-    disruption::{self, Owner},
+    internal::{
+        disruption::{self, Owner},
+        replicaset::Replicating,
+    },
     meta,
-    replicaset::Replicating,
 };
 
 use super::synced;

@@ -9,9 +9,11 @@ use kube::Api;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    endpoint::{self, SERVICE_NAME},
-    internal::pod_changes,
-    meta, pods, selector, service_cidr,
+    internal::{
+        endpoint::{self, SERVICE_NAME},
+        pod_changes, pods,
+    },
+    meta, selector, service_cidr,
 };
 
 use super::synced;

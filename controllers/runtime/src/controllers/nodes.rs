@@ -16,9 +16,9 @@ use xebec_controllers_core::{
     Action,
     internal::{
         node::{self, Eviction, ZoneStates},
-        node_cidr,
+        node_cidr, pod_gc, pods,
     },
-    meta, node_ttl, pod_gc, pods,
+    meta, node_ttl,
 };
 use xebec_failpoints::{Failpoint, is_enabled};
 

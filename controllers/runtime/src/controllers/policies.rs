@@ -10,9 +10,11 @@ use xebec_api::typed::network_policy::addresses;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     dns_service,
-    internal::pod_changes::{has_address, may_be_peer},
+    internal::{
+        network_policy::{self, Cluster},
+        pod_changes::{has_address, may_be_peer},
+    },
     meta,
-    network_policy::{self, Cluster},
 };
 
 use super::synced;

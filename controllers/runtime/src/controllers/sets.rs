@@ -7,8 +7,8 @@ use xebec_api::internal::Release;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure,
-    internal::{cron_job, daemonset, job, node},
-    meta, statefulset,
+    internal::{cron_job, daemonset, job, node, statefulset},
+    meta,
 };
 
 use super::{apps::wake_by_pods, synced};

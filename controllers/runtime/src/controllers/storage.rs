@@ -8,8 +8,11 @@ use xebec_api::typed::csi::LOCAL_DRIVER;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    internal::attach_detach::{self, Attached, Needed, Observed},
-    local_volume, meta, pods, protection, volume,
+    internal::{
+        attach_detach::{self, Attached, Needed, Observed},
+        pods, protection,
+    },
+    local_volume, meta, volume,
 };
 
 use super::synced;

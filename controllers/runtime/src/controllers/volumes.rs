@@ -7,9 +7,9 @@ use kube::api::ListParams;
 use xebec_api::typed::enums::VolumePhase;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action, Resource, ephemeral_volume,
-    internal::{templates, unused_claim},
-    meta, protection,
+    Action, Resource,
+    internal::{ephemeral_volume, protection, templates, unused_claim},
+    meta,
     volume::{self, ClaimObserved, VolumeObserved},
 };
 use xebec_failpoints::control_loops::Bug;

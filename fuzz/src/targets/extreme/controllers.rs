@@ -14,15 +14,14 @@ use k8s_openapi::api::{
 use serde_json::{Value, json};
 use xebec_api::GroupResource;
 use xebec_controllers_core::{
-    Action, Failure, Resource, Target, bootstrap_signer, cloud_manager, cluster_role, disruption, endpoint,
-    ephemeral_volume, garbage,
+    Action, Failure, Resource, Target, bootstrap_signer, cloud_manager, cluster_role, garbage,
     internal::{
-        attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
-        templates, unused_claim,
+        attach_detach, autoscaler, cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, job,
+        legacy_token, namespace, network_policy, node, node_cidr, pod_gc, protection, quota,
+        replicaset::{self, Replicating},
+        resource_claim, statefulset, templates, unused_claim,
     },
-    legacy_token, local_volume, meta, network_policy, node_load_balancer, node_ttl, pod_gc, protection,
-    replicaset::{self, Replicating},
-    resource_claim, service_account, service_cidr, statefulset, token, volume,
+    local_volume, meta, node_load_balancer, node_ttl, service_account, service_cidr, token, volume,
 };
 
 use super::cluster::{Cluster, NOW};

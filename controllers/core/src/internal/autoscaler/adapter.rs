@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use xebec_api::{Quantity, meta, quantity::Format, typed::enums::PodPhase};
 
 use super::{Observed, number, ratio};
-use crate::pods;
+use crate::internal::pods;
 
 const NO_RESULT: &str = "the custom metrics API server returned 0 results when we asked for exactly one";
 

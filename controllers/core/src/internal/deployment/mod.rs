@@ -30,7 +30,7 @@ pub use revision::{DESIRED_REPLICAS, MAX_REPLICAS, REVISION, template_hash};
 use rollout::Rollout;
 pub(crate) use rollout::resolve_percent;
 
-use crate::{Failure, action::Action, claim::claim, meta, pods, selector};
+use crate::{Failure, action::Action, claim::claim, internal::pods, meta, selector};
 
 /// What a Deployment's reconciliation sees.
 #[derive(Debug)]

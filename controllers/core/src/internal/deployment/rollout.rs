@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     action::{Action, DeleteOptions, Propagation, Target},
+    internal::replicaset::{Replicating, saturated},
     meta,
-    replicaset::{Replicating, saturated},
 };
 
 /// A ReplicaSet as cached and as this step leaves it.

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::replicaset::{self, Replicating};
+use crate::internal::replicaset::{self, Replicating};
 
 /// A small cluster in which the two reconcilers run against each other in any order.
 struct World {

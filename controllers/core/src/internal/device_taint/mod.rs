@@ -35,7 +35,11 @@ use super::{
     later_kinds::DeviceTaintRule,
     node::{patch_pod_status, with_disruption},
 };
-use crate::{Action, meta, pods, resource_claim::reservations};
+use crate::{
+    Action,
+    internal::{pods, resource_claim::reservations},
+    meta,
+};
 
 const NO_EXECUTE: &str = "NoExecute";
 const EVICTION_REASON: &str = "DeletionByDeviceTaintManager";

@@ -19,7 +19,7 @@ use super::{
     is_tracked,
     policy::{self, PolicyAction},
 };
-use crate::{meta, pods};
+use crate::{internal::pods, meta};
 
 /// How often pods of an index have failed before this one.
 pub(crate) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";

@@ -14,7 +14,11 @@ use super::{
     counts::PodCounts,
     policy::{self, PolicyAction},
 };
-use crate::{action::Action, meta, pods, replicaset::count};
+use crate::{
+    action::Action,
+    internal::{pods, replicaset::count},
+    meta,
+};
 
 /// `backoffLimit` of a Job that sets none.
 const BACKOFF_LIMIT: i32 = 6;

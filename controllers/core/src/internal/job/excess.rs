@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
 use super::{counts::PodCounts, delete, untrack};
-use crate::{action::Action, batch::Batch, meta, pods};
+use crate::{action::Action, batch::Batch, internal::pods, meta};
 
 impl PodCounts<'_> {
     /// Keeps the `wanted` pods that have come furthest; in an Indexed Job, at most one for each valid index.

@@ -41,7 +41,8 @@ use crate::{
     Failure,
     action::{Action, DeleteOptions, Propagation, Target},
     claim::{Claim, claim},
-    meta, pods, protection,
+    internal::{pods, protection},
+    meta,
 };
 pub use backoff::Backoff;
 use counts::PodCounts;

@@ -12,7 +12,12 @@ use super::{
     is_tracked,
     policy::PolicyAction,
 };
-use crate::{action::Action, batch::Batch, meta, pods, replicaset::count};
+use crate::{
+    action::Action,
+    batch::Batch,
+    internal::{pods, replicaset::count},
+    meta,
+};
 
 /// The length at which the API server cuts a `generateName`.
 const NAME_PREFIX_BYTES_MAX: usize = 58;

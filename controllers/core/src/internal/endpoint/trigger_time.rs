@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 use xebec_api::typed::enums::PodConditionType;
 
 use super::repack::with_readiness;
-use crate::{action::Action, meta, pods};
+use crate::{action::Action, internal::pods, meta};
 
 pub(super) const ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 

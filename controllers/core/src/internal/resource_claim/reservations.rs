@@ -8,7 +8,7 @@ use k8s_openapi::api::{
 };
 use serde_json::{Value, json};
 
-use crate::{Action, Target, meta, pods};
+use crate::{Action, Target, internal::pods, meta};
 
 /// Set by the scheduler on the claims that it allocates. Other claims keep their allocation.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";

@@ -21,7 +21,7 @@ use k8s_openapi::{
 use super::{
     Port, ZONE, addresses, hints, hostname, is_endpoint, labels, ports, reference, selects_pods, trigger_time,
 };
-use crate::{action::Action, meta, pods, selector};
+use crate::{action::Action, internal::pods, meta, selector};
 
 /// The label that names a slice's controller.
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";

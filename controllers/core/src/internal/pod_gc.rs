@@ -17,7 +17,11 @@ use xebec_api::typed::enums::PodPhase;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Home;
-use crate::{action::Action, internal::node, meta, pods};
+use crate::{
+    action::Action,
+    internal::{node, pods},
+    meta,
+};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a Node must be missing before its pods are deleted (upstream's `quarantineTime`). A kubelet that registers

@@ -30,10 +30,8 @@ use xebec_api::typed::enums::{ConditionStatus, PdbConditionType, PodConditionTyp
 pub use crate::deprecated::spare;
 use crate::{
     action::{Action, Target},
-    internal::deployment::resolve_percent,
-    meta, pods,
-    replicaset::count,
-    selector,
+    internal::{deployment::resolve_percent, pods, replicaset::count},
+    meta, selector,
 };
 
 /// Time after which an eviction that deleted no pod no longer counts, and a stale DisruptionTarget condition is reset.

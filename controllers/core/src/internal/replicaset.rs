@@ -30,8 +30,8 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
+    internal::pods::{self, Availability},
     meta::{self, Object},
-    pods::{self, Availability},
     selector,
 };
 

@@ -16,7 +16,7 @@ use k8s_openapi::{
 use super::{
     Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods, trigger_time,
 };
-use crate::{action::Action, meta, pods, selector};
+use crate::{action::Action, internal::pods, meta, selector};
 
 /// Addresses in one Endpoints object; the rest is in EndpointSlices only (upstream's `maxCapacity`).
 const ADDRESSES_MAX: usize = 1000;

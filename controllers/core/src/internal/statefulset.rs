@@ -34,11 +34,12 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
-    internal::deployment::resolve_percent,
-    meta,
-    pods::{self, Availability},
-    replicaset::count,
-    selector,
+    internal::{
+        deployment::resolve_percent,
+        pods::{self, Availability},
+        replicaset::count,
+    },
+    meta, selector,
     set_revision::{self, REVISION_LABEL},
 };
 

@@ -17,7 +17,7 @@ pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_
 pub use mirror::{MIRROR, Observed as MirrorObserved, reconcile as mirror};
 pub use slice::{MANAGED_BY, MANAGER, Observed, SERVICE_NAME, reconcile};
 
-use crate::{meta, pods};
+use crate::{internal::pods, meta};
 
 /// Label of everything derived from a headless Service.
 const HEADLESS: &str = "service.kubernetes.io/headless";

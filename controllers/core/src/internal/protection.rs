@@ -19,8 +19,8 @@ use xebec_api::typed::{enums::VolumePhase, volume::is_ephemeral_of};
 
 use crate::{
     action::Action,
+    internal::pods,
     meta::{self, Object},
-    pods,
 };
 
 const CLAIM: &str = "kubernetes.io/pvc-protection";
