@@ -19,10 +19,11 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 28] = [
+const STEPS: [(&str, &str); 29] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
+    ("upgrade-files", "upgrade-files --previous PREVIOUS --differing"),
     ("kubeadm", "kubeadm"),
     ("lifecycle", "lifecycle"),
     ("fleet", "fleet"),

@@ -10,6 +10,7 @@ mod stock_cluster;
 mod testbed;
 mod tutorial;
 mod upgrade;
+mod upgrade_files;
 mod writer;
 
 use std::path::PathBuf;
@@ -43,6 +44,17 @@ pub enum Scenario {
         #[command(flatten)]
         flags: Flags,
     },
+    /// Upgrade masters of release 0.3 that have edited configuration and manifests
+    UpgradeFiles {
+        /// That release's `xebec`
+        #[arg(long, value_name = "BINARY")]
+        previous: PathBuf,
+        /// Make some of the edits on one master only
+        #[arg(long)]
+        differing: bool,
+        #[command(flatten)]
+        flags: Flags,
+    },
 }
 
 impl Scenario {
@@ -55,6 +67,11 @@ impl Scenario {
             Self::Tutorial(flags) => Testbed::run("tutorial", flags, &images::applications()?, tutorial::run),
             Self::Upgrade { previous, faults, flags } => {
                 Testbed::run("upgrade", flags, &images::busybox()?, |testbed| upgrade::run(testbed, previous, faults))
+            }
+            Self::UpgradeFiles { previous, differing, flags } => {
+                Testbed::run("upgrade-files", flags, &images::busybox()?, |testbed| {
+                    upgrade_files::run(testbed, previous, *differing)
+                })
             }
         }
     }

@@ -94,7 +94,7 @@ pub fn run(testbed: &mut Testbed, previous: &Path, faults: &FaultFlags) -> Resul
 }
 
 /// A build during the run cannot replace the copy, and the hosts share it by hard links.
-fn copy_package(testbed: &Testbed, binary: &Path, name: &str) -> Result<PathBuf> {
+pub(super) fn copy_package(testbed: &Testbed, binary: &Path, name: &str) -> Result<PathBuf> {
     let copy = testbed.dir.join(name);
     fs::create_dir_all(&testbed.dir)?;
     fs::copy(binary, &copy).with_context(|| format!("failed to copy {}", binary.display()))?;
@@ -102,7 +102,7 @@ fn copy_package(testbed: &Testbed, binary: &Path, name: &str) -> Result<PathBuf>
 }
 
 /// Replaces the host's program as a package does, without restarting anything.
-fn install(host: &Host, package: &Path) -> Result<()> {
+pub(super) fn install(host: &Host, package: &Path) -> Result<()> {
     let program = host.dir.join("xebec");
     let staged = program.with_added_extension("new");
     fs::hard_link(package, &staged)?;
@@ -111,7 +111,7 @@ fn install(host: &Host, package: &Path) -> Result<()> {
     host.script(&format!("ln -sf {program:?} /usr/local/bin/xebec")).map(drop)
 }
 
-fn create_cluster(masters: &[Arc<Host>; 3], node: &Arc<Host>, package: &Path) -> Result<()> {
+pub(super) fn create_cluster(masters: &[Arc<Host>; 3], node: &Arc<Host>, package: &Path) -> Result<()> {
     for host in masters.iter().chain([node]) {
         install(host, package)?;
     }
