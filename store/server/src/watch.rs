@@ -131,6 +131,17 @@ impl WatchStream {
         // Create this future once, not per event: all streams register with it under one lock.
         let mut stopped = pin!(self.context.member.stopped().clone().cancelled_owned());
         loop {
+            let reports_progress = self.watchers.values().any(|watcher| watcher.progress_notify);
+            // A stream of many watchers has events at most revisions, and parking them all would cost more than polling them.
+            let may_park = self.watchers.len() == 1 && !self.owes_progress;
+            let news = async {
+                match self.watchers.values_mut().next() {
+                    Some(watcher) if may_park => self.context.member.feed().wait_for_events(&mut watcher.cursor).await,
+                    _ => self.revisions.changed().await.map_err(|_| status::stopped())?,
+                }
+                Ok::<_, Status>(())
+            };
+
             tokio::select! {
                 // A lagging watcher keeps the last branch ready, which must not starve the others.
                 biased;
@@ -143,12 +154,12 @@ impl WatchStream {
                     // Usually the client disconnected. Otherwise it sent an invalid message and gets the error.
                     Err(status) => return Err(status.into()),
                 },
-                () = sleep_until(progress_at), if self.watchers.values().any(|watcher| watcher.progress_notify) => {
+                () = sleep_until(progress_at), if reports_progress => {
                     progress_at = Instant::now() + interval;
                     self.periodic_progress().await?;
                 }
-                changed = self.revisions.changed() => {
-                    changed.map_err(|_| status::stopped())?;
+                news = news => {
+                    news?;
                     self.pump().await?;
                 }
             }

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use crate::{
     membership::{leader_transfer::transfer_leadership, reconfigurator::Reconfigurator},
@@ -54,14 +54,12 @@ pub(crate) struct StallMonitor {
 impl StallMonitor {
     /// Monitors log writes and keyspace commits.
     pub async fn yield_when_stalled(self) {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_stalled = false;
         let (mut leads, mut transferred_at) = (false, None::<Instant>);
         let (mut may_campaign, mut led_at) = (true, Instant::now());
         let mut syncs = (0, 0.0);
         loop {
-            ticks.tick().await;
+            self.node.timer().grid.tick(POLL_INTERVAL).await;
             syncs = self.record_syncs(syncs);
 
             // A new leader also waits out the hold-off before it transfers. An operation that is slow on every member,

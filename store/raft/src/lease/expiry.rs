@@ -9,7 +9,7 @@ use crate::{blocking::blocking, lease::service::LeaseService, state::lessor::Rev
 
 /// Interval of expiry checks while leases exist. Must be below `CLOCK_STEP_MILLIS_MAX`, to keep the cluster clock
 /// advancing.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(200);
 
 /// How often a checkpoint is considered.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
@@ -40,7 +40,11 @@ pub(crate) async fn run(leases: LeaseService) {
             lessor.changed.notified().await;
             continue;
         }
-        time::sleep(pause).await;
+        if pause < TICK {
+            time::sleep(pause).await;
+        } else {
+            leases.node.timer().grid.tick(TICK).await;
+        }
         let begun = Instant::now();
         // Read the term before the table. If a new term starts in between, the proposal is rejected and the leases are
         // retried.

@@ -191,10 +191,8 @@ impl Reconfigurator {
 
     /// Promotes pending voters that have caught up, while this member is the leader.
     pub async fn settle_voters(self) {
-        let mut ticks = tokio::time::interval(SETTLE_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
+            self.node.timer().grid.tick(SETTLE_INTERVAL).await;
             let is_ready = |cluster_members: &ClusterMembers| self.leader_view(cluster_members).settle().is_some();
             if !self.node.leads() || !is_ready(&self.node.cluster_members()) {
                 continue;

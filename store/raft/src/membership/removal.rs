@@ -71,11 +71,9 @@ impl RemovalMonitor {
 
     /// Asks the peers in turn whether this member was removed, while it is leaderless or not a voter.
     pub async fn ask_about_removal(self) {
-        let mut ticks = tokio::time::interval(ASK_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut turn = 0;
         loop {
-            ticks.tick().await;
+            self.node.timer().grid.tick(ASK_INTERVAL).await;
             let cluster_members = self.node.cluster_members();
             let votes = cluster_members.is_raft_voter(self.node.id());
             if (votes && self.node.leaders().borrow().is_some()) || !self.metadata_file.takes_part() {

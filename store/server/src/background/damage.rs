@@ -10,13 +10,13 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use xebec_store_raft::blocking;
+use xebec_store_raft::{blocking, internal::poll_tick};
 
 use super::corruption;
 use crate::context::Context;
 
 /// Interval of polling for detected corruption.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a leader with a corrupt disk retries the leader transfer.
 const OFFER_INTERVAL: Duration = Duration::from_secs(5);
 /// Rate of background verification: a GiB per minute, which leaves the disk free for fsyncs.
@@ -32,11 +32,9 @@ pub(super) async fn run(context: Context) {
 
 /// Logs corruption once, and transfers leadership.
 async fn watch(context: &Context) {
-    let mut looks = interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut told, mut last_offer) = (None::<Arc<str>>, None::<Instant>);
     loop {
-        looks.tick().await;
+        poll_tick(&context.member, POLL_INTERVAL).await;
         let damage = context.member.keyspace().damage();
         if damage != told {
             tell(damage.as_deref());

@@ -5,15 +5,18 @@
 
 use std::{io, path::PathBuf, sync::atomic::Ordering, time::Duration};
 
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
-use xebec_store_raft::{DiskSpace, Reserve, blocking, low_disk_space_command};
+use xebec_store_raft::{DiskSpace, Reserve, blocking, internal::poll_tick, low_disk_space_command};
 
 use super::nospace::NoSpaceMonitor;
 use crate::context::Context;
 
 /// Interval of disk measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The same while no member lacks space, and this one has far more than it could write in that time.
+const AMPLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const AMPLE_BYTES_MIN: u64 = 2 << 30;
 /// Polls between reclaims while the alarm is active (10 s). A RocksDB compaction that lacked space may fit by now, and
 /// the reclaim is free if there is nothing to compact.
 const LOOKS_PER_RECLAIM: u32 = 50;
@@ -165,13 +168,18 @@ struct Space {
 
 impl Space {
     async fn watch(mut self, mut nospace_monitor: NoSpaceMonitor) {
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
             self.look().await;
             nospace_monitor.look(&self.context).await;
+            poll_tick(&self.context.member, self.poll_interval()).await;
         }
+    }
+
+    fn poll_interval(&self) -> Duration {
+        let is_ample = self.context.health.available_bytes().is_some_and(|bytes| bytes >= AMPLE_BYTES_MIN)
+            && self.raised_at.is_none()
+            && self.context.member.cluster_members().voters_low_on_space().next().is_none();
+        if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }
     }
 
     async fn look(&mut self) {
