@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 /// Interval of probes. One is in flight at a time, and its response counts however late it is.
@@ -48,8 +47,7 @@ impl StoreHealth {
     /// Probes the store for ever, with a request that succeeds only if it has a leader and a quorum. The store counts as
     /// unreachable once no probe has succeeded for longer than one of its failovers may take.
     pub async fn follow<Probe: Future<Output = bool>>(&self, timeouts: &Timeouts, probe: impl Fn() -> Probe) {
-        let mut ticks = tokio::time::interval(PROBE_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = crate::ticks::interval(PROBE_INTERVAL);
 
         // Counted in ticks, so that a stall of this process is not held against the store.
         let mut silence = Duration::ZERO;

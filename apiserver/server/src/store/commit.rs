@@ -1,7 +1,6 @@
 //! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
 
 use super::attempt::{Attempt, send_alone};
-use super::batched_commits::Line;
 use super::client::{Kv, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
 use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
@@ -19,8 +18,6 @@ pub enum Timing {
     Now,
     /// With those of the requests that are being computed now.
     WithConcurrent,
-    /// With the others of the next [tick](crate::batching).
-    NextTick,
 }
 
 /// How often and until when one transaction is tried.
@@ -193,8 +190,7 @@ impl Store {
         let (index, channel) = self.channel();
         match timing {
             Timing::Now => (index, send_alone(&self.timeouts, channel, request).await),
-            Timing::WithConcurrent => (index, self.batches[index].attempt(request, Line::Concurrent).await),
-            Timing::NextTick => (index, self.batches[index].attempt(request, Line::Deferred).await),
+            Timing::WithConcurrent => (index, self.batches[index].attempt(request).await),
         }
     }
 

@@ -3,38 +3,16 @@
 //!
 //! Alone, a write wakes every process of every master, and costs three fsyncs. Requests that arrive together share linearizable
 //! reads, Raft entries, fsyncs and watch responses. Each is still a transaction of its own, acknowledged only once it is durable.
+//!
+//! The server's own probes and lease renewals are due on the same ticks, for the same reason.
 
-use std::cell::Cell;
 use std::time::{Duration, SystemTime};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::request::{RequestInfo, Verb};
 
-/// The tick of Lease renewals: a twentieth of a kubelet's default interval.
-const RENEWAL_TICK: Duration = Duration::from_millis(500);
-/// The ticks of deferred commits and reads. A write that reads first can still make the next commit.
-pub const COMMIT_TICK: Duration = Duration::from_millis(100);
-pub const READ_TICK: Duration = Duration::from_millis(50);
-
-tokio::task_local! {
-    static IS_DEFERRED: Cell<bool>;
-}
-
-/// Runs a request's handler, in which [`is_deferred`] then has this value.
-pub fn scope<F: Future>(is_deferred: bool, handler: F) -> impl Future<Output = F::Output> {
-    IS_DEFERRED.scope(Cell::new(is_deferred), handler)
-}
-
-/// Whether the current request's point reads and commits wait for a tick.
-pub fn is_deferred() -> bool {
-    IS_DEFERRED.try_with(Cell::get).unwrap_or(false)
-}
-
-/// For a request that takes a lock: its holders would pass at one for each tick, and users would wait behind them.
-pub fn stop_deferring() {
-    if is_deferred() {
-        IS_DEFERRED.with(|is_deferred| is_deferred.set(false));
-    }
-}
+/// The tick of Lease renewals: a tenth of a kubelet's default interval.
+const RENEWAL_TICK: Duration = Duration::from_secs(1);
 
 /// Waits for the tick of renewals, if the request is one. It holds no seat yet.
 pub async fn delay_renewal(info: &RequestInfo, user: &User) {
@@ -43,8 +21,7 @@ pub async fn delay_renewal(info: &RequestInfo, user: &User) {
     }
 }
 
-/// Whether a request is a heartbeat, and so is deferred.
-pub fn is_renewal(info: &RequestInfo, user: &User) -> bool {
+fn is_renewal(info: &RequestInfo, user: &User) -> bool {
     matches!(info.verb, Verb::Update | Verb::Patch)
         && info.resource == "leases"
         && info.namespace == "kube-node-lease"
@@ -54,6 +31,13 @@ pub fn is_renewal(info: &RequestInfo, user: &User) -> bool {
 /// The time until the next tick. Ticks follow the wall clock, so that all masters have the same.
 pub fn until_tick(period: Duration) -> Duration {
     until_multiple(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), period)
+}
+
+/// The ticks from the next one on. They keep their phase after a delay, and a jump of the wall clock does not affect them.
+pub fn interval(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval_at(Instant::now() + until_tick(period), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
 }
 
 fn until_multiple(now: Duration, period: Duration) -> Duration {
@@ -67,24 +51,10 @@ mod tests {
 
     #[test]
     fn renewals_of_one_interval_get_the_same_tick() {
-        for (now, tick) in [(7000, 7500), (7001, 7500), (7499, 7500), (7500, 8000)] {
+        for (now, tick) in [(7000, 8000), (7001, 8000), (7999, 8000), (8000, 9000)] {
             let now = Duration::from_millis(now);
             assert_eq!(now + until_multiple(now, RENEWAL_TICK), Duration::from_millis(tick));
         }
-    }
-
-    #[tokio::test]
-    async fn a_request_that_stops_deferring_affects_no_other() {
-        let handler = |stops: bool| async move {
-            if stops {
-                stop_deferring();
-            }
-            tokio::task::yield_now().await;
-            is_deferred()
-        };
-
-        let deferred = tokio::join!(scope(true, handler(true)), scope(true, handler(false)), handler(true));
-        assert_eq!(deferred, (false, true, false));
     }
 
     #[test]
