@@ -1,6 +1,9 @@
 //! What the scheduler knows, fed by the caches: the snapshot, the queue, and the pods it has assumed to be bound.
+//!
+//! A standby keeps the snapshot current, because building it reads every pod. It queues nothing: a term begins by reading the
+//! index of unbound pods.
 
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use parking_lot::Mutex;
@@ -11,12 +14,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use xebec_client::cache::{Cache, Cached, Change, by_node};
+use xebec_cached_pod::CachedPod;
+use xebec_client::cache::{Cache, Cached, Change};
 use xebec_client::{ObjectKey, SharedCaches};
-use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint};
-use xebec_scheduler_core::{
-    DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name,
-};
+use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint, affects_scheduling, is_gated, profile_name};
+use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting};
 
 /// The index of the pods without a node, which it has under this same word.
 const UNBOUND: &str = "unbound";
@@ -94,6 +96,8 @@ pub(crate) struct Sizes {
 struct Inner {
     snapshot: Snapshot,
     queue: SchedulingQueue,
+    /// The latest term of leadership; cancelled once it is over.
+    term: Option<CancellationToken>,
     /// Pods (by uid) placed in the snapshot whose binding the watch has not shown yet, with their keys.
     assumed: HashMap<String, ObjectKey>,
     /// How often in a row the binding of each pending pod (by uid) has failed.
@@ -109,7 +113,7 @@ pub(crate) enum Retry {
     /// The failure was transient, such as a rejected write.
     Backoff,
     /// An event that frees something, and that the hint allows.
-    Event(Option<Box<QueueingHint>>),
+    Event(Option<QueueingHint>),
     /// Another pod's arrival may help it too.
     AnyPodEvent,
 }
@@ -131,6 +135,7 @@ impl State {
         let inner = Inner {
             snapshot: Snapshot::new(),
             queue: SchedulingQueue::new(),
+            term: None,
             assumed: HashMap::new(),
             failed_bindings: HashMap::new(),
             awaiting_pods: HashSet::new(),
@@ -146,8 +151,8 @@ impl State {
     }
 
     /// Keeps the state current with the caches.
-    pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<Pod>, informers: &Informers) {
-        pods.add_index(UNBOUND, |pod| if by_node(pod).is_empty() { vec![UNBOUND.to_owned()] } else { Vec::new() });
+    pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<CachedPod>, informers: &Informers) {
+        pods.add_index(UNBOUND, |pod| if pod.is_bound() { Vec::new() } else { vec![UNBOUND.to_owned()] });
 
         let state = self.clone();
         pods.on_change(move |change| state.pod_changed(change));
@@ -243,7 +248,7 @@ impl State {
     }
 
     /// Whether a pod that waits for its volumes or devices, and its node, both still exist.
-    pub(crate) fn can_bind(&self, pod: &Pod, node: &str) -> bool {
+    pub(crate) fn can_bind(&self, pod: &CachedPod, node: &str) -> bool {
         let inner = self.inner.lock();
         inner.snapshot.node(node).is_some()
             && pod.metadata.uid.as_ref().is_some_and(|uid| inner.assumed.contains_key(uid))
@@ -253,23 +258,28 @@ impl State {
         self.start.elapsed()
     }
 
-    fn role(&self, pod: &Pod) -> PodState {
-        let bound = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).is_some_and(|name| !name.is_empty());
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        if bound || matches!(phase, Some("Succeeded" | "Failed")) {
+    fn role(&self, pod: &CachedPod) -> PodState {
+        if pod.is_bound() || pod.is_terminated() {
             PodState::Assigned
         } else if pod.metadata.deletion_timestamp.is_some()
-            || !self.scheduler_names.iter().any(|name| name == scheduler_name(pod))
+            || !self.scheduler_names.iter().any(|name| name == profile_name(&pod.spec))
         {
             PodState::Ignored
-        } else if is_waiting_at_gate(pod) {
+        } else if is_gated(&pod.spec) {
             PodState::Gated
         } else {
             PodState::Pending
         }
     }
 
-    fn pod_changed(&self, change: &Change<Pod>) {
+    fn pod_changed(&self, change: &Change<CachedPod>) {
+        // Most changes are of a bound pod's status.
+        if let (Some(old), Some(new)) = (&change.old, &change.new)
+            && is_placed_alike(old, new)
+        {
+            return;
+        }
+
         let now = self.now();
         let key = change.key.to_string();
         let mut inner = self.inner.lock();
@@ -289,16 +299,13 @@ impl State {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         match self.role(pod) {
             PodState::Assigned => {
-                let finished = pod.status.as_ref().and_then(|status| status.phase.as_deref());
                 // A resized or relabelled pod can make room too, and so can a nominated one that went elsewhere.
                 let old = change
                     .old
                     .as_deref()
                     .filter(|old| old.metadata.uid == pod.metadata.uid && matches!(self.role(old), PodState::Assigned));
                 let was_nominated = inner.snapshot.clear_nomination(&uid);
-                let frees = matches!(finished, Some("Succeeded" | "Failed"))
-                    || old.is_some_and(|old| affects_scheduling(Some(old), pod))
-                    || was_nominated;
+                let frees = pod.is_terminated() || old.is_some_and(|old| affects_scheduling(old, pod)) || was_nominated;
                 let counted_on = inner.snapshot.node_of_pod(&uid);
 
                 inner.assumed.remove(&uid);
@@ -306,10 +313,9 @@ impl State {
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
 
-                // Most changes of a bound pod are of its status.
                 let recounts = old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp);
                 if frees || recounts || old.is_some_and(|old| affects_preemption(old, pod)) {
-                    inner.snapshot.set_pod(pod);
+                    inner.snapshot.update_pod(pod);
                 }
                 // A pod that was assumed elsewhere, and bound by someone else, frees that node.
                 let has_moved = counted_on.is_some() && counted_on != inner.snapshot.node_of_pod(&uid);
@@ -333,9 +339,9 @@ impl State {
                     inner.gone(pod, &key, now);
                 }
             }
-            PodState::Pending if inner.assumed.contains_key(&uid) => {}
+            PodState::Pending if !inner.is_leading() || inner.assumed.contains_key(&uid) => {}
             PodState::Pending => {
-                if !inner.queue.contains(&key) || affects_scheduling(change.old.as_deref(), pod) {
+                if !inner.queue.contains(&key) || change.old.as_ref().is_none_or(|old| affects_scheduling(old, pod)) {
                     inner.enqueue(&key, pod);
                 }
             }
@@ -367,10 +373,11 @@ impl State {
     }
 
     /// Begins a term: drops the assumed pods of an earlier one, and enqueues all pending pods.
-    pub(crate) fn restart(&self, pods: &Cache<Pod>) {
+    pub(crate) fn restart(&self, pods: &Cache<CachedPod>, term: CancellationToken) {
         // Listed under the lock: a change that the list does not show yet is applied afterwards.
         let mut inner = self.inner.lock();
         let unbound = pods.indexed(UNBOUND, UNBOUND);
+        inner.term = Some(term);
 
         let assumed: Vec<String> = inner.assumed.drain().map(|(uid, _)| uid).collect();
         for uid in &assumed {
@@ -384,7 +391,7 @@ impl State {
             if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
                 // The previous leader's preemptions keep their room.
-                let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
+                let nominated = pod.status.nominated_node_name.as_deref();
                 inner.nominate(&pod, nominated.filter(|node| !node.is_empty()), self.now());
             }
         }
@@ -401,8 +408,7 @@ impl State {
     }
 
     /// Counts a pod against its node before the binding is written. Returns how often it has been tried, and when first.
-    pub(crate) fn assume(&self, key: &ObjectKey, pod: &Pod, node: &str) -> Option<(u32, Instant)> {
-        let info = Arc::new(PodInfo::new(pod));
+    pub(crate) fn assume(&self, key: &ObjectKey, info: Arc<PodInfo>, node: &str) -> Option<(u32, Instant)> {
         let mut inner = self.inner.lock();
         // A pod that was deleted during its attempt has left the queue, and nothing would remove it from the node.
         let (attempts, first) = inner.queue.attempts(&key.to_string())?;
@@ -416,7 +422,7 @@ impl State {
     }
 
     /// Reserves room for a pending pod on `node`, or ends its reservation.
-    pub(crate) fn nominate(&self, key: &str, pod: &Pod, node: Option<&str>) {
+    pub(crate) fn nominate(&self, key: &str, pod: &CachedPod, node: Option<&str>) {
         let mut inner = self.inner.lock();
         if inner.queue.contains(key) {
             inner.nominate(pod, node, self.now());
@@ -424,7 +430,7 @@ impl State {
     }
 
     /// The binding was rejected: the pod is tried again, if it is still there.
-    pub(crate) fn forget(&self, key: &ObjectKey, pod: &Pod, present: bool) {
+    pub(crate) fn forget(&self, key: &ObjectKey, pod: &CachedPod, present: bool) {
         let now = self.now();
         let mut inner = self.inner.lock();
         let uid = pod.metadata.uid.clone().unwrap_or_default();
@@ -462,7 +468,7 @@ impl State {
 
         let is_transient = matches!(retry, Retry::Backoff);
         if let Retry::Event(hint) = retry {
-            inner.queue.set_hint(key, hint.map(|hint| *hint));
+            inner.queue.set_hint(key, hint);
         }
         inner.queue.failed(key, is_transient, now);
         drop(inner);
@@ -495,23 +501,27 @@ impl State {
 }
 
 impl Inner {
-    fn nominate(&mut self, pod: &Pod, node: Option<&str>, now: Duration) {
+    fn is_leading(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| !term.is_cancelled())
+    }
+
+    fn nominate(&mut self, pod: &CachedPod, node: Option<&str>, now: Duration) {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         if self.snapshot.nominated_node(uid) != node && self.snapshot.clear_nomination(uid) {
             self.queue.changed(now);
         }
         if let Some(node) = node {
-            self.snapshot.nominate(pod, node);
+            self.snapshot.set_nomination(pod, node);
         }
     }
 
-    fn enqueue(&mut self, key: &str, pod: &Pod) {
-        let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
+    fn enqueue(&mut self, key: &str, pod: &CachedPod) {
+        let priority = pod.spec.priority.unwrap_or(0);
         let created = pod.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_microsecond());
         self.queue.add(key, priority, created);
     }
 
-    fn gone(&mut self, pod: &Pod, key: &str, now: Duration) {
+    fn gone(&mut self, pod: &CachedPod, key: &str, now: Duration) {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         self.assumed.remove(&uid);
         self.failed_bindings.remove(&uid);
@@ -527,29 +537,25 @@ impl Inner {
         }
     }
 
-    fn freed(&mut self, pod: &Pod, node: Option<&str>, now: Duration) {
+    fn freed(&mut self, pod: &CachedPod, node: Option<&str>, now: Duration) {
         self.queue.observe(&ClusterEvent::of_freed_pod(&self.snapshot, pod, node), now);
     }
 }
 
-/// Whether a change of the pod may change the decision. Most of its status does not.
-fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
-    let claims = |pod: &Pod| pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone());
-    let has_own_claim =
-        |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
-    old.is_none_or(|old| {
-        old.spec != new.spec
-            || old.metadata.labels != new.metadata.labels
-            || occupied(old) != occupied(new)
-            || claims(old) != claims(new)
-            || (has_own_claim(old) && !has_own_claim(new))
-    })
+/// Whether two versions of a pod are both on a node, and differ in nothing that the snapshot holds.
+fn is_placed_alike(old: &CachedPod, new: &CachedPod) -> bool {
+    let is_placed =
+        |pod: &CachedPod| pod.is_bound() && !pod.is_terminated() && pod.metadata.deletion_timestamp.is_none();
+    old.metadata.uid == new.metadata.uid
+        && is_placed(old)
+        && is_placed(new)
+        && !affects_preemption(old, new)
+        && !affects_scheduling(old, new)
 }
 
 /// Whether a bound pod's start time has changed, or the conditions that say why it terminates may have.
-fn affects_preemption(old: &Pod, new: &Pod) -> bool {
-    let started = |pod: &Pod| pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
-    started(old) != started(new) || new.metadata.deletion_timestamp.is_some()
+fn affects_preemption(old: &CachedPod, new: &CachedPod) -> bool {
+    old.status.start_time != new.status.start_time || new.metadata.deletion_timestamp.is_some()
 }
 
 /// Whether a change of the node may make room (upstream's `NodeAdd`, `NodeUpdate*` cluster events). Heartbeats do not.
@@ -575,33 +581,55 @@ mod tests {
 
     const NAME: &str = "default-scheduler";
 
-    fn add_pod(state: &State, name: &str, cpu: &str) -> (ObjectKey, Arc<Pod>) {
+    fn add_pod(state: &State, name: &str, cpu: &str) -> (ObjectKey, Arc<CachedPod>) {
         let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu}}});
         let pod =
             json!({"metadata": {"namespace": "n", "name": name, "uid": name}, "spec": {"containers": [container]}});
-        let pod: Arc<Pod> = Arc::new(from_value(pod).unwrap());
+        let pod: Arc<CachedPod> = Arc::new(from_value(pod).unwrap());
 
         let key = ObjectKey::new("n", name);
         state.pod_changed(&Change { key: key.clone(), old: None, new: Some(pod.clone()) });
         (key, pod)
     }
 
+    fn standby() -> Arc<State> {
+        State::new(vec![NAME.to_owned()], (Duration::from_secs(1), Duration::from_secs(10)))
+    }
+
+    #[tokio::test]
+    async fn pods_are_queued_only_during_a_term() {
+        let state = standby();
+        let (_, before) = add_pod(&state, "before", "1");
+        assert_eq!(state.sizes().active, 0);
+
+        let pods = Cache::fixed([CachedPod::clone(&before)]);
+        pods.add_index(UNBOUND, |_| vec![UNBOUND.to_owned()]);
+        let term = CancellationToken::new();
+        state.restart(&pods, term.clone());
+        add_pod(&state, "during", "1");
+        assert_eq!(state.sizes().active, 2);
+
+        term.cancel();
+        add_pod(&state, "after", "1");
+        assert_eq!(state.sizes().active, 2);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_refused_binding_backs_off_and_wakes_no_pod_that_cannot_fit() {
-        let state = State::new(vec![NAME.to_owned()], (Duration::from_secs(1), Duration::from_secs(10)));
+        let state = standby();
+        state.restart(&Cache::fixed([]), CancellationToken::new());
         let node = json!({"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
         let node = Arc::new(from_value(node).unwrap());
         state.node_changed(&Change { key: ObjectKey::new("", "a"), old: None, new: Some(node) });
 
         let (_, large) = add_pod(&state, "large", "100");
-        let (key, snapshot) = state.next().unwrap();
-        assert_eq!(key, "n/large");
-        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), &snapshot, &large).map(Box::new)));
+        assert_eq!(state.next().unwrap().0, "n/large");
+        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), Arc::new(PodInfo::of(&large)))));
 
         let (key, refused) = add_pod(&state, "refused", "1");
         for seconds in [1, 2, 4, 8, 10] {
             assert_eq!(state.next().unwrap().0, "n/refused");
-            state.assume(&key, &refused, "a").unwrap();
+            state.assume(&key, Arc::new(PodInfo::of(&refused)), "a").unwrap();
             state.forget(&key, &refused, true);
 
             let pause = Duration::from_secs(seconds);
