@@ -3,11 +3,10 @@
 //! A standby keeps the snapshot current, because building it reads every pod. It queues nothing: a term begins by reading the
 //! index of unbound pods.
 
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Service};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+mod informers;
+mod pod_events;
+
 use parking_lot::Mutex;
-use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,61 +14,16 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_cached_pod::CachedPod;
-use xebec_client::cache::{Cache, Cached, Change};
-use xebec_client::{ObjectKey, SharedCaches};
-use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint, affects_scheduling, is_gated, profile_name};
+use xebec_client::ObjectKey;
+use xebec_client::cache::Cache;
+use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint};
 use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting};
+
+pub(crate) use self::informers::Informers;
+use self::pod_events::PodState;
 
 /// The index of the pods without a node, which it has under this same word.
 const UNBOUND: &str = "unbound";
-
-/// The caches that scheduling needs besides pods.
-pub(crate) struct Informers {
-    nodes: Cache<Node>,
-    services: Cache<Service>,
-    namespaces: Cache<Namespace>,
-    budgets: Cache<PodDisruptionBudget>,
-    claims: Cache<PersistentVolumeClaim>,
-    volumes: Cache<PersistentVolume>,
-    classes: Cache<StorageClass>,
-    csi_nodes: Cache<CSINode>,
-    csi_drivers: Cache<CSIDriver>,
-    capacities: Cache<CSIStorageCapacity>,
-}
-
-impl Informers {
-    /// Starts the watches. They run until `stop`.
-    pub(crate) fn start(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Self {
-        Self {
-            nodes: caches.all(client, stop),
-            services: caches.all(client, stop),
-            namespaces: caches.all(client, stop),
-            budgets: caches.all(client, stop),
-            claims: caches.all(client, stop),
-            volumes: caches.all(client, stop),
-            classes: caches.all(client, stop),
-            csi_nodes: caches.all(client, stop),
-            csi_drivers: caches.all(client, stop),
-            capacities: caches.all(client, stop),
-        }
-    }
-
-    /// Waits until all have been listed.
-    pub(crate) async fn synced(&self) {
-        tokio::join!(
-            self.nodes.synced(),
-            self.services.synced(),
-            self.namespaces.synced(),
-            self.budgets.synced(),
-            self.claims.synced(),
-            self.volumes.synced(),
-            self.classes.synced(),
-            self.csi_nodes.synced(),
-            self.csi_drivers.synced(),
-            self.capacities.synced(),
-        );
-    }
-}
 
 /// Shared by the feeds and the term.
 pub(crate) struct State {
@@ -118,18 +72,6 @@ pub(crate) enum Retry {
     AnyPodEvent,
 }
 
-/// What a pod is to the scheduler.
-enum PodState {
-    /// Bound to a node, or finished.
-    Assigned,
-    /// Waiting to be scheduled by us.
-    Pending,
-    /// Ours, once its scheduling gates are removed.
-    Gated,
-    /// Being deleted, or another scheduler's.
-    Ignored,
-}
-
 impl State {
     pub(crate) fn new(scheduler_names: Vec<String>, backoff: (Duration, Duration)) -> Arc<Self> {
         let inner = Inner {
@@ -148,89 +90,6 @@ impl State {
             scheduler_names,
             backoff,
         })
-    }
-
-    /// Keeps the state current with the caches.
-    pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<CachedPod>, informers: &Informers) {
-        pods.add_index(UNBOUND, |pod| if pod.is_bound() { Vec::new() } else { vec![UNBOUND.to_owned()] });
-
-        let state = self.clone();
-        pods.on_change(move |change| state.pod_changed(change));
-
-        let state = self.clone();
-        informers.nodes.on_change(move |change| state.node_changed(change));
-
-        let state = self.clone();
-        informers.services.on_change(move |change| {
-            let mut inner = state.inner.lock();
-            match &change.new {
-                Some(service) => inner.snapshot.set_service(service),
-                None => inner.snapshot.remove_service(&change.key.namespace, &change.key.name),
-            }
-        });
-
-        let state = self.clone();
-        informers.namespaces.on_change(move |change| {
-            let mut inner = state.inner.lock();
-            match &change.new {
-                Some(namespace) => {
-                    let labels = namespace.metadata.labels.clone().unwrap_or_default();
-                    inner.snapshot.set_namespace(&change.key.name, labels);
-                }
-                None => inner.snapshot.remove_namespace(&change.key.name),
-            }
-        });
-
-        let state = self.clone();
-        informers.budgets.on_change(move |change| {
-            let mut inner = state.inner.lock();
-            match &change.new {
-                Some(budget) => inner.snapshot.set_budget(budget),
-                None => inner.snapshot.remove_budget(&change.key.namespace, &change.key.name),
-            }
-        });
-
-        self.follow_storage(&informers.claims, |snapshot, change| {
-            snapshot.set_claim(&change.key.namespace, &change.key.name, change.new.clone());
-        });
-        self.follow_storage(&informers.volumes, |snapshot, change| {
-            snapshot.set_volume(&change.key.name, change.new.clone());
-        });
-        self.follow_storage(&informers.classes, |snapshot, change| {
-            snapshot.set_class(&change.key.name, change.new.clone());
-        });
-        let drivers = informers.csi_drivers.clone();
-        self.follow_storage(&informers.csi_drivers, move |snapshot, change| {
-            snapshot.set_csi_driver(&change.key.name, change.new.clone());
-
-            // k8s-openapi lacks this field.
-            let driver = drivers.json(&change.key).and_then(|json| serde_json::from_str::<Value>(&json).ok());
-            let is_required = driver.is_some_and(|driver| driver["spec"]["preventPodSchedulingIfMissing"] == true);
-            snapshot.require_csi_driver(&change.key.name, is_required);
-        });
-        self.follow_storage(&informers.capacities, |snapshot, change| {
-            snapshot.set_capacity(&change.key.namespace, &change.key.name, change.new.clone());
-        });
-        self.follow_storage(&informers.csi_nodes, |snapshot, change| {
-            snapshot.set_csi_node(&change.key.name, change.new.clone());
-        });
-    }
-
-    /// A volume, a claim or a class may be what a pod waits for.
-    fn follow_storage<K: Cached>(
-        self: &Arc<Self>,
-        cache: &Cache<K>,
-        set: impl Fn(&mut Snapshot, &Change<K>) + Send + Sync + 'static,
-    ) {
-        let state = self.clone();
-        cache.on_change(move |change| {
-            let now = state.now();
-            let mut inner = state.inner.lock();
-            set(&mut inner.snapshot, change);
-            inner.queue.observe(&ClusterEvent::NoRoom, now);
-            drop(inner);
-            state.wake.notify_one();
-        });
     }
 
     /// Reads or changes the inventory of devices, and wakes no pod.
@@ -256,120 +115,6 @@ impl State {
 
     fn now(&self) -> Duration {
         self.start.elapsed()
-    }
-
-    fn role(&self, pod: &CachedPod) -> PodState {
-        if pod.is_bound() || pod.is_terminated() {
-            PodState::Assigned
-        } else if pod.metadata.deletion_timestamp.is_some()
-            || !self.scheduler_names.iter().any(|name| name == profile_name(&pod.spec))
-        {
-            PodState::Ignored
-        } else if is_gated(&pod.spec) {
-            PodState::Gated
-        } else {
-            PodState::Pending
-        }
-    }
-
-    fn pod_changed(&self, change: &Change<CachedPod>) {
-        // Most changes are of a bound pod's status.
-        if let (Some(old), Some(new)) = (&change.old, &change.new)
-            && is_placed_alike(old, new)
-        {
-            return;
-        }
-
-        let now = self.now();
-        let key = change.key.to_string();
-        let mut inner = self.inner.lock();
-        inner.gated.remove(&key);
-
-        // After a relist, a new pod of the same name can replace the old one in a single change.
-        if let Some(old) = &change.old
-            && change.new.as_ref().is_none_or(|new| new.metadata.uid != old.metadata.uid)
-        {
-            inner.gone(old, &key, now);
-        }
-        let Some(pod) = &change.new else {
-            drop(inner);
-            return self.wake.notify_one();
-        };
-
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
-        match self.role(pod) {
-            PodState::Assigned => {
-                // A resized or relabelled pod can make room too, and so can a nominated one that went elsewhere.
-                let old = change
-                    .old
-                    .as_deref()
-                    .filter(|old| old.metadata.uid == pod.metadata.uid && matches!(self.role(old), PodState::Assigned));
-                let was_nominated = inner.snapshot.clear_nomination(&uid);
-                let frees = pod.is_terminated() || old.is_some_and(|old| affects_scheduling(old, pod)) || was_nominated;
-                let counted_on = inner.snapshot.node_of_pod(&uid);
-
-                inner.assumed.remove(&uid);
-                inner.failed_bindings.remove(&uid);
-                inner.queue.remove(&key);
-                inner.awaiting_pods.remove(&key);
-
-                let recounts = old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp);
-                if frees || recounts || old.is_some_and(|old| affects_preemption(old, pod)) {
-                    inner.snapshot.update_pod(pod);
-                }
-                // A pod that was assumed elsewhere, and bound by someone else, frees that node.
-                let has_moved = counted_on.is_some() && counted_on != inner.snapshot.node_of_pod(&uid);
-                if was_nominated {
-                    inner.queue.changed(now);
-                } else if frees || has_moved {
-                    inner.freed(pod, counted_on.as_deref(), now);
-                } else if recounts && !inner.awaiting_pods.is_empty() {
-                    inner.queue.observe(&ClusterEvent::NoRoom, now);
-                }
-            }
-            PodState::Gated => {
-                inner.gated.insert(key);
-            }
-            PodState::Ignored => {
-                inner.queue.remove(&key);
-                inner.awaiting_pods.remove(&key);
-                inner.nominate(pod, None, now);
-                // Deleted while it waited for its volumes, and kept by a finalizer.
-                if inner.assumed.contains_key(&uid) {
-                    inner.gone(pod, &key, now);
-                }
-            }
-            PodState::Pending if !inner.is_leading() || inner.assumed.contains_key(&uid) => {}
-            PodState::Pending => {
-                if !inner.queue.contains(&key) || change.old.as_ref().is_none_or(|old| affects_scheduling(old, pod)) {
-                    inner.enqueue(&key, pod);
-                }
-            }
-        }
-        drop(inner);
-        self.wake.notify_one();
-    }
-
-    fn node_changed(&self, change: &Change<Node>) {
-        let now = self.now();
-        let mut inner = self.inner.lock();
-        match &change.new {
-            Some(node) => {
-                inner.snapshot.set_node(node);
-                if change.old.as_ref().is_none_or(|old| may_fit_more(old, node)) {
-                    inner.queue.changed(now);
-                }
-            }
-            None => {
-                inner.snapshot.remove_node(&change.key.name);
-                // The emptiest topology domain may have gone with it.
-                if !inner.awaiting_pods.is_empty() {
-                    inner.queue.changed(now);
-                }
-            }
-        }
-        drop(inner);
-        self.wake.notify_one();
     }
 
     /// Begins a term: drops the assumed pods of an earlier one, and enqueues all pending pods.
@@ -521,60 +266,15 @@ impl Inner {
         self.queue.add(key, priority, created);
     }
 
-    fn gone(&mut self, pod: &CachedPod, key: &str, now: Duration) {
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
-        self.assumed.remove(&uid);
-        self.failed_bindings.remove(&uid);
-        self.queue.remove(key);
-        self.awaiting_pods.remove(key);
-
-        let counted_on = self.snapshot.node_of_pod(&uid);
-        self.snapshot.remove_pod(&uid);
-        if self.snapshot.clear_nomination(&uid) {
-            self.queue.changed(now);
-        } else {
-            self.freed(pod, counted_on.as_deref(), now);
-        }
-    }
-
     fn freed(&mut self, pod: &CachedPod, node: Option<&str>, now: Duration) {
         self.queue.observe(&ClusterEvent::of_freed_pod(&self.snapshot, pod, node), now);
     }
 }
 
-/// Whether two versions of a pod are both on a node, and differ in nothing that the snapshot holds.
-fn is_placed_alike(old: &CachedPod, new: &CachedPod) -> bool {
-    let is_placed =
-        |pod: &CachedPod| pod.is_bound() && !pod.is_terminated() && pod.metadata.deletion_timestamp.is_none();
-    old.metadata.uid == new.metadata.uid
-        && is_placed(old)
-        && is_placed(new)
-        && !affects_preemption(old, new)
-        && !affects_scheduling(old, new)
-}
-
-/// Whether a bound pod's start time has changed, or the conditions that say why it terminates may have.
-fn affects_preemption(old: &CachedPod, new: &CachedPod) -> bool {
-    old.status.start_time != new.status.start_time || new.metadata.deletion_timestamp.is_some()
-}
-
-/// Whether a change of the node may make room (upstream's `NodeAdd`, `NodeUpdate*` cluster events). Heartbeats do not.
-fn may_fit_more(old: &Node, new: &Node) -> bool {
-    let allocatable = |node: &Node| node.status.as_ref().and_then(|status| status.allocatable.clone());
-    let features = |node: &Node| node.status.as_ref().and_then(|status| status.declared_features.clone());
-    let placement = |node: &Node| {
-        let spec = node.spec.as_ref();
-        (spec.and_then(|spec| spec.taints.clone()), spec.and_then(|spec| spec.unschedulable))
-    };
-    old.metadata.labels != new.metadata.labels
-        || allocatable(old) != allocatable(new)
-        || features(old) != features(new)
-        || placement(old) != placement(new)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
+    use xebec_client::cache::Change;
     use xebec_scheduler_core::Profile;
 
     use super::*;
