@@ -32,10 +32,8 @@ pub mod volume;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};
 pub use deprecated::{
-    attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
-};
-pub use internal::{
-    disruption, endpoint, ephemeral_volume, legacy_token, network_policy, pod_gc, pods, protection, replicaset,
+    attach_detach, autoscaler, cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, job,
+    legacy_token, namespace, network_policy, node, node_cidr, pod_gc, pods, protection, quota, replicaset,
     resource_claim, statefulset,
 };
 pub use resource::Resource;

@@ -205,11 +205,7 @@ impl Fake {
                         }
                         reply(&self.store(id(name), Some(body)))
                     }
-                    Method::PATCH => {
-                        let mut object = old;
-                        json_patch::merge(&mut object, &body);
-                        reply(&self.store(id(name), Some(object)))
-                    }
+                    Method::PATCH => reply(&self.store(id(name), Some(patched(old, body, &parts.headers)))),
                     _ => reply(&self.store(id(name), None)),
                 }
             }
@@ -291,4 +287,21 @@ fn discovery(path: &[&str], serves_later_kinds: bool) -> Option<Value> {
         }
         _ => None,
     }
+}
+
+/// Of a strategic merge patch, only the conditions are merged by their key.
+fn patched(mut object: Value, mut patch: Value, headers: &http::HeaderMap) -> Value {
+    if headers[http::header::CONTENT_TYPE] == "application/strategic-merge-patch+json"
+        && let Some(Value::Array(conditions)) = patch.pointer_mut("/status/conditions")
+    {
+        for condition in conditions {
+            let mut stored = object["status"]["conditions"].as_array().into_iter().flatten();
+            let mut merged = stored.find(|old| old["type"] == condition["type"]).cloned().unwrap_or_default();
+            json_patch::merge(&mut merged, condition);
+            *condition = merged;
+        }
+    }
+
+    json_patch::merge(&mut object, &patch);
+    object
 }

@@ -15,7 +15,7 @@ use k8s_openapi::api::{
     certificates::v1::CertificateSigningRequest,
     coordination::v1::Lease,
     core::v1::{
-        ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController,
+        ConfigMap, Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, ReplicationController,
         ResourceQuota, Secret, Service, ServiceAccount, Taint,
     },
     discovery::v1::EndpointSlice,
@@ -29,9 +29,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{Api, api::ListParams};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
+use xebec_cached_pod::CachedPod;
 use xebec_client::internal::with_causes;
 use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
@@ -70,7 +72,7 @@ const API_SERVERS_MAX: usize = 256;
 
 /// Everything the controllers see: one cache per kind, shared by all of them, kept warm on masters that do not lead.
 pub(crate) struct Informers {
-    pub(crate) pods: Arc<Informer<Pod>>,
+    pub(crate) pods: Arc<Informer<CachedPod>>,
     pub(crate) nodes: Arc<Informer<Node>>,
     pub(crate) leases: Arc<Informer<Lease>>,
     pub(crate) namespaces: Arc<Informer<Namespace>>,
@@ -130,6 +132,14 @@ struct Watched {
     resource: Resource,
     scope: Scope,
     cache: Arc<dyn AnyInformer>,
+    known_fields: KnownFields,
+}
+
+/// Reduces an object's JSON to the fields that our types have. The cached object would not do: it may be older.
+type KnownFields = fn(&str) -> Option<Value>;
+
+fn known_fields<K: Cached + Serialize>(json: &str) -> Option<Value> {
+    serde_json::to_value(serde_json::from_str::<K>(json).ok()?).ok()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -155,7 +165,7 @@ impl InformerFactory<'_> {
     where
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
-        self.of(self.caches.all(self.client, self.stop), Scope::All, indexes)
+        self.of(self.caches.all(self.client, self.stop), Scope::All, indexes, known_fields::<K>)
     }
 
     fn later<K: Cached + Object + Serialize>(&mut self) -> Arc<LaterInformer<K>>
@@ -164,7 +174,12 @@ impl InformerFactory<'_> {
     {
         let informer = LaterInformer::<K>::start(self.client, self.stop);
         let cache = Arc::clone(&informer.objects);
-        self.kinds.push(Watched { resource: Resource::of::<K>(), scope: Scope::WhileServed, cache });
+        self.kinds.push(Watched {
+            resource: Resource::of::<K>(),
+            scope: Scope::WhileServed,
+            cache,
+            known_fields: known_fields::<K>,
+        });
         informer
     }
 
@@ -175,14 +190,15 @@ impl InformerFactory<'_> {
             Scope::Name(name) => Cache::builder(Api::all(client)).fields(&format!("metadata.name={name}")),
             Scope::Namespace(namespace) => Cache::builder(Api::namespaced(client, namespace)),
         };
-        self.of(builder.keep_json().start(self.stop.clone()), scope, indexes)
+        self.of(builder.keep_json().start(self.stop.clone()), scope, indexes, known_fields::<ConfigMap>)
     }
 
-    fn of<K: Cached + Object + Serialize>(
+    fn of<K: Cached + Object>(
         &mut self,
         cache: Cache<K>,
         scope: Scope,
         indexes: &[Index<K>],
+        known_fields: KnownFields,
     ) -> Arc<Informer<K>>
     where
         <K as k8s_openapi::Resource>::Scope: 'static,
@@ -192,14 +208,14 @@ impl InformerFactory<'_> {
         }
 
         let informer = Informer::new(cache);
-        self.kinds.push(Watched { resource: Resource::of::<K>(), scope, cache: informer.clone() });
+        self.kinds.push(Watched { resource: Resource::of::<K>(), scope, cache: informer.clone(), known_fields });
         informer
     }
 }
 
-const POD_INDEXES: [Index<Pod>; 7] = [
+const POD_INDEXES: [Index<CachedPod>; 7] = [
     (CONTROLLER, indexes::by_controller),
-    (NODE, xebec_client::cache::by_node),
+    (NODE, indexes::by_node),
     (LABEL, indexes::by_label),
     (CLAIM, indexes::by_claim),
     (indexes::RESOURCE_CLAIM_USER, indexes::by_resource_claim),
@@ -225,20 +241,20 @@ const RESOURCE_CLAIM_INDEXES: [Index<ResourceClaim>; 2] =
 impl Informers {
     /// Starts every cache. They run until `stop`.
     pub(crate) fn open(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
-        // No controller replaces a Lease or a Secret whole, so their JSON is not kept.
+        // No controller replaces a pod, a Lease or a Secret whole, so their JSON is not kept.
         let leases = caches.leases(client, stop);
         let secrets = Cache::builder(Api::all(client.clone())).transform(strip_secret).start(stop.clone());
 
         let mut open = InformerFactory { caches, client, stop, kinds: Vec::new() };
         let informers = Self {
-            pods: open.of(caches.pods(client, stop), Scope::All, &POD_INDEXES),
+            pods: open.of(caches.cached_pods(client, stop), Scope::All, &POD_INDEXES, |_| None),
             nodes: open.all(&[]),
-            leases: open.of(leases, Scope::All, &[]),
+            leases: open.of(leases, Scope::All, &[], |_| None),
             namespaces: open.all(&[]),
             accounts: open.all(&[]),
             root_cas: open.config_maps(Scope::Name(service_account::ROOT_CA_CONFIG_MAP), &[]),
-            secrets: open.of(secrets, Scope::All, &[]),
-            services: open.all(&[(LABEL, indexes::by_selector)]),
+            secrets: open.of(secrets, Scope::All, &[], |_| None),
+            services: open.all(&[(LABEL, indexes::by_selector), (indexes::FEATURE, indexes::by_feature)]),
             endpoints: open.all(&[]),
             slices: open.all(&[(SERVICE, indexes::by_service)]),
             replica_sets: open.all(&[(CONTROLLER, indexes::by_controller)]),
@@ -300,13 +316,13 @@ impl Informers {
         self.pods.indexed_keys(indexes::NEEDS_OWN_RECONCILE, indexes::NEEDS_OWN_RECONCILE)
     }
 
-    fn cache_of(&self, resource: &Resource, key: &ObjectKey) -> Option<&dyn AnyInformer> {
+    fn kind_of(&self, resource: &Resource, key: &ObjectKey) -> Option<&Watched> {
         let holds_it = |kind: &&Watched| match kind.scope {
             Scope::All | Scope::WhileServed => true,
             Scope::Name(name) => name == key.name,
             Scope::Namespace(namespace) => namespace == key.namespace,
         };
-        self.kinds.iter().filter(|kind| kind.resource == *resource).find(holds_it).map(|kind| &*kind.cache)
+        self.kinds.iter().filter(|kind| kind.resource == *resource).find(holds_it)
     }
 
     /// Adds to a write the fields that our types do not know: those of its object, and those of the template that it is made from.
@@ -323,7 +339,11 @@ impl Informers {
         }
 
         let key = ObjectKey::new(target.namespace.as_deref().unwrap_or_default(), &target.name);
-        match self.cache_of(&target.resource, &key).and_then(|cache| cache.stored_and_known(&key)) {
+        let stored_and_known = |kind: &Watched| {
+            let json = kind.cache.stored(&key)?;
+            serde_json::from_str::<Value>(&json).ok().zip((kind.known_fields)(&json))
+        };
+        match self.kind_of(&target.resource, &key).and_then(stored_and_known) {
             Some((stored, known)) if is_patch => unknown_fields::restore_in_patch(body, &stored, &known),
             Some((stored, known)) => unknown_fields::restore(body, &stored, &known),
             None => {}
@@ -334,8 +354,8 @@ impl Informers {
     pub(crate) async fn catch_up(&self, written: &[PendingWrite], bound: Duration) -> bool {
         let wait = async {
             for write in written {
-                if let Some(cache) = self.cache_of(&write.resource, &write.key) {
-                    cache.catches_up(write).await;
+                if let Some(kind) = self.kind_of(&write.resource, &write.key) {
+                    kind.cache.catches_up(write).await;
                 }
             }
         };
@@ -346,7 +366,7 @@ impl Informers {
     /// its predecessor did last. Gives up after a bound, for the caches are then behind for another reason.
     pub(crate) async fn catch_up_with_store(&self, client: &kube::Client) {
         let newest = [
-            Resource::of::<Pod>(),
+            Resource::of::<CachedPod>(),
             Resource::of::<ReplicaSet>(),
             Resource::of::<Job>(),
             Resource::of::<Node>(),
@@ -472,7 +492,7 @@ impl Informers {
     }
 
     /// The pods of a namespace that have all of these labels.
-    pub(crate) fn pods_with(&self, namespace: &str, labels: Option<&BTreeMap<String, String>>) -> Vec<Arc<Pod>> {
+    pub(crate) fn pods_with(&self, namespace: &str, labels: Option<&BTreeMap<String, String>>) -> Vec<Arc<CachedPod>> {
         let terms: Vec<_> = indexes::label_keys(namespace, labels).map(|label| (LABEL, label)).collect();
         if terms.is_empty() { self.pods.namespace(namespace) } else { self.pods.intersection(&terms) }
     }

@@ -37,7 +37,6 @@ mod later_tests;
 mod metrics;
 #[cfg(test)]
 mod node_tests;
-mod pod_conditions;
 mod pod_metrics;
 #[cfg(test)]
 mod read_tests;

@@ -65,13 +65,45 @@ fn crowded(others: usize) -> Fake {
     fake
 }
 
+/// Nodes, Services, and the ReplicaSets and Jobs of other owners.
+fn wide(others: usize) -> Fake {
+    let fake = Fake::new();
+    for name in (0..others).map(|number| format!("other-{number}")) {
+        put(&fake, &ready_node(&name));
+        put(&fake, &namespaced("services", &name, json!({})));
+
+        for plural in ["replicasets", "jobs"] {
+            let (_, mut object) = namespaced(plural, &name, json!({}));
+            object["metadata"]["ownerReferences"] = json!([{ "kind": "Other", "uid": "other", "controller": true }]);
+            put(&fake, &(plural, object));
+        }
+    }
+    fake
+}
+
+fn ready_node(name: &str) -> Stored {
+    let addresses = json!([{ "type": "InternalIP", "address": "192.0.2.1" }]);
+    let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }], "addresses": addresses });
+    (
+        "nodes",
+        json!({ "metadata": { "name": name, "uid": name }, "spec": { "podCIDR": "10.244.0.0/24" }, "status": status }),
+    )
+}
+
+/// The reads of the kinds in [`crowded`].
 fn reads(cluster: &Cluster) -> u64 {
     let informers = &cluster.context.informers;
     informers.pods.reads() + informers.claims.reads() + informers.volumes.reads()
 }
 
+/// The reads of the kinds in [`wide`].
+fn wide_reads(cluster: &Cluster) -> u64 {
+    let informers = &cluster.context.informers;
+    informers.nodes.reads() + informers.services.reads() + informers.replica_sets.reads() + informers.jobs.reads()
+}
+
 /// The reads that follow from `change`, in a cluster that has settled.
-async fn reads_for(fake: &Fake, controller: &str, change: &[Stored]) -> u64 {
+async fn reads_for(fake: &Fake, controller: &str, change: &[Stored], reads: fn(&Cluster) -> u64) -> u64 {
     let cluster = start(fake, &[controller]);
     assert_eq!(cluster.loops.len(), 1, "{controller}");
     run_dry().await;
@@ -93,6 +125,12 @@ async fn a_change_costs_no_reads_of_other_objects() {
 
     for (controller, object) in [
         ("replicaset-controller", workload("replicasets")),
+        (
+            "replicationcontroller-controller",
+            namespaced("replicationcontrollers", "own", json!({ "selector": labels("own"), "replicas": 1 })),
+        ),
+        ("persistentvolumeclaim-protection-controller", namespaced("persistentvolumeclaims", "own", json!({}))),
+        ("resourceclaim-release-controller", namespaced("resourceclaims", "own", json!({}))),
         ("daemonset-controller", workload("daemonsets")),
         ("statefulset-controller", workload("statefulsets")),
         ("job-controller", workload("jobs")),
@@ -106,8 +144,8 @@ async fn a_change_costs_no_reads_of_other_objects() {
         ("resourceclaim-controller", namespaced("resourceclaimtemplates", "own", json!({}))),
     ] {
         let change = [pod("own"), object];
-        let beside_few = reads_for(&crowded(4), controller, &change).await;
-        let beside_many = reads_for(&crowded(40), controller, &change).await;
+        let beside_few = reads_for(&crowded(4), controller, &change, reads).await;
+        let beside_many = reads_for(&crowded(40), controller, &change, reads).await;
 
         // The number of reconciles depends on the order of events, but one pass over the others would add 36 reads.
         assert!(beside_many < beside_few + 18, "{controller}: {beside_few}, then {beside_many}");
@@ -117,10 +155,15 @@ async fn a_change_costs_no_reads_of_other_objects() {
 #[tokio::test(start_paused = true)]
 async fn a_controller_is_not_woken_by_what_it_does_not_read() {
     let policy = json!({ "policyTypes": ["Egress"], "egress": [{ "to": [{ "podSelector": {} }] }] });
-    let (plural, mut restarted) = pod("own");
-    restarted["status"]["containerStatuses"] = json!([{ "restartCount": 1 }]);
+    let (plural, mut started) = pod("own");
+    started["status"]["containerStatuses"] = json!([{ "containerID": "c" }]);
 
     for controller in [
+        "replicaset-controller",
+        "daemonset-controller",
+        "statefulset-controller",
+        "job-controller",
+        "disruption-controller",
         "endpointslice-controller",
         "network-policy-controller",
         "taint-eviction-controller",
@@ -128,12 +171,18 @@ async fn a_controller_is_not_woken_by_what_it_does_not_read() {
     ] {
         let fake = crowded(4);
         put(&fake, &pod("own"));
+        // While they are being deleted they adopt nothing, so that the pod changes only in its status.
+        for plural in ["replicasets", "daemonsets", "statefulsets", "jobs", "poddisruptionbudgets"] {
+            let (_, mut owner) = workload(plural);
+            owner["metadata"]["deletionTimestamp"] = json!("2027-01-01T00:00:00Z");
+            put(&fake, &(plural, owner));
+        }
         put(&fake, &namespaced("services", "all", json!({ "selector": { "app": "shop" } })));
         put(&fake, &namespaced("networkpolicies", "all", policy.clone()));
 
         let by_the_cache_itself = 1;
         assert_eq!(
-            reads_for(&fake, controller, &[(plural, restarted.clone())]).await,
+            reads_for(&fake, controller, &[(plural, started.clone())], reads).await,
             by_the_cache_itself,
             "{controller}"
         );
@@ -149,4 +198,32 @@ async fn a_new_leader_reads_no_pod_of_a_healthy_node() {
 
     assert_eq!(leader.context.informers.pods.len(), 40);
     assert_eq!(reads(&leader), reads(&standby));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_costs_no_reads_of_other_nodes_services_or_workloads() {
+    let mut relabelled = ready_node("other-0");
+    relabelled.1["metadata"]["labels"] = json!({ "a": "b" });
+
+    for (controller, object) in [
+        ("node-lifecycle-controller", ready_node("new")),
+        ("ttl-controller", ready_node("new")),
+        ("endpointslice-controller", ready_node("new")),
+        ("node-lb-controller", ready_node("new")),
+        ("node-ipam-controller", relabelled.clone()),
+        ("daemonset-controller", relabelled),
+        ("service-lb-controller", namespaced("services", "own", json!({ "type": "LoadBalancer" }))),
+        ("deployment-controller", workload("deployments")),
+        ("cronjob-controller", namespaced("cronjobs", "own", json!({ "schedule": "@daily", "suspend": true }))),
+    ] {
+        let change = [object];
+        let [few, many] = [4, 40].map(wide);
+        for fake in [&few, &many] {
+            put(fake, &workload("daemonsets"));
+        }
+
+        let beside_few = reads_for(&few, controller, &change, wide_reads).await;
+        let beside_many = reads_for(&many, controller, &change, wide_reads).await;
+        assert!(beside_many < beside_few + 18, "{controller}: {beside_few}, then {beside_many}");
+    }
 }

@@ -14,10 +14,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::{
-        core::v1::Pod,
-        policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus},
-    },
+    api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus},
     apimachinery::pkg::{
         apis::meta::v1::{Condition, Time},
         util::intstr::IntOrString,
@@ -25,19 +22,18 @@ use k8s_openapi::{
 };
 use serde_json::json;
 use xebec_api::typed::enums::{ConditionStatus, PdbConditionType, PodConditionType};
+use xebec_cached_pod::CachedPod;
 
-#[allow(deprecated)]
-pub use crate::deprecated::spare;
 use crate::{
     action::{Action, Target},
-    internal::{deployment::resolve_percent, pods, replicaset::count},
+    internal::{deployment::resolve_percent, pod_conditions::with_fields, pods, replicaset::count},
     meta, selector,
 };
 
 /// Time after which an eviction that deleted no pod no longer counts, and a stale DisruptionTarget condition is reset.
 const DELETION_SECONDS: i64 = 120;
 const ALLOWED: &str = PdbConditionType::DisruptionAllowed.as_str();
-const TARGET: &str = PodConditionType::DisruptionTarget.as_str();
+const TARGET: PodConditionType = PodConditionType::DisruptionTarget;
 
 /// A pod's controller, as far as a budget depends on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +57,7 @@ pub struct Observed {
     /// The budget to reconcile, as cached.
     pub budget: Arc<PodDisruptionBudget>,
     /// The selected pods with their controllers; [`needs_owners`] says whether those matter.
-    pub pods: Vec<(Arc<Pod>, Owner)>,
+    pub pods: Vec<(Arc<CachedPod>, Owner)>,
     /// When each entry of `status.disruptedPods` was first observed. The entry's own time is by the API server's clock, whose
     /// skew may exceed the timeout.
     pub evicted: BTreeMap<String, Timestamp>,
@@ -71,7 +67,7 @@ pub struct Observed {
 
 /// Whether a budget selects a pod.
 #[must_use]
-pub fn selects(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
+pub fn selects(budget: &PodDisruptionBudget, pod: &CachedPod) -> bool {
     let wanted = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     meta::namespace(budget) == meta::namespace(pod)
         && wanted.is_some_and(|wanted| selector::matches(wanted, pod.metadata.labels.as_ref()))
@@ -238,34 +234,34 @@ fn set_condition(status: &mut PodDisruptionBudgetStatus, value: &str, reason: &s
 
 /// Whether a pod is marked as the target of a disruption that has not come yet.
 #[must_use]
-pub fn is_target(pod: &Pod) -> bool {
+pub fn is_target(pod: &CachedPod) -> bool {
     // The kubelet terminates a pod without deleting it, however long its grace period is.
-    pods::condition(pod, TARGET).is_some_and(|mark| {
-        ConditionStatus::True.is(&mark.status) && mark.reason.as_deref() != Some("TerminationByKubelet")
-    }) && !meta::is_deleting(pod)
-        && !pods::is_terminated(pod)
+    pod.true_condition(TARGET).is_some_and(|mark| &*mark.reason != "TerminationByKubelet")
+        && !meta::is_deleting(pod)
+        && !pod.is_terminated()
 }
 
 /// Takes the mark of a disruption off a pod that was not deleted after all. `since` is when the mark was first seen: the time in
 /// it is by the clock of the API server that made it.
 #[must_use]
-pub fn clear_stale_target(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Action> {
+pub fn clear_stale_target(pod: &CachedPod, since: Timestamp, now: Timestamp) -> Vec<Action> {
     if !is_target(pod) {
         return Vec::new();
     }
     if let Some(after) = meta::until(now, meta::after_seconds(since, DELETION_SECONDS)) {
         return vec![Action::Wake { after }];
     }
-    let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    for condition in conditions.iter_mut().filter(|condition| condition.type_ == TARGET) {
-        condition.status = ConditionStatus::False.to_string();
-        condition.reason = None;
-        condition.message = None;
-        condition.observed_generation = pod.metadata.generation;
-        condition.last_transition_time = Some(meta::wire_time(now));
-    }
 
-    // The patch replaces all conditions, so it must not apply after a write of the kubelet.
+    let fields = json!({
+        "status": ConditionStatus::False.as_str(),
+        "reason": null,
+        "message": null,
+        "observedGeneration": pod.metadata.generation,
+        "lastTransitionTime": meta::wire_time(now),
+    });
+    let conditions = with_fields(pod, TARGET, fields);
+
+    // The patch must not apply after a write of the kubelet.
     let metadata = json!({ "resourceVersion": pod.metadata.resource_version });
     let body = json!({ "metadata": metadata, "status": { "conditions": conditions } });
     vec![Action::Patch { target: Target::of(pod), subresource: Some("status"), body }]
@@ -340,10 +336,12 @@ mod tests {
             let mark =
                 json!({ "type": "DisruptionTarget", "status": status, "lastTransitionTime": "1969-12-01T00:00:00Z" });
             let status = json!({ "phase": phase, "conditions": [mark] });
-            serde_json::from_value::<Pod>(json!({ "metadata": { "name": "p", "namespace": "a" }, "status": status }))
-                .unwrap()
+            serde_json::from_value::<CachedPod>(
+                json!({ "metadata": { "name": "p", "namespace": "a" }, "status": status }),
+            )
+            .unwrap()
         };
-        let after = |pod: &Pod, seconds| {
+        let after = |pod: &CachedPod, seconds| {
             let actions =
                 clear_stale_target(pod, Timestamp::UNIX_EPOCH, meta::after_seconds(Timestamp::UNIX_EPOCH, seconds));
             actions.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -358,8 +356,8 @@ mod tests {
     #[test]
     fn a_stale_mark_loses_its_reason_unless_the_kubelet_set_it() {
         let clear = |reason: &str| {
-            let status = json!({ "conditions": [{ "type": TARGET, "status": "True", "reason": reason }] });
-            let pod: Arc<Pod> =
+            let status = json!({ "conditions": [{ "type": TARGET.as_str(), "status": "True", "reason": reason }] });
+            let pod: Arc<CachedPod> =
                 crate::testing::parse(json!({ "metadata": { "resourceVersion": "7" }, "status": status }));
             clear_stale_target(&pod, Timestamp::UNIX_EPOCH, meta::after_seconds(Timestamp::UNIX_EPOCH, 120))
         };

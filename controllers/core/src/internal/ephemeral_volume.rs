@@ -8,26 +8,27 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::{
-    api::core::v1::{PersistentVolumeClaim, Pod, Volume},
+    api::core::v1::{PersistentVolumeClaim, Volume},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use xebec_cached_pod::CachedPod;
 
-use crate::{action::Action, internal::pods, meta};
+use crate::{action::Action, meta};
 
-fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
-    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter(|volume| volume.ephemeral.is_some())
+fn volumes(pod: &CachedPod) -> impl Iterator<Item = &Volume> {
+    pod.spec.volumes.iter().flatten().filter(|volume| volume.ephemeral.is_some())
 }
 
 /// Whether a pod has such volumes.
 #[must_use]
-pub fn has_any(pod: &Pod) -> bool {
+pub fn has_any(pod: &CachedPod) -> bool {
     volumes(pod).next().is_some()
 }
 
 /// Creates the claims that are missing; `known` names those of the namespace.
 #[must_use]
-pub fn reconcile(pod: &Pod, known: &BTreeSet<String>) -> Vec<Action> {
-    if meta::is_deleting(pod) || pods::is_terminated(pod) {
+pub fn reconcile(pod: &CachedPod, known: &BTreeSet<String>) -> Vec<Action> {
+    if meta::is_deleting(pod) || pod.is_terminated() {
         return Vec::new();
     }
 
@@ -62,7 +63,7 @@ mod tests {
             { "name": "x", "emptyDir": {} },
             { "name": "v", "ephemeral": { "volumeClaimTemplate": { "spec": { "accessModes": ["ReadWriteOnce"] } } } },
         ] } });
-        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let pod: CachedPod = serde_json::from_value(pod).unwrap();
         let shown: Vec<_> = reconcile(&pod, &BTreeSet::new()).iter().map(ToString::to_string).collect();
         assert_eq!(shown, ["create persistentvolumeclaims a/p-v"]);
         assert!(reconcile(&pod, &["p-v".to_owned()].into()).is_empty());

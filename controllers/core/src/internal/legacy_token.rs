@@ -10,8 +10,9 @@
 use std::{sync::Arc, time::Duration};
 
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
 use serde_json::{Value, json};
+use xebec_cached_pod::CachedPod;
 
 use crate::{Action, DeleteOptions, Target, meta};
 
@@ -30,7 +31,7 @@ pub struct Observed {
     /// The ServiceAccount that it names.
     pub account: Option<Arc<ServiceAccount>>,
     /// The pods of its namespace.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// The tracking ConfigMap. Without it, nothing is known to be unused.
     pub tracking: Option<Arc<ConfigMap>>,
     /// How long a token must be unused to be invalidated, and then invalid to be deleted.
@@ -75,8 +76,8 @@ fn clean_up(observed: &Observed) -> Option<Action> {
 }
 
 /// Whether a pod needs the Secret for a volume, a container's environment or an image.
-fn uses(pod: &Pod, secret: &Secret) -> bool {
-    refers_to(&json!(pod.spec), meta::name(secret))
+fn uses(pod: &CachedPod, secret: &Secret) -> bool {
+    refers_to(&json!(*pod.spec), meta::name(secret))
 }
 
 /// Searches a part of a pod's spec, whose type bounds the depth. Volume plugins and containers share these field names.

@@ -19,6 +19,7 @@ pub mod network_policy;
 pub mod node;
 pub mod node_cidr;
 pub mod pod_changes;
+mod pod_conditions;
 pub mod pod_gc;
 pub mod pods;
 pub mod protection;

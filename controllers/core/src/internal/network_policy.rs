@@ -9,14 +9,15 @@
 
 mod resolver;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use k8s_openapi::api::{
-    core::v1::{ConfigMap, Namespace, Pod, Service},
+    core::v1::{ConfigMap, Namespace, Service},
     networking::v1::NetworkPolicy,
 };
 use serde::Serialize;
 use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy};
+use xebec_cached_pod::CachedPod;
 
 use self::resolver::Resolver;
 use crate::{action::Action, meta};
@@ -29,7 +30,7 @@ const BYTES_MAX: usize = 1_000_000;
 const RULES_MAX: usize = 1000;
 
 /// The pods of a namespace that have all of some labels.
-pub type PodsWith<'a> = &'a dyn Fn(&str, Option<&BTreeMap<String, String>>) -> Vec<Arc<Pod>>;
+pub type PodsWith<'a> = &'a dyn Fn(&str, Option<&BTreeMap<String, String>>) -> Vec<Arc<CachedPod>>;
 
 /// What peers are looked up in.
 pub struct Cluster<'a> {
@@ -79,6 +80,15 @@ pub fn selects_namespaces(policy: &NetworkPolicy) -> bool {
         spec.clone().flat_map(|spec| spec.ingress.iter().flatten()).flat_map(|rule| rule.from.iter().flatten());
     let destinations = spec.flat_map(|spec| spec.egress.iter().flatten()).flat_map(|rule| rule.to.iter().flatten());
     sources.chain(destinations).any(|peer| peer.namespace_selector.is_some())
+}
+
+/// The addresses of a pod that policies apply to: none on the host's network, and none that it has given back.
+#[must_use]
+pub fn addresses(pod: &CachedPod) -> Vec<IpAddr> {
+    if pod.spec.host_network == Some(true) || pod.is_terminated() {
+        return Vec::new();
+    }
+    pod.status.pod_ips.iter().filter_map(|address| address.parse().ok()).collect()
 }
 
 /// The policy for the nodes, and whether it has all its rules. Allowing less is safe; a policy that is not written would

@@ -11,15 +11,14 @@
 use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 use xebec_api::typed::enums::PodPhase;
+use xebec_cached_pod::CachedPod;
 
-#[allow(deprecated)]
-pub use crate::deprecated::Home;
 use crate::{
     action::Action,
-    internal::{node, pods},
+    internal::{node, pod_conditions::with_disruption},
     meta,
 };
 
@@ -43,7 +42,7 @@ pub enum NodeState {
 #[derive(Debug)]
 pub struct Observed {
     /// The pod to reconcile, as cached.
-    pub pod: Arc<Pod>,
+    pub pod: Arc<CachedPod>,
     /// What is known of the node that the pod is bound to.
     pub home: NodeState,
     /// The current time; the core reads no clock.
@@ -62,14 +61,14 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     if !is_garbage {
         return Vec::new();
     }
-    if pods::is_terminated(pod) {
+    if pod.is_terminated() {
         return vec![Action::delete_now(pod)];
     }
 
     // A Job may wait for the pod to end before it replaces it.
     let mut status = json!({ "phase": "Failed", "observedGeneration": pod.metadata.generation });
     if matches!(observed.home, NodeState::Absent) {
-        let conditions = node::with_disruption(pod, observed.now, "DeletionByPodGC", "PodGC: node no longer exists");
+        let conditions = with_disruption(pod, observed.now, "DeletionByPodGC", "PodGC: node no longer exists");
         status["conditions"] = json!(conditions);
     }
     vec![node::patch_pod_status(pod, status), Action::delete_now(pod)]
@@ -80,20 +79,19 @@ fn is_out_of_service(home: &Node) -> bool {
     !node::is_ready(home) && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-fn is_evicted(pod: &Pod) -> bool {
-    PodPhase::of(pod) == Some(PodPhase::Failed)
-        && pod.status.as_ref().and_then(|status| status.reason.as_deref()) == Some("Evicted")
+fn is_evicted(pod: &CachedPod) -> bool {
+    pod.status.phase == Some(PodPhase::Failed) && pod.status.reason.as_deref() == Some("Evicted")
 }
 
 /// Removes terminated pods beyond a threshold, evicted ones first and then the oldest; 0 keeps all.
 #[must_use]
-pub fn reconcile_terminated(all: &[Arc<Pod>], threshold: usize) -> Vec<Action> {
+pub fn reconcile_terminated(all: &[Arc<CachedPod>], threshold: usize) -> Vec<Action> {
     if threshold == 0 {
         return Vec::new();
     }
-    let mut ended: Vec<_> = all.iter().filter(|pod| pods::is_terminated(pod) && !meta::is_deleting(&***pod)).collect();
+    let mut ended: Vec<_> = all.iter().filter(|pod| pod.is_terminated() && !meta::is_deleting(&***pod)).collect();
     let surplus = ended.len().saturating_sub(threshold);
-    ended.sort_by_key(|pod| (!is_evicted(pod), meta::created(&***pod), meta::name(&***pod).to_owned()));
+    ended.sort_by_key(|&pod| (!is_evicted(pod), meta::created(&**pod), meta::name(&**pod)));
     ended.into_iter().take(surplus).map(|pod| Action::delete_now(&**pod)).collect()
 }
 
@@ -123,7 +121,9 @@ mod tests {
     #[test]
     fn evicted_pods_are_collected_first() {
         let pods = [("a", ""), ("b", "Evicted")].map(|(name, reason)| {
-            parse::<Pod>(json!({ "metadata": { "name": name }, "status": { "phase": "Failed", "reason": reason } }))
+            parse::<CachedPod>(
+                json!({ "metadata": { "name": name }, "status": { "phase": "Failed", "reason": reason } }),
+            )
         });
         assert_eq!(printed(&reconcile_terminated(&pods, 1)), ["delete pods b now"]);
     }

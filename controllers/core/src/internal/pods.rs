@@ -8,10 +8,11 @@ use std::{
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::core::v1::{Pod, PodCondition, PodTemplateSpec},
+    api::core::v1::{Pod, PodTemplateSpec},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use xebec_api::typed::enums::{PodConditionType, PodPhase, is_sidecar};
+use xebec_cached_pod::CachedPod;
 
 use crate::meta::{self, Object};
 
@@ -21,58 +22,32 @@ const AGE_SECONDS_MIN: i64 = 10;
 /// Longest name of a pod or a ReplicaSet (a DNS subdomain).
 pub(crate) const NAME_BYTES_MAX: usize = 253;
 
-/// `status.phase`, empty before the API server has set it.
-#[must_use]
-pub fn phase(pod: &Pod) -> &str {
-    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
-}
-
-/// Whether all containers have ended for good.
-#[must_use]
-pub fn is_terminated(pod: &Pod) -> bool {
-    PodPhase::of(pod).is_some_and(PodPhase::is_terminal)
-}
-
 /// Whether the pod counts towards a workload's replicas: neither ended nor being deleted.
 #[must_use]
-pub fn is_active(pod: &Pod) -> bool {
-    !is_terminated(pod) && !meta::is_deleting(pod)
-}
-
-/// The condition of that type.
-#[must_use]
-pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    pod.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind)
+pub fn is_active(pod: &CachedPod) -> bool {
+    !pod.is_terminated() && !meta::is_deleting(pod)
 }
 
 /// Whether condition `Ready` holds.
 #[must_use]
-pub fn is_ready(pod: &Pod) -> bool {
-    PodConditionType::Ready.find_true(pod).is_some()
-}
-
-/// The node the pod is bound to, empty when it is not.
-#[must_use]
-pub fn node_name(pod: &Pod) -> &str {
-    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+pub fn is_ready(pod: &CachedPod) -> bool {
+    pod.true_condition(PodConditionType::Ready).is_some()
 }
 
 /// How long to wait before a terminated pod is replaced; `None` if it can be now. Only a pod that its kubelet rejected
 /// waits, to prevent a hot loop: it has failed with a reason, and never started a container.
 #[must_use]
-pub fn stays_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
-    let status = pod.status.as_ref()?;
-    let mut containers = status.container_statuses.iter().flatten();
-    let has_run = containers.any(|container| container.container_id.as_ref().is_some_and(|id| !id.is_empty()));
-    if has_run || PodPhase::of(pod) != Some(PodPhase::Failed) || status.reason.is_none() {
+pub fn stays_for(pod: &CachedPod, now: Timestamp) -> Option<Duration> {
+    let has_run = pod.status.containers.iter().any(|container| container.has_container_id);
+    if has_run || pod.status.phase != Some(PodPhase::Failed) || pod.status.reason.is_none() {
         return None;
     }
     meta::until(now, meta::after_seconds(meta::created(pod), AGE_SECONDS_MIN))
 }
 
 /// Since when the pod is ready.
-fn ready_since(pod: &Pod) -> Option<Timestamp> {
-    PodConditionType::Ready.find_true(pod).and_then(|ready| ready.last_transition_time.as_ref()).map(|time| time.0)
+fn ready_since(pod: &CachedPod) -> Option<Timestamp> {
+    pod.true_condition(PodConditionType::Ready)?.last_transition_time
 }
 
 /// Whether a pod has been ready for its `minReadySeconds`.
@@ -88,7 +63,7 @@ pub enum Availability {
 
 /// Availability of a pod at `now`.
 #[must_use]
-pub fn availability(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Availability {
+pub fn availability(pod: &CachedPod, min_ready_seconds: i32, now: Timestamp) -> Availability {
     if !is_ready(pod) {
         return Availability::NotReady;
     }
@@ -106,13 +81,12 @@ pub fn availability(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Availa
 }
 
 /// Restarts of the pod's most restarted container, and of its most restarted sidecar.
-fn restarts(pod: &Pod) -> (i32, i32) {
-    let Some(status) = &pod.status else { return (0, 0) };
-    let regular = status.container_statuses.iter().flatten().map(|container| container.restart_count).max();
+fn restarts(pod: &CachedPod) -> (i32, i32) {
+    let regular = pod.status.containers.iter().map(|container| container.restart_count).max();
 
-    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let init = pod.spec.init_containers.iter().flatten();
     let sidecars: BTreeSet<&str> = init.filter(|init| is_sidecar(init)).map(|init| init.name.as_str()).collect();
-    let statuses = status.init_container_statuses.iter().flatten();
+    let statuses = pod.status.init_containers.iter();
     let sidecar = statuses.filter(|init| sidecars.contains(init.name.as_str())).map(|init| init.restart_count).max();
     (regular.unwrap_or(0), sidecar.unwrap_or(0))
 }
@@ -126,7 +100,7 @@ fn age_class(now: Timestamp, since: Timestamp) -> u32 {
 /// Sorts the pods to delete first to the front, in upstream's order
 /// (`pkg/controller/controller_utils.go`, `ActivePodsWithRanks`). `neighbours` is how many pods of the same owner share
 /// the pod's node.
-pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbours: impl Fn(&Pod) -> usize) {
+pub fn rank_for_deletion<P: AsRef<CachedPod>>(pods: &mut [P], now: Timestamp, neighbours: impl Fn(&P) -> usize) {
     // Within an age class, restarts count only between pods that became ready in the same second. Otherwise the UID decides.
     let mut lowest_uids: BTreeMap<Option<Timestamp>, String> = BTreeMap::new();
     pods.sort_by(|a, b| meta::uid(a.as_ref()).cmp(meta::uid(b.as_ref())));
@@ -134,9 +108,9 @@ pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbou
         lowest_uids.entry(ready_since(pod)).or_insert_with(|| meta::uid(pod).to_owned());
     }
 
-    pods.sort_by_cached_key(|pod| {
-        let pod = pod.as_ref();
-        let phase = match PodPhase::of(pod) {
+    pods.sort_by_cached_key(|item| {
+        let pod = item.as_ref();
+        let phase = match pod.status.phase {
             Some(PodPhase::Pending) => 0,
             Some(PodPhase::Unknown) => 1,
             _ => 2,
@@ -147,11 +121,11 @@ pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbou
         let ready_age = ready_since(pod).map(|since| age_class(now, since));
 
         (
-            !node_name(pod).is_empty(),
+            pod.is_bound(),
             phase,
             is_ready(pod),
             cost,
-            Reverse(neighbours(pod)),
+            Reverse(neighbours(item)),
             ready_age.unwrap_or(0),
             lowest_uids.get(&ready_since(pod)),
             Reverse(restarts(pod)),

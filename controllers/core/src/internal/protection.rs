@@ -11,15 +11,15 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::{
-    core::v1::{PersistentVolume, PersistentVolumeClaim, Pod},
+    core::v1::{PersistentVolume, PersistentVolumeClaim},
     storage::v1::VolumeAttributesClass,
 };
 use serde_json::json;
 use xebec_api::typed::{enums::VolumePhase, volume::is_ephemeral_of};
+use xebec_cached_pod::CachedPod;
 
 use crate::{
     action::Action,
-    internal::pods,
     meta::{self, Object},
 };
 
@@ -29,8 +29,8 @@ const ATTRIBUTES_CLASS: &str = "kubernetes.io/vac-protection";
 
 /// Names of the claims that a pod uses.
 #[must_use]
-pub fn claims_of(pod: &Pod) -> Vec<String> {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+pub fn claims_of(pod: &CachedPod) -> Vec<String> {
+    let volumes = pod.spec.volumes.iter().flatten();
     let names = volumes.filter_map(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
         (Some(source), _) => Some(source.claim_name.clone()),
         (None, Some(_)) => Some(format!("{}-{}", meta::name(pod), volume.name)),
@@ -41,20 +41,20 @@ pub fn claims_of(pod: &Pod) -> Vec<String> {
 
 /// Keeps a claim for the pods of its namespace. One without a node has not seen it yet.
 #[must_use]
-pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Action> {
-    let uses = |pod: &Arc<Pod>| {
+pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<CachedPod>]) -> Option<Action> {
+    let uses = |pod: &Arc<CachedPod>| {
         // In a foreground deletion such a pod waits for its own claim.
         let is_shut_down = pod.metadata.deletion_grace_period_seconds == Some(0);
         let holds_own = !is_shut_down && is_ephemeral_of(claim, meta::uid(&**pod));
-        mounts(pod, claim, holds_own) && !pods::node_name(pod).is_empty()
+        mounts(pod, claim, holds_own) && pod.is_bound()
     };
 
     keep(claim, CLAIM, || pods.iter().any(uses))
 }
 
 /// Whether a pod names a claim. The claim of an ephemeral volume counts only if it is the pod's own.
-pub(crate) fn mounts(pod: &Pod, claim: &PersistentVolumeClaim, is_own: bool) -> bool {
-    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+pub(crate) fn mounts(pod: &CachedPod, claim: &PersistentVolumeClaim, is_own: bool) -> bool {
+    let mut volumes = pod.spec.volumes.iter().flatten();
     volumes.any(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
         (Some(source), _) => source.claim_name == meta::name(claim),
         (None, Some(_)) => is_own && format!("{}-{}", meta::name(pod), volume.name) == meta::name(claim),
@@ -128,12 +128,12 @@ mod tests {
             body["metadata"].as_object_mut().unwrap().extend(meta.as_object().unwrap().clone());
             serde_json::from_value(body).unwrap()
         };
-        let pod = |node: &str| -> Arc<Pod> {
+        let pod = |node: &str| -> Arc<CachedPod> {
             let volumes = json!([{ "name": "v", "persistentVolumeClaim": { "claimName": "c" } }]);
             let spec = json!({ "containers": [], "nodeName": node, "volumes": volumes });
             Arc::new(serde_json::from_value(json!({ "metadata": { "name": "p" }, "spec": spec })).unwrap())
         };
-        let finalizers = |claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]| {
+        let finalizers = |claim: &PersistentVolumeClaim, pods: &[Arc<CachedPod>]| {
             let Some(Action::Patch { body, .. }) = keep_claim(claim, pods) else { return None };
             Some(body["metadata"]["finalizers"].clone())
         };

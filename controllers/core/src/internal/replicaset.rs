@@ -17,13 +17,14 @@ use k8s_openapi::{
     api::{
         apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus},
         core::v1::{
-            Pod, PodTemplateSpec, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
+            PodTemplateSpec, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
         },
     },
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
 use serde::Serialize;
 use xebec_api::typed::enums::{ConditionStatus, ReplicaSetConditionType};
+use xebec_cached_pod::CachedPod;
 
 use crate::{
     Failure,
@@ -44,9 +45,9 @@ pub struct Observed<O> {
     /// The ReplicaSet or ReplicationController.
     pub owner: Arc<O>,
     /// The pods that it controls, and the orphans in its namespace.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// Pods of its siblings under the same controller, which make a node crowded.
-    pub related: Vec<Arc<Pod>>,
+    pub related: Vec<Arc<CachedPod>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
@@ -165,9 +166,9 @@ where
     }
 
     // As upstream, only active pods are released.
-    let matches = |pod: &Pod| selector::matches(&wanted, pod.metadata.labels.as_ref());
+    let matches = |pod: &CachedPod| selector::matches(&wanted, pod.metadata.labels.as_ref());
     let alive =
-        observed.pods.iter().filter(|pod| pods::is_active(pod) || !pods::is_terminated(pod) && matches(pod)).cloned();
+        observed.pods.iter().filter(|pod| pods::is_active(pod) || !pod.is_terminated() && matches(pod)).cloned();
     let claimed = claim(owner, &wanted, alive);
     let mut actions = claimed.actions;
     let (terminating, active): (Vec<_>, Vec<_>) = claimed.owned.into_iter().partition(|pod| meta::is_deleting(&**pod));
@@ -189,7 +190,7 @@ where
     actions
 }
 
-fn scale<O: Replicating>(observed: &Observed<O>, mut active: Vec<Arc<Pod>>, actions: &mut Vec<Action>)
+fn scale<O: Replicating>(observed: &Observed<O>, mut active: Vec<Arc<CachedPod>>, actions: &mut Vec<Action>)
 where
     O::Scope: 'static,
 {
@@ -209,10 +210,10 @@ where
     let mut crowd: BTreeMap<String, usize> = BTreeMap::new();
     if O::KIND == "ReplicaSet" && meta::controller_of(owner.metadata()).is_some() {
         for pod in active.iter().chain(&observed.related).filter(|pod| pods::is_active(pod)) {
-            *crowd.entry(pods::node_name(pod).to_owned()).or_default() += 1;
+            *crowd.entry(pod.node_name.clone()).or_default() += 1;
         }
     }
-    pods::rank_for_deletion(&mut active, observed.now, |pod| crowd.get(pods::node_name(pod)).copied().unwrap_or(0));
+    pods::rank_for_deletion(&mut active, observed.now, |pod| crowd.get(&pod.node_name).copied().unwrap_or(0));
     for pod in &active[..surplus] {
         actions.push(Action::delete(&**pod));
         actions.push(Action::normal(owner, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(&**pod))));
@@ -221,7 +222,7 @@ where
 
 fn status<O: Replicating>(
     observed: &Observed<O>,
-    active: &[Arc<Pod>],
+    active: &[Arc<CachedPod>],
     terminating: usize,
 ) -> (ReplicaSetStatus, Option<Timestamp>) {
     let owner = &*observed.owner;

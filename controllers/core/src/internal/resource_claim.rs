@@ -14,13 +14,14 @@ use std::{collections::HashMap, sync::Arc};
 
 use k8s_openapi::{
     api::{
-        core::v1::{Pod, PodResourceClaimStatus},
+        core::v1::PodResourceClaimStatus,
         resource::v1::{ResourceClaim, ResourceClaimTemplate},
     },
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
 };
 use serde_json::json;
 use xebec_api::internal::EXTENDED_CLAIM;
+use xebec_cached_pod::CachedPod;
 
 use crate::{Action, batch::Batch, meta};
 
@@ -28,21 +29,24 @@ use crate::{Action, batch::Batch, meta};
 const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 
 /// The entries of `spec.resourceClaims` that name a template, each with that name.
-pub fn templates_of(pod: &Pod) -> impl Iterator<Item = (&str, &str)> {
-    let entries = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+pub fn templates_of(pod: &CachedPod) -> impl Iterator<Item = (&str, &str)> {
+    let entries = pod.spec.resource_claims.iter().flatten();
     entries.filter_map(|entry| Some((entry.name.as_str(), entry.resource_claim_template_name.as_deref()?)))
 }
 
 /// Whether a pod has, or is to get, a claim of its own.
-#[doc(hidden)]
-pub fn has_own_claims(pod: &Pod) -> bool {
+pub fn has_own_claims(pod: &CachedPod) -> bool {
     templates_of(pod).next().is_some() || reservations::extended_claim_of(pod).is_some()
 }
 
 /// Creates the missing claims and records them in the pod's status; deletes them once the pod has terminated. `claims`
 /// are those that the pod owns, and `templates` those of its namespace.
 #[must_use]
-pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<ResourceClaimTemplate>]) -> Vec<Action> {
+pub fn reconcile(
+    pod: &CachedPod,
+    claims: &[Arc<ResourceClaim>],
+    templates: &[Arc<ResourceClaimTemplate>],
+) -> Vec<Action> {
     let by_entry: HashMap<_, _> =
         claims.iter().rev().filter_map(|claim| Some((meta::annotation(&**claim, POD_CLAIM_NAME)?, claim))).collect();
     let generated = |entry: &str| by_entry.get(entry).copied();
@@ -57,7 +61,7 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
         return Vec::new();
     }
 
-    let before = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
+    let before = &pod.allocation.resource_claims;
     let mut statuses = before.clone();
     let mut batch = Batch::default();
     for (entry, template_name) in templates_of(pod) {
@@ -77,13 +81,13 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
     }
 
     let mut actions = batch.finish();
-    if statuses != before {
+    if statuses != *before {
         actions.push(Action::patch_status(pod, json!({ "resourceClaimStatuses": statuses })));
     }
     actions
 }
 
-fn from_template(pod: &Pod, entry: &str, template: &ResourceClaimTemplate) -> ResourceClaim {
+fn from_template(pod: &CachedPod, entry: &str, template: &ResourceClaimTemplate) -> ResourceClaim {
     let given = template.spec.metadata.clone().unwrap_or_default();
     let mut annotations = given.annotations.unwrap_or_default();
     annotations.insert(POD_CLAIM_NAME.to_owned(), entry.to_owned());
@@ -106,7 +110,7 @@ mod tests {
     use super::*;
     use crate::testing::{parse, printed, written};
 
-    fn pod(status: &Value) -> Arc<Pod> {
+    fn pod(status: &Value) -> Arc<CachedPod> {
         let spec = json!({ "containers": [], "resourceClaims": [{ "name": "gpu", "resourceClaimTemplateName": "t" }] });
         parse(json!({ "metadata": { "name": "p", "uid": "p" }, "spec": spec, "status": status }))
     }
@@ -130,7 +134,7 @@ mod tests {
     #[test]
     fn the_claim_for_extended_resources_is_used_by_its_pod_and_deleted_when_that_terminates() {
         let claims = [parse(json!({ "metadata": { "name": "x", "annotations": { EXTENDED_CLAIM: "true" } } }))];
-        let pod = |phase: &str| -> Arc<Pod> {
+        let pod = |phase: &str| -> Arc<CachedPod> {
             parse(json!({ "status": { "phase": phase, "extendedResourceClaimStatus": { "resourceClaimName": "x" } } }))
         };
 

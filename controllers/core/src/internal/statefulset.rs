@@ -28,6 +28,7 @@ use k8s_openapi::api::{
 };
 use serde_json::json;
 use xebec_api::typed::enums::PodPhase;
+use xebec_cached_pod::CachedPod;
 
 use crate::{
     Failure,
@@ -52,7 +53,7 @@ pub struct Observed {
     /// The StatefulSet to reconcile, as cached.
     pub set: Arc<StatefulSet>,
     /// Pods in its namespace that it controls, and orphans.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// The PersistentVolumeClaims of its namespace.
     pub volume_claims: Vec<Arc<PersistentVolumeClaim>>,
     /// ControllerRevisions of its namespace that it controls or that have no controller.
@@ -67,7 +68,7 @@ struct Plan<'a> {
     observed: &'a Observed,
     spec: &'a StatefulSetSpec,
     /// Pods by ordinal.
-    pods: BTreeMap<i64, Arc<Pod>>,
+    pods: BTreeMap<i64, Arc<CachedPod>>,
     /// The namespace's claims by name.
     claims: BTreeMap<&'a str, &'a PersistentVolumeClaim>,
     replicas: i32,
@@ -135,7 +136,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     actions
 }
 
-fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i64> {
+fn ordinal(set: &StatefulSet, pod: &CachedPod) -> Option<i64> {
     let rest = meta::name(pod).strip_prefix(meta::name(set))?.strip_prefix('-')?;
     rest.parse().ok().filter(|ordinal: &i64| *ordinal >= 0 && rest == ordinal.to_string())
 }
@@ -145,13 +146,13 @@ impl Plan<'_> {
         self.spec.pod_management_policy.as_deref() == Some("Parallel")
     }
 
-    fn availability(&self, pod: &Pod) -> Availability {
+    fn availability(&self, pod: &CachedPod) -> Availability {
         pods::availability(pod, self.spec.min_ready_seconds.unwrap_or(0), self.observed.now)
     }
 
-    fn is_healthy(&self, pod: &Pod) -> bool {
+    fn is_healthy(&self, pod: &CachedPod) -> bool {
         !meta::is_deleting(pod)
-            && PodPhase::of(pod) == Some(PodPhase::Running)
+            && pod.status.phase == Some(PodPhase::Running)
             && self.availability(pod) == Availability::Available
     }
 
@@ -167,7 +168,8 @@ impl Plan<'_> {
         if self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_some()) {
             return self.partition();
         }
-        let is_current = |pod: &Pod| pods::is_active(pod) && meta::label(pod, REVISION_LABEL) == Some(&self.current);
+        let is_current =
+            |pod: &CachedPod| pods::is_active(pod) && meta::label(pod, REVISION_LABEL) == Some(&self.current);
         self.start + i64::from(count(self.pods.values().filter(|pod| is_current(pod)).count()))
     }
 
@@ -258,11 +260,11 @@ impl Plan<'_> {
     }
 
     /// Deletes a pod that has terminated, or gives it back its claims and identity labels.
-    fn repair(&self, ordinal: i64, pod: &Pod, batch: &mut Batch) {
+    fn repair(&self, ordinal: i64, pod: &CachedPod, batch: &mut Batch) {
         if meta::is_deleting(pod) {
             return;
         }
-        if pods::is_terminated(pod) {
+        if pod.is_terminated() {
             match pods::stays_for(pod, self.observed.now) {
                 Some(after) => batch.fill([Action::Wake { after }]),
                 None => batch.fill(self.delete(pod)),
@@ -272,7 +274,7 @@ impl Plan<'_> {
 
         // A pod whose claim was deleted before it was scheduled would stay pending for ever.
         let name = meta::name(pod);
-        if PodPhase::of(pod) == Some(PodPhase::Pending) {
+        if pod.status.phase == Some(PodPhase::Pending) {
             batch.fill(self.missing_claims(name));
         }
 
@@ -283,17 +285,17 @@ impl Plan<'_> {
         }
     }
 
-    fn delete(&self, pod: &Pod) -> [Action; 2] {
+    fn delete(&self, pod: &CachedPod) -> [Action; 2] {
         [Action::delete(pod), self.success("SuccessfulDelete", "Delete", pod)]
     }
 
-    fn success(&self, reason: &'static str, verb: &str, pod: &Pod) -> Action {
+    fn success(&self, reason: &'static str, verb: &str, pod: &CachedPod) -> Action {
         let set = &*self.observed.set;
         let message = format!("{verb} Pod {} in StatefulSet {} successful", meta::name(pod), meta::name(set));
         Action::normal(set, reason, message)
     }
 
-    fn is_old(&self, ordinal: i64, pod: &Pod) -> bool {
+    fn is_old(&self, ordinal: i64, pod: &CachedPod) -> bool {
         ordinal >= self.partition() && meta::label(pod, REVISION_LABEL) != Some(&self.update)
     }
 
@@ -309,7 +311,8 @@ impl Plan<'_> {
         }
 
         let pods = self.pods.range(self.start..self.end).rev();
-        let is_due = |&(ordinal, pod): &(&i64, &Arc<Pod>)| self.is_old(*ordinal, pod) && !meta::is_deleting(&**pod);
+        let is_due =
+            |&(ordinal, pod): &(&i64, &Arc<CachedPod>)| self.is_old(*ordinal, pod) && !meta::is_deleting(&**pod);
         let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
         let Some(limit) = rolling.and_then(|rolling| rolling.max_unavailable.as_ref()) else {
             // Without the field, upstream replaces one pod at a time, and waits only for those of higher ordinals.
@@ -414,7 +417,7 @@ impl Plan<'_> {
             }
 
             // As upstream, a terminating pod counts for as long as it is ready.
-            if PodPhase::of(pod) != Some(PodPhase::Running) || !pods::is_ready(pod) {
+            if pod.status.phase != Some(PodPhase::Running) || !pods::is_ready(pod) {
                 continue;
             }
             ready += 1;

@@ -12,10 +12,7 @@ use xebec_api::selector::{LabelSelector, Operator};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
-    internal::{
-        autoscaler::{self, Scale},
-        pods,
-    },
+    internal::autoscaler::{self, Scale},
     meta,
 };
 
@@ -73,7 +70,7 @@ async fn look(
     });
 
     let nodes: BTreeSet<String> =
-        pods.iter().map(|pod| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty()).collect();
+        pods.iter().map(|pod| pod.node_name.clone()).filter(|node| !node.is_empty()).collect();
     let readings =
         stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
     let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;

@@ -132,7 +132,7 @@ pub(crate) static AGGREGATION: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.cluster_roles.on_change(move |_| {
-            let Some(informers) = informers.upgrade() else { return };
+            let (true, Some(informers)) = (queue.is_open(), informers.upgrade()) else { return };
             let all = informers.cluster_roles.list();
             let aggregated = all.iter().filter(|role| role.aggregation_rule.is_some());
             for role in aggregated {

@@ -7,12 +7,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use http::Request;
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    core::v1::Pod,
-    resource::v1::{ResourceClaim, ResourceSlice},
-};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource,
@@ -86,7 +84,7 @@ fn wake_rules(context: &Arc<Context>, queue: &WorkQueue) {
     let weak = Arc::downgrade(informers);
     let rules = queue.clone();
     informers.resource_claims.on_change(move |change| {
-        let Some(informers) = weak.upgrade() else { return };
+        let (true, Some(informers)) = (rules.is_open(), weak.upgrade()) else { return };
         for claim in change.old.iter().chain(&change.new) {
             wake_rules_of(&informers, &rules, claim);
         }
@@ -95,9 +93,8 @@ fn wake_rules(context: &Arc<Context>, queue: &WorkQueue) {
     let weak = Arc::downgrade(informers);
     let rules = queue.clone();
     informers.pods.on_change(move |change| {
-        let (Some(pod), Some(informers)) = (change.new.as_ref().or(change.old.as_ref()), weak.upgrade()) else {
-            return;
-        };
+        let (true, Some(informers)) = (rules.is_open(), weak.upgrade()) else { return };
+        let Some(pod) = change.new.as_ref().or(change.old.as_ref()) else { return };
         for claim in claims_of(&informers, pod) {
             wake_rules_of(&informers, &rules, &claim);
         }
@@ -121,7 +118,7 @@ fn holders(claims: &[Arc<ResourceClaim>]) -> Vec<ObjectKey> {
     claims.iter().flat_map(|claim| holders_of(claim)).collect()
 }
 
-fn claims_of(informers: &Informers, pod: &Pod) -> Vec<Arc<ResourceClaim>> {
+fn claims_of(informers: &Informers, pod: &CachedPod) -> Vec<Arc<ResourceClaim>> {
     let keys = reservations::claims_of(pod).into_iter().map(|name| ObjectKey::new(meta::namespace(pod), name));
     keys.filter_map(|key| informers.resource_claims.get(&key)).collect()
 }
@@ -188,7 +185,11 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
     Ok(device_taint::evict(pod, left, now))
 }
 
-async fn read_causes(executor: &Executor, pod: &Arc<Pod>, eviction: &Eviction) -> kube::Result<device_taint::Observed> {
+async fn read_causes(
+    executor: &Executor,
+    pod: &Arc<CachedPod>,
+    eviction: &Eviction,
+) -> kube::Result<device_taint::Observed> {
     let claims = read::<ResourceClaim>(executor, Some(meta::namespace(&**pod)), &eviction.claims).await?;
     let slices = read::<ResourceSlice>(executor, None, &eviction.slices).await?;
     let rules = read::<DeviceTaintRule>(executor, None, &eviction.rules).await?;

@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::{
-    core::v1::{ConfigMap, Pod},
-    networking::v1::NetworkPolicy,
-};
-use xebec_api::typed::network_policy::addresses;
+use k8s_openapi::api::{core::v1::ConfigMap, networking::v1::NetworkPolicy};
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     dns_service,
     internal::{
-        network_policy::{self, Cluster},
+        network_policy::{self, Cluster, addresses},
         pod_changes::{has_address, may_be_peer},
     },
     meta,
@@ -66,7 +63,7 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         });
 
         let weak = Arc::downgrade(informers);
-        let affects_peers = |old: &Pod, new: &Pod| {
+        let affects_peers = |old: &CachedPod, new: &CachedPod| {
             old.metadata.uid != new.metadata.uid
                 || old.metadata.labels != new.metadata.labels
                 || addresses(old) != addresses(new)

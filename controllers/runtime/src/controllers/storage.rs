@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use tokio::time::Instant;
 use xebec_api::typed::csi::LOCAL_DRIVER;
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
     internal::{
         attach_detach::{self, Attached, Needed, Observed},
-        pods, protection,
+        protection,
     },
     local_volume, meta, volume,
 };
@@ -114,8 +115,8 @@ fn has_volumes(node: &Node) -> bool {
     node.status.as_ref().is_some_and(|status| status.volumes_in_use.is_some() || status.volumes_attached.is_some())
 }
 
-fn node_key(pod: &Pod) -> Vec<ObjectKey> {
-    Some(pods::node_name(pod)).filter(|name| !name.is_empty()).map(ObjectKey::cluster).into_iter().collect()
+fn node_key(pod: &CachedPod) -> Vec<ObjectKey> {
+    pod.is_bound().then_some(pod.node_name.as_str()).map(ObjectKey::cluster).into_iter().collect()
 }
 
 fn users_of(informers: &Informers, volume: &PersistentVolume) -> Vec<ObjectKey> {
@@ -124,7 +125,7 @@ fn users_of(informers: &Informers, volume: &PersistentVolume) -> Vec<ObjectKey> 
 }
 
 /// The volumes of a pod that need attaching.
-fn attachable(informers: &Informers, pod: &Pod) -> Vec<Arc<PersistentVolume>> {
+fn attachable(informers: &Informers, pod: &CachedPod) -> Vec<Arc<PersistentVolume>> {
     let volume = |name: String| {
         let claim = informers.claims.get(&ObjectKey::new(meta::namespace(pod), name))?;
         let found = informers.volumes.get(&ObjectKey::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))?;

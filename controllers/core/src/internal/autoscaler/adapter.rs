@@ -149,6 +149,6 @@ fn of_total(observed: &Observed, target: &MetricTarget, total: f64, current: i32
     }
 
     let ready =
-        observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Running) && pods::is_ready(pod)).count();
+        observed.pods.iter().filter(|pod| pod.status.phase == Some(PodPhase::Running) && pods::is_ready(pod)).count();
     Ok((replicas(ratio, ratio * ready as f64), json!({ "value": printed(total) })))
 }

@@ -9,9 +9,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::{
-    api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service},
+    api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use xebec_cached_pod::CachedPod;
 
 use super::{
     Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods, trigger_time,
@@ -30,7 +31,7 @@ pub struct Observed {
     /// The Service to reconcile, as cached.
     pub service: Arc<Service>,
     /// Pods of its namespace that its selector may select.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// Its Endpoints.
     pub endpoints: Option<Arc<Endpoints>>,
 }
@@ -48,21 +49,21 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let family_is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|f| f == "IPv6");
     let mut groups: BTreeMap<Vec<Port>, (Vec<EndpointAddress>, Vec<EndpointAddress>)> = BTreeMap::new();
 
-    let mut chosen: Vec<&Arc<Pod>> = observed
+    let mut chosen: Vec<&Arc<CachedPod>> = observed
         .pods
         .iter()
         .filter(|pod| selector::contains(&wanted, pod.metadata.labels.as_ref()))
         .filter(|pod| is_endpoint(pod, published))
         .collect();
     // Ready ones first, so that truncation spares them.
-    chosen.sort_by_key(|pod| (!pods::is_ready(pod), meta::name(&***pod).to_owned()));
+    chosen.sort_by_key(|&pod| (!pods::is_ready(pod), meta::name(&**pod)));
     let over_capacity = chosen.len() > ADDRESSES_MAX;
 
     for pod in chosen.into_iter().take(ADDRESSES_MAX) {
         let Some(ip) = addresses(pod).into_iter().find(|ip| ip.is_ipv6() == family_is_v6) else {
             continue;
         };
-        let node = Some(pods::node_name(pod)).filter(|node| !node.is_empty());
+        let node = pod.is_bound().then_some(pod.node_name.as_str());
         let address = EndpointAddress {
             ip: ip.to_string(),
             hostname: hostname(service, pod),

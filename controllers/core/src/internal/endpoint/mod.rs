@@ -9,15 +9,16 @@ mod trigger_time;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{ObjectReference, Service, ServiceSpec};
 use xebec_api::typed::enums::is_sidecar;
+use xebec_cached_pod::CachedPod;
 
 pub use hints::{ZONE, is_topology_aware, zone_capacity};
 pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_legacy};
 pub use mirror::{MIRROR, Observed as MirrorObserved, reconcile as mirror};
 pub use slice::{MANAGED_BY, MANAGER, Observed, SERVICE_NAME, reconcile};
 
-use crate::{internal::pods, meta};
+use crate::meta;
 
 /// Label of everything derived from a headless Service.
 const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -41,7 +42,7 @@ fn is_headless(spec: &ServiceSpec) -> bool {
 }
 
 /// The Service's ports on this pod. A named target port that the pod does not have is left out.
-fn ports(spec: &ServiceSpec, pod: &Pod) -> Vec<Port> {
+fn ports(spec: &ServiceSpec, pod: &CachedPod) -> Vec<Port> {
     use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
     let mut ports: Vec<Port> = spec
@@ -68,8 +69,8 @@ fn ports(spec: &ServiceSpec, pod: &Pod) -> Vec<Port> {
     ports
 }
 
-fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let spec = pod.spec.as_ref()?;
+fn named_port(pod: &CachedPod, name: &str, protocol: &str) -> Option<i32> {
+    let spec = &pod.spec;
     // Restartable init containers serve too (KEP-753).
     let sidecars = spec.init_containers.iter().flatten().filter(|container| is_sidecar(container));
     spec.containers
@@ -81,24 +82,23 @@ fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
 }
 
 /// Whether the pod has a place among endpoints at all.
-fn is_endpoint(pod: &Pod, include_terminating: bool) -> bool {
-    !pods::is_terminated(pod) && !addresses(pod).is_empty() && (include_terminating || !meta::is_deleting(pod))
+fn is_endpoint(pod: &CachedPod, include_terminating: bool) -> bool {
+    !pod.is_terminated() && !addresses(pod).is_empty() && (include_terminating || !meta::is_deleting(pod))
 }
 
 /// The pod's addresses, valid ones only.
-fn addresses(pod: &Pod) -> Vec<IpAddr> {
-    let Some(status) = &pod.status else { return Vec::new() };
-    let listed: Vec<IpAddr> = status.pod_ips.iter().flatten().filter_map(|ip| ip.ip.parse().ok()).collect();
+fn addresses(pod: &CachedPod) -> Vec<IpAddr> {
+    let status = &pod.status;
+    let listed: Vec<IpAddr> = status.pod_ips.iter().filter_map(|ip| ip.parse().ok()).collect();
     if listed.is_empty() { status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()).into_iter().collect() } else { listed }
 }
 
-fn hostname(service: &Service, pod: &Pod) -> Option<String> {
-    let spec = pod.spec.as_ref()?;
-    let hostname = spec.hostname.as_ref().filter(|hostname| !hostname.is_empty())?;
-    (spec.subdomain.as_deref() == Some(meta::name(service))).then(|| hostname.clone())
+fn hostname(service: &Service, pod: &CachedPod) -> Option<String> {
+    let hostname = pod.hostname.as_ref().filter(|hostname| !hostname.is_empty())?;
+    (pod.spec.subdomain.as_deref() == Some(meta::name(service))).then(|| hostname.clone())
 }
 
-fn reference(pod: &Pod) -> ObjectReference {
+fn reference(pod: &CachedPod) -> ObjectReference {
     ObjectReference {
         kind: Some("Pod".to_owned()),
         namespace: pod.metadata.namespace.clone(),

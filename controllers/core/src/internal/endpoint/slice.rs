@@ -12,11 +12,12 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use k8s_openapi::{
     api::{
-        core::v1::{Node, Pod, Service, ServiceSpec},
+        core::v1::{Node, Service, ServiceSpec},
         discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice},
     },
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use xebec_cached_pod::CachedPod;
 
 use super::{
     Port, ZONE, addresses, hints, hostname, is_endpoint, labels, ports, reference, selects_pods, trigger_time,
@@ -38,7 +39,7 @@ pub struct Observed {
     /// The Service to reconcile, as cached.
     pub service: Arc<Service>,
     /// Pods of its namespace that its selector may select.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// The Service's slices that this controller manages.
     pub slices: Vec<Arc<EndpointSlice>>,
     /// The pods' nodes by name, for their zones; all nodes if the Service is topology aware.
@@ -230,11 +231,11 @@ fn wanted(observed: &Observed, spec: &ServiceSpec) -> BTreeMap<Group, BTreeMap<(
     groups
 }
 
-fn endpoint(observed: &Observed, spec: &ServiceSpec, pod: &Pod, addresses: Vec<String>) -> Endpoint {
+fn endpoint(observed: &Observed, spec: &ServiceSpec, pod: &CachedPod, addresses: Vec<String>) -> Endpoint {
     let serving = pods::is_ready(pod);
     let terminating = meta::is_deleting(pod);
     let published = spec.publish_not_ready_addresses == Some(true);
-    let node = Some(pods::node_name(pod)).filter(|node| !node.is_empty());
+    let node = pod.is_bound().then_some(pod.node_name.as_str());
 
     Endpoint {
         addresses,

@@ -20,7 +20,7 @@ fn service(extra: Value) -> Arc<Service> {
     Arc::new(serde_json::from_value(body).unwrap())
 }
 
-fn pod(index: usize, ready: bool, terminating: bool, port: i32) -> Arc<Pod> {
+fn pod(index: usize, ready: bool, terminating: bool, port: i32) -> Arc<CachedPod> {
     let mut body = json!({
         "metadata": { "name": format!("p{index:03}"), "namespace": "a", "uid": format!("u{index:03}"),
             "labels": { "app": "web" } },
@@ -45,7 +45,7 @@ struct Slices {
 }
 
 impl Slices {
-    fn run(&mut self, service: &Arc<Service>, pods: &[Arc<Pod>]) -> Vec<String> {
+    fn run(&mut self, service: &Arc<Service>, pods: &[Arc<CachedPod>]) -> Vec<String> {
         let observed = Observed {
             service: service.clone(),
             pods: pods.to_vec(),
@@ -201,8 +201,7 @@ fn a_write_carries_the_time_of_the_change_behind_it() {
     let time = |second: i64| meta::wire_time(jiff::Timestamp::from_second(second).unwrap());
     let since = |index, ready, second| {
         let mut pod = pod(index, ready, false, 80);
-        Arc::make_mut(&mut pod).status.as_mut().unwrap().conditions.as_mut().unwrap()[0].last_transition_time =
-            Some(time(second));
+        Arc::make_mut(&mut pod).status.conditions[0].last_transition_time = Some(time(second).0);
         pod
     };
     let mut service = service(json!({}));

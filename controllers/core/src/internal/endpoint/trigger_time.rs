@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
-    core::v1::{EndpointSubset, Pod, Service},
+    core::v1::{EndpointSubset, Service},
     discovery::v1::Endpoint,
 };
 use xebec_api::typed::enums::PodConditionType;
+use xebec_cached_pod::CachedPod;
 
 use super::repack::with_readiness;
-use crate::{action::Action, internal::pods, meta};
+use crate::{action::Action, meta};
 
 pub(super) const ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
@@ -33,7 +34,7 @@ pub(super) fn in_subsets(subsets: Option<&[EndpointSubset]>) -> Listed<'_> {
 /// Other changes, such as a pod's deletion, have no recorded time.
 pub(super) fn of(
     service: &Service,
-    pods: &[Arc<Pod>],
+    pods: &[Arc<CachedPod>],
     before: Option<&Listed<'_>>,
     after: &Listed<'_>,
 ) -> Option<Timestamp> {
@@ -42,8 +43,7 @@ pub(super) fn of(
     let changed: BTreeSet<&str> = after.difference(before).map(|(uid, _)| *uid).collect();
     pods.iter()
         .filter(|pod| changed.contains(meta::uid(&***pod)))
-        .filter_map(|pod| pods::condition(pod, PodConditionType::Ready.as_str())?.last_transition_time.as_ref())
-        .map(|time| time.0)
+        .filter_map(|pod| pod.condition(PodConditionType::Ready)?.last_transition_time)
         .min()
 }
 

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::{
-    core::v1::Pod,
-    resource::v1::{ResourceClaim, ResourceClaimConsumerReference},
-};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
 use serde_json::{Value, json};
+use xebec_cached_pod::CachedPod;
 
 use crate::{Action, Target, internal::pods, meta};
 
@@ -14,24 +12,24 @@ use crate::{Action, Target, internal::pods, meta};
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 
 /// Whether the pod will never run again.
-pub fn is_done(pod: &Pod) -> bool {
-    pods::is_terminated(pod) || meta::is_deleting(pod) && pods::node_name(pod).is_empty()
+pub fn is_done(pod: &CachedPod) -> bool {
+    pod.is_terminated() || meta::is_deleting(pod) && !pod.is_bound()
 }
 
 /// The names of a pod's claims, as far as they exist yet.
-pub fn claims_of(pod: &Pod) -> BTreeSet<&str> {
-    let statuses = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
+pub fn claims_of(pod: &CachedPod) -> BTreeSet<&str> {
+    let statuses = pod.allocation.resource_claims.iter();
     let generated = statuses.filter_map(|status| status.resource_claim_name.as_deref());
     named_claims(pod).chain(generated).chain(extended_claim_of(pod)).collect()
 }
 
 /// The claim that the scheduler has made for a pod's extended resources.
-pub(super) fn extended_claim_of(pod: &Pod) -> Option<&str> {
-    Some(pod.status.as_ref()?.extended_resource_claim_status.as_ref()?.resource_claim_name.as_str())
+pub(super) fn extended_claim_of(pod: &CachedPod) -> Option<&str> {
+    Some(pod.allocation.extended_resource_claim.as_ref()?.resource_claim_name.as_str())
 }
 
-fn named_claims(pod: &Pod) -> impl Iterator<Item = &str> {
-    let entries = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+fn named_claims(pod: &CachedPod) -> impl Iterator<Item = &str> {
+    let entries = pod.spec.resource_claims.iter().flatten();
     entries.filter_map(|entry| entry.resource_claim_name.as_deref())
 }
 
@@ -55,8 +53,8 @@ fn status_patch(claim: &ResourceClaim, status: &Value) -> Value {
 }
 
 /// Reserves one of its allocated claims for a pod that came to its node without the scheduler.
-pub fn reserve(pod: &Pod, claim: &ResourceClaim) -> Option<Action> {
-    let is_on_a_node = pods::is_active(pod) && !pods::node_name(pod).is_empty();
+pub fn reserve(pod: &CachedPod, claim: &ResourceClaim) -> Option<Action> {
+    let is_on_a_node = pods::is_active(pod) && pod.is_bound();
     let is_reserved = consumers(claim).iter().any(|consumer| consumer.uid == meta::uid(pod));
     if !is_on_a_node || is_reserved || !is_allocated(claim) || meta::is_deleting(claim) {
         return None;
@@ -141,7 +139,7 @@ mod tests {
     fn a_pod_with_a_node_name_is_reserved_for_once_and_only_in_its_own_claims() {
         let spec =
             json!({"nodeName": "n", "containers": [], "resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]});
-        let pod: Arc<Pod> = parse(json!({"metadata": {"name": "p", "uid": "p"}, "spec": spec}));
+        let pod: Arc<CachedPod> = parse(json!({"metadata": {"name": "p", "uid": "p"}, "spec": spec}));
 
         let action = reserve(&pod, &claim(&json!({"name": "c"}), &["a"])).unwrap();
         assert_eq!(written(&[action])["status"]["reservedFor"], reserved_for(&["a", "p"]));

@@ -1,18 +1,16 @@
 //! The owner of a StatefulSet's claims (`persistentVolumeClaimRetentionPolicy`, KEP-1847): none, a pod that is scaled down, or
 //! the set. The garbage collector deletes them.
 
-use k8s_openapi::{
-    api::core::v1::{PersistentVolumeClaim, Pod},
-    apimachinery::pkg::apis::meta::v1::OwnerReference,
-};
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::OwnerReference};
 use serde_json::json;
+use xebec_cached_pod::CachedPod;
 
 use super::Plan;
 use crate::{action::Action, meta};
 
 impl Plan<'_> {
     /// Gives a pod's claims the owner that they are to go with.
-    pub(super) fn retention(&self, ordinal: i64, pod: &Pod) -> Vec<Action> {
+    pub(super) fn retention(&self, ordinal: i64, pod: &CachedPod) -> Vec<Action> {
         let owner = self.claims_owner(ordinal, pod);
         let claims = self.claims_of(meta::name(pod)).into_iter();
         let mut actions: Vec<_> = claims.filter_map(|claim| self.hand(claim, pod, owner.as_ref())).collect();
@@ -40,7 +38,7 @@ impl Plan<'_> {
         policy.is_some_and(|policy| policy.when_scaled.as_deref() == Some("Delete"))
     }
 
-    fn claims_owner(&self, ordinal: i64, pod: &Pod) -> Option<OwnerReference> {
+    fn claims_owner(&self, ordinal: i64, pod: &CachedPod) -> Option<OwnerReference> {
         if self.takes_claims(ordinal) {
             return Some(meta::controller_reference(pod));
         }
@@ -49,7 +47,7 @@ impl Plan<'_> {
         with_set.then(|| meta::controller_reference(&*self.observed.set))
     }
 
-    fn hand(&self, claim: &PersistentVolumeClaim, pod: &Pod, owner: Option<&OwnerReference>) -> Option<Action> {
+    fn hand(&self, claim: &PersistentVolumeClaim, pod: &CachedPod, owner: Option<&OwnerReference>) -> Option<Action> {
         let before = claim.metadata.owner_references.clone().unwrap_or_default();
         let ours = |reference: &OwnerReference| {
             reference.uid == meta::uid(&*self.observed.set)
