@@ -9,7 +9,6 @@
 //! the types of `k8s-openapi`, with the API server's defaults applied.
 //!
 //! ```
-//! # #![allow(deprecated)]
 //! use serde_json::{from_value, json};
 //! use xebec_scheduler_core::{Decision, Profile, Snapshot};
 //!
@@ -42,6 +41,7 @@ mod deprecated;
 mod devices;
 mod features;
 mod filter;
+mod full_pods;
 mod hints;
 mod label_index;
 mod node;
@@ -64,9 +64,10 @@ mod volumes;
 pub use config::{Config, ConfigError};
 pub use decide::{Decision, Unfit};
 #[allow(deprecated)]
-pub use deprecated::{is_waiting_at_gate, occupied, preempt, schedule, scheduler_name};
+pub use deprecated::{preempt, schedule};
 pub use devices::{ClaimProblem, ClaimStep, DeviceInventory};
 pub use filter::Reason;
+pub use full_pods::{is_waiting_at_gate, occupied, scheduler_name};
 pub use node::NodeInfo;
 pub use pod::PodInfo;
 pub use preempt::{PostFilter, Preemption};
