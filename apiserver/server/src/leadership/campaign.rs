@@ -28,7 +28,7 @@ const RENEW_DEADLINE_MIN: Duration = Duration::from_secs(10);
 /// Interval of `alive` lines. Clients of release 0.3 give up after 1.5 s without one.
 const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Age at which a waiting candidate's lease is renewed. A leader's is renewed at every tick: it has more to lose.
-const RENEW_AFTER: Duration = Duration::from_millis(2_750);
+const RENEW_AFTER: Duration = Duration::from_millis(750);
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 /// Pause before a candidate is told that the store is full. It would campaign again at once.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);

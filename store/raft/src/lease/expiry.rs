@@ -32,7 +32,7 @@ const REFUSED_REST: Duration = Duration::from_secs(3);
 /// Revokes expired leases and replicates deadlines, while this member leads. Sleeps while there is nothing to do.
 pub(crate) async fn run(leases: LeaseService) {
     let lessor = leases.node.lessor();
-    let mut pause = TICK;
+    let mut backlog_pause = None;
     let mut resting_until = Instant::now();
     let mut checkpoint_at = Instant::now() + CHECKPOINT_PERIOD;
     loop {
@@ -40,10 +40,9 @@ pub(crate) async fn run(leases: LeaseService) {
             lessor.changed.notified().await;
             continue;
         }
-        if pause < TICK {
-            time::sleep(pause).await;
-        } else {
-            leases.node.timer().grid.tick(TICK).await;
+        match backlog_pause.take() {
+            Some(pause) => time::sleep(pause).await,
+            None => leases.node.timer().grid.tick(TICK).await,
         }
         let begun = Instant::now();
         // Read the term before the table. If a new term starts in between, the proposal is rejected and the leases are
@@ -52,7 +51,6 @@ pub(crate) async fn run(leases: LeaseService) {
         // Access the table during a backoff too, to advance the clock.
         let expired = lessor.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
         let Some(expired) = expired else {
-            pause = TICK;
             continue;
         };
         let is_full = expired.len() == EXPIRY_BATCH_LEASES_MAX;
@@ -64,7 +62,7 @@ pub(crate) async fn run(leases: LeaseService) {
             resting_until = begun + REFUSED_REST;
         }
         let more = (is_full || are_left) && revocation == Revocation::Done;
-        pause = if more { (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK) } else { TICK };
+        backlog_pause = more.then(|| (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK));
         if begun >= checkpoint_at {
             checkpoint_at = begun + CHECKPOINT_PERIOD;
             if let Some((now, Some(deadlines))) = lessor.with(|table, now| (now, table.checkpoint(now)))

@@ -83,6 +83,7 @@ impl Feed {
 
     pub(crate) fn publish(&self, revision: Revision, applied: u64) {
         if self.newest.swap(revision.0, Ordering::AcqRel) != revision.0 {
+            // Parked streams keep their receivers, so they count too.
             if self.revision.receiver_count() <= INLINE_WAKEUPS_MAX {
                 self.notify_watchers();
             } else {

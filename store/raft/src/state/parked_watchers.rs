@@ -32,12 +32,14 @@ struct Parked {
 }
 
 impl Parked {
-    fn check(&mut self, events: &EventLog) {
+    /// Gives up the waker if there may be events.
+    fn check(&mut self, events: &EventLog) -> Option<oneshot::Sender<()>> {
         let current = events.current_revision();
-        match events.has_changed(&self.range, self.synced, current) {
-            Some(false) => self.synced = self.synced.max(current),
-            Some(true) | None => self.waker = None,
+        if events.has_changed(&self.range, self.synced, current) != Some(false) {
+            return self.waker.take();
         }
+        self.synced = self.synced.max(current);
+        None
     }
 }
 
@@ -71,7 +73,7 @@ impl ParkedWatchers {
         // Under the table's lock, so that either this check sees a revision, or that revision's check sees this watcher.
         let id = {
             let mut table = self.0.lock();
-            parked.check(&events.read());
+            drop(parked.check(&events.read()));
             table.last_id += 1;
             let id = table.last_id;
             table.parked.insert(id, parked);
@@ -84,9 +86,13 @@ impl ParkedWatchers {
 
     /// Wakes those whose range has new events. The log is locked for one watcher at a time, since applying entries waits for it.
     pub fn wake_concerned(&self, events: &RwLock<EventLog>) {
-        for parked in self.0.lock().parked.values_mut().filter(|parked| parked.waker.is_some()) {
-            parked.check(&events.read());
-        }
+        let mut table = self.0.lock();
+        let asleep = table.parked.values_mut().filter(|parked| parked.waker.is_some());
+        let wakers: Vec<_> = asleep.filter_map(|parked| parked.check(&events.read())).collect();
+
+        // In this order: a watcher that wakes needs the table.
+        drop(table);
+        drop(wakers);
     }
 }
 

@@ -106,7 +106,8 @@ impl ElectionTimer {
         let excess = state.delay.get(now).saturating_sub(self.tolerance());
         state.measured = (self.floor + excess * DELAY_FACTOR).min(self.ceiling());
 
-        let ticks = if state.delay.is_empty() { PUNCTUAL_TICKS_PER_TIMEOUT } else { TICKS_PER_TIMEOUT };
+        let is_punctual = state.delay.is_empty() && state.announced == self.floor;
+        let ticks = if is_punctual { PUNCTUAL_TICKS_PER_TIMEOUT } else { TICKS_PER_TIMEOUT };
         let due = self.grid.next(now, state.measured.max(state.announced) / ticks);
         // Timers fire up to a millisecond late even on an idle machine, which must not slow the clock.
         state.clock.tick(now, due - now + self.tolerance() / 4);

@@ -1,7 +1,7 @@
 //! Periodic checks that wake their thread together.
 //!
 //! In an idle member a wake-up costs far more than the check that it is for. So all checks are due at multiples of their period since
-//! the member's start, and their periods are multiples of each other.
+//! the member's start, and their periods are multiples of 100 ms by default.
 
 use std::time::Duration;
 

@@ -73,23 +73,27 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
             drop(context.member.keyspace().take_marked());
             // Raise the alarm only once. After the operator disarms it, a restart makes this member serve again.
             was_raised = was_raised || is_raised(&context, own) || raise(&context, own).await;
-            if last_offer.is_none_or(|at: Instant| at.elapsed() >= CHOICE_INTERVAL) {
+            if last_offer.is_none_or(|at| is_due(at, CHOICE_INTERVAL)) {
                 step_down(&context).await;
                 last_offer = Some(Instant::now());
             }
             continue;
         }
-        if !pass_interval.is_zero() && last_pass.elapsed() >= pass_interval {
+        if !pass_interval.is_zero() && is_due(last_pass, pass_interval) {
             pass(&context).await;
             last_pass = Instant::now();
         }
-        if last_choice.elapsed() >= CHOICE_INTERVAL {
+        if is_due(last_choice, CHOICE_INTERVAL) {
             passed_over = choose(&context, passed_over).await;
-            // Earlier than now, so that a whole number of polls is enough for the interval.
-            last_choice = Instant::now() - POLL_INTERVAL / 2;
+            last_choice = Instant::now();
         }
         checker.look(&context).await;
     }
+}
+
+/// Whether this poll is the nearest to the end of the interval, or a later one.
+pub(super) fn is_due(last: Instant, interval: Duration) -> bool {
+    last.elapsed() + POLL_INTERVAL / 2 >= interval
 }
 
 async fn pass(context: &Context) {

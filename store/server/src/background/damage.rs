@@ -40,7 +40,7 @@ async fn watch(context: &Context) {
             tell(damage.as_deref());
             told = damage;
         }
-        if told.is_some() && last_offer.is_none_or(|at| at.elapsed() >= OFFER_INTERVAL) {
+        if told.is_some() && last_offer.is_none_or(|at| corruption::is_due(at, OFFER_INTERVAL)) {
             corruption::step_down(context).await;
             last_offer = Some(Instant::now());
         }
