@@ -30,6 +30,8 @@ pub(crate) struct State {
     pub(crate) log: Vec<String>,
     /// Every request for a resource, as `ACCOUNT VERB GROUP RESOURCE[/SUBRESOURCE]`.
     pub(crate) audit: BTreeSet<String>,
+    /// The GET requests for resources, plus the objects that lists have returned.
+    pub(crate) reads: u64,
     history: Vec<(u64, String, String)>,
     version: u64,
     held: bool,
@@ -160,7 +162,9 @@ impl Fake {
         let resource = rest.get(2).map_or(plural.to_owned(), |subresource| format!("{plural}/{subresource}"));
         self.state.lock().audit.insert(format!("{account} {} {group} {resource}", verb(&parts.method, name, query)));
         self.delivered.send_modify(|_| {});
-        if parts.method != Method::GET {
+        if parts.method == Method::GET {
+            self.state.lock().reads += 1;
+        } else {
             let entry = format!("{} {}", parts.method, parts.uri.path());
             self.state.lock().log.push(entry);
         }
@@ -216,6 +220,7 @@ impl Fake {
     fn list(&self, plural: &str, namespace: &str) -> Answer {
         let mut items = self.of(plural);
         items.retain(|item| namespace.is_empty() || item["metadata"]["namespace"] == namespace);
+        self.state.lock().reads += items.len() as u64;
         let version = self.state.lock().version.to_string();
         reply(&json!({ "kind": "List", "metadata": { "resourceVersion": version }, "items": items }))
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::{
     certificates::v1::CertificateSigningRequest,
-    core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Service},
+    core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, Service},
     discovery::v1::EndpointSlice,
+    rbac::v1::ClusterRole,
     resource::v1::{ResourceClaim, ResourceSlice},
 };
 use xebec_api::typed::{enums::ClaimPhase, volume::held_by};
@@ -15,11 +16,13 @@ use xebec_controllers_core::{
     internal::{
         device_taint, disruption,
         endpoint::{SERVICE_NAME, is_topology_aware},
-        ephemeral_volume, job, network_policy, protection,
+        ephemeral_volume, job,
+        later_kinds::{ClusterTrustBundle, DeviceTaintRule},
+        network_policy, protection,
         resource_claim::{self, reservations},
     },
     meta::{self, Object},
-    node_load_balancer,
+    node_load_balancer, token,
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
@@ -47,7 +50,9 @@ pub(crate) const UNBOUND: &str = "unbound";
 /// Pods by the keys of their ResourceClaims.
 pub(crate) const RESOURCE_CLAIM_USER: &str = "resource-claim";
 /// ResourceSlices by their pool, and ResourceClaims by the pools of their devices; see [`pool_key`].
+/// DeviceTaintRules by the pool that they are limited to, or under [`ANY_POOL`].
 pub(crate) const POOL: &str = "device-pool";
+pub(crate) const ANY_POOL: &str = "any";
 /// Terminated pods, under this same word.
 pub(crate) const TERMINATED: &str = "terminated";
 /// The pods of [`if_needs_own_reconcile`], under this same word.
@@ -56,6 +61,14 @@ pub(crate) const NEEDS_OWN_RECONCILE: &str = "needs-own-reconcile";
 pub(crate) const USER: &str = "user";
 /// Claims and volumes by the VolumeAttributesClasses that they name.
 pub(crate) const ATTRIBUTES_CLASS: &str = "attributes-class";
+/// Legacy token Secrets by the key of their ServiceAccount.
+pub(crate) const ACCOUNT: &str = "account";
+/// ClusterRoles with an aggregation rule, under this same word.
+pub(crate) const AGGREGATED: &str = "aggregated";
+/// ServiceCIDRs that are being deleted, under this same word.
+pub(crate) const DELETING: &str = "deleting";
+/// ClusterTrustBundles by their signer.
+pub(crate) const SIGNER: &str = "signer";
 
 pub(crate) fn orphans_of(namespace: &str) -> String {
     format!("orphans/{namespace}")
@@ -138,6 +151,16 @@ pub(crate) fn by_allocated_pool(claim: &ResourceClaim) -> Vec<String> {
     device_taint::allocated(claim).iter().map(|device| pool_key(&device.driver, &device.pool)).collect()
 }
 
+/// The [`POOL`] that a rule is limited to.
+pub(crate) fn pool_of(rule: &DeviceTaintRule) -> Option<String> {
+    let selector = rule.spec.device_selector.as_ref()?;
+    Some(pool_key(selector.driver.as_ref()?, selector.pool.as_ref()?))
+}
+
+pub(crate) fn by_selected_pool(rule: &DeviceTaintRule) -> Vec<String> {
+    vec![pool_of(rule).unwrap_or_else(|| ANY_POOL.to_owned())]
+}
+
 pub(crate) fn if_terminated(pod: &CachedPod) -> Vec<String> {
     pod.is_terminated().then(|| TERMINATED.to_owned()).into_iter().collect()
 }
@@ -159,4 +182,23 @@ pub(crate) fn if_needs_own_reconcile(pod: &CachedPod) -> Vec<String> {
 
 pub(crate) fn by_policy(resolved: &ConfigMap) -> Vec<String> {
     meta::annotation(resolved, network_policy::SOURCE).map(str::to_owned).into_iter().collect()
+}
+
+pub(crate) fn by_account(secret: &Secret) -> Vec<String> {
+    if secret.type_.as_deref() != Some(token::SERVICE_ACCOUNT) {
+        return Vec::new();
+    }
+    token::account_name(secret).map(|name| format!("{}/{name}", meta::namespace(secret))).into_iter().collect()
+}
+
+pub(crate) fn if_aggregated(role: &ClusterRole) -> Vec<String> {
+    if role.aggregation_rule.is_some() { vec![AGGREGATED.to_owned()] } else { Vec::new() }
+}
+
+pub(crate) fn if_deleting<K: Object>(object: &K) -> Vec<String> {
+    if meta::is_deleting(object) { vec![DELETING.to_owned()] } else { Vec::new() }
+}
+
+pub(crate) fn by_signer(bundle: &ClusterTrustBundle) -> Vec<String> {
+    bundle.spec.signer_name.iter().cloned().collect()
 }

@@ -55,6 +55,8 @@ pub(crate) trait AnyInformer: Send + Sync {
     fn stored(&self, key: &ObjectKey) -> Option<Arc<str>>;
     /// Calls `changed` for every object and every change, and `listed` after every complete list.
     fn follow_metadata(&self, changed: MetadataHandler, listed: Box<dyn Fn() + Send + Sync>);
+    #[cfg(test)]
+    fn objects_read(&self) -> u64;
 }
 
 impl<K: Cached + Object> Informer<K> {
@@ -198,5 +200,10 @@ impl<K: Cached + Object> AnyInformer for Informer<K> {
 
     fn stored(&self, key: &ObjectKey) -> Option<Arc<str>> {
         self.cache.json(key)
+    }
+
+    #[cfg(test)]
+    fn objects_read(&self) -> u64 {
+        self.cache.reads()
     }
 }

@@ -57,6 +57,7 @@ use crate::{
     },
     informer::{AnyInformer, Informer},
     later_informer::LaterInformer,
+    peer_index,
 };
 
 /// Namespace of the nodes' Leases.
@@ -168,11 +169,15 @@ impl InformerFactory<'_> {
         self.of(self.caches.all(self.client, self.stop), Scope::All, indexes, known_fields::<K>)
     }
 
-    fn later<K: Cached + Object + Serialize>(&mut self) -> Arc<LaterInformer<K>>
+    fn later<K: Cached + Object + Serialize>(&mut self, indexes: &[Index<K>]) -> Arc<LaterInformer<K>>
     where
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
         let informer = LaterInformer::<K>::start(self.client, self.stop);
+        for (name, values) in indexes {
+            informer.objects.add_index(name, *values);
+        }
+
         let cache = Arc::clone(&informer.objects);
         self.kinds.push(Watched {
             resource: Resource::of::<K>(),
@@ -253,7 +258,7 @@ impl Informers {
             namespaces: open.all(&[]),
             accounts: open.all(&[]),
             root_cas: open.config_maps(Scope::Name(service_account::ROOT_CA_CONFIG_MAP), &[]),
-            secrets: open.of(secrets, Scope::All, &[], |_| None),
+            secrets: open.of::<Secret>(secrets, Scope::All, &[(indexes::ACCOUNT, indexes::by_account)], |_| None),
             services: open.all(&[(LABEL, indexes::by_selector), (indexes::FEATURE, indexes::by_feature)]),
             endpoints: open.all(&[]),
             slices: open.all(&[(SERVICE, indexes::by_service)]),
@@ -272,22 +277,22 @@ impl Informers {
             quotas: open.all(&[]),
             budgets: open.all(&[]),
             requests: open.all(&[(USER, indexes::by_user)]),
-            cluster_roles: open.all(&[]),
+            cluster_roles: open.all(&[(indexes::AGGREGATED, indexes::if_aggregated)]),
             cluster_info: open.config_maps(Scope::Name(bootstrap_signer::CONFIG_MAP), &[]),
             token_tracking: open.config_maps(Scope::Name(legacy_token::TRACKING_CONFIG_MAP), &[]),
-            service_cidrs: open.all(&[]),
+            service_cidrs: open.all(&[(indexes::DELETING, indexes::if_deleting)]),
             attributes_classes: open.all(&[]),
             resource_claims: open.all(&RESOURCE_CLAIM_INDEXES),
             claim_templates: open.all(&[]),
             resource_slices: open.all(&[(POOL, indexes::by_pool)]),
-            taint_rules: open.later(),
-            trust_bundles: open.later(),
+            taint_rules: open.later(&[(POOL, indexes::by_selected_pool)]),
+            trust_bundles: open.later(&[(indexes::SIGNER, indexes::by_signer)]),
             attachments: open.all::<VolumeAttachment>(&[
                 (NODE, |attachment| vec![attachment.spec.node_name.clone()]),
                 (VOLUME, |attachment| attachment.spec.source.persistent_volume_name.iter().cloned().collect()),
             ]),
             csi_drivers: open.all(&[]),
-            network_policies: open.all(&[]),
+            network_policies: open.all(&[(peer_index::PEER, peer_index::by_peer)]),
             // After the ConfigMaps that are cached by name: a write is looked for in the first cache that may hold it.
             resolved_policies: open.config_maps(Scope::Namespace(POLICY_NAMESPACE), &[(POLICY, indexes::by_policy)]),
             kinds: open.kinds,
@@ -576,4 +581,12 @@ async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<Pen
 pub(crate) fn owner_key<K: Object>(object: &K, kind: &str) -> Option<ObjectKey> {
     let owner = meta::controller_of(object.metadata()).filter(|owner| owner.kind == kind)?;
     Some(ObjectKey::new(meta::namespace(object), &owner.name))
+}
+
+#[cfg(test)]
+impl Informers {
+    /// How many objects have been read from all caches.
+    pub(crate) fn objects_read(&self) -> u64 {
+        self.kinds.iter().map(|kind| kind.cache.objects_read()).sum()
+    }
 }

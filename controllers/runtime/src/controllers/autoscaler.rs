@@ -63,7 +63,10 @@ async fn look(
 
     let selector = scale.as_ref().ok().and_then(|scale| scale.body["status"]["selector"].as_str());
     let selector = selector.and_then(|text| LabelSelector::parse(text).ok()).filter(|selector| !selector.is_empty());
-    let mut pods = context.informers.pods_with(&key.namespace, selector.as_ref().map(exact_labels).as_ref());
+    let mut pods = match &selector {
+        Some(selector) => context.informers.pods_with(&key.namespace, Some(&exact_labels(selector))),
+        None => Vec::new(),
+    };
     pods.retain(|pod| {
         let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
         selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()))

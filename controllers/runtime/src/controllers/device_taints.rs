@@ -27,7 +27,7 @@ use crate::{
     context::{Context, DeviceTimer},
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{self, POOL, RESOURCE_CLAIM_USER},
+    indexes::{self, ANY_POOL, POOL, RESOURCE_CLAIM_USER, pool_of},
     informers::Informers,
     work_queue::WorkQueue,
 };
@@ -101,8 +101,8 @@ fn wake_rules(context: &Arc<Context>, queue: &WorkQueue) {
     });
 }
 
-fn wake_rules_of(informers: &Informers, queue: &WorkQueue, claim: &ResourceClaim) {
-    for rule in informers.taint_rules.objects.list() {
+fn wake_rules_of(informers: &Informers, queue: &WorkQueue, claim: &Arc<ResourceClaim>) {
+    for rule in rules_of(informers, std::slice::from_ref(claim)) {
         if device_taint::selects_claim(&rule, claim) {
             queue.add_after(ObjectKey::of(&*rule), STATUS_PERIOD);
         }
@@ -123,12 +123,6 @@ fn claims_of(informers: &Informers, pod: &CachedPod) -> Vec<Arc<ResourceClaim>> 
     keys.filter_map(|key| informers.resource_claims.get(&key)).collect()
 }
 
-/// The [`POOL`] that a rule is limited to.
-fn pool_of(rule: &DeviceTaintRule) -> Option<String> {
-    let selector = rule.spec.device_selector.as_ref()?;
-    Some(indexes::pool_key(selector.driver.as_ref()?, selector.pool.as_ref()?))
-}
-
 fn selected_claims(informers: &Informers, rule: &DeviceTaintRule) -> Vec<Arc<ResourceClaim>> {
     let all = &informers.resource_claims;
     let mut claims = pool_of(rule).map_or_else(|| all.list(), |pool| all.indexed(POOL, &pool));
@@ -136,9 +130,19 @@ fn selected_claims(informers: &Informers, rule: &DeviceTaintRule) -> Vec<Arc<Res
     claims
 }
 
+fn allocated_pools(claims: &[Arc<ResourceClaim>]) -> BTreeSet<String> {
+    claims.iter().flat_map(|claim| indexes::by_allocated_pool(claim)).collect()
+}
+
 fn slices_of(informers: &Informers, claims: &[Arc<ResourceClaim>]) -> Vec<Arc<ResourceSlice>> {
-    let pools: BTreeSet<String> = claims.iter().flat_map(|claim| indexes::by_allocated_pool(claim)).collect();
-    pools.iter().flat_map(|pool| informers.resource_slices.indexed(POOL, pool)).collect()
+    allocated_pools(claims).iter().flat_map(|pool| informers.resource_slices.indexed(POOL, pool)).collect()
+}
+
+/// The rules that may select a device of these claims.
+fn rules_of(informers: &Informers, claims: &[Arc<ResourceClaim>]) -> Vec<Arc<DeviceTaintRule>> {
+    let mut pools = allocated_pools(claims);
+    pools.insert(ANY_POOL.to_owned());
+    pools.iter().flat_map(|pool| informers.taint_rules.objects.indexed(POOL, pool)).collect()
 }
 
 async fn reconcile(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
@@ -153,7 +157,8 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
 
     let claims = claims_of(informers, &pod);
     let slices = slices_of(informers, &claims);
-    let observed = device_taint::Observed { pod, claims, slices, rules: informers.taint_rules.objects.list() };
+    let rules = rules_of(informers, &claims);
+    let observed = device_taint::Observed { pod, claims, slices, rules };
     let pod = &*observed.pod;
     let Some(eviction) = device_taint::eviction(&observed) else {
         return Ok(timer.and_then(|_| device_taint::cancel(pod)).into_iter().collect());

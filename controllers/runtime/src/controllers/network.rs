@@ -22,7 +22,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{self, FEATURE, LABEL, NODE, TOPOLOGY_AWARE},
+    indexes::{self, DELETING, FEATURE, LABEL, NODE, TOPOLOGY_AWARE},
     informers::Informers,
     work_queue::WorkQueue,
 };
@@ -181,22 +181,31 @@ pub(crate) static SERVICE_CIDR: Controller = Controller {
     name: "service-cidr-controller",
     synced: synced!(service_cidrs, services),
     wake: |context, queue| {
-        // A deleted range may be released by a change of any other range, or of any Service.
+        // A deleted range may be released by a change of any other range, or of any Service's ClusterIPs.
         let informers = Arc::downgrade(&context.informers);
         let deleted = move || -> Vec<ObjectKey> {
-            let all = informers.upgrade().map(|informers| informers.service_cidrs.list()).unwrap_or_default();
-            all.iter().filter(|cidr| meta::is_deleting(&***cidr)).map(|cidr| ObjectKey::of(&**cidr)).collect()
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            informers.service_cidrs.indexed_keys(DELETING, DELETING)
         };
         let also_deleted = deleted.clone();
         context.informers.service_cidrs.feed(queue);
         context.informers.service_cidrs.feed_with(queue, move |_| deleted());
-        context.informers.services.feed_with(queue, move |_| also_deleted());
+        context.informers.services.feed_if(queue, changes_cluster_ips, move |_| also_deleted());
     },
     keys: |context| context.informers.service_cidrs.keys(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(cidr) = informers.service_cidrs.get(key) else { return Vec::new() };
+        // A live range only gets its finalizer.
+        if !meta::is_deleting(&*cidr) {
+            return service_cidr::reconcile(&cidr, &[], &[], Timestamp::now());
+        }
+
         service_cidr::reconcile(&cidr, &informers.service_cidrs.list(), &informers.services.list(), Timestamp::now())
     }),
     concurrent: true,
 };
+
+fn changes_cluster_ips(old: &Service, new: &Service) -> bool {
+    old.spec.as_ref().map(|spec| &spec.cluster_ips) != new.spec.as_ref().map(|spec| &spec.cluster_ips)
+}

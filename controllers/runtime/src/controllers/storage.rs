@@ -249,8 +249,9 @@ fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
     }
 
     let claim = informers.claims.get(key)?;
-    if let Some(action) = local_volume::class_on_use(&claim, &informers.classes.list(), || informers.volumes.list()) {
-        let is_used = !informers.pods.indexed(CLAIM, &key.to_string()).is_empty();
+    let volumes = || super::volumes::candidates(informers, &claim);
+    if let Some(action) = local_volume::class_on_use(&claim, &informers.classes.list(), volumes) {
+        let is_used = informers.pods.indexed_count(CLAIM, &key.to_string()) > 0;
         return is_used.then(|| vec![action]);
     }
 

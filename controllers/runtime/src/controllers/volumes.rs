@@ -121,7 +121,7 @@ pub(super) fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
 }
 
 /// The volume that a claim names; otherwise those that are free, or reserved for it.
-fn candidates(informers: &Informers, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
+pub(super) fn candidates(informers: &Informers, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
     if let Some(name) = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref()).filter(|name| !name.is_empty()) {
         return informers.volumes.get(&ObjectKey::cluster(name)).into_iter().collect();
     }
@@ -244,8 +244,8 @@ pub(crate) static ATTRIBUTES_CLASS_PROTECTION: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(class) = informers.attributes_classes.get(key) else { return Vec::new() };
-        let is_used = !informers.claims.indexed(ATTRIBUTES_CLASS, &key.name).is_empty()
-            || !informers.volumes.indexed(ATTRIBUTES_CLASS, &key.name).is_empty();
+        let is_used = informers.claims.indexed_count(ATTRIBUTES_CLASS, &key.name) > 0
+            || informers.volumes.indexed_count(ATTRIBUTES_CLASS, &key.name) > 0;
         protection::keep_attributes_class(&class, is_used).into_iter().collect()
     }),
     concurrent: true,
