@@ -133,6 +133,7 @@ pub(crate) async fn expire_tokens(member: Member) {
             () = poll_tick(&member, if has_tokens() { EXPIRY_TICK } else { IDLE_TICK }) => {}
             () = member.stopped().cancelled() => return,
         }
+
         if !has_tokens() {
             continue;
         }
@@ -142,6 +143,7 @@ pub(crate) async fn expire_tokens(member: Member) {
         if !member.keyspace().view().auth().has_expired_tokens(now) {
             continue;
         }
+
         // The leader stamps the time, which is later than `now`.
         if let Err(error) = member.propose(Command::Auth(AuthCommand::ExpireTokens { now })).await {
             tracing::debug!(%error, "failed to remove expired auth tokens; retrying");
@@ -155,7 +157,8 @@ mod tests {
 
     #[test]
     fn tokens_are_long_and_unique() {
-        let (one, other) = (random_word().unwrap(), random_word().unwrap());
+        let one = random_word().unwrap();
+        let other = random_word().unwrap();
         assert_eq!(one.len(), TOKEN_LETTERS);
         assert!(one.bytes().all(|byte| byte.is_ascii_alphabetic()));
         assert_ne!(one, other);

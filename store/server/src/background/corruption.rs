@@ -63,30 +63,39 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
             "this member's data was found corrupt before the restart, and its CORRUPT alarm is still active",
         );
     }
-    let (mut last_pass, mut last_choice, mut last_offer) = (Instant::now(), Instant::now(), None);
+
+    let mut last_pass = Instant::now();
+    let mut last_choice = Instant::now();
+    let mut last_offer = None;
     let mut passed_over = 0;
     let mut checker = ConsistencyChecker::default();
+
     loop {
         poll_tick(&context.member, POLL_INTERVAL).await;
+
         if context.health.is_corrupt() {
             // The marked view is no longer compared, and would only pin old data on disk.
             drop(context.member.keyspace().take_marked());
             // Raise the alarm only once. After the operator disarms it, a restart makes this member serve again.
             was_raised = was_raised || is_raised(&context, own) || raise(&context, own).await;
+
             if last_offer.is_none_or(|at| is_due(at, CHOICE_INTERVAL)) {
                 step_down(&context).await;
                 last_offer = Some(Instant::now());
             }
             continue;
         }
+
         if !pass_interval.is_zero() && is_due(last_pass, pass_interval) {
             pass(&context).await;
             last_pass = Instant::now();
         }
+
         if is_due(last_choice, CHOICE_INTERVAL) {
             passed_over = choose(&context, passed_over).await;
             last_choice = Instant::now();
         }
+
         checker.look(&context).await;
     }
 }

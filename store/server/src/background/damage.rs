@@ -32,7 +32,8 @@ pub(super) async fn run(context: Context) {
 
 /// Logs corruption once, and transfers leadership.
 async fn watch(context: &Context) {
-    let (mut told, mut last_offer) = (None::<Arc<str>>, None::<Instant>);
+    let mut told = None::<Arc<str>>;
+    let mut last_offer = None::<Instant>;
     loop {
         poll_tick(&context.member, POLL_INTERVAL).await;
         let damage = context.member.keyspace().damage();
@@ -63,8 +64,10 @@ fn tell(damage: Option<&str>) {
 async fn read_through(context: &Context) {
     let keyspace = context.member.keyspace().clone();
     let Ok(Some(mut unverified)) = blocking(move || keyspace.unverified()).await else { return };
+
     let mut reads = interval(READ_INTERVAL);
     reads.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         reads.tick().await;
         let reading = blocking(move || {
@@ -74,6 +77,7 @@ async fn read_through(context: &Context) {
         // Fails only when the member shuts down.
         let Ok((rest, read)) = reading.await else { return };
         unverified = rest;
+
         match read {
             Ok(true) => {}
             Ok(false) => {
