@@ -1,4 +1,5 @@
 # What an operator has edited on every master.
+set -e
 cd /etc/xebec
 cat >config.yaml <<YAML
 cluster: {tlsSANs: [api.example.com]}

@@ -7,9 +7,10 @@ use crate::build;
 const YAML_RULES: &str =
     "{extends: default, rules: {line-length: {max: 120}, document-start: disable, comments: disable}}";
 /// The program, which is also its package, its flags, and what it checks.
-const LINTERS: [(&str, &[&str], &str); 3] = [
+const LINTERS: [(&str, &[&str], &str); 4] = [
     ("shellcheck", &[], "installer/install.sh"),
     ("shellcheck", &["--shell=sh"], "cluster/src/enter-node.sh"),
+    ("shellcheck", &["--shell=sh"], "xtask/src/scenarios/upgrade-files.sh"),
     ("yamllint", &["--strict", "-d", YAML_RULES], "examples/unattended"),
 ];
 
