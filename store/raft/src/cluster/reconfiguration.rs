@@ -195,14 +195,17 @@ impl LeaderView<'_> {
                 return Err(MembershipRefusal::Unhealthy);
             }
         }
+
         if self.cluster_members.member(id).is_some() || self.cluster_members.is_removed(id) {
             return Err(MembershipRefusal::MemberExists);
         }
         self.check_unclaimed(id, peer_urls)?;
+
         let learners = self.cluster_members.members().iter().filter(|member| member.is_learner).count();
         if is_learner && learners >= self.limits.learners_max {
             return Err(MembershipRefusal::TooManyLearners);
         }
+
         let peer_urls = sorted(peer_urls);
         let mut nodes = self.nodes();
         nodes.insert(id, MemberNode { name: String::new(), peer_urls, is_voter_to_be: !is_learner });
@@ -231,7 +234,8 @@ impl LeaderView<'_> {
         if id == self.leader {
             return self.successor().map(Step::TransferLeadership).ok_or(MembershipRefusal::Unhealthy);
         }
-        let (mut voters, mut nodes) = (self.voters(), self.nodes());
+        let mut voters = self.voters();
+        let mut nodes = self.nodes();
         voters.remove(&id);
         nodes.remove(&id);
         self.membership(voters, nodes)

@@ -79,6 +79,7 @@ impl RemovalMonitor {
             if (votes && self.node.leaders().borrow().is_some()) || !self.metadata_file.takes_part() {
                 continue;
             }
+
             let metadata = self.metadata_file.metadata();
             let others = cluster_members.members().iter().filter(|member| member.id != self.node.id());
             let mut others: Vec<Vec<String>> = others.map(|member| member.peer_urls.clone()).collect();
@@ -89,6 +90,7 @@ impl RemovalMonitor {
             if others.is_empty() {
                 continue;
             }
+
             turn += 1;
             let urls = &others[turn % others.len()];
             match handshake(self.node.dialer(), urls, &metadata).await {
