@@ -127,9 +127,13 @@ impl Keyspace {
         let database = Arc::new(Database::open(&target, false, &self.options)?);
         let state = check_state(&database, &next, &self.options)?;
         if state.position != checkpoint.position || state.revision != checkpoint.revision {
+            let text = |position: Option<LogPosition>| position.map_or_else(|| "none".to_owned(), |at| at.to_string());
             let reason = format!(
-                "the checkpoint is at {:?} and revision {}, not at {:?} and {}",
-                state.position, state.revision, checkpoint.position, checkpoint.revision
+                "the checkpoint is at log position {} and revision {}, not at {} and {}",
+                text(state.position),
+                state.revision,
+                text(checkpoint.position),
+                checkpoint.revision
             );
             return Err(DiskError::corrupt(dir, None, reason));
         }

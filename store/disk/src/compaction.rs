@@ -13,7 +13,7 @@ use crate::sizes::{change_bytes, version_bytes};
 use crate::state::Cleaning;
 use crate::{DiskError, Keyspace, View};
 
-/// Changes scanned by one [`Keyspace::compact_step`], so that it blocks commits for less than a millisecond.
+/// Changes scanned by one [`Keyspace::compact_step_pausing`], so that it blocks commits for under a millisecond.
 pub const COMPACTION_STEP_EVENTS_MAX: usize = 100;
 /// Byte limit for one step, counting changes and their previous versions. A hundred values can be 150 MB.
 const STEP_READ_BYTES_MAX: usize = 512 * 1024;
@@ -56,13 +56,7 @@ impl Keyspace {
     /// it is before that revision, since a watch may still start exactly there. Waypoints up to that revision point to
     /// nothing readable.
     ///
-    /// # Errors
-    /// On an I/O error.
-    pub fn compact_step(&self) -> Result<CompactionStep, DiskError> {
-        self.compact_step_pausing(|| {})
-    }
-
-    /// Like [`Keyspace::compact_step`], but calls `pause` every few changes during the scan, which is most of the work.
+    /// Calls `pause` every few changes during the scan, which is most of the work.
     /// No lock is held then, so a pause delays only this step.
     ///
     /// # Errors
@@ -267,7 +261,7 @@ mod tests {
         assert!(before.len() >= 6, "{before:?}");
 
         commit(&keyspace, &[Command::Compact { revision }, put(0, 1)]);
-        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+        while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         before.difference(&history_tables(&keyspace)).count()
     }
 
@@ -278,7 +272,7 @@ mod tests {
         // Three of these exceed a step's byte limit, and an overwrite counts twice.
         commit(&keyspace, &vec![put(0, 50_000); 6]);
         commit(&keyspace, &[Command::Compact { revision: keyspace.view().current_revision() }]);
-        let steps: Vec<_> = (0..4).map(|_| keyspace.compact_step().unwrap()).collect();
+        let steps: Vec<_> = (0..4).map(|_| keyspace.compact_step_pausing(|| {}).unwrap()).collect();
         let more = |removed| CompactionStep::More { looked_at: 2, removed };
         assert_eq!(steps, [more(1), more(2), more(2), CompactionStep::Done]);
     }

@@ -433,7 +433,7 @@ mod tests {
                     Action::Hold => held.push(keyspace.view()),
                     Action::Compact => {
                         commit(&keyspace, &[Command::Compact { revision: keyspace.view().current_revision() }]);
-                        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+                        while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
                     }
                     Action::Replace => replace(&keyspace, &dir.path().join(format!("checkpoint-{number}"))),
                 }

@@ -175,7 +175,10 @@ fn agree(view: &View, counted: &Counted) -> Result<(), DiskError> {
     let held = view.state().held;
     let found = Held { keys: *current, bytes: *bytes };
     if held != found {
-        return differs(format!("size counters mismatch: stored {held:?}, found {found:?}"));
+        return differs(format!(
+            "size counters mismatch: stored {} keys and {} bytes, found {} keys and {} bytes",
+            held.keys, held.bytes, found.keys, found.bytes
+        ));
     }
 
     if lease_keys.count != leased.count {

@@ -96,7 +96,7 @@ proptest! {
                     keyspace.make_durable().unwrap();
                 }
                 Action::CompactStep => {
-                    keyspace.compact_step().unwrap();
+                    keyspace.compact_step_pausing(|| {}).unwrap();
                 }
                 Action::Reopen => {
                     drop(keyspace);
@@ -113,7 +113,7 @@ proptest! {
         verify(dir.path()).unwrap();
         keyspace = open(dir.path());
 
-        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+        while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         keyspace.reclaim();
         agrees(&keyspace, &model, &probe)?;
         events_agree(&keyspace, &model, &probe, bytes_max)?;

@@ -53,7 +53,7 @@ proptest! {
         for (number, (command, cleans)) in commands.iter().zip(steps).enumerate() {
             commit(&apart, std::slice::from_ref(command));
             if cleans {
-                apart.compact_step().unwrap();
+                apart.compact_step_pausing(|| {}).unwrap();
             }
             if number == commands.len() / 2 {
                 let files = dirs.path().join("checkpoint");
@@ -71,7 +71,7 @@ proptest! {
             prop_assert_eq!(sums(&apart, &hash_range), sums(&together, &hash_range));
         }
 
-        while together.compact_step().unwrap() != CompactionStep::Done {}
+        while together.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         prop_assert_eq!(everything(&together), expected, "removing old versions changes nothing");
     }
 }
@@ -249,7 +249,7 @@ fn versions_awaiting_removal_are_not_hashed() {
     commit(&keyspace, &vec![put("key", &"x".repeat(300)); 31]);
     commit(&keyspace, &[compact(31)]);
     let before = in_pieces(&keyspace);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.removed_versions(), 29);
     assert_eq!(before, in_pieces(&keyspace));
 }

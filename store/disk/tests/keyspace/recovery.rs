@@ -146,7 +146,7 @@ fn view_is_immutable_and_does_not_block_writers() {
     let view = keyspace.view();
     let before = everything(view.as_ref());
     commit(&keyspace, &[put("a", "2"), delete("b"), compact(5)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.removed_versions(), 2, "the first of each key; the deletion stays");
     keyspace.reclaim();
     assert_eq!(everything(view.as_ref()), before);
@@ -173,13 +173,15 @@ fn compaction_comes_in_bounded_steps_survives_a_reopen_and_returns_space() {
     commit(&keyspace, &[compact(last.0)]);
     let before = keyspace.sizes().unwrap();
 
-    let CompactionStep::More { removed, .. } = keyspace.compact_step().unwrap() else { panic!("more is left") };
+    let CompactionStep::More { removed, .. } = keyspace.compact_step_pausing(|| {}).unwrap() else {
+        panic!("more is left")
+    };
     assert!(removed <= COMPACTION_STEP_EVENTS_MAX);
 
     drop(keyspace);
     let keyspace = open(dir.path());
     let mut steps = 1;
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {
         steps += 1;
     }
     assert!(steps >= rounds, "{steps}");
@@ -189,7 +191,7 @@ fn compaction_comes_in_bounded_steps_survives_a_reopen_and_returns_space() {
     let after = keyspace.sizes().unwrap();
     assert!(after.live_bytes < before.live_bytes, "{before:?} {after:?}");
     assert_eq!(read(keyspace.view().as_ref(), &KeyRange::all(), last).len(), per_round);
-    assert_eq!(keyspace.compact_step().unwrap(), CompactionStep::Done);
+    assert_eq!(keyspace.compact_step_pausing(|| {}).unwrap(), CompactionStep::Done);
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn a_watch_may_start_at_the_compacted_revision_and_sees_its_tombstone() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1"), delete("a"), put("a", "2"), compact(3)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
 
     let CatchUp::Events { events, through } =
         keyspace.events(Revision(3), Revision(4), &KeyRange::all(), 1 << 20).unwrap()
@@ -330,7 +332,7 @@ fn what_was_hashed_before_a_compaction_keeps_its_hash() {
     commit(&keyspace, &[put("a", "1"), put("a", "2"), delete("a"), put("b", "1")]);
     let before = keyspace.hash_kv(Revision(4)).unwrap();
     commit(&keyspace, &[compact(4)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.hash_kv(Revision(4)).unwrap(), before);
     // A new hash omits compacted versions and reports the compact revision.
     let after = keyspace.hash_kv(Revision(0)).unwrap();

@@ -108,7 +108,7 @@ fn history_does_not_depend_on_gc_progress() {
     let expected = kept(&writes, compacted);
     loop {
         assert_same(&visited(&keyspace.view(), usize::MAX), &expected);
-        if keyspace.compact_step().unwrap() == CompactionStep::Done {
+        if keyspace.compact_step_pausing(|| {}).unwrap() == CompactionStep::Done {
             return;
         }
     }
@@ -151,7 +151,7 @@ fn view_history_is_unaffected_by_later_changes() {
     let view = keyspace.view();
     let delete = Command::DeleteRange(DeleteRange { range: KeyRange::all(), prev_kv: false });
     commit(&keyspace, &[put("key1", "later"), delete, compact(view.current_revision().0 + 2)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     keyspace.reclaim();
     assert_same(&visited(&view, usize::MAX), &expected);
 }
@@ -192,7 +192,7 @@ fn every_revision_of_a_recreated_key_is_readable_until_compacted() {
     for compacted in [0, 50, 131, 300] {
         if compacted > 0 {
             commit(&keyspace, &[compact(compacted)]);
-            while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+            while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         }
 
         let view = keyspace.view();

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     time::Duration,
 };
 
@@ -117,6 +118,21 @@ pub(crate) enum Step {
     SetNode(MemberId, MemberNode),
     /// The leader is being removed: transfer leadership to this member and retry there.
     TransferLeadership(MemberId),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Append(membership) => {
+                let members: Vec<String> =
+                    membership.nodes().map(|(id, node)| format!("{id:x} ({})", node.peer_urls.join(","))).collect();
+                let voters: Vec<String> = membership.voter_ids().map(|id| format!("{id:x}")).collect();
+                write!(formatter, "set members to {} with voters {}", members.join(", "), voters.join(", "))
+            }
+            Self::SetNode(id, node) => write!(formatter, "update member {id:x} ({})", node.peer_urls.join(",")),
+            Self::TransferLeadership(id) => write!(formatter, "transfer leadership to {id:x}"),
+        }
+    }
 }
 
 impl LeaderView<'_> {

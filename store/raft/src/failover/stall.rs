@@ -72,7 +72,13 @@ impl StallMonitor {
             let was_stalled = std::mem::replace(&mut is_stalled, self.is_stalled());
             if is_stalled != was_stalled {
                 if is_stalled {
-                    tracing::error!(waits = ?self.waits(), "disk stalled or full; this member will not lead");
+                    let waits = self.waits();
+                    tracing::error!(
+                        log_wait_millis = waits.log.as_millis() as u64,
+                        commit_wait_millis = waits.commit.as_millis() as u64,
+                        space_wait_millis = waits.space.as_millis() as u64,
+                        "disk stalled or full; this member will not lead"
+                    );
                 } else {
                     tracing::info!("disk recovered; this member may lead again");
                 }

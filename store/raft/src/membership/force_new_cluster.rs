@@ -106,7 +106,7 @@ async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), St
 
     let left: Vec<String> =
         membership.membership().nodes().filter(|(id, _)| **id != own).map(|(id, _)| format!("{id:x}")).collect();
-    tracing::warn!(?left, term, index, "forced a new cluster with this member as the only one");
+    tracing::warn!(removed = left.join(","), term, index, "forced a new cluster with this member as the only one");
     Ok(())
 }
 

@@ -147,7 +147,7 @@ impl Reconfigurator {
             [Precondition::LastMembershipLogId { last_membership_log_id: *cluster_members.membership.log_id() }];
         let deadline = Instant::now() + REQUEST_TIMEOUT;
 
-        tracing::info!(?step, "changing membership");
+        tracing::info!(step = step.to_string(), "changing membership");
         let written = match step {
             Step::TransferLeadership(target) => {
                 transfer_leadership(&self.node, target).await?;

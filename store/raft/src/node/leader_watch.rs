@@ -77,8 +77,8 @@ fn publish(node: &RaftNode, leader: Option<MemberId>) {
         let changed = std::mem::replace(current, leader) != leader;
         if changed {
             node.leader_contact().note_leader(leader, node.id());
-            let leader = leader.map(|id| format!("{id:x}"));
-            tracing::info!(member = format!("{:x}", node.id()), ?leader, "leader changed");
+            let leader = leader.map_or_else(|| "none".to_owned(), |id| format!("{id:x}"));
+            tracing::info!(member = format!("{:x}", node.id()), leader, "leader changed");
         }
         changed
     });
