@@ -8,14 +8,11 @@ use std::{
 
 use ipnet::IpNet;
 use k8s_openapi::{
-    api::{
-        core::v1::PodSpec,
-        networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort},
-    },
+    api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort},
     apimachinery::pkg::{apis::meta::v1::LabelSelector, util::intstr::IntOrString},
 };
 use xebec_api::typed::{
-    network_policy::{Numbers, Port, Rule, merged},
+    network_policy::{Numbers, Port, Rule, merged, named_ports_of_spec},
     selector,
 };
 
@@ -90,7 +87,7 @@ impl<'a> Resolver<'a> {
                 continue;
             }
 
-            for ((protocol, name), number) in named_ports(&pod.spec) {
+            for ((protocol, name), number) in named_ports_of_spec(&pod.spec) {
                 self.charge(1)?;
                 let port = Port { protocol: protocol.to_owned(), numbers: Numbers::Named(name.to_owned()) };
                 if named.contains(&port) {
@@ -198,17 +195,4 @@ fn port(port: &NetworkPolicyPort) -> Option<Port> {
         }
     };
     Some(Port { protocol: port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), numbers })
-}
-
-/// The numbers of named ports, by protocol and name. The first of a name counts, as it does on the nodes.
-fn named_ports(spec: &PodSpec) -> BTreeMap<(&str, &str), u16> {
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-
-    let mut named = BTreeMap::new();
-    for port in containers.flat_map(|container| container.ports.iter().flatten()) {
-        if let (Some(name), Ok(number)) = (port.name.as_deref(), u16::try_from(port.container_port)) {
-            named.entry((port.protocol.as_deref().unwrap_or("TCP"), name)).or_insert(number);
-        }
-    }
-    named
 }
