@@ -209,6 +209,7 @@ fn preemption_breaks_a_disruption_budget_only_where_nothing_else_helps() {
         });
         serde_json::from_value(budget).unwrap()
     };
+
     let mut important = pod("vip", cpu("1"));
     Arc::make_mut(&mut important.spec).priority = Some(7);
     let Decision::Unfit(unfit) = schedule(&snapshot, &important) else { panic!() };
@@ -216,10 +217,13 @@ fn preemption_breaks_a_disruption_budget_only_where_nothing_else_helps() {
         let preemption = preempt(snapshot, &important, &unfit).unwrap();
         (preemption.node, preemption.broken)
     };
+
     snapshot.set_budget(&budget("a", "a"));
     assert_eq!(chosen(&snapshot), ("n2".to_owned(), 0));
+
     snapshot.set_budget(&budget("b", "b"));
     assert_eq!(chosen(&snapshot).1, 1);
+
     snapshot.remove_budget("default", "a");
     assert_eq!(chosen(&snapshot), ("n1".to_owned(), 0));
 }
@@ -338,12 +342,15 @@ fn a_pod_goes_where_its_volumes_are() {
     let volumes = json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
     let pod = pod("p", volumes);
     let placed = |snapshot: &Snapshot| put(&mut snapshot.clone(), pod.clone());
+
     assert!(placed(&snapshot).contains("persistentvolumeclaim \"data\" not found"));
     snapshot.set_claim("default", "data", Some(Arc::new(serde_json::from_value(claim).unwrap())));
     snapshot.set_class("local", class("Immediate"));
     assert!(placed(&snapshot).contains("unbound immediate PersistentVolumeClaims"));
+
     snapshot.set_class("local", class("WaitForFirstConsumer"));
     assert!(placed(&snapshot).contains("didn't find available persistent volumes to bind"));
+
     snapshot.set_volume("disk", Some(Arc::new(serde_json::from_value(volume).unwrap())));
     assert_eq!(placed(&snapshot), "n3");
     assert!(matches!(snapshot.volume_plan(&snapshot.pending(&pod), "n3")[..], [VolumeStep::Reserve { .. }]));
@@ -370,6 +377,7 @@ proptest! {
     ) {
         let mut snapshot = three();
         let mut placed: Vec<CachedPod> = Vec::new();
+
         for (index, (milli, mebibytes, leaves)) in sizes.into_iter().enumerate() {
             let requests = json!({"cpu": format!("{milli}m"), "memory": format!("{mebibytes}Mi")});
             let spec = json!({"spec": {"containers": [{"name": "c", "resources": {"requests": requests}}]}});
@@ -391,6 +399,7 @@ proptest! {
                 let gone = placed.swap_remove(index % placed.len());
                 snapshot.remove_pod(gone.metadata.uid.as_deref().unwrap());
             }
+
             let mut anew = three();
             placed.iter().for_each(|pod| anew.update_pod(pod));
             for (node, counted) in snapshot.nodes().zip(anew.nodes()) {

@@ -219,12 +219,14 @@ mod tests {
             unlisted: Vec::new(),
             classes: Vec::new(),
         };
+
         let actions = reconcile(&observed);
         let shown: Vec<_> = actions.iter().map(ToString::to_string).collect();
         assert_eq!(shown, ["update resourcequotas a/q status", "wake after 30s", "wake after 15s"]);
         let Action::Update { body, .. } = &actions[0] else { panic!("an update") };
         assert_eq!(body["status"]["used"], json!({ "pods": "2", "requests.cpu": "200m", "secrets": "3" }));
         assert_eq!(body["metadata"]["resourceVersion"], "7");
+
         observed.quota = body.clone();
         assert!(reconcile(&observed).iter().all(|action| matches!(action, Action::Wake { .. })));
     }
