@@ -134,18 +134,22 @@ mod tests {
             }
         };
         let following = tokio::spawn(async move { followed.follow(&Timeouts::default(), answer).await });
+
         let watch = store_health.watches().expect("in touch");
         assert!(timeout(UNREACHABLE_AFTER * 10, watch.cancelled()).await.is_err(), "the store answers");
+
         answers.store(false, Ordering::Relaxed);
         let silent = Instant::now();
         timeout(UNREACHABLE_AFTER * 10, watch.cancelled()).await.expect("the watch ends");
         assert!(silent.elapsed() >= UNREACHABLE_AFTER - PROBE_INTERVAL);
         assert!(silent.elapsed() <= UNREACHABLE_AFTER + PROBE_INTERVAL);
         assert!(store_health.watches().is_none());
+
         // Clients that connect meanwhile get GOAWAY too.
         for _ in 0..3 {
             timeout(PROBE_INTERVAL * 2, store_health.goaway_wanted()).await.expect("clients are turned away");
         }
+
         answers.store(true, Ordering::Relaxed);
         let mut looks = tokio::time::interval(PROBE_INTERVAL);
         let back = async {
@@ -154,6 +158,7 @@ mod tests {
             }
         };
         timeout(UNREACHABLE_AFTER * 3, back).await.expect("watches begin again");
+
         following.abort();
     }
 }

@@ -196,9 +196,11 @@ mod tests {
             {"level": "RequestResponse", "nonResourceURLs": ["/api*"]},
         ]))
         .unwrap();
+
         let (user, quiet) = (User::new("u", &[]), User::new("u", &["quiet"]));
         let secret = Attributes::of_resource(&user, "get", "", "secrets", "a", "s");
         let pod = Attributes { resource: "pods", name: "p", path: "/api/v1", ..secret };
+
         for (request, expected) in [
             (secret, Some(Level::Metadata)),
             (Attributes { user: &quiet, ..secret }, None),
@@ -212,6 +214,7 @@ mod tests {
         ] {
             assert_eq!(policy.evaluate(&request).map(|found| found.level), expected, "{request:?}");
         }
+
         assert_eq!(policy.evaluate(&secret).unwrap().omit_stages, [Stage::RequestReceived, Stage::Panic]);
     }
 

@@ -346,6 +346,7 @@ mod tests {
         let controllers = User::new("system:kube-controller-manager", &["system:authenticated"]);
         let joining = User::new("system:bootstrap:abcdef", &["system:bootstrappers", "system:authenticated"]);
         let anonymous = User::new("system:anonymous", &["system:unauthenticated"]);
+
         for (user, line, allowed) in [
             (&scheduler, "create - pods/binding", true),
             (&scheduler, "patch - pods/status", true),

@@ -197,6 +197,7 @@ mod tests {
     fn any_change_but_the_garbage_collectors_is_checked() {
         let on_roles =
             |verb: &str| holding(json!({"apiGroups": [GROUP], "resources": ["clusterroles"], "verbs": [verb]}));
+
         let secrets = json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]);
         let strong = json!({"kind": "ClusterRole", "metadata": {"name": "x"}, "rules": secrets});
         let aggregated = json!({"kind": "ClusterRole", "metadata": {"name": "x"},
@@ -204,6 +205,7 @@ mod tests {
         let binding = json!({"kind": "ClusterRoleBinding", "metadata": {"name": "x"},
             "roleRef": {"kind": "ClusterRole", "name": "other"}});
         let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
+
         for (old, patch, needed) in [
             (&strong, label.clone(), "escalate"),
             (&strong, json!({"metadata": {"annotations": {"a": "b"}}}), "escalate"),
