@@ -26,7 +26,8 @@ fn admit(
     let request = Request { operation, resource: &resource, subresource, namespace: "ns", name: "x", old, ctx: &ctx };
     mutate(world, &request, &mut object).map_err(|status| status.message)?;
     between(&mut object);
-    validate(world, &request, &object).map(|()| object).map_err(|status| status.message)
+    let verdict = Plugins::default().run_validating(crate::validate::OLDEST, world, &request, &object);
+    verdict.map(|()| object).map_err(|status| status.message)
 }
 
 fn create(world: &World, path: &str, object: Value) -> Result<Value, String> {

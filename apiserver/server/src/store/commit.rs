@@ -1,4 +1,12 @@
 //! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
+//!
+//! An attempt is answered, untouched (certainly not applied) or lost (perhaps applied, now or later). An untouched one
+//! is retried at the next endpoint until the request's deadline. After a lost one, the transaction's [`RetryStrategy`]
+//! decides: give up; send it again, because its own compares fail once it has committed; or fence it with a new epoch
+//! and look for it in the history first.
+//!
+//! A transaction must never be applied twice, nor reported as failed if it may have committed. Where the outcome stays
+//! unknown, the error is [`StoreError::Ambiguous`].
 
 use super::attempt::{Attempt, send_alone};
 use super::client::{Kv, ROUND_PAUSE, Store, refusal};
