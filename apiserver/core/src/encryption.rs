@@ -288,6 +288,7 @@ mod tests {
         let identity = json!({"identity": {}});
         let kms =
             |version: &str, endpoint: &str| json!({"kms": {"apiVersion": version, "name": "k", "endpoint": endpoint}});
+
         for (resources, provider, expected) in [
             (json!(["*.*", "secrets"]), identity.clone(), "masked"),
             (json!(["*"]), identity.clone(), "core group"),
