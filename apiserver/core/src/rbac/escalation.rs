@@ -161,10 +161,11 @@ fn confirm_held(user: &User, held: &[Rule], wanted: &[Rule]) -> Result<(), Strin
 
     covers(held, wanted).map_err(|missing| {
         let list: Vec<String> = missing.iter().take(LISTED_GRANTS_MAX).map(Rule::to_string).collect();
+        let groups: Vec<String> = user.groups.iter().map(|group| format!("{group:?}")).collect();
         format!(
-            "user {:?} (groups={:?}) is attempting to grant RBAC permissions not currently held:\n{}",
+            "user {:?} (groups=[{}]) is attempting to grant RBAC permissions not currently held:\n{}",
             user.name,
-            user.groups,
+            groups.join(" "),
             list.join("\n")
         )
     })

@@ -279,7 +279,10 @@ impl Bootstrap {
                 Ok(answer) if answer.cluster != metadata.identity.cluster => {
                     let theirs = answer.cluster;
                     let ours = metadata.identity.cluster;
-                    tracing::warn!(?urls, "cluster ID mismatch: peer has {theirs:x}, this member has {ours:x}");
+                    tracing::warn!(
+                        urls = urls.join(","),
+                        "cluster ID mismatch: peer has {theirs:x}, this member has {ours:x}"
+                    );
                     None
                 }
                 Ok(answer) => Some((*id, answer)),
