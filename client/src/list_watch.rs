@@ -12,7 +12,7 @@ use kube::client::Body;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::time::Duration;
-use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF};
+use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF, FieldMask};
 use xebec_api::internal::{endpoint_differences, list_items};
 
 use crate::cache::LIST_PAGE_OBJECTS;
@@ -65,13 +65,14 @@ impl Error {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Raw {
     pub(crate) resource_version: String,
-    /// An envelope, or JSON with `null` in place of `managedFields`, which no reader wants and which
+    /// An envelope without the unread fields; or JSON with `null` in place of `managedFields`, which no reader wants and which
     /// are half of many objects.
     pub(crate) encoded: Vec<u8>,
 }
 
 impl Raw {
-    fn of_protobuf(encoded: Vec<u8>) -> Result<Self, Error> {
+    fn of_protobuf(envelope: &[u8], unread: &FieldMask) -> Result<Self, Error> {
+        let encoded = unread.strip(envelope)?;
         let version = codec::decode_at(&encoded, &["metadata", "resourceVersion"])?;
         Ok(Self { resource_version: version.as_str().unwrap_or_default().to_owned(), encoded })
     }
@@ -132,7 +133,8 @@ pub(crate) struct ListWatch {
     pub(crate) url: kube::core::Request,
     pub(crate) label_selector: Option<String>,
     pub(crate) field_selector: Option<String>,
-    pub(crate) prefers_protobuf: bool,
+    /// Asks for protobuf, from which these fields are dropped unread.
+    pub(crate) unread: Option<&'static FieldMask>,
     /// The format of differences that its watches accept.
     pub(crate) differences: Option<&'static str>,
 }
@@ -155,10 +157,10 @@ impl ListWatch {
             ..ListParams::default()
         };
         let response = self.send(self.url.list(&params).map_err(kube::Error::BuildRequest)?).await?;
-        let is_protobuf = is_protobuf(&response);
+        let protobuf = self.mask_for(&response);
         let body = response.into_body().collect_bytes().await?;
-        if is_protobuf {
-            let items = list_items(&body)?.into_iter().map(Raw::of_protobuf);
+        if let Some(unread) = protobuf {
+            let items = list_items(&body)?.into_iter().map(|item| Raw::of_protobuf(&item, unread));
             let metadata = serde_json::from_value(codec::decode_at(&body, &["metadata"])?)?;
             return Ok((items.collect::<Result<_, _>>()?, metadata));
         }
@@ -182,12 +184,12 @@ impl ListWatch {
         }
         let response = self.send(request).await?;
 
-        let decoder = EventDecoder { is_protobuf: is_protobuf(&response), ..EventDecoder::default() };
+        let decoder = EventDecoder { protobuf: self.mask_for(&response), ..EventDecoder::default() };
         Ok(Watch { body: response.into_body(), decoder })
     }
 
     async fn send(&self, mut request: Request<Vec<u8>>) -> Result<Response<Body>, Error> {
-        if self.prefers_protobuf {
+        if self.unread.is_some() {
             request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
         }
 
@@ -198,11 +200,12 @@ impl ListWatch {
         }
         Ok(response)
     }
-}
 
-fn is_protobuf(response: &Response<Body>) -> bool {
-    let content_type = response.headers().get(CONTENT_TYPE);
-    content_type.is_some_and(|content_type| content_type.as_bytes().starts_with(CONTENT_TYPE_PROTOBUF.as_bytes()))
+    /// The mask, if the server chose protobuf.
+    fn mask_for(&self, response: &Response<Body>) -> Option<&'static FieldMask> {
+        let content_type = response.headers().get(CONTENT_TYPE)?;
+        if content_type.as_bytes().starts_with(CONTENT_TYPE_PROTOBUF.as_bytes()) { self.unread } else { None }
+    }
 }
 
 /// A running watch.
@@ -230,7 +233,7 @@ impl Watch {
 /// Splits a watch's bytes into events: lines of JSON, or protobuf with a length in front.
 #[derive(Default)]
 struct EventDecoder {
-    is_protobuf: bool,
+    protobuf: Option<&'static FieldMask>,
     received: BytesMut,
     /// Received bytes that are known to hold no line break.
     searched: usize,
@@ -250,9 +253,9 @@ impl EventDecoder {
             return if is_too_large { Err(Error::Protocol("a watch event is too large")) } else { Ok(None) };
         };
 
-        if self.is_protobuf {
+        if let Some(unread) = self.protobuf {
             let (name, envelope) = codec::decode_watch_event(&frame)?;
-            return Ok(Some((EventType::parse(name, envelope)?, Raw::of_protobuf(envelope.to_vec())?)));
+            return Ok(Some((EventType::parse(name, envelope)?, Raw::of_protobuf(envelope, unread)?)));
         }
 
         let event: JsonEvent<'_> = serde_json::from_slice(&frame)?;
@@ -261,7 +264,7 @@ impl EventDecoder {
     }
 
     fn next_frame(&mut self) -> Option<Bytes> {
-        if self.is_protobuf {
+        if self.protobuf.is_some() {
             let (prefix, rest) = self.received.split_first_chunk::<PREFIX_BYTES>()?;
             let length = usize::try_from(u32::from_be_bytes(*prefix)).ok().filter(|length| *length <= rest.len())?;
             self.received.advance(PREFIX_BYTES);
@@ -279,7 +282,11 @@ impl EventDecoder {
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+    use std::sync::LazyLock;
     use xebec_api::meta;
+
+    static UNREAD: LazyLock<FieldMask> =
+        LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));
 
     fn encode(is_protobuf: bool, name: &str, object: &Value) -> Vec<u8> {
         if !is_protobuf {
@@ -297,7 +304,7 @@ mod tests {
 
         for (is_protobuf, chunk_bytes) in [(false, 1), (false, 1000), (true, 1), (true, 1000)] {
             let stream = ["ADDED", "DELETED", "BOOKMARK"].map(|name| encode(is_protobuf, name, &pod)).concat();
-            let mut decoder = EventDecoder { is_protobuf, ..EventDecoder::default() };
+            let mut decoder = EventDecoder { protobuf: is_protobuf.then_some(&UNREAD), ..EventDecoder::default() };
 
             let mut types = Vec::new();
             for chunk in stream.chunks(chunk_bytes) {
@@ -305,7 +312,7 @@ mod tests {
                 while let Some((event_type, raw)) = decoder.next().unwrap() {
                     let object = codec::decode_any(&raw.encoded).unwrap();
                     assert_eq!((meta::name(&object), raw.resource_version.as_str()), ("a", "7"));
-                    assert_eq!(object["metadata"]["managedFields"].is_null(), !is_protobuf);
+                    assert!(object["metadata"]["managedFields"].is_null());
                     types.push(event_type);
                 }
             }
@@ -317,7 +324,7 @@ mod tests {
     fn only_an_expired_watch_needs_a_list() {
         for (is_protobuf, code) in [(false, 410), (false, 503), (true, 410), (true, 503)] {
             let status = json!({"apiVersion": "v1", "kind": "Status", "code": code, "message": "why"});
-            let mut decoder = EventDecoder { is_protobuf, ..EventDecoder::default() };
+            let mut decoder = EventDecoder { protobuf: is_protobuf.then_some(&UNREAD), ..EventDecoder::default() };
             decoder.received.extend_from_slice(&encode(is_protobuf, "ERROR", &status));
 
             let error = decoder.next().unwrap_err();

@@ -47,7 +47,6 @@ mod tests {
     #[test]
     fn durations_read_as_upstream() {
         const DAY: i64 = 86_400;
-
         for (seconds, text) in [
             (-2, "<invalid>"),
             (0, "0s"),
@@ -71,7 +70,6 @@ mod tests {
         ] {
             assert_eq!(human_duration(seconds), text);
         }
-
         assert_eq!(since(None, Timestamp::UNIX_EPOCH), "<unknown>");
     }
 }

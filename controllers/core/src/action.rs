@@ -106,10 +106,7 @@ pub enum Action {
         /// The whole object.
         body: Value,
     },
-    /// Patch the object with a JSON merge patch.
-    ///
-    /// The runtime sends a patch of a pod's `status.conditions` as a strategic merge patch, because the internal
-    /// reconcilers give only the fields that change. The deprecated ones give the whole list, as a merge patch needs.
+    /// JSON merge patch.
     Patch {
         /// The object to patch.
         target: Target,

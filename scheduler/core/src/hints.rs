@@ -4,9 +4,9 @@
 //! node at a time: by its labels, its taints and its room. Such a pod has a hint, and waits until a node may have room for it.
 //! A hint errs towards waking, and a pod without one is woken by every event.
 
-use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap};
 
-use xebec_cached_pod::CachedPod;
+use k8s_openapi::api::core::v1::Pod;
 
 use crate::{
     NodeInfo, PodInfo, Profile, Resources, Snapshot,
@@ -15,15 +15,16 @@ use crate::{
 };
 
 /// An unschedulable pod that depends on no other pod's labels or place, on no volume and on no device.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct QueueingHint {
-    pod: Arc<PodInfo>,
+    pod: PodInfo,
     allocates_devices: bool,
 }
 
 impl QueueingHint {
     /// `None` if the pod depends on more. A nominated pod must have none either: it may have to preempt elsewhere.
-    pub fn of(profile: &Profile, pod: Arc<PodInfo>) -> Option<Self> {
+    pub fn of(profile: &Profile, snapshot: &Snapshot, pod: &Pod) -> Option<Self> {
+        let pod = profile.pending(snapshot, pod);
         let spec = &pod.spec;
 
         let has_filters =
@@ -64,11 +65,11 @@ pub struct NodeRoom<'a> {
 
 impl<'a> ClusterEvent<'a> {
     /// `pod` has ended or changed, which `snapshot` shows already. `node` is where it was counted.
-    pub fn of_freed_pod(snapshot: &'a Snapshot, pod: &CachedPod, node: Option<&str>) -> Self {
+    pub fn of_freed_pod(snapshot: &'a Snapshot, pod: &Pod, node: Option<&str>) -> Self {
         let Some(node) = node else { return Self::NoRoom };
 
         // Its anti-affinity kept other pods from a whole topology domain.
-        let repels = pod.spec.affinity.as_ref().is_some_and(|affinity| affinity.pod_anti_affinity.is_some());
+        let repels = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()?.pod_anti_affinity.as_ref()).is_some();
         if repels {
             return Self::Any;
         }
@@ -102,7 +103,7 @@ impl NodeRoom<'_> {
             used
         });
 
-        self.node.allocatable.fits(used, &pod.requests)
+        self.node.allocatable.shortages(used, &pod.requests).is_empty()
             && node_affinity_accepts(&pod.spec, self.node)
             && taints_tolerated(&pod.spec, self.node)
     }
@@ -115,19 +116,19 @@ mod tests {
     use super::*;
     use crate::tests::{cpu, pod, three};
 
-    fn asking(name: &str, amount: &str, spec: Value) -> CachedPod {
+    fn asking(name: &str, amount: &str, spec: Value) -> Pod {
         let mut extra = cpu(amount);
         extra["spec"].as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
         pod(name, extra)
     }
 
     /// Whether `waiting` is woken when `left` leaves n1, where a pod of priority 5 keeps one of two cores.
-    fn is_woken(waiting: &CachedPod, left: &CachedPod) -> bool {
+    fn is_woken(waiting: &Pod, left: &Pod) -> bool {
         let mut snapshot = three();
-        snapshot.update_pod(&asking("staying", "1", json!({"nodeName": "n1", "priority": 5})));
+        snapshot.set_pod(&asking("staying", "1", json!({"nodeName": "n1", "priority": 5})));
 
         let event = ClusterEvent::of_freed_pod(&snapshot, left, Some("n1"));
-        QueueingHint::of(&Profile::default(), Arc::new(PodInfo::of(waiting))).is_none_or(|hint| event.may_help(&hint))
+        QueueingHint::of(&Profile::default(), &snapshot, waiting).is_none_or(|hint| event.may_help(&hint))
     }
 
     #[test]

@@ -53,7 +53,6 @@ impl Spans {
         {
             start = before.clone();
         }
-
         // Merge the spans that start inside the new one.
         while let Some((next, next_end)) = self
             .spans
@@ -68,7 +67,6 @@ impl Spans {
             };
             self.spans.remove(&next);
         }
-
         self.spans.insert(start, end);
     }
 }

@@ -38,7 +38,6 @@ pub(crate) fn logged(log: &Log<StoredEntry>, from: u64) -> Result<Vec<LoggedEntr
             EntryPayload::Membership(membership) => Some(membership.nodes().map(|(id, _)| *id).collect()),
             EntryPayload::Blank | EntryPayload::Normal(_) => None,
         };
-
         Ok(LoggedEntry {
             members,
             index: stored.0.log_id.index,
@@ -50,6 +49,5 @@ pub(crate) fn logged(log: &Log<StoredEntry>, from: u64) -> Result<Vec<LoggedEntr
             },
         })
     });
-
     logged.collect()
 }

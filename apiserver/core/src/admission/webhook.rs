@@ -52,36 +52,6 @@ pub enum Verdict {
     Denied(Status),
 }
 
-/// Why a webhook gave no verdict. Its failure policy then decides.
-#[derive(Debug, PartialEq, thiserror::Error)]
-#[doc(hidden)]
-pub enum AdmissionReviewError {
-    #[error("webhook does not accept known AdmissionReview versions (v1, v1beta1)")]
-    NoCommonVersion,
-    #[error("received invalid webhook response: {0}")]
-    Response(#[from] ResponseError),
-}
-
-/// How a response breaks the protocol.
-#[derive(Debug, PartialEq, thiserror::Error)]
-#[doc(hidden)]
-pub enum ResponseError {
-    #[error("webhook response was absent")]
-    Absent,
-    #[error("expected response.uid={expected:?}, got {got:?}")]
-    Uid { expected: String, got: String },
-    #[error("expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {api_version}, Kind={kind}")]
-    Kind { api_version: String, kind: String },
-    #[error("{0}")]
-    PatchFields(&'static str),
-    #[error("response.patch is not base64: {0}")]
-    PatchEncoding(#[source] base64::DecodeError),
-    #[error("response.patch is not JSON: {0}")]
-    PatchSyntax(#[source] xebec_api::codec::Error),
-    #[error("response.patch is not a list of operations")]
-    PatchNotList,
-}
-
 impl Webhook {
     /// Reads a defaulted webhook.
     pub fn parse(webhook: &Value, is_mutating: bool) -> Self {
@@ -113,15 +83,15 @@ impl Webhook {
     ///
     /// # Errors
     /// The webhook speaks no known version.
-    #[doc(hidden)]
-    pub fn request_body(
+    pub fn review(
         &self,
         attributes: &Attributes<'_>,
         seen_as: &Target,
         uid: &str,
         (object, old): (&Value, &Value),
-    ) -> Result<Value, AdmissionReviewError> {
-        let version = self.review_version.ok_or(AdmissionReviewError::NoCommonVersion)?;
+    ) -> Result<Value, String> {
+        let version =
+            self.review_version.ok_or("webhook does not accept known AdmissionReview versions (v1, v1beta1)")?;
 
         let mut request = attributes.to_value(seen_as);
         request["uid"] = uid.into();
@@ -137,22 +107,17 @@ impl Webhook {
     ///
     /// # Errors
     /// What is malformed; the failure policy then decides.
-    #[doc(hidden)]
-    pub fn read_response(
-        &self,
-        attributes: &Attributes<'_>,
-        uid: &str,
-        review: &Value,
-    ) -> Result<Verdict, AdmissionReviewError> {
+    pub fn verdict(&self, attributes: &Attributes<'_>, uid: &str, review: &Value) -> Result<Verdict, String> {
+        let invalid = |why: String| format!("received invalid webhook response: {why}");
         let response = review.get("response").filter(|response| response.is_object());
-        let response = response.ok_or(ResponseError::Absent)?;
+        let response = response.ok_or_else(|| invalid("webhook response was absent".into()))?;
         if self.review_version == Some("v1") {
-            self.check_v1(uid, review, response)?;
+            self.check_v1(uid, review, response).map_err(invalid)?;
         }
 
         let patch = match meta::str_at(response, &["patch"]) {
             encoded if encoded.is_empty() || !self.is_mutating => None,
-            encoded => Some(decode_patch(encoded)?),
+            encoded => decode_patch(encoded).map(Some).map_err(invalid)?,
         };
 
         for (key, value) in response["auditAnnotations"].as_object().into_iter().flatten() {
@@ -172,16 +137,18 @@ impl Webhook {
         Status::internal_error(&format!("failed calling webhook {:?}: {why}", self.name))
     }
 
-    fn check_v1(&self, uid: &str, review: &Value, response: &Value) -> Result<(), ResponseError> {
+    fn check_v1(&self, uid: &str, review: &Value, response: &Value) -> Result<(), String> {
         let responded = meta::str_at(response, &["uid"]);
         if responded != uid {
-            return Err(ResponseError::Uid { expected: uid.into(), got: responded.into() });
+            return Err(format!("expected response.uid={uid:?}, got {responded:?}"));
         }
 
         let api_version = meta::api_version(review);
         let kind = meta::kind(review);
         if (api_version, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
-            return Err(ResponseError::Kind { api_version: api_version.into(), kind: kind.into() });
+            return Err(format!(
+                "expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {api_version}, Kind={kind}"
+            ));
         }
 
         let why = match (meta::str_at(response, &["patch"]).is_empty(), meta::str_at(response, &["patchType"])) {
@@ -193,7 +160,7 @@ impl Webhook {
             (false, _) => "unsupported patch type",
             (true, _) => "webhook returned response.patchType but not response.patch",
         };
-        Err(ResponseError::PatchFields(why))
+        Err(why.into())
     }
 
     fn denial(&self, status: &Value) -> Status {
@@ -223,12 +190,12 @@ impl Webhook {
     }
 }
 
-fn decode_patch(encoded: &str) -> Result<Value, ResponseError> {
-    let bytes = STANDARD.decode(encoded).map_err(ResponseError::PatchEncoding)?;
+fn decode_patch(encoded: &str) -> Result<Value, String> {
+    let bytes = STANDARD.decode(encoded).map_err(|error| format!("response.patch is not base64: {error}"))?;
     match crate::limits::parse_embedded_json(bytes) {
         Ok(patch @ (Value::Array(_) | Value::Null)) => Ok(patch),
-        Ok(_) => Err(ResponseError::PatchNotList),
-        Err(error) => Err(ResponseError::PatchSyntax(error)),
+        Ok(_) => Err("response.patch is not a list of operations".into()),
+        Err(error) => Err(format!("response.patch is not JSON: {error}")),
     }
 }
 
@@ -238,11 +205,11 @@ mod tests {
     use super::super::test_world::with_attributes;
     use super::*;
 
-    fn verdict(is_mutating: bool, mut response: Value) -> Result<Verdict, AdmissionReviewError> {
+    fn verdict(is_mutating: bool, mut response: Value) -> Result<Verdict, String> {
         let webhook = Webhook::parse(&json!({"name": "w", "admissionReviewVersions": ["v2", "v1"]}), is_mutating);
         response.as_object_mut().map(|response| response.entry("uid").or_insert("u".into()));
         let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
-        with_attributes(Operation::Create, "pods", |attributes| webhook.read_response(attributes, "u", &review))
+        with_attributes(Operation::Create, "pods", |attributes| webhook.verdict(attributes, "u", &review))
     }
 
     #[test]
@@ -274,7 +241,7 @@ mod tests {
             (true, json!({"allowed": true, "patch": "e30=", "patchType": "JSONPatch"}), "not a list"),
             (false, with_patch, "validating webhook may not return response.patch"),
         ] {
-            let error = verdict(is_mutating, response).expect_err(why).to_string();
+            let error = verdict(is_mutating, response).expect_err(why);
             assert!(error.contains(why), "{error}");
         }
     }

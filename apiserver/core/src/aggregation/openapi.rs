@@ -6,11 +6,6 @@
 use serde_json::{Map, Value, json};
 use xebec_api::{GroupVersion, meta};
 
-use super::error::{DocumentError, SchemaError};
-
-#[allow(deprecated)]
-pub use crate::deprecated::string_errors::v2_share;
-
 const KINDS: &str = "x-kubernetes-group-version-kind";
 /// Sections of a v2 document that a `$ref` can point into.
 const SECTIONS: [&str; 2] = ["definitions", "parameters"];
@@ -21,10 +16,9 @@ const HASH_BYTES_MAX: usize = 128;
 ///
 /// # Errors
 /// A reference that leads nowhere, or a schema that kubectl could not parse.
-#[doc(hidden)]
-pub fn extract_v2(served: &GroupVersion, document: &Value) -> Result<Value, DocumentError> {
+pub fn v2_share(served: &GroupVersion, document: &Value) -> Result<Value, String> {
     let prefix = format!("/apis/{served}/");
-    let paths = document["paths"].as_object().ok_or(DocumentError::NoPaths)?;
+    let paths = document["paths"].as_object().ok_or("the document has no paths")?;
     let paths: Map<String, Value> = paths
         .iter()
         .filter(|(path, _)| path.starts_with(&prefix))
@@ -40,7 +34,7 @@ pub fn extract_v2(served: &GroupVersion, document: &Value) -> Result<Value, Docu
     while let Some(reference) = wanted.pop() {
         let target = reference.strip_prefix("#/").and_then(|rest| rest.split_once('/'));
         let found = target.filter(|(section, name)| SECTIONS.contains(section) && document[section][name].is_object());
-        let (section, name) = found.ok_or_else(|| DocumentError::UnknownReference(reference.clone()))?;
+        let (section, name) = found.ok_or_else(|| format!("unknown reference {reference:?}"))?;
         if share[section].get(name).is_some() {
             continue;
         }
@@ -48,7 +42,7 @@ pub fn extract_v2(served: &GroupVersion, document: &Value) -> Result<Value, Docu
         let mut value = document[section][name].clone();
         references(&value, &mut wanted);
         if section == "definitions" {
-            check_schema(&value).map_err(|source| DocumentError::Schema { name: name.into(), source })?;
+            check_schema(&value).map_err(|why| format!("{name}: {why}"))?;
             // It must not pass for the schema of another group's kind.
             let kinds = meta::list_at(&value, &[KINDS]).iter();
             let is_own = |kind: &&Value| kind["group"] == *served.group && kind["kind"].is_string();
@@ -97,15 +91,15 @@ fn references(value: &Value, found: &mut Vec<String>) {
 }
 
 /// What kube-openapi's `proto.NewOpenAPIData` demands.
-fn check_schema(schema: &Value) -> Result<(), SchemaError> {
+fn check_schema(schema: &Value) -> Result<(), String> {
     if !schema.is_object() {
-        return Err(SchemaError::NotObject);
+        return Err("a schema must be an object".into());
     }
 
     let has_properties = schema.get("properties").is_some();
     match schema.get("$ref") {
         Some(reference) if has_properties || !reference.as_str().is_some_and(|to| to.starts_with("#/definitions/")) => {
-            return Err(SchemaError::Reference(reference.clone()));
+            return Err(format!("invalid reference {reference}"));
         }
         _ => {}
     }
@@ -114,7 +108,7 @@ fn check_schema(schema: &Value) -> Result<(), SchemaError> {
         None | Some("object") => {}
         Some("array") => check_schema(&schema["items"])?,
         Some("string" | "number" | "integer" | "boolean") => {}
-        Some(other) => return Err(SchemaError::UnknownType(other.into())),
+        Some(other) => return Err(format!("unknown type {other:?}")),
     }
 
     let additional = schema.get("additionalProperties").filter(|additional| !additional.is_boolean());
@@ -126,7 +120,7 @@ fn check_schema(schema: &Value) -> Result<(), SchemaError> {
 mod tests {
     use super::*;
 
-    fn share(part: Value) -> Result<Value, DocumentError> {
+    fn share(part: Value) -> Result<Value, String> {
         let item =
             |name: &str| json!({"get": {"responses": {"200": {"schema": {"$ref": format!("#/definitions/{name}")}}}}});
         let kinds = json!([{"group": "e.com", "version": "v1", "kind": "Widget"}, {"group": "", "version": "v1", "kind": "Pod"}]);
@@ -135,7 +129,7 @@ mod tests {
             "definitions": {"Pod": {}, "Part": part,
                 "Widget": {"type": "object", KINDS: kinds, "properties": {"part": {"$ref": "#/definitions/Part"}}}},
         });
-        extract_v2(&GroupVersion::new("e.com", "v1"), &document)
+        v2_share(&GroupVersion::new("e.com", "v1"), &document)
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::jwt::{ClaimRule, JwtRules, Mapping, Rule};
 use crate::cel::{Environment, Program, Type};
-use crate::config_file::{self, ConfigError};
+use crate::config_file;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -70,7 +70,7 @@ impl Issuer {
         }
     }
 
-    fn validate(&self) -> Result<(), ConfigError> {
+    fn validate(&self) -> Result<(), String> {
         let is_plain_https = |url: &str| {
             let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             host.is_some_and(|host| !host.is_empty() && !host.contains('@')) && !url.contains(['?', '#', ' '])
@@ -89,7 +89,7 @@ impl Issuer {
         } else {
             return Ok(());
         };
-        Err(ConfigError::at("issuer", problem))
+        Err(format!("issuer: {problem}"))
     }
 }
 
@@ -155,33 +155,29 @@ impl AuthenticationConfig {
     ///
     /// # Errors
     /// A message for the operator.
-    #[doc(hidden)]
-    pub fn from_document(document: Value, reserved_issuers: &[String]) -> Result<Self, ConfigError> {
-        let file: File = config_file::decode_document(document, "AuthenticationConfiguration", &API_VERSIONS)?;
+    pub fn parse(document: Value, reserved_issuers: &[String]) -> Result<Self, String> {
+        let file: File = config_file::decode(document, "AuthenticationConfiguration", &API_VERSIONS)?;
         if file.jwt.len() > ISSUERS_MAX {
-            return Err(ConfigError::at("jwt", format!("at most {ISSUERS_MAX} issuers are allowed")));
+            return Err(format!("jwt: at most {ISSUERS_MAX} issuers are allowed"));
         }
         if file.anonymous.as_ref().is_some_and(|anonymous| !anonymous.enabled && !anonymous.conditions.is_empty()) {
-            return Err(ConfigError::at("anonymous", "conditions require enabled: true"));
+            return Err("anonymous: conditions require enabled: true".into());
         }
 
         let mut jwt: Vec<JwtRules> = Vec::new();
         for (index, entry) in file.jwt.into_iter().enumerate() {
             let url = &entry.issuer.url;
             if reserved_issuers.contains(url) || jwt.iter().any(|other| other.issuer.url == *url) {
-                return Err(ConfigError::at(
-                    format!("jwt[{index}].issuer"),
-                    format!("{url:?} is a duplicate, or a --service-account-issuer"),
-                ));
+                return Err(format!("jwt[{index}].issuer: {url:?} is a duplicate, or a --service-account-issuer"));
             }
-            jwt.push(entry.compile().map_err(|error| error.below(&format!("jwt[{index}]")))?);
+            jwt.push(entry.compile().map_err(|reason| format!("jwt[{index}].{reason}"))?);
         }
         Ok(Self { jwt, anonymous: file.anonymous })
     }
 }
 
 impl JwtEntry {
-    fn compile(self) -> Result<JwtRules, ConfigError> {
+    fn compile(self) -> Result<JwtRules, String> {
         self.issuer.validate()?;
 
         let Mappings { username, groups, uid, extra } = self.claim_mappings;
@@ -193,8 +189,7 @@ impl JwtEntry {
                 .into_iter()
                 .map(ClaimRuleEntry::compile)
                 .collect::<Result<_, _>>()?,
-            username: username
-                .ok_or_else(|| ConfigError::at("claimMappings.username", "claim or expression is required"))?,
+            username: username.ok_or("claimMappings.username: claim or expression is required")?,
             groups: groups.compile("groups", true, &[])?,
             uid: uid.compile("uid", false, &[Type::String])?,
             extra: Vec::new(),
@@ -203,12 +198,9 @@ impl JwtEntry {
 
         for ExtraEntry { key, value_expression } in extra {
             if !is_extra_key(&key) || rules.extra.iter().any(|(other, _)| *other == key) {
-                return Err(ConfigError::at(
-                    "claimMappings.extra",
-                    format!(
-                        "key {key:?} must be unique, lower case and of the form example.com/name, \
-                         outside k8s.io and kubernetes.io"
-                    ),
+                return Err(format!(
+                    "claimMappings.extra: key {key:?} must be unique, lower case and of the form example.com/name, \
+                     outside k8s.io and kubernetes.io"
                 ));
             }
             rules.extra.push((key, over_claims("claimMappings.extra", &value_expression, &[])?));
@@ -220,7 +212,7 @@ impl JwtEntry {
 }
 
 impl ClaimRuleEntry {
-    fn compile(self) -> Result<ClaimRule, ConfigError> {
+    fn compile(self) -> Result<ClaimRule, String> {
         let Self { claim, required_value, expression, message } = self;
         match (claim.is_empty(), expression.is_empty()) {
             (false, true) if message.is_empty() => Ok(ClaimRule::Equals { claim, value: required_value }),
@@ -228,29 +220,25 @@ impl ClaimRuleEntry {
                 let program = over_claims("claimValidationRules", &expression, &[Type::Bool])?;
                 Ok(ClaimRule::Expression(Rule { program, expression, message }))
             }
-            _ => Err(ConfigError::at(
-                "claimValidationRules",
-                "expected either claim and requiredValue, or expression and message",
-            )),
+            _ => Err("claimValidationRules: expected either claim and requiredValue, or expression and message".into()),
         }
     }
 }
 
 impl UserRuleEntry {
-    fn compile(self) -> Result<Rule, ConfigError> {
+    fn compile(self) -> Result<Rule, String> {
         let strings = || Type::list(Type::String);
         let extra = Type::map(Type::String, strings());
         let fields = [("username", Type::String), ("uid", Type::String), ("groups", strings()), ("extra", extra)];
         let environment = Environment::default().variable("user", Type::object("kubernetes.UserInfo", fields));
         let program = environment.compile(&self.expression, &[Type::Bool]);
-        let program =
-            program.map_err(|source| ConfigError::Expression { path: "userValidationRules".into(), source })?;
+        let program = program.map_err(|error| format!("userValidationRules: {error}"))?;
         Ok(Rule { program, expression: self.expression, message: self.message })
     }
 }
 
 impl MappingEntry {
-    fn compile(self, name: &str, has_prefix: bool, results: &[Type]) -> Result<Option<Mapping>, ConfigError> {
+    fn compile(self, name: &str, has_prefix: bool, results: &[Type]) -> Result<Option<Mapping>, String> {
         let field = format!("claimMappings.{name}");
         match (self.claim.is_empty(), self.expression.is_empty(), self.prefix) {
             (true, true, None) => Ok(None),
@@ -259,16 +247,16 @@ impl MappingEntry {
                 Ok(Some(Mapping::Claim { claim: self.claim, prefix: prefix.unwrap_or_default() }))
             }
             _ if has_prefix => {
-                Err(ConfigError::at(field, "expected either claim and prefix (which may be \"\"), or expression"))
+                Err(format!("{field}: expected either claim and prefix (which may be \"\"), or expression"))
             }
-            _ => Err(ConfigError::at(field, "expected either claim or expression")),
+            _ => Err(format!("{field}: expected either claim or expression")),
         }
     }
 }
 
-fn over_claims(field: &str, expression: &str, results: &[Type]) -> Result<Program, ConfigError> {
+fn over_claims(field: &str, expression: &str, results: &[Type]) -> Result<Program, String> {
     let environment = Environment::default().variable("claims", Type::map(Type::String, Type::Dyn));
-    environment.compile(expression, results).map_err(|source| ConfigError::Expression { path: field.into(), source })
+    environment.compile(expression, results).map_err(|error| format!("{field}: {error}"))
 }
 
 fn is_extra_key(key: &str) -> bool {
@@ -281,7 +269,7 @@ fn is_extra_key(key: &str) -> bool {
 }
 
 /// Many issuers let users enter any address: an unverified one must not become a user name unnoticed.
-fn check_email_verified(rules: &JwtRules) -> Result<(), ConfigError> {
+fn check_email_verified(rules: &JwtRules) -> Result<(), String> {
     let Mapping::Expression(username) = &rules.username else { return Ok(()) };
     let validations = rules.claim_rules.iter().filter_map(|rule| match rule {
         ClaimRule::Expression(rule) => Some(&rule.program),
@@ -289,10 +277,9 @@ fn check_email_verified(rules: &JwtRules) -> Result<(), ConfigError> {
     });
     let mut programs = validations.chain(rules.extra.iter().map(|(_, program)| program)).chain([username]);
     if username.selects("claims", "email") && !programs.any(|program| program.selects("claims", "email_verified")) {
-        return Err(ConfigError::at(
-            "claimMappings.username",
-            "uses claims.email, so some expression must use claims.email_verified",
-        ));
+        return Err(
+            "claimMappings.username: uses claims.email, so some expression must use claims.email_verified".into()
+        );
     }
     Ok(())
 }

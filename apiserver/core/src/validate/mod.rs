@@ -73,12 +73,11 @@ use xebec_api::meta;
 use xebec_api::schema::{Type, built_in_schema};
 
 use cursor::{Cursor, Report};
-use rules::RuleError;
 
 /// A rule in code.
 type Check = fn(&Cursor<'_>);
 
-fn named_check(name: &'static str) -> Result<Check, RuleError> {
+fn named_check(name: &str) -> Result<Check, String> {
     let modules = [
         admission_registration::CHECKS,
         autoscaler::CHECKS,
@@ -113,8 +112,8 @@ fn named_check(name: &'static str) -> Result<Check, RuleError> {
     ];
     match modules.into_iter().flatten().filter(|(known, _)| *known == name).collect::<Vec<_>>()[..] {
         [(_, check)] => Ok(*check),
-        [] => Err(RuleError::UnknownCheck(name)),
-        _ => Err(RuleError::AmbiguousCheck(name)),
+        [] => Err(format!("unknown check {name}")),
+        _ => Err(format!("several checks are named {name}")),
     }
 }
 

@@ -135,8 +135,7 @@ impl Settings {
     }
 
     fn apply(&self, document: Value) -> Result<(), String> {
-        let config = AuthenticationConfig::from_document(document, &self.service_account_issuers)
-            .map_err(|error| error.to_string())?;
+        let config = AuthenticationConfig::parse(document, &self.service_account_issuers)?;
         if config.anonymous.is_some() && !self.anonymous_flag {
             return Err("anonymous cannot be combined with --anonymous-auth=false".into());
         }

@@ -406,7 +406,6 @@ mod tests {
             "spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 80}]},
         }))
         .unwrap();
-
         let found = environment(
             &pod,
             &container,
@@ -416,7 +415,6 @@ mod tests {
             &mut ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX),
         )
         .unwrap();
-
         let expected = [("P_k", "v"), ("A", "1"), ("B", "1-v-10.96.0.7"), ("N", "x"), ("M", "64"), ("S", "u")];
         let found: Vec<_> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(found[..6], expected);

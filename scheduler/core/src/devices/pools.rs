@@ -11,7 +11,7 @@ use k8s_openapi::api::{
     resource::v1::{Device, DeviceAttribute, ResourceSlice, ResourceSliceSpec},
 };
 
-use crate::{node::NodeInfo, selector::term_accepts};
+use crate::{selector::term_accepts, snapshot::NodeInfo};
 
 /// A driver's name and its pool's.
 type PoolId = (String, String);

@@ -13,7 +13,7 @@ use super::{
     steps::{Budget, Steps},
     taints,
 };
-use crate::node::NodeInfo;
+use crate::snapshot::NodeInfo;
 
 /// Comparisons of request names that cost one step.
 const NAMES_PER_STEP: usize = 8;

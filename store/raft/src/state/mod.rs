@@ -3,5 +3,4 @@
 pub(crate) mod feed;
 pub(crate) mod lessor;
 pub(crate) mod machine;
-mod parked_watchers;
 pub(crate) mod snapshot;

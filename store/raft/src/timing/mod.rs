@@ -3,7 +3,6 @@
 mod clock;
 mod delays;
 mod election_timer;
-mod poll_grid;
 mod recent;
 
 pub(crate) use clock::RunningTime;

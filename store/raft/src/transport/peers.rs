@@ -1,9 +1,4 @@
 //! Channels to the other members.
-//!
-//! There is one transport per peer and purpose, so that a heartbeat never waits behind entries or a snapshot. It is
-//! created at first use, on Raft's runtime, and replaced when the peer's URLs change. The applied membership's URLs
-//! take precedence over the caller's, which may be outdated. Each new client gets its headers from the current member
-//! list.
 
 use std::{
     collections::HashMap,
@@ -71,10 +66,8 @@ impl Peers {
         exit_signal: Arc<ExitSignal>,
     ) -> Self {
         let Identity { member: own, cluster } = identity;
-        let channels = Mutex::new(HashMap::new());
-        let traffic = Traffic::default();
+        let (channels, traffic) = (Mutex::new(HashMap::new()), Traffic::default());
         let streams = RpcStreams::default();
-
         Self {
             cluster,
             own,

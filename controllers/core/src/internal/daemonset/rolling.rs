@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::apps::v1::RollingUpdateDaemonSet;
 
 use super::{Changes, Plan, wants};
-use crate::{
-    internal::{deployment::resolve_percent, replicaset::count},
-    meta,
-};
+use crate::{internal::deployment::resolve_percent, meta, replicaset::count};
 
 impl<'a> Plan<'a> {
     fn rolls(&self) -> bool {

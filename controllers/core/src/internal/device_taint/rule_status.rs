@@ -11,12 +11,14 @@ use std::{
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::resource::v1::{ResourceClaim, ResourceSlice},
+    api::{
+        core::v1::Pod,
+        resource::v1::{ResourceClaim, ResourceSlice},
+    },
     apimachinery::pkg::apis::meta::v1::Condition,
 };
 use serde_json::json;
 use xebec_api::typed::enums::ConditionStatus;
-use xebec_cached_pod::CachedPod;
 
 use super::{NO_EXECUTE, Taint, allocated, holds, identity, published, selects};
 use crate::{Action, Target, internal::later_kinds::DeviceTaintRule, meta};
@@ -32,7 +34,7 @@ pub struct RuleObserved {
     /// The rule, as cached.
     pub rule: Arc<DeviceTaintRule>,
     /// At least the claims that it selects a device of, each with the pods that name it.
-    pub claims: Vec<(Arc<ResourceClaim>, Vec<Arc<CachedPod>>)>,
+    pub claims: Vec<(Arc<ResourceClaim>, Vec<Arc<Pod>>)>,
     /// At least all slices of the pools that it selects.
     pub slices: Vec<Arc<ResourceSlice>>,
     /// The current time; the core reads no clock.
@@ -49,7 +51,7 @@ pub struct Tally {
 
 impl Tally {
     /// Notes that a pod is being deleted. That may be refused, and then be tried again.
-    pub fn request(&mut self, pod: &CachedPod) {
+    pub fn request(&mut self, pod: &Pod) {
         self.requested.insert(meta::uid(pod).to_owned());
     }
 }

@@ -51,6 +51,5 @@ pub async fn play(callers: &mut [Caller], client: usize, step: UserStep) -> Stri
         }
         UserStep::Watch(create) => watch_briefly(caller, create).await,
     }
-
     caller.last()
 }

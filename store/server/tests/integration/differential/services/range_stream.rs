@@ -17,12 +17,10 @@ pub async fn ranges(caller: &mut Caller) {
     if caller.etcd < (3, 7) {
         return;
     }
-
     for number in 0..KEYS {
         caller.call(put(format!("k/{number:02}").as_bytes(), b"v")).await;
     }
     let last = caller.revision;
-
     let keys = || RangeRequest { range_end: "k0".into(), ..get(b"k/") };
     let requests = [
         keys(),
@@ -43,7 +41,6 @@ pub async fn ranges(caller: &mut Caller) {
         get(b"nothing"),
         get(b""),
     ];
-
     for request in requests {
         let call = brief(&format!("RangeStream of {request:?}"));
         let opened = KvClient::new(caller.channel.clone()).range_stream(caller.signed(request)).await;
