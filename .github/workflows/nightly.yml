@@ -62,4 +62,4 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: cargo install --locked cargo-deny@0.19.0
-      - run: cargo deny --locked check advisories
+      - run: cargo xtask advisories

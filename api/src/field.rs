@@ -257,6 +257,7 @@ mod tests {
         ] {
             assert_eq!(error.to_string(), text);
         }
+
         assert_eq!(aggregate(&[Error::required(&path, "")]), "spec.containers[0].name: Required value");
         let two = [
             Error::required(&Path::new("a"), ""),

@@ -46,6 +46,7 @@ pub mod internal {
     pub mod declared_features;
     pub mod endpoint_differences;
 
+    pub use crate::codec::protobuf_fields::{Filter, Member, Message};
     pub use crate::codec::{envelope::list_items, protobuf_typed::decode_typed};
     pub use crate::device_quota::{Accounting, EXTENDED_CLAIM};
     pub use crate::features::{Feature, Features, GateSettings};

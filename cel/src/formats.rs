@@ -212,6 +212,7 @@ mod tests {
             assert!(holds(format, good), "{format} {good}");
             assert!(!holds(format, bad), "{format} {bad}");
         }
+
         assert!(holds("made-up", "anything") && holds("password", "") && !is_known("made-up"));
     }
 

@@ -362,6 +362,7 @@ mod tests {
             assert!(compiled.regex.is_match(good), "{pattern} {good}");
             assert!(!compiled.regex.is_match(bad), "{pattern} {bad}");
         }
+
         assert!(compile("a(").is_err() && compile("[a").is_err());
     }
 

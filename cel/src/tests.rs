@@ -148,6 +148,7 @@ fn no_expression_overflows_the_stack() {
     on_small_stack(|| {
         let nested =
             |open: &str, core: &str, close: &str, n: usize| [open.repeat(n), core.into(), close.repeat(n)].concat();
+
         for (open, core, close, depth_max) in [
             ("", "1", "+1", TREE_DEPTH_MAX - 1),
             ("", "o", ".?a", TREE_DEPTH_MAX - 1),
@@ -166,10 +167,12 @@ fn no_expression_overflows_the_stack() {
             assert!(deepest.is_ok(), "{open}{core}{close}: {deepest:?}");
             assert_errors(&[(&nested(open, core, close, 4000), "recursion limit exceeded")]);
         }
+
         assert_errors(&[
             (&nested("", "1", "+1", 20_000), "recursion limit"),
             (&"1".repeat(100_001), "size exceeds limit"),
         ]);
+
         assert_eq!(run(&nested("!", "true", "", 50_000)), Ok(json!(true)));
         assert_eq!(run(&nested("false||", "true", "", 10_000)), Ok(json!(true)));
     });

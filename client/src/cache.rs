@@ -21,7 +21,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::key::ObjectKey;
-use crate::packed::{Packed, Packer};
 use crate::queue::Queue;
 
 /// Objects per page of a list, as client-go's pager asks for.
@@ -58,32 +57,15 @@ struct Inner<K> {
     /// Held while a change is applied and delivered, so that every handler sees every change once and in order.
     feeds: Mutex<Vec<Feed<K>>>,
     list_handlers: Mutex<Vec<Box<dyn Fn() + Send + Sync>>>,
-    packer: Option<Arc<Packer<K>>>,
     synced: watch::Sender<bool>,
     reads: AtomicU64,
 }
 
 struct Store<K> {
     /// The indexes share these keys.
-    objects: BTreeMap<Arc<ObjectKey>, Slot<K>>,
+    objects: BTreeMap<Arc<ObjectKey>, Arc<K>>,
     indexes: HashMap<&'static str, Index<K>>,
     json: Option<HashMap<ObjectKey, Arc<str>>>,
-}
-
-/// How an object is kept.
-#[derive(Clone)]
-enum Slot<K> {
-    Decoded(Arc<K>),
-    Packed(Arc<Packed<K>>),
-}
-
-impl<K: Cached> Slot<K> {
-    fn get(&self) -> Arc<K> {
-        match self {
-            Self::Decoded(object) => Arc::clone(object),
-            Self::Packed(packed) => packed.get(),
-        }
-    }
 }
 
 struct Index<K> {
@@ -113,17 +95,16 @@ impl<K: Cached> Cache<K> {
 
     /// A cache without a watch, filled by hand: for tests of what is built on caches.
     pub fn fixed(objects: impl IntoIterator<Item = K>) -> Self {
-        let cache = Self::empty(None);
+        let cache = Self::empty();
         cache.replace(objects.into_iter().collect());
         cache
     }
 
-    fn empty(packer: Option<Arc<Packer<K>>>) -> Self {
+    fn empty() -> Self {
         Self(Arc::new(Inner {
             store: RwLock::new(Store { objects: BTreeMap::new(), indexes: HashMap::new(), json: None }),
             feeds: Mutex::default(),
             list_handlers: Mutex::default(),
-            packer,
             synced: watch::Sender::new(false),
             reads: AtomicU64::new(0),
         }))
@@ -134,8 +115,8 @@ impl<K: Cached> Cache<K> {
         let mut index = Index { values_of: Box::new(values), keys: HashMap::new() };
 
         let mut store = self.0.store.write();
-        for (key, slot) in &store.objects {
-            index.update(key, None, Some(&slot.get()));
+        for (key, object) in &store.objects {
+            index.update(key, None, Some(object));
         }
         store.indexes.insert(name, index);
     }
@@ -143,8 +124,7 @@ impl<K: Cached> Cache<K> {
     /// The object of this key.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
         self.0.reads.fetch_add(1, Ordering::Relaxed);
-        let slot = self.0.store.read().objects.get(key).cloned();
-        slot.map(|slot| slot.get())
+        self.0.store.read().objects.get(key).cloned()
     }
 
     /// The object as the API server sent it, with the fields that `K` lacks. It needs [`CacheBuilder::keep_json`], and may be
@@ -153,35 +133,23 @@ impl<K: Cached> Cache<K> {
         self.0.store.read().json.as_ref()?.get(key).cloned()
     }
 
-    /// Records the JSON that an object came as, and returns the form in which the object is kept.
-    fn receive(&self, key: &ObjectKey, object: &Arc<K>, encoded: &[u8]) -> Slot<K> {
+    fn record_json(&self, key: &ObjectKey, encoded: &[u8]) {
         if let Some(json) = &mut self.0.store.write().json {
             json.insert(key.clone(), String::from_utf8_lossy(encoded).into());
         }
-
-        match &self.0.packer {
-            Some(packer) => Slot::Packed(packer.pack(object, encoded)),
-            None => Slot::Decoded(Arc::clone(object)),
-        }
     }
 
-    fn keep_decoded(&self, slot: &Slot<K>, object: &Arc<K>) {
-        if let (Slot::Packed(packed), Some(packer)) = (slot, &self.0.packer) {
-            packer.keep_decoded(packed, object);
-        }
+    /// The cached copy of a listed object if it is unchanged, so that a relist does not hold everything twice.
+    fn reuse(&self, key: &ObjectKey, listed: Arc<K>) -> Arc<K> {
+        let store = self.0.store.read();
+        store.objects.get(key).filter(|cached| same_version::<K>(cached, &listed)).cloned().unwrap_or(listed)
     }
 
-    /// The objects that `select` picks. They stay decoded for a while: a controller reads the same ones at each change of one.
-    fn read(&self, select: impl FnOnce(&Store<K>) -> Vec<Slot<K>>) -> Vec<Arc<K>> {
-        let slots = select(&self.0.store.read());
-        self.0.reads.fetch_add(slots.len() as u64, Ordering::Relaxed);
-
-        let decode = |slot: Slot<K>| {
-            let object = slot.get();
-            self.keep_decoded(&slot, &object);
-            object
-        };
-        slots.into_iter().map(decode).collect()
+    /// The objects that `select` picks, counted as read.
+    fn read(&self, select: impl FnOnce(&Store<K>) -> Vec<Arc<K>>) -> Vec<Arc<K>> {
+        let objects = select(&self.0.store.read());
+        self.0.reads.fetch_add(objects.len() as u64, Ordering::Relaxed);
+        objects
     }
 
     /// All objects, ordered by key.
@@ -205,7 +173,7 @@ impl<K: Cached> Cache<K> {
         self.read(|store| {
             let from_first = store.objects.range(ObjectKey::new(namespace, prefix)..);
             let found = from_first.take_while(|(key, _)| key.namespace == namespace && key.name.starts_with(prefix));
-            found.map(|(_, slot)| slot.clone()).collect()
+            found.map(|(_, object)| Arc::clone(object)).collect()
         })
     }
 
@@ -324,7 +292,7 @@ impl<K: Cached> Cache<K> {
 
     /// Puts an object in (tests, and the watch).
     pub fn apply(&self, object: K) {
-        self.change(ObjectKey::of(&object), Some(Slot::Decoded(Arc::new(object))), &self.0.feeds.lock());
+        self.change(ObjectKey::of(&object), Some(Arc::new(object)), &self.0.feeds.lock());
     }
 
     /// Takes an object out (tests, and the watch).
@@ -333,12 +301,11 @@ impl<K: Cached> Cache<K> {
     }
 
     fn replace(&self, objects: Vec<K>) {
-        let slots = objects.into_iter().map(|object| (ObjectKey::of(&object), Slot::Decoded(Arc::new(object))));
-        self.replace_slots(slots.collect());
+        self.replace_listed(objects.into_iter().map(|object| (ObjectKey::of(&object), Arc::new(object))).collect());
     }
 
     /// Replaces the content after a list; handlers get only the differences.
-    fn replace_slots(&self, fresh: BTreeMap<ObjectKey, Slot<K>>) {
+    fn replace_listed(&self, fresh: BTreeMap<ObjectKey, Arc<K>>) {
         let feeds = self.0.feeds.lock();
         for gone in self.keys().into_iter().filter(|key| !fresh.contains_key(key)) {
             self.change(gone, None, &feeds);
@@ -348,14 +315,11 @@ impl<K: Cached> Cache<K> {
         if let Some(json) = &mut self.0.store.write().json {
             json.retain(|key, _| fresh.contains_key(key));
         }
-        for (key, slot) in fresh {
-            // Most objects of a relist are unchanged, and this loop cannot yield while it would decode each of them twice.
-            let is_known = match (self.0.store.read().objects.get(&key), &slot) {
-                (Some(Slot::Packed(old)), Slot::Packed(new)) => old.is_same(new),
-                _ => false,
-            };
-            if !is_known {
-                self.change(key, Some(slot), &feeds);
+        for (key, object) in fresh {
+            // Most objects of a relist are unchanged, and this loop cannot yield while it would index each of them twice.
+            let is_cached = self.0.store.read().objects.get(&key).is_some_and(|cached| Arc::ptr_eq(cached, &object));
+            if !is_cached {
+                self.change(key, Some(object), &feeds);
             }
         }
 
@@ -365,10 +329,9 @@ impl<K: Cached> Cache<K> {
         }
     }
 
-    fn change(&self, key: ObjectKey, slot: Option<Slot<K>>, feeds: &[Feed<K>]) {
+    fn change(&self, key: ObjectKey, new: Option<Arc<K>>, feeds: &[Feed<K>]) {
         // The caller holds the lock of the feeds, so nothing else changes the object meanwhile.
         let old = self.get(&key);
-        let new = slot.as_ref().map(Slot::get);
 
         let mut store = self.0.store.write();
         let shared_key =
@@ -376,8 +339,8 @@ impl<K: Cached> Cache<K> {
         for index in store.indexes.values_mut() {
             index.update(&shared_key, old.as_deref(), new.as_deref());
         }
-        match slot {
-            Some(slot) => store.objects.insert(shared_key, slot),
+        match &new {
+            Some(object) => store.objects.insert(shared_key, Arc::clone(object)),
             None => store.objects.remove(&key),
         };
         if let (None, Some(json)) = (&new, &mut store.json) {

@@ -26,7 +26,7 @@ use crate::fence::Fence;
 use crate::lease;
 
 /// Time without a heartbeat after which a leader steps down, and a candidate reconnects: the duration of its lease. The server
-/// sends one every 400 ms. A successor does not wait for this, since the leader's writes are fenced.
+/// sends one every 500 ms. A successor does not wait for this, since the leader's writes are fenced.
 pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Pause between two campaigns, so that a server that rejects is not flooded.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(200);

@@ -1,5 +1,12 @@
 //! Leadership and `coordination.k8s.io` Leases: the mirror that shows ordinary tools who leads, and the election used
 //! against a stock kube-apiserver (client-go `tools/leaderelection`, same times).
+//!
+//! A campaign acquires, renews and releases. A candidate takes a Lease that is absent, vacant or its own, or that it
+//! has seen unchanged for the lease's duration. The leader's term ends when it finds another holder, or has not renewed
+//! within `RENEW_DEADLINE`, which is shorter than that duration. Each update carries the version that was read, so only
+//! one of two candidates wins. Such a term has no fencing token.
+//!
+//! The mirror decides nothing. It overwrites any holder, through a fenced client, so that a former leader cannot.
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};

@@ -28,7 +28,6 @@ mod kubeconfig;
 pub mod leadership;
 mod lease;
 mod list_watch;
-mod packed;
 pub mod panics;
 pub mod queue;
 mod rate_limit;

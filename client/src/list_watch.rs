@@ -12,7 +12,7 @@ use kube::client::Body;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::time::Duration;
-use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF, FieldMask};
+use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF};
 use xebec_api::internal::{endpoint_differences, list_items};
 
 use crate::cache::LIST_PAGE_OBJECTS;
@@ -65,14 +65,13 @@ impl Error {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Raw {
     pub(crate) resource_version: String,
-    /// An envelope without the unread fields; or JSON with `null` in place of `managedFields`, which no reader wants and which
+    /// An envelope, or JSON with `null` in place of `managedFields`, which no reader wants and which
     /// are half of many objects.
     pub(crate) encoded: Vec<u8>,
 }
 
 impl Raw {
-    fn of_protobuf(envelope: &[u8], unread: &FieldMask) -> Result<Self, Error> {
-        let encoded = unread.strip(envelope)?;
+    fn of_protobuf(encoded: Vec<u8>) -> Result<Self, Error> {
         let version = codec::decode_at(&encoded, &["metadata", "resourceVersion"])?;
         Ok(Self { resource_version: version.as_str().unwrap_or_default().to_owned(), encoded })
     }
@@ -133,8 +132,7 @@ pub(crate) struct ListWatch {
     pub(crate) url: kube::core::Request,
     pub(crate) label_selector: Option<String>,
     pub(crate) field_selector: Option<String>,
-    /// Asks for protobuf, from which these fields are dropped unread.
-    pub(crate) unread: Option<&'static FieldMask>,
+    pub(crate) prefers_protobuf: bool,
     /// The format of differences that its watches accept.
     pub(crate) differences: Option<&'static str>,
 }
@@ -157,10 +155,10 @@ impl ListWatch {
             ..ListParams::default()
         };
         let response = self.send(self.url.list(&params).map_err(kube::Error::BuildRequest)?).await?;
-        let protobuf = self.mask_for(&response);
+        let is_protobuf = is_protobuf(&response);
         let body = response.into_body().collect_bytes().await?;
-        if let Some(unread) = protobuf {
-            let items = list_items(&body)?.into_iter().map(|item| Raw::of_protobuf(&item, unread));
+        if is_protobuf {
+            let items = list_items(&body)?.into_iter().map(Raw::of_protobuf);
             let metadata = serde_json::from_value(codec::decode_at(&body, &["metadata"])?)?;
             return Ok((items.collect::<Result<_, _>>()?, metadata));
         }
@@ -184,12 +182,12 @@ impl ListWatch {
         }
         let response = self.send(request).await?;
 
-        let decoder = EventDecoder { protobuf: self.mask_for(&response), ..EventDecoder::default() };
+        let decoder = EventDecoder { is_protobuf: is_protobuf(&response), ..EventDecoder::default() };
         Ok(Watch { body: response.into_body(), decoder })
     }
 
     async fn send(&self, mut request: Request<Vec<u8>>) -> Result<Response<Body>, Error> {
-        if self.unread.is_some() {
+        if self.prefers_protobuf {
             request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
         }
 
@@ -200,12 +198,11 @@ impl ListWatch {
         }
         Ok(response)
     }
+}
 
-    /// The mask, if the server chose protobuf.
-    fn mask_for(&self, response: &Response<Body>) -> Option<&'static FieldMask> {
-        let content_type = response.headers().get(CONTENT_TYPE)?;
-        if content_type.as_bytes().starts_with(CONTENT_TYPE_PROTOBUF.as_bytes()) { self.unread } else { None }
-    }
+fn is_protobuf(response: &Response<Body>) -> bool {
+    let content_type = response.headers().get(CONTENT_TYPE);
+    content_type.is_some_and(|content_type| content_type.as_bytes().starts_with(CONTENT_TYPE_PROTOBUF.as_bytes()))
 }
 
 /// A running watch.
@@ -233,7 +230,7 @@ impl Watch {
 /// Splits a watch's bytes into events: lines of JSON, or protobuf with a length in front.
 #[derive(Default)]
 struct EventDecoder {
-    protobuf: Option<&'static FieldMask>,
+    is_protobuf: bool,
     received: BytesMut,
     /// Received bytes that are known to hold no line break.
     searched: usize,
@@ -253,9 +250,9 @@ impl EventDecoder {
             return if is_too_large { Err(Error::Protocol("a watch event is too large")) } else { Ok(None) };
         };
 
-        if let Some(unread) = self.protobuf {
+        if self.is_protobuf {
             let (name, envelope) = codec::decode_watch_event(&frame)?;
-            return Ok(Some((EventType::parse(name, envelope)?, Raw::of_protobuf(envelope, unread)?)));
+            return Ok(Some((EventType::parse(name, envelope)?, Raw::of_protobuf(envelope.to_vec())?)));
         }
 
         let event: JsonEvent<'_> = serde_json::from_slice(&frame)?;
@@ -264,7 +261,7 @@ impl EventDecoder {
     }
 
     fn next_frame(&mut self) -> Option<Bytes> {
-        if self.protobuf.is_some() {
+        if self.is_protobuf {
             let (prefix, rest) = self.received.split_first_chunk::<PREFIX_BYTES>()?;
             let length = usize::try_from(u32::from_be_bytes(*prefix)).ok().filter(|length| *length <= rest.len())?;
             self.received.advance(PREFIX_BYTES);
@@ -282,11 +279,7 @@ impl EventDecoder {
 mod tests {
     use super::*;
     use serde_json::{Value, json};
-    use std::sync::LazyLock;
     use xebec_api::meta;
-
-    static UNREAD: LazyLock<FieldMask> =
-        LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));
 
     fn encode(is_protobuf: bool, name: &str, object: &Value) -> Vec<u8> {
         if !is_protobuf {
@@ -304,7 +297,7 @@ mod tests {
 
         for (is_protobuf, chunk_bytes) in [(false, 1), (false, 1000), (true, 1), (true, 1000)] {
             let stream = ["ADDED", "DELETED", "BOOKMARK"].map(|name| encode(is_protobuf, name, &pod)).concat();
-            let mut decoder = EventDecoder { protobuf: is_protobuf.then_some(&UNREAD), ..EventDecoder::default() };
+            let mut decoder = EventDecoder { is_protobuf, ..EventDecoder::default() };
 
             let mut types = Vec::new();
             for chunk in stream.chunks(chunk_bytes) {
@@ -312,7 +305,7 @@ mod tests {
                 while let Some((event_type, raw)) = decoder.next().unwrap() {
                     let object = codec::decode_any(&raw.encoded).unwrap();
                     assert_eq!((meta::name(&object), raw.resource_version.as_str()), ("a", "7"));
-                    assert!(object["metadata"]["managedFields"].is_null());
+                    assert_eq!(object["metadata"]["managedFields"].is_null(), !is_protobuf);
                     types.push(event_type);
                 }
             }
@@ -324,7 +317,7 @@ mod tests {
     fn only_an_expired_watch_needs_a_list() {
         for (is_protobuf, code) in [(false, 410), (false, 503), (true, 410), (true, 503)] {
             let status = json!({"apiVersion": "v1", "kind": "Status", "code": code, "message": "why"});
-            let mut decoder = EventDecoder { protobuf: is_protobuf.then_some(&UNREAD), ..EventDecoder::default() };
+            let mut decoder = EventDecoder { is_protobuf, ..EventDecoder::default() };
             decoder.received.extend_from_slice(&encode(is_protobuf, "ERROR", &status));
 
             let error = decoder.next().unwrap_err();

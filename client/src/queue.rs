@@ -1,7 +1,15 @@
 //! A deduplicating work queue with delays and rate-limited retries, with the semantics of client-go's
 //! `util/workqueue`: a key added while it is being processed is handed out again afterwards, never twice at once.
+//!
+//! A key is absent, ready, being processed, or being processed and dirty. Ready keys are handed out in the order in
+//! which they became ready. Dropping the [`Item`] makes a dirty key ready again. In any state, a key may also have one
+//! due time, the earliest requested, at which it is added.
+//!
+//! Each failure doubles the key's retry delay, up to [`RETRY_MAX`], until [`Queue::forget`] resets it. A closed queue
+//! hands out nothing, even if keys are ready.
 
 use parking_lot::Mutex;
+use std::any::Any;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet, VecDeque};
 use std::fmt::Debug;
@@ -279,11 +287,18 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
                 Err(error) => {
                     let pause = self.add_rate_limited(item.key.clone());
                     let failures = self.failures(&item.key);
-                    tracing::warn!(queue = name, key = ?item.key, %error, failures, ?pause, "failed to process a work item; retrying");
+                    let key = key_text(&item.key);
+                    tracing::warn!(queue = name, %key, %error, failures, ?pause, "failed to process a work item; retrying");
                 }
             }
         }
     }
+}
+
+/// A key for the log. The released bounds lack `Display`, so only an object's key can be printed with it.
+fn key_text<K: Debug + 'static>(key: &K) -> String {
+    let any: &dyn Any = key;
+    any.downcast_ref::<crate::ObjectKey>().map_or_else(|| format!("{key:?}"), ToString::to_string)
 }
 
 /// A key being processed; dropping it ends the processing.

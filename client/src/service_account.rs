@@ -106,8 +106,10 @@ mod tests {
             )
         });
         let token = ServiceAccountToken::new(kube::Client::new(server, "default"), "kube-system", "gc");
+
         let first = token.header().await.unwrap();
         assert_eq!(token.header().await.unwrap(), "Bearer t3");
+
         token.invalidate(&first).await;
         assert_eq!(token.header().await.unwrap(), "Bearer t4");
         assert_eq!(*paths.lock(), ["token", "serviceaccounts", "token", "token"]);

@@ -6,33 +6,13 @@ use parking_lot::Mutex;
 use std::any::Any;
 use std::sync::{Arc, LazyLock};
 use tokio_util::sync::CancellationToken;
-use xebec_api::codec::FieldMask;
+use xebec_api::{
+    codec::{self, FieldMask},
+    internal::decode_typed,
+};
+use xebec_cached_pod::{CachedPod, PodDecoder};
 
-use crate::cache::{Cache, Cached, controller_of};
-
-/// The fields of a pod that no control loop reads. Pods are only ever patched, so that no write loses them.
-static UNREAD_OF_PODS: LazyLock<FieldMask> = LazyLock::new(|| {
-    let of_containers = [
-        "args",
-        "command",
-        "imagePullPolicy",
-        "lifecycle",
-        "livenessProbe",
-        "readinessProbe",
-        "securityContext",
-        "startupProbe",
-        "terminationMessagePath",
-        "terminationMessagePolicy",
-        "volumeMounts",
-    ];
-    FieldMask::new(&[
-        ("meta.v1.ObjectMeta", &["managedFields"]),
-        ("core.v1.PodSpec", &["securityContext"]),
-        ("core.v1.Container", &of_containers),
-        ("core.v1.VolumeProjection", &["configMap", "downwardAPI", "serviceAccountToken"]),
-        ("core.v1.ContainerStatus", &["user", "volumeMounts"]),
-    ])
-});
+use crate::cache::{Cache, Cached};
 
 static MANAGED_FIELDS: LazyLock<FieldMask> =
     LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));
@@ -47,16 +27,24 @@ impl SharedCaches {
         self.get_or_start(|| Cache::builder(Api::all(client.clone())).keep_json().start(stop.clone()))
     }
 
-    /// All pods, packed, and possibly without the fields that no control loop reads.
+    /// All pods.
+    #[deprecated(note = "use `all`; Xebec's control loops cache pods in an internal form")]
     pub fn pods(&self, client: &Client, stop: &CancellationToken) -> Cache<Pod> {
-        let builder = Cache::builder(Api::all(client.clone()));
-        self.get_or_start(|| builder.packed(&UNREAD_OF_PODS, group_of).start(stop.clone()))
+        self.get_or_start(|| Cache::start(client.clone(), stop.clone()))
+    }
+
+    /// All pods, with the fields that control loops read.
+    #[doc(hidden)]
+    pub fn cached_pods(&self, client: &Client, stop: &CancellationToken) -> Cache<CachedPod> {
+        let mut decoder = PodDecoder::default();
+        let builder = Cache::builder(Api::all(client.clone())).protobuf(move |envelope| decoder.decode(envelope));
+        self.get_or_start(|| builder.start(stop.clone()))
     }
 
     /// All Leases, without their JSON. Their renewals are all that an idle cluster's caches get.
     #[doc(hidden)]
     pub fn leases(&self, client: &Client, stop: &CancellationToken) -> Cache<Lease> {
-        self.get_or_start(|| Cache::builder(Api::all(client.clone())).protobuf(&MANAGED_FIELDS).start(stop.clone()))
+        self.get_or_start(|| Cache::builder(Api::all(client.clone())).protobuf(decode_lease).start(stop.clone()))
     }
 
     fn get_or_start<K: Cached>(&self, start: impl FnOnce() -> Cache<K>) -> Cache<K> {
@@ -71,45 +59,25 @@ impl SharedCaches {
     }
 }
 
-/// Pods of one controller have the same spec, and within a phase nearly the same status.
-fn group_of(pod: &Pod) -> String {
-    let owner = controller_of(pod).map(|owner| owner.uid.as_str()).or(pod.metadata.namespace.as_deref());
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    [owner, phase].map(Option::unwrap_or_default).concat()
+fn decode_lease(envelope: &[u8]) -> Result<Lease, codec::Error> {
+    decode_typed(&MANAGED_FIELDS.strip(envelope)?)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-    use xebec_api::{GroupVersionKind, codec, internal::decode_typed};
-
     use super::*;
 
-    fn assert_same_as_json<K: Cached + PartialEq>(envelope: &[u8]) {
-        let envelope = MANAGED_FIELDS.strip(envelope).unwrap();
-        let json = codec::decode_any(&envelope).unwrap().to_string();
-        assert_eq!(decode_typed::<K>(&envelope).unwrap(), serde_json::from_str::<K>(&json).unwrap());
-    }
-
     #[test]
-    fn protobuf_and_json_agree_on_objects_with_every_field() {
+    fn protobuf_and_json_agree_on_a_lease_with_every_field() {
         for release in ["", "-v1.36", "-v1.37-prerelease"] {
             let Some(dir) = xebec_machine::skip::shared(&format!("oracles/kubernetes-api-testdata{release}")) else {
                 continue;
             };
-            assert_same_as_json::<Pod>(&std::fs::read(dir.join("core.v1.Pod.pb")).unwrap());
-            assert_same_as_json::<Lease>(&std::fs::read(dir.join("coordination.k8s.io.v1.Lease.pb")).unwrap());
-        }
-    }
+            let envelope = std::fs::read(dir.join("coordination.k8s.io.v1.Lease.pb")).unwrap();
 
-    #[test]
-    fn protobuf_and_json_agree_on_empty_and_absent_values() {
-        let pod = json!({
-            "metadata": {"name": "p", "labels": {"empty": ""}},
-            "spec": {"priority": 0, "runtimeClassName": "", "containers": [{"name": "c", "args": [""]}],
-                "volumes": [{"name": "v", "emptyDir": {}}]},
-            "status": {"conditions": [{"type": "Ready", "status": ""}], "containerStatuses": [{"started": false}]},
-        });
-        assert_same_as_json::<Pod>(&codec::encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap());
+            let mut from_json: Lease = serde_json::from_value(codec::decode_any(&envelope).unwrap()).unwrap();
+            from_json.metadata.managed_fields = None;
+            assert_eq!(decode_lease(&envelope).unwrap(), from_json);
+        }
     }
 }

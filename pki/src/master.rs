@@ -145,18 +145,21 @@ mod tests {
         let set_up = || ClusterAuthorities::load_or_create(&pki).unwrap().write_master(&names, &certs).unwrap();
         let read = |name: &str| fs::read(certs.join(name)).unwrap();
         let others = || ["ca.crt", "ca.key", "etcd/ca.crt", "apiserver.crt", "sa.key"].map(read);
+
         set_up();
         let before = others();
         for (dir, stem) in [(&pki, FRONT_PROXY_CA), (&certs, FRONT_PROXY_CA), (&certs, "front-proxy-client")] {
             fs::remove_file(dir.join(format!("{stem}.crt"))).unwrap();
             fs::remove_file(dir.join(format!("{stem}.key"))).unwrap();
         }
+
         set_up();
         assert_eq!(others(), before);
         let chain = read_certificates(&certs.join("front-proxy-client.crt")).unwrap();
         let identity = Identity::from_der(&chain[0]).unwrap();
         assert_eq!((identity.common_name.as_str(), identity.organizations.len()), ("front-proxy-client", 0));
         assert_eq!(chain[1..], read_certificates(&certs.join("front-proxy-ca.crt")).unwrap());
+
         let ca = read("front-proxy-ca.crt");
         set_up();
         assert!(read("front-proxy-ca.crt") == ca && ca != read("ca.crt"));

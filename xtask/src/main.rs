@@ -121,6 +121,8 @@ enum Command {
         #[arg(long)]
         quick: bool,
     },
+    /// Compare the locked crates with the RustSec database
+    Advisories,
     /// Record the exported Rust items of a release, which `tidy` then protects
     RecordExported {
         /// The release's checkout [default: this one]
@@ -170,9 +172,11 @@ enum Bench {
     #[command(after_help = "--groups pods,writes,watches,scheduling --hundreds-of-pods N --seconds N")]
     Apiserver(Forwarded),
     /// Three masters with hollow nodes and 30 pods on each: their cost beside stock Kubernetes, overload, failover, a soak
-    #[command(after_help = "--nodes N (1000) --phases pods,overload,heartbeats,failover --no-faults \
+    #[command(
+        after_help = "--nodes N (1000) --pods-per-node N (30) --phases pods,job,overload,heartbeats,failover --no-faults \
         --against BINARY --turns N (1) --no-stock --stock-nodes N (100) --service-percent N (20) \
-        --config-percent N (10) --idle-seconds N (120) --soak DURATION --soak-rate N (60)")]
+        --config-percent N (10) --idle-seconds N (120) --soak DURATION --soak-rate N (60)"
+    )]
     Scale(Forwarded),
     /// The store's write gap after its leader is killed and after it loses power, beside another build's
     Failover(bench::failover::Flags),
@@ -229,6 +233,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Sim(Forwarded { words }) => sim::run(&words),
         Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
         Command::Tidy { quick } => tidy::run(quick),
+        Command::Advisories => tidy::advisories::require(),
         Command::RecordExported { checkout } => exported::record(&checkout.unwrap_or_else(build::root)),
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
         Command::Slow(flags) => slow::run(&flags),

@@ -61,6 +61,13 @@ fn checksum(file: &Path) -> Result<String> {
     Ok(line.split_whitespace().next().context("sha256sum printed nothing")?.to_owned())
 }
 
+/// Fails unless the profile was taken with this compiler and these dependencies.
+pub fn require_fresh() -> Result<()> {
+    let taken = fs::read_to_string(root().join(ORIGIN)).ok().as_deref().and_then(Origin::parse);
+    ensure!(taken == Some(Origin::of_this_checkout()?), "{PGO_PROFILE} is stale; `cargo xtask profile` takes another");
+    Ok(())
+}
+
 /// Cargo's options for PGO; none if the profile is of another compiler. `RUSTFLAGS` in the environment overrides them.
 pub fn options() -> Result<Vec<String>> {
     let Some(taken) = fs::read_to_string(root().join(ORIGIN)).ok().as_deref().and_then(Origin::parse) else {

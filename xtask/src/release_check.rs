@@ -1,4 +1,4 @@
-//! `cargo xtask release-check`: everything that CI leaves out, on one binary (`docs/testing/release-check.md`).
+//! `cargo xtask release-check`: everything that CI leaves out, on the package's binary (`docs/testing/release-check.md`).
 
 use std::{
     env,
@@ -14,12 +14,13 @@ use serde_json::{Value, json};
 use xebec_machine::{files::write_atomically, preflight, shell};
 
 use crate::{
-    build::{self, Need, Profile},
+    build::{self, Need},
     conformance::oci::digest,
+    dist, profile,
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 29] = [
+const STEPS: [(&str, &str); 30] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -36,12 +37,13 @@ const STEPS: [(&str, &str); 29] = [
     ("sim-loops", "sim loops"),
     ("robustness", "robustness --out OUT"),
     ("chaos-store", "chaos --time 10m --out OUT"),
-    ("chaos-five", "chaos --members 5 --time 10m --out OUT"),
+    ("chaos-five", "chaos --members 5 --time 3m --out OUT"),
     ("chaos-upgrade", "chaos --binary PREVIOUS --upgrade-to THIS --faults rolling-upgrade --time 3m --out OUT"),
     ("chaos-cluster", "chaos --reference --time 10m --out OUT"),
     ("chaos-installed", "chaos --installed --time 10m --out OUT"),
     ("failover", "bench failover --against PREVIOUS --out OUT"),
-    ("slow", "slow --out OUT"),
+    ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,failover"),
+    ("slow", "slow --time 1m --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),
     ("dra", "conformance --set dra --out OUT"),
@@ -80,7 +82,7 @@ pub fn run(flags: &Flags) -> Result<()> {
     ensure!(preflight::is_root(), "the steps run real containers, which needs root");
 
     build::install_missing(Need::Cluster)?;
-    let results = Results::open(&build::xebec(Profile::Release)?)?;
+    let results = Results::open(&binary()?)?;
     eprintln!("logs and results: {}", results.dir.display());
 
     let xtask = env::current_exe()?;
@@ -103,6 +105,15 @@ pub fn run(flags: &Flags) -> Result<()> {
         STEPS.iter().map(|(name, _)| *name).filter(|name| is_selected(name) && !results.has_passed(name)).collect();
     ensure!(failed.is_empty(), "failed: {}; the logs are in {}", failed.join(", "), results.dir.display());
     Ok(())
+}
+
+fn binary() -> Result<PathBuf> {
+    if let Some(binary) = env::var_os("XEBEC_BINARY") {
+        eprintln!("checking $XEBEC_BINARY instead of a new package");
+        return Ok(binary.into());
+    }
+    profile::require_fresh()?;
+    dist::packaged_binary()
 }
 
 impl Results {

@@ -7,8 +7,7 @@ runs:
     - name: Install Rust
       shell: bash
       run: |
-        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
-        rustup default 1.95.0
+        rustup toolchain install
         echo "XEBEC_CACHE=$RUNNER_TEMP/xebec-cache" >>"$GITHUB_ENV"
         # A fresh clone gains nothing from incremental compilation, and it costs gigabytes.
         echo "CARGO_INCREMENTAL=0" >>"$GITHUB_ENV"

@@ -14,6 +14,7 @@ pub(crate) mod envelope;
 mod error;
 mod json;
 mod mask;
+pub(crate) mod protobuf_fields;
 mod protobuf_partial;
 mod protobuf_read;
 pub(crate) mod protobuf_typed;

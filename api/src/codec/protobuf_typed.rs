@@ -21,7 +21,14 @@ use crate::schema::{Container, Element, Field, Scalar, Type, built_in_schema};
 /// # Errors
 /// Also if `K` reads embedded JSON, such as `managedFields`, and for packed lists, which Go never writes.
 pub fn decode_typed<K: DeserializeOwned>(envelope: &[u8]) -> Result<K, Error> {
-    K::deserialize(read_envelope(envelope)?).map_err(|error| Error::Type(error.to_string()))
+    let (ty, raw) = open(envelope)?;
+    decode_message(ty, raw)
+}
+
+pub(super) fn decode_message<K: DeserializeOwned>(ty: &Type, bytes: &[u8]) -> Result<K, Error> {
+    let mut members = Vec::new();
+    read_members(ty, bytes, &mut members, DEPTH_MAX)?;
+    K::deserialize(Tree::Object(members)).map_err(|error| Error::Type(error.to_string()))
 }
 
 type Members<'a> = Vec<(Cow<'static, str>, Tree<'a>)>;
@@ -32,13 +39,6 @@ enum Tree<'a> {
     Converted(Value),
     List(Vec<Tree<'a>>),
     Object(Members<'a>),
-}
-
-fn read_envelope(envelope: &[u8]) -> Result<Tree<'_>, Error> {
-    let (ty, raw) = open(envelope)?;
-    let mut members = Vec::new();
-    read_members(ty, raw, &mut members, DEPTH_MAX)?;
-    Ok(Tree::Object(members))
 }
 
 fn read_members<'a>(ty: &Type, bytes: &'a [u8], members: &mut Members<'a>, depth: usize) -> Result<(), Error> {

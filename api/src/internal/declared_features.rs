@@ -1,8 +1,10 @@
 //! The features that a node lists in `status.declaredFeatures`, and the pods that need them (KEP-5328;
 //! component-helpers `nodedeclaredfeatures`).
 //!
-//! The scheduler places a pod only on a node that declares what [`for_scheduling`] returns. Admission accepts a change
-//! of a bound pod only if its node declares what [`for_update`] returns. Both lists are sorted, as in upstream's messages.
+//! The scheduler places a pod only on a node that declares what its spec needs (`scheduler/core/src/features.rs`).
+//! Admission accepts a change of a bound pod only if its node declares what [`for_update`] returns, a list that is
+//! sorted as in upstream's messages.
+//!
 //! Features whose fields no served release admits are left out.
 
 use serde_json::Value;
@@ -21,22 +23,6 @@ pub const IN_PLACE_POD_VERTICAL_SCALING_INIT_CONTAINERS: &str = "InPlacePodVerti
 pub const RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS: &str = "RestartAllContainersOnContainerExits";
 /// The node runs a pod with a user namespace in the host's network.
 pub const USER_NAMESPACES_HOST_NETWORK_SUPPORT: &str = "UserNamespacesHostNetworkSupport";
-
-/// What a node must declare to run a pod.
-pub fn for_scheduling(pod: &Value) -> Vec<&'static str> {
-    let spec = &pod["spec"];
-    let containers = ["initContainers", "containers"].into_iter().flat_map(|list| meta::list_at(spec, &[list]));
-    let mut rules = containers.flat_map(|container| meta::list_at(container, &["restartPolicyRules"]));
-
-    let mut needed = Vec::new();
-    if rules.any(|rule| rule["action"] == "RestartAllContainers") {
-        needed.push(RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS);
-    }
-    if spec["hostNetwork"] == true && spec["hostUsers"] == false {
-        needed.push(USER_NAMESPACES_HOST_NETWORK_SUPPORT);
-    }
-    needed
-}
 
 /// What a pod's node must declare to follow a change of its spec.
 pub fn for_update(old: &Value, new: &Value) -> Vec<&'static str> {
@@ -67,17 +53,6 @@ mod tests {
 
     fn cpu(amount: &str) -> Value {
         json!({"requests": {"cpu": amount}})
-    }
-
-    #[test]
-    fn a_pod_needs_the_features_of_its_restart_rules_and_namespaces() {
-        let with_action = |action: &str| json!({"initContainers": [{"restartPolicyRules": [{"action": action}]}]});
-        let needed = |spec: Value| for_scheduling(&json!({"spec": spec}));
-
-        assert!(needed(with_action("Restart")).is_empty());
-        assert!(needed(json!({"hostNetwork": true})).is_empty());
-        assert_eq!(needed(with_action("RestartAllContainers")), [RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS]);
-        assert_eq!(needed(json!({"hostNetwork": true, "hostUsers": false})), [USER_NAMESPACES_HOST_NETWORK_SUPPORT]);
     }
 
     #[test]

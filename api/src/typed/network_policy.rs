@@ -72,8 +72,13 @@ pub fn merged(ports: impl IntoIterator<Item = Port>) -> Vec<Port> {
 
 /// The protocol, name and number of a pod's named ports. Of two with one name, the first counts.
 pub fn named_ports(pod: &k8s_openapi::api::core::v1::Pod) -> BTreeMap<(&str, &str), u16> {
-    let containers =
-        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    pod.spec.as_ref().map(named_ports_of_spec).unwrap_or_default()
+}
+
+/// [`named_ports`] for a caller that holds only the spec.
+#[doc(hidden)]
+pub fn named_ports_of_spec(spec: &k8s_openapi::api::core::v1::PodSpec) -> BTreeMap<(&str, &str), u16> {
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
 
     let mut named = BTreeMap::new();
     for port in containers.flat_map(|container| container.ports.iter().flatten()) {

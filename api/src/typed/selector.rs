@@ -97,6 +97,7 @@ mod tests {
     fn every_operator_has_upstreams_meaning_for_present_and_absent_labels() {
         let labels: Labels = [("k".to_owned(), "5".to_owned())].into();
         let none = Labels::new();
+
         for (operator, values, present, absent) in [
             ("In", &["5", "6"][..], true, false),
             ("In", &["6"], false, false),
@@ -117,6 +118,7 @@ mod tests {
                 "{operator} {values:?}"
             );
         }
+
         assert!(!term_matches(&NodeSelectorTerm::default(), "n", Some(&labels)), "an empty term accepts nothing");
     }
 }

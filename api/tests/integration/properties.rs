@@ -138,6 +138,7 @@ fn deep_nesting_is_refused() {
         outer.extend_from_slice(&schema);
         schema = outer;
     }
+
     let wrap = |number: u8, inner: &[u8]| {
         let mut outer = vec![number << 3 | 2];
         let mut length = inner.len();
@@ -149,10 +150,12 @@ fn deep_nesting_is_refused() {
         outer.extend_from_slice(inner);
         outer
     };
+
     // spec (2), versions (7), schema (4), openAPIV3Schema (1).
     let crd = wrap(2, &wrap(7, &wrap(4, &wrap(1, &schema))));
     let gvk = GroupVersionKind::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     assert_eq!(codec::decode_protobuf(&gvk, &crd), Err(codec::Error::TooDeep));
+
     let json = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
     assert!(codec::decode_json(&gvk, json.as_bytes()).is_err());
     assert!(codec::decode_untyped(json.as_bytes()).is_err());
@@ -186,6 +189,7 @@ fn mistakes_are_reported_in_upstreams_words() {
     ] {
         assert_eq!(codec::decode_json(&gvk, json.as_bytes()).unwrap_err().to_string(), message);
     }
+
     for json in ["", "{", "{}{}", "nonsense", "\u{feff}{}"] {
         assert!(matches!(codec::decode_json(&gvk, json.as_bytes()), Err(codec::Error::Syntax(_))), "{json}");
     }

@@ -24,11 +24,13 @@ fn list_type(field: &Field) -> (Option<&'static str>, Vec<&'static str>) {
 #[test]
 fn fields_required_lists_and_merge_keys_are_upstreams() {
     let Some(swagger) = swagger() else { return };
+
     let mut differences = Vec::new();
     let mut compared = 0;
     for ty in built_in_schema().types().iter().filter(|ty| ty.special.is_none()) {
         let name = built_in_schema().openapi_name(ty.name);
         let Some(schema) = swagger["definitions"].get(&name) else { continue };
+
         let oldest = ty.json_fields().into_iter().filter(|field| field_since(ty, field) == Release::OLDEST);
         let fields: BTreeMap<&str, &Field> = oldest.map(|field| (field.name, field)).collect();
         let properties = schema["properties"].as_object().cloned().unwrap_or_default();
@@ -37,6 +39,7 @@ fn fields_required_lists_and_merge_keys_are_upstreams() {
         if ours != theirs {
             differences.push(format!("{name}: fields {:?}", ours.symmetric_difference(&theirs).collect::<Vec<_>>()));
         }
+
         let required: BTreeSet<&str> =
             schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         for (field_name, field) in &fields {
@@ -63,6 +66,7 @@ fn fields_required_lists_and_merge_keys_are_upstreams() {
             }
         }
     }
+
     assert!(compared > 2000, "only {compared} fields compared");
     assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
 }
@@ -111,6 +115,7 @@ fn parts(path: &str) -> Option<(String, String, bool, Option<String>)> {
 #[test]
 fn the_table_has_upstreams_names_scopes_and_subresources() {
     let Some(swagger) = swagger() else { return };
+
     type Row = (bool, BTreeSet<String>, BTreeSet<String>);
     let mut theirs: BTreeMap<(String, String), Row> = BTreeMap::new();
     for (path, item) in swagger["paths"].as_object().unwrap() {
@@ -131,6 +136,7 @@ fn the_table_has_upstreams_names_scopes_and_subresources() {
             })),
         }
     }
+
     let ours: BTreeMap<(String, String), Row> = resources()
         .iter()
         .map(|resource| {
@@ -144,5 +150,6 @@ fn the_table_has_upstreams_names_scopes_and_subresources() {
             )
         })
         .collect();
+
     assert_eq!(ours, theirs);
 }

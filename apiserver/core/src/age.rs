@@ -47,6 +47,7 @@ mod tests {
     #[test]
     fn durations_read_as_upstream() {
         const DAY: i64 = 86_400;
+
         for (seconds, text) in [
             (-2, "<invalid>"),
             (0, "0s"),
@@ -70,6 +71,7 @@ mod tests {
         ] {
             assert_eq!(human_duration(seconds), text);
         }
+
         assert_eq!(since(None, Timestamp::UNIX_EPOCH), "<unknown>");
     }
 }

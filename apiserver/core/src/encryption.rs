@@ -1,6 +1,6 @@
 //! `EncryptionConfiguration`: which providers encrypt which resources at rest.
 
-use crate::config_file::{self, optional_duration};
+use crate::config_file::{self, ConfigError, optional_duration};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -134,14 +134,16 @@ impl EncryptionConfig {
     ///
     /// # Errors
     /// A message for the operator that contains no key.
-    pub fn parse(document: Value) -> Result<Self, String> {
-        let file: File = config_file::decode(document, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])?;
+    #[doc(hidden)]
+    pub fn from_document(document: Value) -> Result<Self, ConfigError> {
+        let file: File =
+            config_file::decode_document(document, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])?;
         if file.resources.is_empty() {
-            return Err("resources: at least one entry is required".into());
+            return Err(ConfigError::at("resources", "at least one entry is required"));
         }
         let mut config = Self::default();
         for (index, entry) in file.resources.into_iter().enumerate() {
-            config.add(entry).map_err(|reason| format!("resources[{index}]: {reason}"))?;
+            config.add(entry).map_err(|error| error.below(&format!("resources[{index}]")))?;
         }
         Ok(config)
     }
@@ -158,9 +160,9 @@ impl EncryptionConfig {
         self.rules.get(&(group.to_owned(), resource.to_owned())).map(Vec::as_slice)
     }
 
-    fn add(&mut self, entry: Entry) -> Result<(), String> {
+    fn add(&mut self, entry: Entry) -> Result<(), ConfigError> {
         if entry.resources.is_empty() || entry.providers.is_empty() {
-            return Err("at least one resource and one provider are required".into());
+            return Err(ConfigError::new("at least one resource and one provider are required"));
         }
 
         let first = self.providers.len();
@@ -177,49 +179,54 @@ impl EncryptionConfig {
         for name in &entry.resources {
             let (group, resource) = parse_resource(name)?;
             if self.rule(group, "*").or_else(|| self.rule("*", "*")).is_some() {
-                return Err(format!("resource {name:?} is masked by an earlier wildcard"));
+                return Err(ConfigError::new(format!("resource {name:?} is masked by an earlier wildcard")));
             }
             self.rules.entry((group.to_owned(), resource.to_owned())).or_default().extend(first..self.providers.len());
         }
         Ok(())
     }
 
-    fn add_keys(&mut self, algorithm: Algorithm, keys: Vec<Key>) -> Result<(), String> {
+    fn add_keys(&mut self, algorithm: Algorithm, keys: Vec<Key>) -> Result<(), ConfigError> {
         let provider = algorithm.name();
         let lengths = algorithm.key_bytes();
         if keys.is_empty() || keys.iter().any(|key| key.name.is_empty()) {
-            return Err(format!("{provider}: at least one key is required, and each key needs a name"));
+            return Err(ConfigError::new(format!(
+                "{provider}: at least one key is required, and each key needs a name"
+            )));
         }
 
         for Key { name, secret } in keys {
             let secret = STANDARD.decode(secret.trim()).ok().filter(|secret| lengths.contains(&secret.len()));
             let secret = secret.ok_or_else(|| {
-                format!("{provider}: the secret of key {name:?} must be base64 of one of {lengths:?} bytes")
+                let lengths = config_file::alternatives(lengths);
+                ConfigError::new(format!("{provider}: the secret of key {name:?} must be base64 of {lengths} bytes"))
             })?;
             self.providers.push(Provider::Local { algorithm, name, secret });
         }
         Ok(())
     }
 
-    fn add_kms(&mut self, kms: KmsEntry) -> Result<(), String> {
+    fn add_kms(&mut self, kms: KmsEntry) -> Result<(), ConfigError> {
         let KmsEntry { api_version, name, endpoint, timeout } = kms;
         if api_version != "v2" {
-            return Err(format!("kms {name:?}: apiVersion must be v2; KMS v1 is not supported"));
+            return Err(ConfigError::new(format!("kms {name:?}: apiVersion must be v2; KMS v1 is not supported")));
         }
 
         let is_taken = self.providers.iter().any(|other| matches!(other, Provider::Kms { name: n, .. } if *n == name));
         if name.is_empty() || name.contains(':') || is_taken {
-            return Err(format!("kms {name:?}: the name must be unique, not empty and without ':'"));
+            return Err(ConfigError::new(format!("kms {name:?}: the name must be unique, not empty and without ':'")));
         }
 
         let socket = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/'));
         let socket = socket.ok_or_else(|| {
-            format!("kms {name:?}: endpoint must be unix:///path/of/a/socket/file or unix:///@abstract")
+            ConfigError::new(format!(
+                "kms {name:?}: endpoint must be unix:///path/of/a/socket/file or unix:///@abstract"
+            ))
         })?;
 
         let timeout = timeout.unwrap_or(KMS_TIMEOUT_DEFAULT);
         if timeout.is_zero() {
-            return Err(format!("kms {name:?}: timeout must be positive"));
+            return Err(ConfigError::new(format!("kms {name:?}: timeout must be positive")));
         }
 
         self.providers.push(Provider::Kms { name, socket: socket.to_owned(), timeout });
@@ -228,7 +235,7 @@ impl EncryptionConfig {
 }
 
 /// Splits `resource.group` into group and resource.
-fn parse_resource(name: &str) -> Result<(&str, &str), String> {
+fn parse_resource(name: &str) -> Result<(&str, &str), ConfigError> {
     let (resource, group) = name.split_once('.').unwrap_or((name, ""));
     let problem = match (resource, group) {
         _ if name == "*" => "use \"*.\" for the core group, or \"*.*\" for all groups",
@@ -240,7 +247,7 @@ fn parse_resource(name: &str) -> Result<(&str, &str), String> {
         _ if [resource, group].iter().any(|part| part.contains('*') && *part != "*") => "\"*\" must stand alone",
         _ => return Ok((group, resource)),
     };
-    Err(format!("resource {name:?}: {problem}"))
+    Err(ConfigError::new(format!("resource {name:?}: {problem}")))
 }
 
 #[cfg(test)]
@@ -250,9 +257,9 @@ mod tests {
 
     const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
-    fn parse(resources: Value) -> Result<EncryptionConfig, String> {
+    fn parse(resources: Value) -> Result<EncryptionConfig, ConfigError> {
         let kind = "EncryptionConfiguration";
-        EncryptionConfig::parse(
+        EncryptionConfig::from_document(
             json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": kind, "resources": resources}),
         )
     }
@@ -281,6 +288,7 @@ mod tests {
         let identity = json!({"identity": {}});
         let kms =
             |version: &str, endpoint: &str| json!({"kms": {"apiVersion": version, "name": "k", "endpoint": endpoint}});
+
         for (resources, provider, expected) in [
             (json!(["*.*", "secrets"]), identity.clone(), "masked"),
             (json!(["*"]), identity.clone(), "core group"),
@@ -291,11 +299,15 @@ mod tests {
             (json!(["secrets"]), json!({"rot13": {}}), "unsupported value `rot13`"),
             (json!(["secrets"]), json!({"identity": {}, "aescbc": {"keys": []}}), "single key"),
             (json!(["secrets"]), json!({"aescbc": {"keys": [KEY]}}), "keys[0]: expected a map"),
-            (json!(["secrets"]), json!({"secretbox": {"keys": [{"name": "a", "secret": &KEY[4..]}]}}), "[32] bytes"),
+            (
+                json!(["secrets"]),
+                json!({"secretbox": {"keys": [{"name": "a", "secret": &KEY[4..]}]}}),
+                "base64 of 32 bytes",
+            ),
             (json!(["secrets"]), kms("v1", "unix:///s"), "KMS v1"),
             (json!(["secrets"]), kms("v2", "tcp://s"), "unix:///"),
         ] {
-            let error = parse(json!([{"resources": resources, "providers": [provider]}])).err().unwrap();
+            let error = parse(json!([{"resources": resources, "providers": [provider]}])).err().unwrap().to_string();
             assert!(error.contains(expected) && !error.contains(&KEY[4..]), "{error}");
         }
     }

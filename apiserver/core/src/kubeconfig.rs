@@ -1,9 +1,12 @@
 //! The kubeconfig file that gives the URL and credentials of an authentication, authorization or audit webhook.
 
-use crate::config_file;
+use crate::config_file::{self, ConfigError};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+
+#[allow(deprecated)]
+pub use crate::deprecated::string_errors::{parse, parse_for_audit};
 
 /// The server of the current context. Paths are relative to the file; `*_data` fields are base64 of PEM.
 #[derive(Default, Deserialize)]
@@ -81,43 +84,48 @@ struct Context {
 ///
 /// # Errors
 /// A message for the operator that contains no secret.
-pub fn parse(document: Value) -> Result<(Cluster, Credentials), String> {
+#[doc(hidden)]
+pub fn connection(document: Value) -> Result<(Cluster, Credentials), ConfigError> {
     parse_with_schemes(document, &["https://"])
 }
 
-/// As [`parse`], for the audit webhook. It decides nothing, so it may be plain http, as Falco's is.
+/// As [`connection`], for the audit webhook. It decides nothing, so it may be plain http, as Falco's is.
 ///
 /// # Errors
-/// As [`parse`], or an http server has credentials.
-pub fn parse_for_audit(document: Value) -> Result<(Cluster, Credentials), String> {
+/// As [`connection`], or an http server has credentials.
+#[doc(hidden)]
+pub fn audit_connection(document: Value) -> Result<(Cluster, Credentials), ConfigError> {
     let (cluster, user) = parse_with_schemes(document, &["https://", "http://"])?;
     let credentials = [&user.token, &user.token_file, &user.client_certificate, &user.client_certificate_data];
     if cluster.server.starts_with("http://") && credentials.iter().any(|value| !value.is_empty()) {
-        return Err("credentials are sent only to an https server".into());
+        return Err(ConfigError::new("credentials are sent only to an https server"));
     }
     Ok((cluster, user))
 }
 
-fn parse_with_schemes(mut document: Value, schemes: &[&str]) -> Result<(Cluster, Credentials), String> {
+fn parse_with_schemes(mut document: Value, schemes: &[&str]) -> Result<(Cluster, Credentials), ConfigError> {
     if let Some(fields) = document.as_object_mut() {
         fields.entry("apiVersion").or_insert("v1".into());
         fields.entry("kind").or_insert("Config".into());
     }
-    let file: File = config_file::decode(document, "Config", &["v1"])?;
+    let file: File = config_file::decode_document(document, "Config", &["v1"])?;
 
     let context = file.contexts.into_iter().find(|context| context.name == file.current_context);
-    let context = context.ok_or_else(|| format!("current-context: {:?} is not defined", file.current_context))?.context;
+    let context = context
+        .ok_or_else(|| ConfigError::at("current-context", format!("{:?} is not defined", file.current_context)))?
+        .context;
 
     let cluster = file.clusters.into_iter().find(|cluster| cluster.name == context.cluster);
-    let cluster = cluster.ok_or_else(|| format!("cluster {:?} is not defined", context.cluster))?.cluster;
+    let cluster =
+        cluster.ok_or_else(|| ConfigError::new(format!("cluster {:?} is not defined", context.cluster)))?.cluster;
     if !schemes.iter().any(|scheme| cluster.server.starts_with(scheme)) || cluster.insecure_skip_tls_verify {
-        return Err("server must be an https URL, and insecure-skip-tls-verify is not supported".into());
+        return Err(ConfigError::new("server must be an https URL, and insecure-skip-tls-verify is not supported"));
     }
 
     match file.users.into_iter().find(|user| user.name == context.user) {
         Some(user) => Ok((cluster, user.user)),
         None if context.user.is_empty() => Ok((cluster, Credentials::default())),
-        None => Err(format!("user {:?} is not defined", context.user)),
+        None => Err(ConfigError::new(format!("user {:?} is not defined", context.user))),
     }
 }
 
@@ -132,12 +140,12 @@ mod tests {
             let context = json!({"name": "x", "context": {"cluster": "c", "user": "u"}});
             let file = json!({"clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": user}],
                 "contexts": [context], "current-context": "x", "preferences": {}});
-            parse(file).map(|(cluster, user)| (cluster.server, user.token))
+            connection(file).map(|(cluster, user)| (cluster.server, user.token))
         };
         let https = json!({"server": "https://a"});
         assert_eq!(read(https.clone(), json!({"token": "t"})), Ok(("https://a".into(), "t".into())));
-        assert!(read(json!({"server": "http://a"}), json!({})).unwrap_err().contains("https"));
+        assert!(read(json!({"server": "http://a"}), json!({})).unwrap_err().to_string().contains("https"));
         assert!(read(json!({"server": "https://a", "insecure-skip-tls-verify": true}), json!({})).is_err());
-        assert!(read(https, json!({"exec": {}})).unwrap_err().contains("unknown field `exec`"));
+        assert!(read(https, json!({"exec": {}})).unwrap_err().to_string().contains("unknown field `exec`"));
     }
 }

@@ -56,12 +56,17 @@ pub use xebec_cel as cel;
 pub mod internal {
     pub use crate::admission::claim_status::{StatusPermission, claim_status_permissions};
     pub use crate::admission::pod_certificates::{check_certificate_start, unmounted_signer};
+    pub use crate::admission::policy::binding::ParamError;
+    pub use crate::aggregation::error::DocumentError;
+    pub use crate::aggregation::identity::{HeaderError, auth_proxy_headers};
     pub use crate::authn::external_signer::{SignerViolation, check_key_id, signing_key_id, token_seconds_max};
     pub use crate::authz::access::forbidden;
+    pub use crate::authz::config::{ConditionError, authorizer_chain};
     pub use crate::authz::impersonation::{Attempt as ImpersonationAttempt, Mode as ImpersonationMode, Requirement};
     pub use crate::cluster_version::{Master, feature_changes, master_blocker, node_blocker, rehearse_object};
     pub use crate::conversion::stored_versions::to_storage_version;
-    pub use crate::custom::kind::{decode_applied, serve_stored};
+    pub use crate::custom::conversion_error::ConversionError;
+    pub use crate::custom::kind::{DecodeError, decode_applied, serve_stored};
     pub use crate::custom::pruning::normalize_numbers;
     pub use crate::openapi::document::{v2_document, v3_document, v3_paths};
     pub use crate::patch::apply::as_sent;

@@ -5,7 +5,6 @@ use crate::aggregation::Aggregator;
 use crate::audit::Auditor;
 use crate::authn::Authenticator;
 use crate::authz::Authorizer;
-use crate::batching;
 use crate::cluster_version::{DeprecatedUse, VersionFlags};
 use crate::conversion::Converter;
 use crate::egress::Egress;
@@ -142,7 +141,6 @@ impl App {
 
     /// Serializes this server's writes to the node port allocation.
     pub async fn lock_node_ports(&self) -> OwnedMutexGuard<()> {
-        batching::stop_deferring();
         Arc::clone(&self.node_ports).lock_owned().await
     }
 
@@ -151,7 +149,6 @@ impl App {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
         let index = hasher.finish() as usize % QUOTA_LOCKS;
-        batching::stop_deferring();
         Arc::clone(&self.quotas[index]).lock_owned().await
     }
 

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use serde_json::Value;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use xebec_yaml::internal::Configuration;
@@ -23,12 +24,15 @@ impl ConfigFile {
     }
 
     /// Passes the document to `parse`; errors get the file's name, and the line of the key that they begin with.
-    pub fn parse<T>(&self, parse: impl FnOnce(Value) -> Result<T, String>) -> Result<T, Error> {
+    pub fn parse<T, E: Display>(&self, parse: impl FnOnce(Value) -> Result<T, E>) -> Result<T, Error> {
         self.decode(Configuration::parse(&self.content), parse)
     }
 
     /// As [`Self::parse`], but a repeated key is only a warning, and its last value counts.
-    pub fn parse_with_repeated_keys<T>(&self, parse: impl FnOnce(Value) -> Result<T, String>) -> Result<T, Error> {
+    pub fn parse_with_repeated_keys<T, E: Display>(
+        &self,
+        parse: impl FnOnce(Value) -> Result<T, E>,
+    ) -> Result<T, Error> {
         let file = Configuration::parse_with_repeated_keys(&self.content);
         for key in file.iter().flat_map(|file| &file.repeated_keys) {
             tracing::warn!(file = %self.path.display(), key, "a key is repeated; its last value counts");
@@ -36,12 +40,12 @@ impl ConfigFile {
         self.decode(file, parse)
     }
 
-    fn decode<T>(
+    fn decode<T, E: Display>(
         &self,
         file: Result<Configuration, String>,
-        parse: impl FnOnce(Value) -> Result<T, String>,
+        parse: impl FnOnce(Value) -> Result<T, E>,
     ) -> Result<T, Error> {
-        let parsed = file.and_then(|file| parse(file.value.clone()).map_err(|reason| file.locate(&reason)));
+        let parsed = file.and_then(|file| parse(file.value.clone()).map_err(|error| file.locate(&error.to_string())));
         parsed.map_err(|reason| file_error(&self.path, reason))
     }
 

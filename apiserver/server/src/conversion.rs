@@ -139,10 +139,11 @@ impl Converter {
     ) -> Result<Vec<Value>, Status> {
         let review = ConversionReview { webhook, uid: uuid::Uuid::new_v4().to_string(), objects, desired };
         let converted = async {
-            let request = review.request()?;
+            let request = review.request_body().map_err(|error| error.to_string())?;
             let client = self.client(webhook).map_err(|error| review.failed(&error.to_string()))?;
             let response = client.post(&request, TIMEOUT).await;
-            review.converted(response.map_err(|error| review.failed(&error.to_string()))?)
+            let response = response.map_err(|error| review.failed(&error.to_string()))?;
+            review.read_response(response).map_err(|error| error.to_string())
         };
 
         converted.await.map_err(|message| {

@@ -74,12 +74,12 @@ pub struct KubeconfigWebhook {
 impl KubeconfigWebhook {
     /// Reads a kubeconfig file, and the files that it names.
     pub fn load(path: &Path, egress: &Egress) -> Result<Self, Error> {
-        Self::new(path, ConfigFile::read(path)?.parse(kubeconfig::parse)?, egress)
+        Self::new(path, ConfigFile::read(path)?.parse(kubeconfig::connection)?, egress)
     }
 
     /// As [`Self::load`]; the server may be plain http.
     pub fn load_for_audit(path: &Path, egress: &Egress) -> Result<Self, Error> {
-        Self::new(path, ConfigFile::read(path)?.parse(kubeconfig::parse_for_audit)?, egress)
+        Self::new(path, ConfigFile::read(path)?.parse(kubeconfig::audit_connection)?, egress)
     }
 
     fn new(path: &Path, (cluster, user): (Cluster, Credentials), egress: &Egress) -> Result<Self, Error> {

@@ -12,7 +12,6 @@ mod app;
 mod audit;
 mod authn;
 mod authz;
-mod batching;
 mod bulk;
 mod cache;
 mod cluster_version;
@@ -45,6 +44,7 @@ mod store;
 mod store_health;
 #[cfg(test)]
 mod testing;
+mod ticks;
 mod watch;
 
 pub use aggregation::AggregationFlags;

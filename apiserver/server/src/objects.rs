@@ -257,15 +257,8 @@ impl Objects {
     /// Reads an object from the store.
     pub async fn get(&self, served: &ServedResource, namespace: &str, name: &str) -> Result<Option<Stored>, Status> {
         let key = self.key(served, namespace, name);
-        let Some(kv) = self.read(&key).await? else { return Ok(None) };
+        let Some(kv) = self.store.get(&key).await?.0 else { return Ok(None) };
         self.decode(served, key, &kv).await.map(Some)
-    }
-
-    async fn read(&self, key: &str) -> Result<Option<Kv>, Status> {
-        if crate::batching::is_deferred() {
-            return Ok(self.admission_reads.get(key).await?);
-        }
-        Ok(self.store.get(key).await?.0)
     }
 
     /// [`Self::get`] in a round trip that it shares with the admission of other requests.
@@ -278,6 +271,19 @@ impl Objects {
         let key = self.key(served, namespace, name);
         let Some(kv) = self.admission_reads.get(&key).await? else { return Ok(None) };
         self.decode(served, key, &kv).await.map(Some)
+    }
+
+    /// As [`Self::get_for_admission`], of only the scalars in the object's first two levels.
+    pub async fn get_outline(
+        &self,
+        served: &ServedResource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, Status> {
+        let Some(kv) = self.admission_reads.get(&self.key(served, namespace, name)).await? else { return Ok(None) };
+        let cache = self.caches.running(&self.prefix_of(served));
+        let entry = Self::entry(served, cache.as_deref(), &served.local_key(namespace, name), &kv)?;
+        Ok(Some(entry.outline()))
     }
 
     /// An object as it probably is in the store: from a running watch cache, unless this server has written it since.
@@ -299,7 +305,7 @@ impl Objects {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<Entry>>, Status> {
-        let found = self.read(&self.key(served, namespace, name)).await?;
+        let (found, _) = self.store.get(&self.key(served, namespace, name)).await?;
         let local = served.local_key(namespace, name);
         let cache = self.caches.running(&self.prefix_of(served));
         found.map(|kv| Self::entry(served, cache.as_deref(), &local, &kv)).transpose()

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 /// Interval of probes. One is in flight at a time, and its response counts however late it is.
@@ -48,8 +47,7 @@ impl StoreHealth {
     /// Probes the store for ever, with a request that succeeds only if it has a leader and a quorum. The store counts as
     /// unreachable once no probe has succeeded for longer than one of its failovers may take.
     pub async fn follow<Probe: Future<Output = bool>>(&self, timeouts: &Timeouts, probe: impl Fn() -> Probe) {
-        let mut ticks = tokio::time::interval(PROBE_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = crate::ticks::interval(PROBE_INTERVAL);
 
         // Counted in ticks, so that a stall of this process is not held against the store.
         let mut silence = Duration::ZERO;
@@ -136,18 +134,22 @@ mod tests {
             }
         };
         let following = tokio::spawn(async move { followed.follow(&Timeouts::default(), answer).await });
+
         let watch = store_health.watches().expect("in touch");
         assert!(timeout(UNREACHABLE_AFTER * 10, watch.cancelled()).await.is_err(), "the store answers");
+
         answers.store(false, Ordering::Relaxed);
         let silent = Instant::now();
         timeout(UNREACHABLE_AFTER * 10, watch.cancelled()).await.expect("the watch ends");
         assert!(silent.elapsed() >= UNREACHABLE_AFTER - PROBE_INTERVAL);
         assert!(silent.elapsed() <= UNREACHABLE_AFTER + PROBE_INTERVAL);
         assert!(store_health.watches().is_none());
+
         // Clients that connect meanwhile get GOAWAY too.
         for _ in 0..3 {
             timeout(PROBE_INTERVAL * 2, store_health.goaway_wanted()).await.expect("clients are turned away");
         }
+
         answers.store(true, Ordering::Relaxed);
         let mut looks = tokio::time::interval(PROBE_INTERVAL);
         let back = async {
@@ -156,6 +158,7 @@ mod tests {
             }
         };
         timeout(UNREACHABLE_AFTER * 3, back).await.expect("watches begin again");
+
         following.abort();
     }
 }

@@ -38,6 +38,7 @@ fn map(name: &str) -> Value {
 async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+
     let strict = format!("{MAPS}?fieldValidation=Strict");
     let unknown = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"x"},"foo":1}"#;
     let cases: [(Method, &str, &str, Bytes, u16, &str); 14] = [
@@ -84,6 +85,7 @@ async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
         ),
         (Method::GET, &format!("{MAPS}/x?resourceVersion=999999999"), "", Bytes::new(), 504, "Timeout"),
     ];
+
     for (method, path, content_type, body, code, reason) in cases {
         let (got, status) = api.call(method, path, content_type, body).await;
         assert_eq!((got.as_u16(), status["reason"].as_str()), (code, Some(reason)), "{content_type} {path}: {status}");
@@ -92,8 +94,10 @@ async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
             (&json!("Status"), &json!("Failure"), &json!(code))
         );
     }
+
     let (_, list) = api.get(MAPS).await;
     assert_eq!(list["items"], json!([]));
+
     // A rejection speaks the client's language.
     let protobuf = api.with("accept", "application/vnd.kubernetes.protobuf,application/json");
     let answer = protobuf.send(Method::GET, &format!("{MAPS}/x"), "", Bytes::new()).await;
@@ -110,24 +114,30 @@ async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
 async fn writes_are_bound_to_the_version_they_name() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+
     let (code, created) = api.post(MAPS, &map("a")).await;
     assert_eq!(code, StatusCode::CREATED, "{created}");
     let one = format!("{MAPS}/a");
     assert_eq!(api.post(MAPS, &map("a")).await.1["reason"], "AlreadyExists");
+
     let mut newer = created.clone();
     newer["data"]["a"] = json!("2");
     let (code, updated) = api.put(&one, &newer).await;
     assert_eq!(code, StatusCode::OK);
     assert_ne!(updated["metadata"]["resourceVersion"], created["metadata"]["resourceVersion"]);
+
     newer["data"]["a"] = json!("3");
     let (code, status) = api.put(&one, &newer).await;
     assert_eq!((code, &status["reason"]), (StatusCode::CONFLICT, &json!("Conflict")));
+
     // An update that changes nothing stores nothing.
     let (_, same) = api.put(&one, &updated).await;
     assert_eq!(same["metadata"]["resourceVersion"], updated["metadata"]["resourceVersion"]);
+
     let (_, dry) = api.merge(&format!("{one}?dryRun=All"), &json!({"data": {"b": "1"}})).await;
     assert_eq!(dry["data"]["b"], "1");
     assert_eq!(api.get(&one).await.1, updated);
+
     let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}}).to_string();
     let (code, _) = api.call(Method::DELETE, &one, "application/json", body).await;
     assert_eq!(code, StatusCode::CONFLICT);
@@ -213,6 +223,7 @@ async fn services_created_at_two_servers_never_share_an_address() {
     let servers = [world.server().await, world.server().await];
     let apis: Vec<_> = servers.iter().map(|url| world.client(url, Some("admin"))).collect();
     let path = "/api/v1/namespaces/default/services";
+
     let create = |n: usize| {
         let api = apis[n % 2].clone();
         let ports = json!([{"port": 80}]);
@@ -221,6 +232,7 @@ async fn services_created_at_two_servers_never_share_an_address() {
         async move { api.post(path, &service).await }
     };
     let created = futures::future::join_all((0..24).map(create)).await;
+
     let mut addresses = BTreeSet::new();
     let mut ports = BTreeSet::new();
     for (code, service) in &created {
@@ -228,8 +240,10 @@ async fn services_created_at_two_servers_never_share_an_address() {
         assert!(addresses.insert(service["spec"]["clusterIP"].to_string()), "{service}");
         assert!(ports.insert(service["spec"]["ports"][0]["nodePort"].to_string()), "{service}");
     }
+
     // Claims have upstream's form and place, so that a stock API server on the same store respects them.
     assert_eq!(world.claimed_node_ports().await, ports);
+
     // A number that is held is rejected, and free again with its Service.
     let port = created[1].1["spec"]["ports"][0]["nodePort"].clone();
     let wish = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "port"},
@@ -239,17 +253,21 @@ async fn services_created_at_two_servers_never_share_an_address() {
     let cause = &refusal["details"]["causes"][0];
     assert_eq!(cause["field"], "spec.ports[1].nodePort");
     assert_eq!(cause["message"], format!("Invalid value: {port}: provided port is already allocated"));
+
     assert_eq!(apis[1].delete(&format!("{path}/s1")).await.0, StatusCode::OK);
     assert!(!world.claimed_node_ports().await.contains(&port.to_string()));
     assert_eq!(apis[0].post(path, &wish).await.0, StatusCode::CREATED);
+
     // A change of type gives it back.
     let internal = json!({"spec": {"type": "ClusterIP"}});
     assert_eq!(apis[1].merge(&format!("{path}/port"), &internal).await.0, StatusCode::OK);
     assert!(!world.claimed_node_ports().await.contains(&port.to_string()));
+
     let held = created[0].1["spec"]["clusterIP"].clone();
     let wish = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "wish"},
         "spec": {"clusterIP": held, "ports": [{"port": 80}]}});
     assert_eq!(apis[1].post(path, &wish).await.0, StatusCode::UNPROCESSABLE_ENTITY);
+
     assert_eq!(apis[0].delete(&format!("{path}/s0")).await.0, StatusCode::OK);
     let (code, service) = apis[1].post(path, &wish).await;
     assert_eq!((code, &service["spec"]["clusterIP"]), (StatusCode::CREATED, &held));
@@ -262,10 +280,12 @@ async fn a_deposed_leader_cannot_write() {
     let api = world.client(&url, Some("admin"));
     let scheduler = world.client(&url, Some("scheduler"));
     let path = "/xebec.io/v1/leaderships/kube-scheduler";
+
     assert_eq!(
         world.client(&url, Some("alice")).call(Method::POST, &format!("{path}?identity=x"), "", "").await.0,
         403
     );
+
     let mut lines = scheduler.lines(Method::POST, &format!("{path}?identity=a")).await;
     let fence = loop {
         let line = lines.next().await.expect("a line");
@@ -275,9 +295,11 @@ async fn a_deposed_leader_cannot_write() {
     };
     let leader = api.with("x-xebec-fence", &fence);
     assert_eq!(leader.post(MAPS, &map("led")).await.0, StatusCode::CREATED);
+
     drop(lines);
     let mut next = scheduler.lines(Method::POST, &format!("{path}?identity=b")).await;
     while next.next().await.expect("a line")["state"] != "leading" {}
+
     for (code, status) in [leader.post(MAPS, &map("late")).await, leader.delete(&format!("{MAPS}/led")).await] {
         assert_eq!((code, &status["reason"]), (StatusCode::CONFLICT, &json!("LeadershipLost")));
     }
@@ -360,6 +382,7 @@ async fn protobuf_readers_get_the_same_objects() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let (_, created) = api.post(MAPS, &map("a")).await;
+
     let protobuf = api.with("accept", "application/vnd.kubernetes.protobuf");
     let bytes_of = |path: String| {
         let protobuf = protobuf.clone();
@@ -369,11 +392,14 @@ async fn protobuf_readers_get_the_same_objects() {
             answer.into_body().collect().await.expect("a body").to_bytes()
         }
     };
+
     let one = bytes_of(format!("{MAPS}/a")).await;
     assert_eq!(xebec_api::codec::decode_any(&one).expect("decodable"), created);
+
     let list = bytes_of(MAPS.to_owned()).await;
     let list = xebec_api::codec::decode_any(&list).expect("decodable");
     assert_eq!((&list["kind"], &list["items"][0]["data"]), (&json!("ConfigMapList"), &created["data"]));
+
     let mut copy = created.clone();
     copy["metadata"] = json!({"name": "b"});
     let gvk = xebec_api::GroupVersionKind::new("", "v1", "ConfigMap");
@@ -473,6 +499,7 @@ async fn a_patch_that_makes_no_object_is_invalid_and_nobody_owns_unknown_fields(
     let api = world.client(&world.server().await, Some("admin"));
     assert_eq!(api.post(MAPS, &map("a")).await.0, StatusCode::CREATED);
     let one = format!("{MAPS}/a");
+
     for (path, patch, words) in [
         (one.clone(), json!({"data": {"a": 1}}), "patch: Invalid value: json: cannot unmarshal"),
         (format!("{one}?fieldValidation=Strict"), json!({"foo": 1}), "strict decoding error: unknown field \"foo\""),
@@ -481,17 +508,20 @@ async fn a_patch_that_makes_no_object_is_invalid_and_nobody_owns_unknown_fields(
         assert_eq!((code.as_u16(), &status["reason"]), (422, &json!("Invalid")), "{status}");
         assert!(status["message"].as_str().is_some_and(|message| message.contains(words)), "{status}");
     }
+
     let apply = |config: Value| {
         let path = format!("{one}?fieldManager=me&force=true");
         let api = api.clone();
         async move { api.call(Method::PATCH, &path, "application/apply-patch+yaml", config.to_string()).await }
     };
+
     let mut config = map("a");
     config["foo"] = json!(1);
     let (code, status) = apply(config).await;
     assert_eq!(code, StatusCode::INTERNAL_SERVER_ERROR);
     let expected = "failed to create typed patch object (/a; /v1, Kind=ConfigMap): .foo: field not declared in schema";
     assert_eq!(status["message"], expected);
+
     let (code, applied) = apply(map("a")).await;
     assert_eq!(code, StatusCode::OK, "{applied}");
     assert_eq!(applied["metadata"]["managedFields"][0]["fieldsV1"], json!({"f:data": {"f:a": {}}}));

@@ -91,27 +91,34 @@ fn programs_find_what_they_need() {
     let Shelf { root, .. } = &shelf();
     let path = root.join("log");
     let mut file = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path).unwrap();
+
     fallocate(&file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, 1 << 20).unwrap();
     assert_eq!(file.metadata().unwrap().len(), 0);
+
     fallocate(&file, FallocateFlags::empty(), 0, 8_192).unwrap();
     file.write_all(&[7; 8_192]).unwrap();
     let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     fallocate(&file, hole, 4_096, 4_096).unwrap();
     file.sync_data().unwrap();
+
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(0)).unwrap();
     file.read_to_end(&mut bytes).unwrap();
     assert_eq!((bytes.len(), bytes[4_095], bytes[4_096]), (8_192, 7, 0));
+
     fs::hard_link(&path, root.join("checkpoint")).unwrap();
     assert_eq!(fs::metadata(&path).unwrap().nlink(), 2);
+
     let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).expect("nobody else holds it");
     let other = File::open(&path).unwrap();
     Flock::lock(other, FlockArg::LockExclusiveNonblock).expect_err("somebody else holds it");
     drop(lock);
+
     for index in 0..1_000 {
         write(&root.join(format!("many-{index}")), "x", false);
     }
     assert_eq!(fs::read_dir(root).unwrap().count(), 1_002);
+
     let moved = root.join("moved");
     fs::create_dir(&moved).unwrap();
     fs::rename(root.join("many-1"), moved.join("one")).unwrap();

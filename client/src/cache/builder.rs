@@ -4,14 +4,14 @@ use kube::Api;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-use xebec_api::codec::{self, FieldMask};
+use xebec_api::codec;
 
 use super::{Cache, Cached, IndexFn};
 use crate::key::ObjectKey;
 use crate::list_watch::{Error, ListWatch};
-use crate::packed::{Decode, Packer, SWEEP_INTERVAL};
 use crate::reflect::{self, Sink, Update};
 
+type DecodeProtobuf<K> = Box<dyn FnMut(&[u8]) -> Result<K, codec::Error> + Send + Sync>;
 type Strip<K> = Box<dyn Fn(&mut K) + Send + Sync>;
 /// The next version of a cached object; `None` if the cache lacks the version that the difference is to.
 type ApplyDifference<K> = fn(&Cache<K>, &[u8]) -> Option<K>;
@@ -20,15 +20,13 @@ type ApplyDifference<K> = fn(&Cache<K>, &[u8]) -> Option<K>;
 pub struct CacheBuilder<K> {
     source: ListWatch,
     indexes: Vec<(&'static str, IndexFn<K>)>,
-    packer: Option<Arc<Packer<K>>>,
     decoder: Decoder<K>,
     keeps_json: bool,
 }
 
 /// Makes objects of what a reflector receives.
 struct Decoder<K> {
-    /// A pointer, so that the protobuf decoder is compiled only for the kinds that use it.
-    decode: Decode<K>,
+    protobuf: Option<DecodeProtobuf<K>>,
     transform: Option<Strip<K>>,
     apply_difference: ApplyDifference<K>,
 }
@@ -41,11 +39,11 @@ impl<K: Cached> CacheBuilder<K> {
             url,
             label_selector: None,
             field_selector: None,
-            unread: None,
+            prefers_protobuf: false,
             differences: None,
         };
-        let decoder = Decoder { decode: decode_json, transform: None, apply_difference: |_, _| None };
-        Self { source, indexes: Vec::new(), packer: None, decoder, keeps_json: false }
+        let decoder = Decoder { protobuf: None, transform: None, apply_difference: |_, _| None };
+        Self { source, indexes: Vec::new(), decoder, keeps_json: false }
     }
 
     /// Restricts the cache to objects matching a field selector.
@@ -83,17 +81,14 @@ impl<K: Cached> CacheBuilder<K> {
         self
     }
 
-    /// Reads protobuf where the server has it, without the `unread` fields. They must include `managedFields`.
-    pub(crate) fn protobuf(mut self, unread: &'static FieldMask) -> Self {
-        self.source.unread = Some(unread);
-        self.decoder.decode = decode_protobuf_or_json;
+    /// Reads protobuf where the server has it. `decode` takes an envelope.
+    pub(crate) fn protobuf(
+        mut self,
+        decode: impl FnMut(&[u8]) -> Result<K, codec::Error> + Send + Sync + 'static,
+    ) -> Self {
+        self.source.prefers_protobuf = true;
+        self.decoder.protobuf = Some(Box::new(decode));
         self
-    }
-
-    /// As [`Self::protobuf`], and [packs](crate::packed) the objects. This takes the place of a transform.
-    pub(crate) fn packed(mut self, unread: &'static FieldMask, group_of: fn(&K) -> String) -> Self {
-        self.packer = Some(Arc::new(Packer::new(group_of, decode_protobuf_or_json)));
-        self.protobuf(unread)
     }
 
     /// Accepts modifications as differences in this format.
@@ -105,19 +100,10 @@ impl<K: Cached> CacheBuilder<K> {
 
     /// Starts the watch. It ends with `stop`.
     pub fn start(self, stop: CancellationToken) -> Cache<K> {
-        let cache = Cache::empty(self.packer.clone());
+        let cache = Cache::empty();
         cache.0.store.write().json = self.keeps_json.then(Default::default);
         for (name, values) in self.indexes {
             cache.add_index(name, values);
-        }
-
-        if let Some(packer) = self.packer {
-            tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-                loop {
-                    tokio::time::sleep(SWEEP_INTERVAL).await;
-                    packer.sweep();
-                }
-            }));
         }
 
         reflect::start(K::kind(&()).into_owned(), self.source, sink(cache.clone(), self.decoder), stop);
@@ -136,17 +122,13 @@ fn decode_json<K: Cached>(json: &[u8]) -> Result<K, Error> {
     })
 }
 
-fn decode_protobuf_or_json<K: Cached>(encoded: &[u8]) -> Result<K, Error> {
-    if encoded.starts_with(codec::MAGIC) {
-        Ok(xebec_api::internal::decode_typed(encoded)?)
-    } else {
-        decode_json(encoded)
-    }
-}
-
 impl<K: Cached> Decoder<K> {
-    fn read(&self, encoded: &[u8]) -> Option<(ObjectKey, Arc<K>)> {
-        let mut object = (self.decode)(encoded)
+    fn read(&mut self, encoded: &[u8]) -> Option<(ObjectKey, Arc<K>)> {
+        let decoded = match &mut self.protobuf {
+            Some(decode) if encoded.starts_with(codec::MAGIC) => decode(encoded).map_err(Error::from),
+            _ => decode_json(encoded),
+        };
+        let mut object = decoded
             .inspect_err(
                 |error| tracing::error!(kind = %K::kind(&()), %error, "failed to decode an object; skipping it"),
             )
@@ -160,23 +142,23 @@ impl<K: Cached> Decoder<K> {
 }
 
 /// Decodes a reflector's objects into `cache`.
-fn sink<K: Cached>(cache: Cache<K>, decoder: Decoder<K>) -> Sink {
+fn sink<K: Cached>(cache: Cache<K>, mut decoder: Decoder<K>) -> Sink {
     let mut listed = BTreeMap::new();
     Box::new(move |update| {
         match update {
             Update::ListBegins => listed.clear(),
             Update::Listed(encoded) => {
                 if let Some((key, object)) = decoder.read(encoded) {
-                    let slot = cache.receive(&key, &object, encoded);
-                    listed.insert(key, slot);
+                    cache.record_json(&key, encoded);
+                    let object = cache.reuse(&key, object);
+                    listed.insert(key, object);
                 }
             }
-            Update::ListEnds => cache.replace_slots(std::mem::take(&mut listed)),
+            Update::ListEnds => cache.replace_listed(std::mem::take(&mut listed)),
             Update::Applied(encoded) => {
                 if let Some((key, object)) = decoder.read(encoded) {
-                    let slot = cache.receive(&key, &object, encoded);
-                    cache.keep_decoded(&slot, &object);
-                    cache.change(key, Some(slot), &cache.0.feeds.lock());
+                    cache.record_json(&key, encoded);
+                    cache.change(key, Some(object), &cache.0.feeds.lock());
                 }
             }
             Update::Difference(encoded) => {

@@ -106,7 +106,10 @@ pub enum Action {
         /// The whole object.
         body: Value,
     },
-    /// JSON merge patch.
+    /// Patch the object with a JSON merge patch.
+    ///
+    /// The runtime sends a patch of a pod's `status.conditions` as a strategic merge patch, because the internal
+    /// reconcilers give only the fields that change. The deprecated ones give the whole list, as a merge patch needs.
     Patch {
         /// The object to patch.
         target: Target,

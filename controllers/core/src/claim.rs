@@ -1,3 +1,12 @@
+//! Adoption and release: which objects a workload controls.
+//!
+//! A candidate is controlled by this owner, by another, or is an orphan. The selector decides whether the first is kept
+//! or released, and whether an orphan is adopted. Another controller's object is never touched. An owner that is being
+//! deleted neither adopts nor releases, and an orphan that is being deleted is not adopted.
+//!
+//! Each patch replaces all owner references, so it carries the cached `resourceVersion`: of two owners that adopt one
+//! orphan, the second gets a conflict.
+
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;

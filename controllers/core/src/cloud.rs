@@ -181,6 +181,7 @@ mod tests {
                 .unwrap(),
             )
         };
+
         let services = [
             service("have", "LoadBalancer", Some("192.0.2.1")),
             service("want", "LoadBalancer", None),
@@ -188,6 +189,7 @@ mod tests {
             service("never", "ClusterIP", None),
         ];
         let bare = Bare { pool: Some("192.0.2.0/29".parse().unwrap()) };
+
         let given: Vec<_> = reconcile_services(&services, &bare)
             .into_iter()
             .filter_map(|action| match action {

@@ -6,31 +6,27 @@
 
 pub mod attach_detach;
 pub mod autoscaler;
+mod conversion;
 pub mod cron_job;
 pub mod csr;
 pub mod daemonset;
 pub mod deployment;
+pub mod disruption;
+pub mod endpoint;
+pub mod ephemeral_volume;
 pub mod job;
+pub mod legacy_token;
 pub mod namespace;
+pub mod network_policy;
 pub mod node;
 pub mod node_cidr;
+pub mod pod_gc;
+pub mod pods;
+pub mod protection;
 pub mod quota;
-
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-
-use crate::Action;
-
-/// Former name of [`crate::pod_gc::NodeState`].
-#[deprecated(note = "renamed to `NodeState`")]
-pub type Home = crate::pod_gc::NodeState;
-
-/// Former name of [`crate::disruption::clear_stale_target`].
-#[deprecated(note = "renamed to `clear_stale_target`")]
-#[must_use]
-pub fn spare(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Action> {
-    crate::disruption::clear_stale_target(pod, since, now)
-}
+pub mod replicaset;
+pub mod resource_claim;
+pub mod statefulset;
 
 #[cfg(test)]
 mod tests;

@@ -14,36 +14,27 @@ pub mod cloud;
 pub mod cloud_manager;
 pub mod cluster_role;
 mod deprecated;
-pub mod disruption;
 pub mod dns_service;
-pub mod endpoint;
-pub mod ephemeral_volume;
 pub mod garbage;
 #[doc(hidden)]
 pub mod internal;
-pub mod legacy_token;
 pub mod local_volume;
 pub mod meta;
-pub mod network_policy;
 pub mod node_load_balancer;
 pub mod node_ttl;
-pub mod pod_gc;
-pub mod pods;
-pub mod protection;
-pub mod replicaset;
 pub mod resource;
-pub mod resource_claim;
 pub mod service_account;
 pub mod service_cidr;
 pub mod set_revision;
-pub mod statefulset;
 pub mod token;
 pub mod unknown_fields;
 pub mod volume;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};
 pub use deprecated::{
-    attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
+    attach_detach, autoscaler, cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, job,
+    legacy_token, namespace, network_policy, node, node_cidr, pod_gc, pods, protection, quota, replicaset,
+    resource_claim, statefulset,
 };
 pub use resource::Resource;
 pub use xebec_api::typed::selector;

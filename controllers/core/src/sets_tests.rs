@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::{
     action::Action,
-    internal::daemonset,
+    internal::{daemonset, statefulset},
     meta::Object,
-    set_revision, statefulset,
+    set_revision,
     testing::{parse, printed},
 };
 

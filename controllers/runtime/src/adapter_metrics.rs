@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use http::Request;
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use xebec_api::selector::LabelSelector;
@@ -98,8 +99,10 @@ fn metric_path(metric: &MetricIdentifier, parameter: &str) -> Result<String, Una
     Ok(format!("{}?{parameter}={}", escaped(&metric.name), escaped(&selector.to_string())))
 }
 
+/// Percent-encodes everything but unreserved characters (RFC 3986, 2.3).
 fn escaped(text: &str) -> String {
-    form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

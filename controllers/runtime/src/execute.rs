@@ -11,7 +11,7 @@ use xebec_pki::{Authority, SignOptions, Usage};
 use crate::{
     accounts::{self, Delegation},
     dependencies::{Independent, Step, stages},
-    pod_conditions, write_events,
+    write_events,
 };
 
 /// Writes of one key in flight at once.
@@ -289,13 +289,8 @@ impl Executor {
             path = format!("{path}?fieldManager={manager}");
         }
 
-        let (content, body) = if method != Method::PATCH {
-            ("application/json", body.to_string())
-        } else if let Some(patch) = pod_conditions::strategic_patch(target, body) {
-            ("application/strategic-merge-patch+json", patch.to_string())
-        } else {
-            ("application/merge-patch+json", body.to_string())
-        };
+        let content = if method == Method::PATCH { patch_content_type(target, body) } else { "application/json" };
+        let body = body.to_string();
 
         let delegate = self.delegate.as_ref().filter(|(to, _)| to.covers(&method, &target.resource.plural));
         let request = Request::builder()
@@ -509,4 +504,14 @@ fn written(target: &Target, object: &Value, removed: bool) -> PendingWrite {
 
 fn refused(action: &str, failure: Option<Failure>, error: kube::Error) -> Error {
     Error::Request { action: action.to_owned(), failure: failure.map(Box::new), source: Box::new(error) }
+}
+
+/// A patch of a pod's conditions has only the fields that change, so the API server must merge the conditions by their type.
+fn patch_content_type(target: &Target, patch: &Value) -> &'static str {
+    let is_pod = target.resource.group.is_empty() && target.resource.plural == "pods";
+    if is_pod && patch["status"]["conditions"].is_array() {
+        "application/strategic-merge-patch+json"
+    } else {
+        "application/merge-patch+json"
+    }
 }

@@ -30,6 +30,8 @@ pub(crate) struct State {
     pub(crate) log: Vec<String>,
     /// Every request for a resource, as `ACCOUNT VERB GROUP RESOURCE[/SUBRESOURCE]`.
     pub(crate) audit: BTreeSet<String>,
+    /// The GET requests for resources, plus the objects that lists have returned.
+    pub(crate) reads: u64,
     history: Vec<(u64, String, String)>,
     version: u64,
     held: bool,
@@ -160,7 +162,9 @@ impl Fake {
         let resource = rest.get(2).map_or(plural.to_owned(), |subresource| format!("{plural}/{subresource}"));
         self.state.lock().audit.insert(format!("{account} {} {group} {resource}", verb(&parts.method, name, query)));
         self.delivered.send_modify(|_| {});
-        if parts.method != Method::GET {
+        if parts.method == Method::GET {
+            self.state.lock().reads += 1;
+        } else {
             let entry = format!("{} {}", parts.method, parts.uri.path());
             self.state.lock().log.push(entry);
         }
@@ -205,11 +209,7 @@ impl Fake {
                         }
                         reply(&self.store(id(name), Some(body)))
                     }
-                    Method::PATCH => {
-                        let mut object = old;
-                        json_patch::merge(&mut object, &body);
-                        reply(&self.store(id(name), Some(object)))
-                    }
+                    Method::PATCH => reply(&self.store(id(name), Some(patched(old, body, &parts.headers)))),
                     _ => reply(&self.store(id(name), None)),
                 }
             }
@@ -220,6 +220,7 @@ impl Fake {
     fn list(&self, plural: &str, namespace: &str) -> Answer {
         let mut items = self.of(plural);
         items.retain(|item| namespace.is_empty() || item["metadata"]["namespace"] == namespace);
+        self.state.lock().reads += items.len() as u64;
         let version = self.state.lock().version.to_string();
         reply(&json!({ "kind": "List", "metadata": { "resourceVersion": version }, "items": items }))
     }
@@ -291,4 +292,21 @@ fn discovery(path: &[&str], serves_later_kinds: bool) -> Option<Value> {
         }
         _ => None,
     }
+}
+
+/// Of a strategic merge patch, only the conditions are merged by their key.
+fn patched(mut object: Value, mut patch: Value, headers: &http::HeaderMap) -> Value {
+    if headers[http::header::CONTENT_TYPE] == "application/strategic-merge-patch+json"
+        && let Some(Value::Array(conditions)) = patch.pointer_mut("/status/conditions")
+    {
+        for condition in conditions {
+            let mut stored = object["status"]["conditions"].as_array().into_iter().flatten();
+            let mut merged = stored.find(|old| old["type"] == condition["type"]).cloned().unwrap_or_default();
+            json_patch::merge(&mut merged, condition);
+            *condition = merged;
+        }
+    }
+
+    json_patch::merge(&mut object, &patch);
+    object
 }

@@ -4,19 +4,25 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::{
     certificates::v1::CertificateSigningRequest,
-    core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Service},
+    core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, Service},
     discovery::v1::EndpointSlice,
+    rbac::v1::ClusterRole,
     resource::v1::{ResourceClaim, ResourceSlice},
 };
 use xebec_api::typed::{enums::ClaimPhase, volume::held_by};
+use xebec_cached_pod::CachedPod;
 use xebec_controllers_core::{
-    disruption,
-    endpoint::SERVICE_NAME,
-    ephemeral_volume,
-    internal::{device_taint, job},
+    cloud_manager::service::ingress,
+    internal::{
+        device_taint, disruption,
+        endpoint::{SERVICE_NAME, is_topology_aware},
+        ephemeral_volume, job,
+        later_kinds::{ClusterTrustBundle, DeviceTaintRule},
+        network_policy, protection,
+        resource_claim::{self, reservations},
+    },
     meta::{self, Object},
-    network_policy, pods, protection,
-    resource_claim::{self, reservations},
+    node_load_balancer, token,
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
@@ -35,12 +41,18 @@ pub(crate) const LABEL: &str = "label";
 pub(crate) const CLAIM: &str = "claim";
 pub(crate) const ANY_CLAIM: &str = "any";
 pub(crate) const NO_CLAIM: &str = "none";
+/// The few Services that depend on all nodes or on each other, under [`TOPOLOGY_AWARE`] and [`LOAD_BALANCED`].
+pub(crate) const FEATURE: &str = "feature";
+pub(crate) const TOPOLOGY_AWARE: &str = "topology-aware";
+pub(crate) const LOAD_BALANCED: &str = "load-balanced";
 /// Claims that are not bound, under this same word.
 pub(crate) const UNBOUND: &str = "unbound";
 /// Pods by the keys of their ResourceClaims.
 pub(crate) const RESOURCE_CLAIM_USER: &str = "resource-claim";
 /// ResourceSlices by their pool, and ResourceClaims by the pools of their devices; see [`pool_key`].
+/// DeviceTaintRules by the pool that they are limited to, or under [`ANY_POOL`].
 pub(crate) const POOL: &str = "device-pool";
+pub(crate) const ANY_POOL: &str = "any";
 /// Terminated pods, under this same word.
 pub(crate) const TERMINATED: &str = "terminated";
 /// The pods of [`if_needs_own_reconcile`], under this same word.
@@ -49,6 +61,14 @@ pub(crate) const NEEDS_OWN_RECONCILE: &str = "needs-own-reconcile";
 pub(crate) const USER: &str = "user";
 /// Claims and volumes by the VolumeAttributesClasses that they name.
 pub(crate) const ATTRIBUTES_CLASS: &str = "attributes-class";
+/// Legacy token Secrets by the key of their ServiceAccount.
+pub(crate) const ACCOUNT: &str = "account";
+/// ClusterRoles with an aggregation rule, under this same word.
+pub(crate) const AGGREGATED: &str = "aggregated";
+/// ServiceCIDRs that are being deleted, under this same word.
+pub(crate) const DELETING: &str = "deleting";
+/// ClusterTrustBundles by their signer.
+pub(crate) const SIGNER: &str = "signer";
 
 pub(crate) fn orphans_of(namespace: &str) -> String {
     format!("orphans/{namespace}")
@@ -64,8 +84,22 @@ pub(crate) fn label_keys(namespace: &str, labels: Option<&BTreeMap<String, Strin
     labels.into_iter().flatten().map(move |(key, value)| format!("{namespace}/{key}={value}"))
 }
 
-pub(crate) fn by_label(pod: &Pod) -> Vec<String> {
+pub(crate) fn by_label(pod: &CachedPod) -> Vec<String> {
     label_keys(meta::namespace(pod), pod.metadata.labels.as_ref()).collect()
+}
+
+pub(crate) fn by_node(pod: &CachedPod) -> Vec<String> {
+    if pod.is_bound() { vec![pod.node_name.clone()] } else { Vec::new() }
+}
+
+pub(crate) fn by_feature(service: &Service) -> Vec<String> {
+    // The status may outlast the type, and then has to be cleared.
+    let is_load_balanced = service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
+        || !ingress(service).is_empty()
+        || node_load_balancer::is_relevant(service);
+
+    let features = [is_topology_aware(service).then_some(TOPOLOGY_AWARE), is_load_balanced.then_some(LOAD_BALANCED)];
+    features.into_iter().flatten().map(str::to_owned).collect()
 }
 
 pub(crate) fn by_selector(service: &Service) -> Vec<String> {
@@ -79,7 +113,7 @@ pub(crate) fn by_service(slice: &EndpointSlice) -> Vec<String> {
     service.map(|name| format!("{}/{name}", meta::namespace(slice))).into_iter().collect()
 }
 
-pub(crate) fn by_claim(pod: &Pod) -> Vec<String> {
+pub(crate) fn by_claim(pod: &CachedPod) -> Vec<String> {
     let claims = protection::claims_of(pod);
     let any = claims.first().map(|_| ANY_CLAIM.to_owned());
     claims.iter().map(|name| format!("{}/{name}", meta::namespace(pod))).chain(any).collect()
@@ -100,7 +134,7 @@ pub(crate) fn if_unbound(claim: &PersistentVolumeClaim) -> Vec<String> {
     if ClaimPhase::of(claim) == Some(ClaimPhase::Bound) { Vec::new() } else { vec![UNBOUND.to_owned()] }
 }
 
-pub(crate) fn by_resource_claim(pod: &Pod) -> Vec<String> {
+pub(crate) fn by_resource_claim(pod: &CachedPod) -> Vec<String> {
     reservations::claims_of(pod).iter().map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
 }
 
@@ -117,8 +151,18 @@ pub(crate) fn by_allocated_pool(claim: &ResourceClaim) -> Vec<String> {
     device_taint::allocated(claim).iter().map(|device| pool_key(&device.driver, &device.pool)).collect()
 }
 
-pub(crate) fn if_terminated(pod: &Pod) -> Vec<String> {
-    pods::is_terminated(pod).then(|| TERMINATED.to_owned()).into_iter().collect()
+/// The [`POOL`] that a rule is limited to.
+pub(crate) fn pool_of(rule: &DeviceTaintRule) -> Option<String> {
+    let selector = rule.spec.device_selector.as_ref()?;
+    Some(pool_key(selector.driver.as_ref()?, selector.pool.as_ref()?))
+}
+
+pub(crate) fn by_selected_pool(rule: &DeviceTaintRule) -> Vec<String> {
+    vec![pool_of(rule).unwrap_or_else(|| ANY_POOL.to_owned())]
+}
+
+pub(crate) fn if_terminated(pod: &CachedPod) -> Vec<String> {
+    pod.is_terminated().then(|| TERMINATED.to_owned()).into_iter().collect()
 }
 
 pub(crate) fn by_user(request: &CertificateSigningRequest) -> Vec<String> {
@@ -126,8 +170,8 @@ pub(crate) fn by_user(request: &CertificateSigningRequest) -> Vec<String> {
 }
 
 /// Picks the few pods that the controllers of ephemeral volumes, ResourceClaims, Job tracking, stale disruptions and pod
-/// garbage act on. A new leader would otherwise decode all pods for each of them.
-pub(crate) fn if_needs_own_reconcile(pod: &Pod) -> Vec<String> {
+/// garbage act on. A new leader would otherwise reconcile all pods in each of them.
+pub(crate) fn if_needs_own_reconcile(pod: &CachedPod) -> Vec<String> {
     let is_picked = ephemeral_volume::has_any(pod)
         || resource_claim::has_own_claims(pod)
         || job::is_tracked(pod)
@@ -138,4 +182,23 @@ pub(crate) fn if_needs_own_reconcile(pod: &Pod) -> Vec<String> {
 
 pub(crate) fn by_policy(resolved: &ConfigMap) -> Vec<String> {
     meta::annotation(resolved, network_policy::SOURCE).map(str::to_owned).into_iter().collect()
+}
+
+pub(crate) fn by_account(secret: &Secret) -> Vec<String> {
+    if secret.type_.as_deref() != Some(token::SERVICE_ACCOUNT) {
+        return Vec::new();
+    }
+    token::account_name(secret).map(|name| format!("{}/{name}", meta::namespace(secret))).into_iter().collect()
+}
+
+pub(crate) fn if_aggregated(role: &ClusterRole) -> Vec<String> {
+    if role.aggregation_rule.is_some() { vec![AGGREGATED.to_owned()] } else { Vec::new() }
+}
+
+pub(crate) fn if_deleting<K: Object>(object: &K) -> Vec<String> {
+    if meta::is_deleting(object) { vec![DELETING.to_owned()] } else { Vec::new() }
+}
+
+pub(crate) fn by_signer(bundle: &ClusterTrustBundle) -> Vec<String> {
+    bundle.spec.signer_name.iter().cloned().collect()
 }

@@ -1,9 +1,13 @@
 //! The cache of one kind.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use futures::{FutureExt, future::BoxFuture};
 use kube::api::ObjectMeta;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -24,6 +28,13 @@ pub(crate) struct Informer<K> {
     cache: Cache<K>,
     /// Highest version seen. Marked changed by every change, deletions included.
     seen: watch::Sender<u64>,
+    /// The results of [`Self::with_templates`], each until its object changes.
+    decoded: Arc<Mutex<HashMap<ObjectKey, Decoded<K>>>>,
+}
+
+struct Decoded<K> {
+    json: Arc<str>,
+    object: Arc<K>,
 }
 
 impl<K> std::ops::Deref for Informer<K> {
@@ -40,17 +51,22 @@ pub(crate) type MetadataHandler = Box<dyn Fn(Option<&ObjectMeta>, Option<&Object
 pub(crate) trait AnyInformer: Send + Sync {
     /// Waits until the cache shows what this process wrote.
     fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
-    /// An object as the API server sent it, and as our types have it.
-    fn stored_and_known(&self, key: &ObjectKey) -> Option<(Value, Value)>;
+    /// An object as the API server sent it.
+    fn stored(&self, key: &ObjectKey) -> Option<Arc<str>>;
     /// Calls `changed` for every object and every change, and `listed` after every complete list.
     fn follow_metadata(&self, changed: MetadataHandler, listed: Box<dyn Fn() + Send + Sync>);
+    #[cfg(test)]
+    fn objects_read(&self) -> u64;
 }
 
 impl<K: Cached + Object> Informer<K> {
     pub(crate) fn new(cache: Cache<K>) -> Arc<Self> {
-        let kind = Arc::new(Self { cache, seen: watch::Sender::new(0) });
+        let kind = Arc::new(Self { cache, seen: watch::Sender::new(0), decoded: Arc::default() });
         let seen = kind.seen.clone();
+        let decoded = Arc::clone(&kind.decoded);
         kind.cache.on_change(move |change| {
+            decoded.lock().remove(&change.key);
+
             let version = change.new.as_ref().and_then(|object| version(&**object));
             seen.send_modify(|highest| *highest = version.unwrap_or(0).max(*highest));
         });
@@ -60,7 +76,11 @@ impl<K: Cached + Object> Informer<K> {
     /// Enqueues the key of every object that exists or changes.
     pub(crate) fn feed(&self, queue: &WorkQueue) {
         let queue = queue.clone();
-        self.on_change(move |change| queue.add(change.key.clone()));
+        self.on_change(move |change| {
+            if queue.is_open() {
+                queue.add(change.key.clone());
+            }
+        });
     }
 
     /// Enqueues the keys that `keys` derives from the old and the new object of every change.
@@ -113,6 +133,10 @@ impl<K: Cached + Object> Informer<K> {
 
         // In this order, an object that is adopted between the two reads is found twice instead of never.
         let orphans = self.intersection(&terms);
+        if orphans.is_empty() {
+            return self.controlled_by(owner);
+        }
+
         let all = orphans.into_iter().chain(self.controlled_by(owner));
         let by_name: BTreeMap<_, _> = all.map(|object| (meta::name(&*object).to_owned(), object)).collect();
         by_name.into_values().collect()
@@ -132,11 +156,26 @@ impl<K: Cached + Object> Informer<K> {
     }
 }
 
-impl<K: Cached + Object + Serialize> Informer<K> {
+impl<K: Cached + Object + Serialize + PartialEq> Informer<K> {
     /// An object to make others from: its [`templates`] carry the fields that our types lack. It may be newer than the cached one.
     pub(crate) fn with_templates(&self, key: &ObjectKey) -> Option<Arc<K>> {
-        let stored: Value = serde_json::from_str(&self.cache.json(key)?).ok()?;
-        templates::decode(&stored).map(Arc::new)
+        // Locked before the read, so that a concurrent deletion leaves no entry behind.
+        let mut decoded = self.decoded.lock();
+        let json = self.cache.json(key)?;
+        if let Some(known) = decoded.get(key)
+            && Arc::ptr_eq(&known.json, &json)
+        {
+            return Some(Arc::clone(&known.object));
+        }
+
+        let mut stored: Value = serde_json::from_str(&json).ok()?;
+        xebec_api::meta::remove(&mut stored, &["metadata", "managedFields"]);
+        let object: K = templates::decode(&stored)?;
+
+        // Without unknown fields it equals the cached object, and needs no memory of its own.
+        let object = self.cache.get(key).filter(|cached| **cached == object).unwrap_or_else(|| Arc::new(object));
+        decoded.insert(key.clone(), Decoded { json, object: Arc::clone(&object) });
+        Some(object)
     }
 }
 
@@ -144,7 +183,7 @@ fn version<K: Object>(object: &K) -> Option<u64> {
     object.metadata().resource_version.as_ref()?.parse().ok()
 }
 
-impl<K: Cached + Object + Serialize> AnyInformer for Informer<K> {
+impl<K: Cached + Object> AnyInformer for Informer<K> {
     fn follow_metadata(&self, changed: MetadataHandler, listed: Box<dyn Fn() + Send + Sync>) {
         self.on_change(move |change| changed(change.old.as_deref().map(K::meta), change.new.as_deref().map(K::meta)));
         self.on_list(listed);
@@ -159,10 +198,12 @@ impl<K: Cached + Object + Serialize> AnyInformer for Informer<K> {
         .boxed()
     }
 
-    fn stored_and_known(&self, key: &ObjectKey) -> Option<(Value, Value)> {
-        // Not the cached object, which may be older than its JSON.
-        let json = self.cache.json(key)?;
-        let known = serde_json::to_value(serde_json::from_str::<K>(&json).ok()?).ok()?;
-        Some((serde_json::from_str(&json).ok()?, known))
+    fn stored(&self, key: &ObjectKey) -> Option<Arc<str>> {
+        self.cache.json(key)
+    }
+
+    #[cfg(test)]
+    fn objects_read(&self) -> u64 {
+        self.cache.reads()
     }
 }

@@ -2,7 +2,12 @@
 
 use serde_json::json;
 use xebec_api::{meta as json_meta, typed::enums::PodPhase};
-use xebec_controllers_core::{Action, meta, pods, set_revision::REVISION_LABEL, statefulset};
+use xebec_controllers_core::{
+    Action,
+    internal::{pods, statefulset},
+    meta,
+    set_revision::REVISION_LABEL,
+};
 use xebec_failpoints::control_loops::Bug;
 
 pub(crate) fn delete_unready_pods(observed: &statefulset::Observed, actions: &mut Vec<Action>) {
@@ -11,7 +16,7 @@ pub(crate) fn delete_unready_pods(observed: &statefulset::Observed, actions: &mu
     }
 
     let update = observed.set.status.as_ref().and_then(|status| status.update_revision.as_deref());
-    for pod in observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Running) && pods::is_active(pod)) {
+    for pod in observed.pods.iter().filter(|pod| pod.status.phase == Some(PodPhase::Running) && pods::is_active(pod)) {
         if !pods::is_ready(pod) && meta::label(&**pod, REVISION_LABEL) != update {
             actions.push(Action::delete(&**pod));
         }

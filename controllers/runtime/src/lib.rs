@@ -37,7 +37,7 @@ mod later_tests;
 mod metrics;
 #[cfg(test)]
 mod node_tests;
-mod pod_conditions;
+mod peer_index;
 mod pod_metrics;
 #[cfg(test)]
 mod read_tests;

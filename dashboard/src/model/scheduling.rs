@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 use serde_json::Value;
 use xebec_api::meta;
-use xebec_scheduler_core::{Decision, NodeInfo, PodInfo, Profile, Reason, Snapshot};
+use xebec_scheduler_core::{Decision, NodeInfo, PodInfo, Profile, Reason, Snapshot, internal::CachedPod};
 
 use super::{pod::PodSummary, text, usage::Amounts};
 
@@ -18,8 +17,8 @@ impl PlacedPod {
     pub const FIELDS: &str = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed";
 
     pub fn new(pod: Value) -> Self {
-        let pod = serde_json::from_value::<Pod>(pod).ok();
-        Self(pod.and_then(|pod| Some((Arc::new(PodInfo::new(&pod)), pod.spec?.node_name?))))
+        let pod = serde_json::from_value::<CachedPod>(pod).ok().filter(CachedPod::is_bound);
+        Self(pod.map(|pod| (Arc::new(PodInfo::of(&pod)), pod.node_name)))
     }
 }
 
@@ -64,7 +63,10 @@ impl Cluster {
 
     pub fn explain(&self, pod: &Value) -> Result<Explanation, serde_json::Error> {
         let requests = PodSummary::new(pod).requests;
-        Ok(match Profile::default().schedule(&self.0, &Pod::deserialize(pod)?) {
+        let profile = Profile::default();
+        let pending = profile.pending(&self.0, &CachedPod::deserialize(pod)?);
+
+        Ok(match profile.decide(&self.0, &pending) {
             Decision::Bind { node } => Explanation::Fits(node),
             Decision::Unfit(unfit) => {
                 let rejections = unfit.refused.into_iter().map(|(node, reasons)| {

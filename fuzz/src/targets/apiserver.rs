@@ -142,6 +142,7 @@ mod tests {
             custom::SCHEMA,
         ];
         assert_eq!(targets.len(), rows().len());
+
         let mut rejected = Vec::new();
         for target in targets {
             for seed in (target.seeds)().unwrap() {

@@ -1,5 +1,13 @@
 //! A master's part in a [change of the shared configuration](xebec_installer_core::internal::config_rollout): it judges its own
 //! trial, records an edit that has passed, and publishes what it runs. [`Follower`] takes the revisions of other masters.
+//!
+//! A master that restarts itself into changed files is on trial. It passes when it is ready, no child keeps restarting,
+//! and it can read all Secrets. If it has not passed within `TRIAL_MAX`, it restarts into its last good files. There is
+//! no such fallback once it has served with a changed encryption configuration, since Secrets may need the new key.
+//!
+//! An edit becomes the cluster's revision only after the trial, and only while its master is healthy. A master that
+//! falls behind follows after `FOLLOW_DELAY`, or at once if it has started behind or is asked to. A revision that has
+//! failed here is tried again only on request.
 
 use std::{
     net::Ipv4Addr,

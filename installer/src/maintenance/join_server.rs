@@ -1,4 +1,13 @@
 //! How a joining master gets the cluster's keys: one line of JSON each way, over TLS with the API server's certificate.
+//!
+//! A connection carries one request: a preview, a check of ports, or the join. Each needs a valid master's token. All
+//! are rejected during a rotation of the CAs, while a file that the configuration names has an unapplied edit, or if
+//! the joining program does not serve the cluster's Kubernetes version.
+//!
+//! A token is unused, or bound to one name and join ID. Only the join binds it, by compare-and-swap and before the keys
+//! are sent. So an interrupted join can be retried, and no second machine gets the keys with that token.
+//!
+//! Nodes' requests share the port. ALPN tells them apart, and `node_requests` serves them.
 
 use std::{net::IpAddr, time::Duration};
 

@@ -67,7 +67,8 @@ async fn exchange(state: &State, store: &StoreClient, report: Report) -> Result<
     let own = state.machine.config_file().settings();
     if own.replace(settings.as_ref(), members.iter().map(|member| reports.get(&member.name)?.settings.as_ref())) {
         store.put(SETTINGS_KEY, serde_json::to_vec(&own)?).await?;
-        tracing::info!(settings = ?own.0, "cluster settings recorded");
+        let pairs: Vec<String> = own.0.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        tracing::info!(settings = pairs.join(" "), "cluster settings recorded");
         settings = Some(own);
     }
 

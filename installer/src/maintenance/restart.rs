@@ -1,5 +1,12 @@
 //! Restarts for new keys, renewed certificates, settings or a package, one master at a time. A restart also ends every connection that
 //! was made with an old certificate.
+//!
+//! A restart needs a configuration that the installed program accepts, all masters healthy with no other on trial, and
+//! the restart lock in the store. The master releases the lock when it is ready again and its trial is over. If it does
+//! not return, the lock expires with its lease.
+//!
+//! Otherwise the restart is postponed, with two exceptions. A master that runs with invalid certificates cannot reach
+//! the store, so it restarts without the lock. Certificates that are about to expire are renewed in place.
 
 use std::time::Duration;
 

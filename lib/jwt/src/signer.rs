@@ -246,7 +246,7 @@ fn read_public(text: &[u8]) -> Result<Vec<u8>, Error> {
             let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(Error::invalid_key)?;
             Ok(info.subject_public_key.data.to_vec())
         }
-        other => Err(Error::InvalidKey(format!("{other:?} is not a public key"))),
+        _ => Err(Error::InvalidKey("the PEM block is not a public key or a certificate".to_owned())),
     }
 }
 

@@ -159,6 +159,7 @@ fn nft_accepts_every_transaction() {
         xebec_machine::skip::report("needs root and nft");
         return;
     }
+
     let options = options();
     let (services, slices) = everything();
     let full = options.render(&options.service_ports(None, &services, &slices), &[]);
@@ -170,6 +171,7 @@ fn nft_accepts_every_transaction() {
         full.transaction(Some(&fewer)),
         Ruleset::removal(),
     );
+
     let output = run(&script).unwrap();
     assert!(output.status.success(), "{}\n{}", String::from_utf8_lossy(&output.stderr), script);
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "0", "removed in the end");

@@ -5,6 +5,7 @@
 use std::{borrow::Cow, net::IpAddr};
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use xebec_api::name_rules;
 
 use crate::pod;
@@ -12,18 +13,16 @@ use crate::pod;
 /// `name` as a single path component. Valid Kubernetes names and UIDs are unchanged; in any other text, every byte
 /// that could leave the directory is percent-encoded.
 pub fn path_component(name: &str) -> Cow<'_, str> {
-    let is_plain =
-        |index: usize, byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || byte == b'.' && index > 0;
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
     if name.is_empty() {
         return Cow::Borrowed("%");
     }
-    if name.bytes().enumerate().all(|(index, byte)| is_plain(index, byte)) {
-        return Cow::Borrowed(name);
-    }
 
-    let encode =
-        |(index, byte)| if is_plain(index, byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    Cow::Owned(name.bytes().enumerate().map(encode).collect())
+    // Only a leading dot is encoded, which rules out `.` and `..`.
+    match name.strip_prefix('.') {
+        Some(rest) => Cow::Owned(format!("%2E{}", utf8_percent_encode(rest, ENCODED))),
+        None => utf8_percent_encode(name, ENCODED).into(),
+    }
 }
 
 fn require(holds: bool, field: &str, value: &dyn std::fmt::Debug, rule: &str) -> Result<(), String> {

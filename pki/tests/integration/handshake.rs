@@ -112,6 +112,7 @@ async fn an_authority_may_stand_for_itself_while_it_is_valid_and_for_what_it_is_
     let trusted: String =
         ["root", "expired", "server"].map(|name| fs::read_to_string(path(&format!("{name}.crt"))).unwrap()).concat();
     fs::write(path("trusted.crt"), trusted).unwrap();
+
     let attempt = async |serving: &str, asking: &str| {
         let cert = path(&format!("{serving}.crt"));
         let key = path(&format!("{serving}.key"));
@@ -121,8 +122,10 @@ async fn an_authority_may_stand_for_itself_while_it_is_valid_and_for_what_it_is_
         let key = Some(path(&format!("{asking}.key")));
         shake_hands(server, ClientTls { ca: path("trusted.crt"), cert, key, alpn: vec![] }).await
     };
+
     assert_eq!(attempt("root", "root").await.unwrap().common_name, "root");
     attempt("server", "root").await.unwrap();
+
     for (serving, asking) in [("root", "stranger"), ("root", "expired"), ("root", "server")] {
         attempt(serving, asking).await.expect_err("such a client is refused");
     }

@@ -180,17 +180,22 @@ async fn a_revoked_certificate_is_refused_once_the_list_names_it_or_an_authority
     middle.issue(dir.path(), "client", 8, &middle.certificate_pem);
     let crl = dir.path().join("crl.pem");
     let policy = TlsPolicy { crl: Some(crl.clone()), ..TlsPolicy::default() };
+
     root.revoke(&crl, 1, &[99]);
     let configs = both(dir.path(), &policy);
     assert!(shake(&configs).await.is_some(), "somebody else is revoked");
+
     middle.revoke(&crl, 2, &[99, 8]);
     assert!(shake(&configs).await.is_none(), "the list has the client now");
     root.revoke(&crl, 3, &[99, 5, 6]);
     assert!(shake(&configs).await.is_none(), "the list has the client's authority");
+
     root.revoke(&crl, 4, &[99]);
     assert!(shake(&configs).await.is_some());
+
     fs::write(&crl, "no list").unwrap();
     assert!(shake(&configs).await.is_some(), "the last list goes on");
+
     let server = ServerTls {
         cert: dir.path().join("server.crt"),
         key: dir.path().join("server.key"),

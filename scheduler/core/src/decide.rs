@@ -1,6 +1,5 @@
 //! The decision.
 
-use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -8,11 +7,12 @@ use std::sync::Arc;
 use crate::affinity::Required;
 use crate::devices::PodClaims;
 use crate::features::{self, FEATURES_MISSING};
-use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals};
+use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals, rejects};
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::{DECLARED_FEATURES, NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
 use crate::score::scores;
-use crate::snapshot::{NodeInfo, Snapshot};
+use crate::snapshot::Snapshot;
 use crate::spread::HardSpread;
 use crate::volumes::PodVolumes;
 
@@ -87,9 +87,9 @@ pub(crate) fn summary(nodes: usize, reasons: impl IntoIterator<Item = String>) -
 }
 
 impl Profile {
-    /// Decides where `pod` goes. The same snapshot and pod always give the same decision.
-    pub fn schedule(&self, snapshot: &Snapshot, pod: &Pod) -> Decision {
-        let pod = &self.pending(snapshot, pod);
+    /// Decides where a [pending](Self::pending) pod goes. The same snapshot and pod always give the same decision.
+    #[doc(hidden)]
+    pub fn decide(&self, snapshot: &Snapshot, pod: &PodInfo) -> Decision {
         let filters = Filters::new(self, snapshot, pod);
         let first_choice = snapshot.nominated_node(&pod.uid).or_else(|| filters.pinned_node());
         if let Some(node) = first_choice.and_then(|name| snapshot.node(name))
@@ -98,21 +98,23 @@ impl Profile {
             return Decision::Bind { node: node.name.to_string() };
         }
 
-        let nodes: Vec<&Arc<NodeInfo>> = snapshot.nodes().collect();
-        let mut fitting = Vec::new();
-        let enough = self.feasible_nodes_max(nodes.len());
-        let mut unfit = Unfit { nodes: nodes.len(), ..Unfit::default() };
+        let enough = self.feasible_nodes_max(snapshot.node_count());
+        let mut fitting = Vec::with_capacity(enough);
+        // Reasons are only needed if no node fits. Those that are cheap to find again are left out until then.
+        let mut rejected = Vec::new();
 
-        // Nodes are ordered by name, which often groups them by zone: a stride samples all zones.
-        let start = tie_break(&pod.uid)("") >> 1;
-        for step in 0..nodes.len() as u64 {
-            let node = nodes[((start + step * NODE_STRIDE) % nodes.len() as u64) as usize];
+        for node in search_order(snapshot, pod) {
+            if filters.problem().is_none() && rejects(self, pod, node) {
+                rejected.push((node, None));
+                continue;
+            }
+
             let refusals = filters.refusals(node);
             if !refusals.is_empty() {
                 let is_error = refusals.iter().any(Reason::is_error);
-                unfit.refused.insert(node.name.to_string(), refusals);
+                rejected.push((node, Some(refusals)));
                 if is_error {
-                    return Decision::Unfit(unfit);
+                    return Decision::Unfit(filters.unfit(rejected));
                 }
                 continue;
             }
@@ -125,7 +127,7 @@ impl Profile {
 
         match self.best(snapshot, pod, &fitting) {
             Some(node) => Decision::Bind { node: node.name.to_string() },
-            None => Decision::Unfit(unfit),
+            None => Decision::Unfit(filters.unfit(rejected)),
         }
     }
 
@@ -140,6 +142,14 @@ impl Profile {
         let tied = fitting.iter().zip(&scores).filter(|(_, score)| *score == highest);
         tied.map(|(node, _)| *node).max_by_key(|node| rank(&node.name))
     }
+}
+
+/// Every node once. Nodes are ordered by name, which often groups them by zone: a stride samples all zones.
+fn search_order<'a>(snapshot: &'a Snapshot, pod: &PodInfo) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
+    let ids = snapshot.nodes.known();
+    let count = ids.len() as u64;
+    let start = tie_break(&pod.uid)("") >> 1;
+    (0..count).map(move |step| snapshot.nodes.get(ids[((start + step * NODE_STRIDE) % count) as usize]))
 }
 
 /// The filters of one pod, with what they share between nodes computed once.
@@ -171,16 +181,26 @@ impl<'a> Filters<'a> {
         }
     }
 
+    /// The reason that rejects the pod on every node.
+    fn problem(&self) -> Option<&Reason> {
+        self.plain.volumes.problem.as_ref().or_else(|| self.claims.as_ref()?.as_ref().err())
+    }
+
+    /// Completes the reasons that the search has left out.
+    fn unfit(&self, rejected: Vec<(&Arc<NodeInfo>, Option<Vec<Reason>>)>) -> Unfit {
+        let refused = rejected
+            .into_iter()
+            .map(|(node, reasons)| (node.name.to_string(), reasons.unwrap_or_else(|| self.refusals(node))));
+        Unfit { nodes: self.snapshot.node_count(), refused: refused.collect() }
+    }
+
     fn pinned_node(&self) -> Option<&'a str> {
         self.named_nodes.as_ref().filter(|names| names.len() == 1)?.first().copied()
     }
 
     /// The reasons of the first filter that rejects the node, in upstream's order.
     pub(crate) fn refusals(&self, node: &NodeInfo) -> Vec<Reason> {
-        if let Some(problem) = &self.plain.volumes.problem {
-            return vec![problem.clone()];
-        }
-        if let Some(Err(problem)) = &self.claims {
+        if let Some(problem) = self.problem() {
             return vec![problem.clone()];
         }
         if self.named_nodes.as_ref().is_some_and(|names| !names.contains(&*node.name)) {

@@ -59,10 +59,14 @@ impl Unfit {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::tests::{cluster, node, pod};
+    use crate::tests::{cluster, node, pod_json};
+
+    fn pod(name: &str, extra: Value) -> Pod {
+        serde_json::from_value(pod_json(name, extra)).unwrap()
+    }
 
     #[test]
     fn the_default_profile_schedules_and_preempts() {
@@ -73,6 +77,7 @@ mod tests {
         let Decision::Unfit(unfit) = schedule(&snapshot, &high) else { panic!("the node is full") };
 
         assert_eq!(preempt(&snapshot, &high, &unfit).unwrap().victims[0].name, "low");
+        assert_eq!(Profile::default().post_filter(&snapshot, &high, &unfit).nominated.as_deref(), Some("n"));
         assert_eq!(unfit.preemption_note(), format!("preemption: 0/1 nodes are available: 1 {NO_VICTIMS}."));
     }
 }

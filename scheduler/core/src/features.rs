@@ -1,6 +1,9 @@
 //! The features that a pod needs its node to declare (upstream plugin `nodedeclaredfeatures`, KEP-5328).
 
 use k8s_openapi::api::core::v1::PodSpec;
+use xebec_api::internal::declared_features::{
+    RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS, USER_NAMESPACES_HOST_NETWORK_SUPPORT,
+};
 
 use crate::snapshot::Snapshot;
 
@@ -17,10 +20,10 @@ pub(crate) fn required(snapshot: &Snapshot, spec: &PodSpec) -> Vec<&'static str>
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let mut rules = containers.flat_map(|container| container.restart_policy_rules.iter().flatten());
     if rules.any(|rule| rule.action == "RestartAllContainers") {
-        features.push("RestartAllContainersOnContainerExits");
+        features.push(RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS);
     }
     if spec.host_network == Some(true) && spec.host_users == Some(false) {
-        features.push("UserNamespacesHostNetworkSupport");
+        features.push(USER_NAMESPACES_HOST_NETWORK_SUPPORT);
     }
     features
 }

@@ -1,21 +1,26 @@
 //! Filters that look at one node at a time.
 
-use k8s_openapi::api::core::v1::{PodSpec, Taint, Toleration};
+use k8s_openapi::api::core::v1::{PodSpec, Taint};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::LazyLock;
 use xebec_api::typed::{enums::TaintEffect, selector, taint::is_tolerated};
 
 use crate::devices::{is_device_error, is_device_reason};
 use crate::features::FEATURES_MISSING;
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::{
     DECLARED_FEATURES, DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY,
     Profile, RESOURCES_FIT, TAINT_TOLERATION, TOPOLOGY_SPREAD,
 };
-use crate::snapshot::NodeInfo;
 
 /// The taint that goes with `spec.unschedulable`.
-const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
+static UNSCHEDULABLE_TAINT: LazyLock<Taint> = LazyLock::new(|| Taint {
+    key: "node.kubernetes.io/unschedulable".to_owned(),
+    effect: TaintEffect::NoSchedule.to_string(),
+    ..Taint::default()
+});
 /// The reason for the other nodes, if a pod's affinity lists its nodes by name.
 pub(crate) const NOT_NAMED: &str = "node(s) didn't satisfy plugin(s) [NodeAffinity]";
 
@@ -141,14 +146,40 @@ impl fmt::Display for Reason {
 
 /// The reasons of the first filter that rejects the node, in upstream's order; empty if none does.
 pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
+    match rejection(profile, pod, node) {
+        None => Vec::new(),
+        Some(Rejection::Taint(taint)) => {
+            vec![Reason::Tainted { key: taint.key.clone(), value: taint.value.clone().unwrap_or_default() }]
+        }
+        Some(Rejection::Resources) => {
+            node.allocatable.shortages(&node.used, &pod.requests_on(node)).into_iter().map(Reason::Resource).collect()
+        }
+        Some(Rejection::Other(reason)) => vec![reason],
+    }
+}
+
+/// Whether there are [`refusals`], without the cost of their texts.
+pub(crate) fn rejects(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> bool {
+    rejection(profile, pod, node).is_some()
+}
+
+/// A filter's result, before any text is allocated for it.
+enum Rejection<'a> {
+    Taint(&'a Taint),
+    Resources,
+    Other(Reason),
+}
+
+fn rejection<'a>(profile: &Profile, pod: &PodInfo, node: &'a NodeInfo) -> Option<Rejection<'a>> {
+    // Checked last in each condition, so that a node that passes costs no lookup.
     let runs = |plugin: &str| profile.filters.contains(plugin);
     let tolerations = pod.spec.tolerations.as_deref().unwrap_or_default();
 
-    if node.unschedulable && !tolerates_unschedulable(tolerations) && runs(NODE_UNSCHEDULABLE) {
-        return vec![Reason::Unschedulable];
+    if node.unschedulable && !is_tolerated(&UNSCHEDULABLE_TAINT, tolerations) && runs(NODE_UNSCHEDULABLE) {
+        return Some(Rejection::Other(Reason::Unschedulable));
     }
-    if pod.spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && *name != *node.name) && runs(NODE_NAME) {
-        return vec![Reason::OtherNodeRequested];
+    if pod.requested_node.as_deref().is_some_and(|name| *name != *node.name) && runs(NODE_NAME) {
+        return Some(Rejection::Other(Reason::OtherNodeRequested));
     }
 
     let repels =
@@ -156,20 +187,18 @@ pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec
     if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !is_tolerated(taint, tolerations))
         && runs(TAINT_TOLERATION)
     {
-        return vec![Reason::Tainted { key: taint.key.clone(), value: taint.value.clone().unwrap_or_default() }];
+        return Some(Rejection::Taint(taint));
     }
 
     if !node_affinity_accepts(&pod.spec, node) && runs(NODE_AFFINITY) {
-        return vec![Reason::NodeAffinity];
+        return Some(Rejection::Other(Reason::NodeAffinity));
     }
     if pod.ports.iter().any(|port| port.conflicts(&node.ports)) && runs(NODE_PORTS) {
-        return vec![Reason::PortTaken];
+        return Some(Rejection::Other(Reason::PortTaken));
     }
 
-    if !runs(RESOURCES_FIT) {
-        return Vec::new();
-    }
-    node.allocatable.shortages(&node.used, &pod.requests_on(node)).into_iter().map(Reason::Resource).collect()
+    let fits = node.allocatable.fits(&node.used, &pod.requests_on(node));
+    (!fits && runs(RESOURCES_FIT)).then_some(Rejection::Resources)
 }
 
 /// The only nodes that a pod's required affinity can allow, if each term names its nodes, as a daemon pod's does.
@@ -196,10 +225,4 @@ pub(crate) fn taints_tolerated(spec: &PodSpec, node: &NodeInfo) -> bool {
         .iter()
         .filter(|taint| TaintEffect::of(taint) != Some(TaintEffect::PreferNoSchedule))
         .all(|taint| is_tolerated(taint, tolerations))
-}
-
-fn tolerates_unschedulable(tolerations: &[Toleration]) -> bool {
-    let taint =
-        Taint { key: UNSCHEDULABLE_TAINT.to_owned(), effect: TaintEffect::NoSchedule.to_string(), ..Taint::default() };
-    is_tolerated(&taint, tolerations)
 }

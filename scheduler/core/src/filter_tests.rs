@@ -60,7 +60,7 @@ fn nodes_that_a_daemon_pod_does_not_name_are_not_filtered() {
 fn a_nominated_pod_counts_only_on_its_own_node() {
     let mut snapshot = three();
     snapshot.remove_node("n3");
-    snapshot.nominate(&pod("nominee", json!({})), "n1");
+    snapshot.set_nomination(&pod("nominee", json!({})), "n1");
     let term = json!({"topologyKey": "topology.kubernetes.io/zone", "labelSelector": {}});
     let required = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
     assert_eq!(outcome(&snapshot, json!({"affinity": {"podAntiAffinity": required}})), "n2");

@@ -4,9 +4,9 @@
 //! node at a time: by its labels, its taints and its room. Such a pod has a hint, and waits until a node may have room for it.
 //! A hint errs towards waking, and a pod without one is woken by every event.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
-use k8s_openapi::api::core::v1::Pod;
+use xebec_cached_pod::CachedPod;
 
 use crate::{
     NodeInfo, PodInfo, Profile, Resources, Snapshot,
@@ -15,16 +15,15 @@ use crate::{
 };
 
 /// An unschedulable pod that depends on no other pod's labels or place, on no volume and on no device.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct QueueingHint {
-    pod: PodInfo,
+    pod: Arc<PodInfo>,
     allocates_devices: bool,
 }
 
 impl QueueingHint {
     /// `None` if the pod depends on more. A nominated pod must have none either: it may have to preempt elsewhere.
-    pub fn of(profile: &Profile, snapshot: &Snapshot, pod: &Pod) -> Option<Self> {
-        let pod = profile.pending(snapshot, pod);
+    pub fn of(profile: &Profile, pod: Arc<PodInfo>) -> Option<Self> {
         let spec = &pod.spec;
 
         let has_filters =
@@ -65,11 +64,11 @@ pub struct NodeRoom<'a> {
 
 impl<'a> ClusterEvent<'a> {
     /// `pod` has ended or changed, which `snapshot` shows already. `node` is where it was counted.
-    pub fn of_freed_pod(snapshot: &'a Snapshot, pod: &Pod, node: Option<&str>) -> Self {
+    pub fn of_freed_pod(snapshot: &'a Snapshot, pod: &CachedPod, node: Option<&str>) -> Self {
         let Some(node) = node else { return Self::NoRoom };
 
         // Its anti-affinity kept other pods from a whole topology domain.
-        let repels = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()?.pod_anti_affinity.as_ref()).is_some();
+        let repels = pod.spec.affinity.as_ref().is_some_and(|affinity| affinity.pod_anti_affinity.is_some());
         if repels {
             return Self::Any;
         }
@@ -103,7 +102,7 @@ impl NodeRoom<'_> {
             used
         });
 
-        self.node.allocatable.shortages(used, &pod.requests).is_empty()
+        self.node.allocatable.fits(used, &pod.requests)
             && node_affinity_accepts(&pod.spec, self.node)
             && taints_tolerated(&pod.spec, self.node)
     }
@@ -116,19 +115,19 @@ mod tests {
     use super::*;
     use crate::tests::{cpu, pod, three};
 
-    fn asking(name: &str, amount: &str, spec: Value) -> Pod {
+    fn asking(name: &str, amount: &str, spec: Value) -> CachedPod {
         let mut extra = cpu(amount);
         extra["spec"].as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
         pod(name, extra)
     }
 
     /// Whether `waiting` is woken when `left` leaves n1, where a pod of priority 5 keeps one of two cores.
-    fn is_woken(waiting: &Pod, left: &Pod) -> bool {
+    fn is_woken(waiting: &CachedPod, left: &CachedPod) -> bool {
         let mut snapshot = three();
-        snapshot.set_pod(&asking("staying", "1", json!({"nodeName": "n1", "priority": 5})));
+        snapshot.update_pod(&asking("staying", "1", json!({"nodeName": "n1", "priority": 5})));
 
         let event = ClusterEvent::of_freed_pod(&snapshot, left, Some("n1"));
-        QueueingHint::of(&Profile::default(), &snapshot, waiting).is_none_or(|hint| event.may_help(&hint))
+        QueueingHint::of(&Profile::default(), Arc::new(PodInfo::of(waiting))).is_none_or(|hint| event.may_help(&hint))
     }
 
     #[test]

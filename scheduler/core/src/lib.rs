@@ -41,17 +41,24 @@ mod deprecated;
 mod devices;
 mod features;
 mod filter;
+mod full_pods;
 mod hints;
+mod label_index;
+mod node;
 mod nomination;
 mod pod;
+mod pod_groups;
 mod preempt;
 mod profile;
 mod queue;
 mod resources;
 mod score;
 mod selector;
+mod services;
 mod snapshot;
 mod spread;
+mod topology;
+mod visits;
 mod volumes;
 
 pub use config::{Config, ConfigError};
@@ -60,12 +67,14 @@ pub use decide::{Decision, Unfit};
 pub use deprecated::{preempt, schedule};
 pub use devices::{ClaimProblem, ClaimStep, DeviceInventory};
 pub use filter::Reason;
-pub use pod::{PodInfo, is_waiting_at_gate, occupied, scheduler_name};
+pub use full_pods::{is_waiting_at_gate, occupied, scheduler_name};
+pub use node::NodeInfo;
+pub use pod::PodInfo;
 pub use preempt::{PostFilter, Preemption};
 pub use profile::Profile;
 pub use queue::{SchedulingQueue, Waiting};
 pub use resources::{Resources, quantity_milli, quantity_units};
-pub use snapshot::{NodeInfo, Snapshot};
+pub use snapshot::Snapshot;
 pub use volumes::VolumeStep;
 
 /// For Xebec's own crates; it may change in any release.
@@ -73,12 +82,16 @@ pub use volumes::VolumeStep;
 pub mod internal {
     pub use crate::devices::{ClaimPlan, DeviceBinding, ExtendedResources, OwnClaim, Preparation, unreserve};
     pub use crate::hints::{ClusterEvent, NodeRoom, QueueingHint};
+    pub use crate::pod::{affects_scheduling, is_gated, profile_name};
+    pub use xebec_cached_pod::CachedPod;
 }
 
 #[cfg(test)]
 mod filter_tests;
 #[cfg(test)]
 mod preempt_tests;
+#[cfg(test)]
+mod scale_tests;
 #[cfg(test)]
 mod score_tests;
 #[cfg(test)]

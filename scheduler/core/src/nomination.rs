@@ -1,8 +1,8 @@
 //! Nominated pods: a pod that has preempted others keeps the room they leave (`status.nominatedNodeName`).
 
-use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use xebec_cached_pod::CachedPod;
 
 use crate::decide::Unfit;
 use crate::pod::PodInfo;
@@ -11,7 +11,8 @@ use crate::snapshot::Snapshot;
 
 impl Snapshot {
     /// Reserves room for a pending pod on `node`, until the pod is placed or [`Self::clear_nomination`] is called.
-    pub fn nominate(&mut self, pod: &Pod, node: &str) {
+    #[doc(hidden)]
+    pub fn set_nomination(&mut self, pod: &CachedPod, node: &str) {
         let pod = Arc::new(self.pending(pod));
         self.nominated.insert(pod.uid.clone(), (pod, node.into()));
     }

@@ -1,28 +1,43 @@
 //! What the scheduler needs to know of a pod, worked out once.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus, Volume};
+use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
-use xebec_api::typed::enums::{ConditionStatus, PodConditionType, is_sidecar};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use xebec_api::typed::enums::{PodConditionType, is_sidecar};
+use xebec_cached_pod::{Allocation, CachedPod};
 
-use crate::resources::{Resources, held_requests, pod_requests, scored_requests};
+use crate::node::NodeInfo;
+use crate::resources::{Resources, held_requests, is_resize_infeasible, scored_requests};
 use crate::selector::{Labels, Selector};
-use crate::snapshot::NodeInfo;
 
 /// The scheduler's name in `spec.schedulerName` if none is given.
 pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
 /// The pod's `schedulerName`.
-pub fn scheduler_name(pod: &Pod) -> &str {
-    let name = pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref());
-    name.filter(|name| !name.is_empty()).unwrap_or(DEFAULT_SCHEDULER)
+pub fn profile_name(spec: &PodSpec) -> &str {
+    spec.scheduler_name.as_deref().filter(|name| !name.is_empty()).unwrap_or(DEFAULT_SCHEDULER)
 }
 
 /// Whether the pod must not be scheduled yet (`spec.schedulingGates`, KEP-3521).
-pub fn is_waiting_at_gate(pod: &Pod) -> bool {
-    pod.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_ref()).is_some_and(|gates| !gates.is_empty())
+pub fn is_gated(spec: &PodSpec) -> bool {
+    spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty())
+}
+
+/// Whether a change of the pod may change a decision. Most of its status does not.
+pub fn affects_scheduling(old: &CachedPod, new: &CachedPod) -> bool {
+    let has_same_spec = old.node_name == new.node_name && (Arc::ptr_eq(&old.spec, &new.spec) || old.spec == new.spec);
+    if !has_same_spec || old.metadata.labels != new.metadata.labels {
+        return true;
+    }
+    if Arc::ptr_eq(&old.allocation, &new.allocation) && is_resize_infeasible(old) == is_resize_infeasible(new) {
+        return false;
+    }
+
+    held_requests(old) != held_requests(new)
+        || old.allocation.resource_claims != new.allocation.resource_claims
+        || (old.allocation.extended_resource_claim.is_some() && new.allocation.extended_resource_claim.is_none())
 }
 
 /// A port of the host a pod occupies.
@@ -52,7 +67,7 @@ pub(crate) struct Term {
     pub(crate) topology_key: String,
     namespaces: BTreeSet<String>,
     namespace_selector: Option<Selector>,
-    selector: Selector,
+    pub(crate) selector: Selector,
     pub(crate) weight: i64,
     /// Equal for terms that mean the same: terms are counted by it.
     pub(crate) identity: String,
@@ -69,6 +84,11 @@ impl Term {
         let namespace_selector = term.namespace_selector.as_ref().map(|selector| Selector::from_labels(Some(selector)));
         let identity = format!("{weight} {} {namespaces:?} {namespace_selector:?} {selector:?}", term.topology_key);
         Self { topology_key: term.topology_key.clone(), namespaces, namespace_selector, selector, weight, identity }
+    }
+
+    /// The only namespaces in which it can match; `None` if it has a namespace selector.
+    pub(crate) fn listed_namespaces(&self) -> Option<&BTreeSet<String>> {
+        self.namespace_selector.is_none().then_some(&self.namespaces)
     }
 
     /// Whether the term matches a pod with these labels, in a namespace with these labels.
@@ -105,54 +125,54 @@ pub struct PodInfo {
     pub(crate) labels: Arc<Labels>,
     /// Its controller is of a kind whose pods are spread by default.
     pub(crate) is_replica: bool,
-    pub(crate) ports: Vec<HostPort>,
-    pub(crate) affinity: Vec<Arc<Term>>,
-    pub(crate) anti_affinity: Vec<Arc<Term>>,
+    pub(crate) ports: Box<[HostPort]>,
+    pub(crate) affinity: Terms,
+    pub(crate) anti_affinity: Terms,
     /// Preferred terms; weights of anti-affinity are negative.
-    pub(crate) preferred: Vec<Arc<Term>>,
-    /// By entry of `spec.resourceClaims`, the claim that was created from its template.
-    pub(crate) generated_claims: BTreeMap<String, Option<String>>,
+    pub(crate) preferred: Terms,
+    /// `spec.nodeName`, for the `NodeName` filter. Not kept for a placed pod.
+    pub(crate) requested_node: Option<Box<str>>,
     /// Of a pending pod, the extended resources that a DeviceClass provides.
-    pub(crate) device_resources: Vec<String>,
+    pub(crate) device_resources: Box<[String]>,
+    /// Lacks the fields that [`CachedPod::spec`] lacks.
     pub(crate) spec: Arc<PodSpec>,
+    pub(crate) allocation: Arc<Allocation>,
 }
 
 impl PodInfo {
     /// Precomputes what the filters and scores read of a pod.
-    pub fn new(pod: &Pod) -> Self {
-        Self { spec: Arc::new(pod.spec.clone().unwrap_or_default()), ..Self::of_bound(pod) }
+    #[doc(hidden)]
+    pub fn of(pod: &CachedPod) -> Self {
+        Self::with_labels(pod, Arc::new(pod.metadata.labels.clone().unwrap_or_default()))
     }
 
-    /// As [`Self::new`], for a pod that needs no decision any more. Of its spec, other pods' decisions read only the claims.
-    pub(crate) fn of_bound(pod: &Pod) -> Self {
-        let spec = pod.spec.as_ref().unwrap_or(&EMPTY_SPEC);
-        let labels = Arc::new(pod.metadata.labels.clone().unwrap_or_default());
+    /// As [`Self::of`], with an existing copy of the pod's labels.
+    pub(crate) fn with_labels(pod: &CachedPod, labels: Arc<Labels>) -> Self {
+        let spec = &pod.spec;
         let namespace = pod.metadata.namespace.clone().unwrap_or_default();
         let (affinity, anti_affinity, preferred) = terms(spec, &namespace);
-        let no_status = PodStatus::default();
-        let status = pod.status.as_ref().unwrap_or(&no_status);
-        let claims = status.resource_claim_statuses.iter().flatten();
 
         Self {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
             name: pod.metadata.name.clone().unwrap_or_default(),
             priority: spec.priority.unwrap_or(0),
             terminating: pod.metadata.deletion_timestamp.is_some(),
-            requests: occupied(pod),
-            scored: scored_requests(spec, status),
+            requests: held_requests(pod),
+            scored: scored_requests(pod),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
-            started: status.start_time.as_ref().map_or(Timestamp::MAX, |time| time.0),
-            is_preempted: is_preempted(status),
+            started: pod.status.start_time.unwrap_or(Timestamp::MAX),
+            is_preempted: is_preempted(pod),
             is_replica: is_replica(pod),
-            ports: ports(spec),
-            generated_claims: claims.map(|claim| (claim.name.clone(), claim.resource_claim_name.clone())).collect(),
+            ports: ports(spec).into(),
             namespace,
             labels,
             affinity,
             anti_affinity,
             preferred,
-            device_resources: Vec::new(),
-            spec: claims_only(spec),
+            requested_node: pod.is_bound().then(|| pod.node_name.as_str().into()),
+            device_resources: Box::default(),
+            spec: Arc::clone(spec),
+            allocation: Arc::clone(&pod.allocation),
         }
     }
 
@@ -166,28 +186,15 @@ impl PodInfo {
     }
 }
 
-static EMPTY_SPEC: LazyLock<Arc<PodSpec>> = LazyLock::new(Arc::default);
-
-fn claims_only(spec: &PodSpec) -> Arc<PodSpec> {
-    let is_claim = |volume: &&Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
-    let mut volumes: Vec<Volume> = spec.volumes.iter().flatten().filter(is_claim).cloned().collect();
-    if volumes.is_empty() {
-        return Arc::clone(&EMPTY_SPEC);
-    }
-
-    volumes.shrink_to_fit();
-    Arc::new(PodSpec { volumes: Some(volumes), ..PodSpec::default() })
-}
-
-fn is_preempted(status: &PodStatus) -> bool {
-    status.conditions.iter().flatten().any(|condition| {
+fn is_preempted(pod: &CachedPod) -> bool {
+    pod.status.conditions.iter().any(|condition| {
         PodConditionType::DisruptionTarget.is(&condition.type_)
-            && ConditionStatus::True.is(&condition.status)
-            && condition.reason.as_deref() == Some("PreemptionByScheduler")
+            && condition.is_true()
+            && &*condition.reason == "PreemptionByScheduler"
     })
 }
 
-fn is_replica(pod: &Pod) -> bool {
+fn is_replica(pod: &CachedPod) -> bool {
     pod.metadata.owner_references.iter().flatten().any(|owner| {
         let kind = (owner.api_version.as_str(), owner.kind.as_str());
         owner.controller == Some(true)
@@ -195,16 +202,7 @@ fn is_replica(pod: &Pod) -> bool {
     })
 }
 
-/// What a pod takes of its node. It changes with the status too, during a resize.
-pub fn occupied(pod: &Pod) -> Resources {
-    match (&pod.spec, &pod.status) {
-        (Some(spec), Some(status)) => held_requests(spec, status),
-        (Some(spec), None) => pod_requests(spec),
-        (None, _) => Resources::default(),
-    }
-}
-
-type Terms = Vec<Arc<Term>>;
+type Terms = Box<[Arc<Term>]>;
 
 fn terms(spec: &PodSpec, namespace: &str) -> (Terms, Terms, Terms) {
     let term = |term: &PodAffinityTerm, weight: i64| Arc::new(Term::new(term, namespace, weight));
@@ -226,7 +224,7 @@ fn terms(spec: &PodSpec, namespace: &str) -> (Terms, Terms, Terms) {
     (
         required.into_iter().flatten().map(|required| term(required, 1)).collect(),
         forbidden.into_iter().flatten().map(|forbidden| term(forbidden, 1)).collect(),
-        preferred,
+        preferred.into(),
     )
 }
 

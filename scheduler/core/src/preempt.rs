@@ -1,15 +1,15 @@
 //! Preemption of pods with a lower priority (upstream `defaultpreemption`).
 
-use k8s_openapi::api::core::v1::Pod;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::decide::{Filters, Unfit, summary};
 use crate::filter::Reason;
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::resources::Resources;
-use crate::snapshot::{NodeInfo, Snapshot};
+use crate::snapshot::Snapshot;
 
 pub(crate) const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 pub(crate) const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
@@ -42,13 +42,13 @@ pub struct PostFilter {
 }
 
 impl Profile {
-    /// Decides about preemption and nomination for a pod that [`Self::schedule`] has rejected.
-    pub fn post_filter(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> PostFilter {
+    /// Decides about preemption and nomination for a pod that [`Self::decide`] has rejected.
+    #[doc(hidden)]
+    pub fn run_post_filter(&self, snapshot: &Snapshot, pod: &PodInfo, unfit: &Unfit) -> PostFilter {
         if unfit.nodes == 0 || !self.preempts || unfit.error().is_some() {
             return PostFilter { message: unfit.to_string(), ..PostFilter::default() };
         }
 
-        let pod = self.pending(snapshot, pod);
         let nominated = snapshot.nominated_node(&pod.uid).map(str::to_owned);
         // Upstream's DynamicResources plugin runs first, and adds these texts to the message of every pod.
         if unfit.reason_of_pod().is_some() {
@@ -68,7 +68,7 @@ impl Profile {
         if snapshot.awaits_victims(&pod.uid, unfit) {
             return without_victims(nominated, "not eligible due to a terminating pod on the nominated node.");
         }
-        let preemption = match self.best_candidate(snapshot, &pod, unfit) {
+        let preemption = match self.best_candidate(snapshot, pod, unfit) {
             Ok(preemption) => preemption,
             Err(reasons) => {
                 let awaits_pods =
@@ -83,7 +83,7 @@ impl Profile {
         let displaces = !is_repeated && preemption.victims.iter().any(|victim| !victim.terminating);
         PostFilter {
             nominated: Some(preemption.node.clone()),
-            displaced: if displaces { snapshot.nominees_behind(&pod, &preemption.node) } else { Vec::new() },
+            displaced: if displaces { snapshot.nominees_behind(pod, &preemption.node) } else { Vec::new() },
             preemption: Some(preemption),
             message: unfit.to_string(),
             awaits_pods: false,
@@ -123,7 +123,7 @@ impl Profile {
 /// Whether evictions could remove the reasons for which a node was rejected.
 pub(crate) fn may_help(pod: &PodInfo, node: &NodeInfo, reasons: &[Reason]) -> bool {
     reasons.iter().all(|reason| match reason {
-        Reason::Resource(_) => node.allocatable.shortages(&Resources::default(), &pod.requests_on(node)).is_empty(),
+        Reason::Resource(_) => node.allocatable.fits(&Resources::default(), &pod.requests_on(node)),
         other => other.preemption_may_help(),
     })
 }

@@ -1,10 +1,10 @@
-use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
+use xebec_cached_pod::CachedPod;
 
 use crate::tests::{cluster, node, pod, schedule};
 use crate::{Decision, PostFilter, Profile, Snapshot};
 
-fn running(name: &str, node: &str, priority: i32, day: u8) -> Pod {
+fn running(name: &str, node: &str, priority: i32, day: u8) -> CachedPod {
     let spec = json!({"nodeName": node, "priority": priority, "overhead": {"cpu": "1"}});
     pod(name, json!({"spec": spec, "status": {"startTime": format!("2026-01-0{day}T00:00:00Z")}}))
 }
@@ -13,20 +13,20 @@ fn running(name: &str, node: &str, priority: i32, day: u8) -> Pod {
 fn full(days: [u8; 4]) -> Snapshot {
     let mut snapshot = cluster(&[node("n1", "a", json!({})), node("n2", "a", json!({}))]);
     for ((name, node), day) in [("a", "n1"), ("b", "n1"), ("c", "n2"), ("d", "n2")].into_iter().zip(days) {
-        snapshot.set_pod(&running(name, node, 0, day));
+        snapshot.update_pod(&running(name, node, 0, day));
     }
     snapshot
 }
 
-fn pending(cpu: &str, mut spec: Value) -> Pod {
+fn pending(cpu: &str, mut spec: Value) -> CachedPod {
     spec["priority"] = json!(5);
     spec["overhead"] = json!({"cpu": cpu});
     pod("pending", json!({"spec": spec}))
 }
 
-fn post_filter(snapshot: &Snapshot, pod: &Pod) -> PostFilter {
+fn post_filter(snapshot: &Snapshot, pod: &CachedPod) -> PostFilter {
     let Decision::Unfit(unfit) = schedule(snapshot, pod) else { panic!("the pod fits") };
-    Profile::default().post_filter(snapshot, pod, &unfit)
+    Profile::default().run_post_filter(snapshot, &snapshot.pending(pod), &unfit)
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn of_equal_priorities_the_youngest_pod_is_the_victim() {
 fn the_message_says_why_no_pod_was_preempted() {
     let mut snapshot = full([1; 4]);
     for (name, node) in [("a", "n1"), ("c", "n2"), ("d", "n2")] {
-        snapshot.set_pod(&running(name, node, 9, 1));
+        snapshot.update_pod(&running(name, node, 9, 1));
     }
     for (cpu, spec, end) in [
         ("2", json!({}), ": 1 Insufficient cpu, 1 No preemption victims found for incoming pod."),
@@ -61,8 +61,8 @@ fn a_nominated_pod_waits_only_for_preempted_pods() {
             "status": {"conditions": [{"type": "DisruptionTarget", "status": "True", "reason": reason}]},
         });
         let mut snapshot = full([1; 4]);
-        snapshot.set_pod(&pod("terminating", terminating));
-        snapshot.nominate(&pending("1", json!({})), "n1");
+        snapshot.update_pod(&pod("terminating", terminating));
+        snapshot.set_nomination(&pending("1", json!({})), "n1");
         assert_eq!(post_filter(&snapshot, &pending("1", json!({}))).preemption.is_none(), waits);
     }
 }
@@ -71,7 +71,7 @@ fn a_nominated_pod_waits_only_for_preempted_pods() {
 fn preemption_displaces_lower_nominations_on_its_node() {
     for (node, priority, displaced) in [("n1", 4, 1), ("n1", 5, 0), ("n2", 4, 0)] {
         let mut snapshot = full([2, 2, 1, 1]);
-        snapshot.nominate(&pod("nominee", json!({"spec": {"priority": priority}})), node);
+        snapshot.set_nomination(&pod("nominee", json!({"spec": {"priority": priority}})), node);
         assert_eq!(post_filter(&snapshot, &pending("1", json!({}))).displaced.len(), displaced);
     }
 }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use crate::hints::{ClusterEvent, QueueingHint};
+use crate::visits;
 
 /// Pause after the first failed attempt (upstream `podInitialBackoffSeconds`).
 pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -65,6 +66,9 @@ pub struct SchedulingQueue {
     /// Unschedulable pods in back-off, by the time of their last attempt. An idle scheduler retries them after
     /// `backoff_min` (KEP-5142); a pod whose attempt ended in an error waits its full time.
     early: BTreeSet<(Duration, String)>,
+    /// The pods that wait for a change, with and without a hint. An event reads no others.
+    hinted: BTreeMap<String, QueueingHint>,
+    unhinted: BTreeSet<String>,
     /// Advances with each attempt and each event. Pods that become due in one round are tried from the oldest on.
     round: u64,
     arrivals: u64,
@@ -92,6 +96,8 @@ impl SchedulingQueue {
             active: BTreeSet::new(),
             timed: BTreeMap::new(),
             early: BTreeSet::new(),
+            hinted: BTreeMap::new(),
+            unhinted: BTreeSet::new(),
             round: 0,
             arrivals: 0,
             changes: 0,
@@ -156,11 +162,11 @@ impl SchedulingQueue {
         self.changes += 1;
         self.round += 1;
 
-        let is_helped = |entry: &Entry| {
-            matches!(entry.waiting, Waiting::Change(_)) && entry.hint.as_ref().is_none_or(|hint| event.may_help(hint))
-        };
-        let helped = self.entries.iter().filter(|(_, entry)| is_helped(entry));
-        let helped: Vec<String> = helped.map(|(key, _)| key.clone()).collect();
+        let mut helped = std::mem::take(&mut self.unhinted);
+        if !matches!(event, ClusterEvent::NoRoom) {
+            let hinted = self.hinted.iter().inspect(|_| visits::record());
+            helped.extend(hinted.filter(|(_, hint)| event.may_help(hint)).map(|(key, _)| key.clone()));
+        }
 
         for key in helped {
             self.retry_unschedulable(&key, now);
@@ -225,7 +231,14 @@ impl SchedulingQueue {
         if entry.seen != self.changes {
             return self.retry_unschedulable(key, now);
         }
+
+        let hint = entry.hint.clone();
         self.wait(key, Waiting::Change(now + UNSCHEDULABLE_MAX), now + UNSCHEDULABLE_MAX);
+        if let Some(hint) = hint {
+            self.hinted.insert(key.to_owned(), hint);
+        } else {
+            self.unhinted.insert(key.to_owned());
+        }
     }
 
     /// Keeps a pod that was just added from being tried before the pause is over that follows so many failures in a row.
@@ -295,6 +308,8 @@ impl SchedulingQueue {
             Waiting::Backoff(at) | Waiting::Change(at) => {
                 self.timed.remove(&(at, key.to_owned()));
                 self.early.remove(&(entry.tried, key.to_owned()));
+                self.hinted.remove(key);
+                self.unhinted.remove(key);
             }
         }
     }

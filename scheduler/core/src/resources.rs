@@ -1,9 +1,10 @@
 //! Amounts of resources, in integers: exact sums, no rounding in a node's favour.
 
-use k8s_openapi::api::core::v1::{Container, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 use xebec_api::typed::enums::{PodConditionType, is_sidecar};
+use xebec_cached_pod::{Allocation, CachedPod};
 
 /// CPU a container without a request counts as when nodes are scored, in thousandths (upstream `DefaultMilliCPURequest`).
 const DEFAULT_MILLI_CPU: i64 = 100;
@@ -72,44 +73,45 @@ impl Resources {
         }
     }
 
-    /// The names of what is missing when `used` and `wanted` share this; each with its upstream reason.
-    pub(crate) fn shortages(&self, used: &Self, wanted: &Self) -> Vec<String> {
-        let mut missing = Vec::new();
-        if used.pods.saturating_add(1) > self.pods {
-            missing.push("Too many pods".to_owned());
-        }
+    /// Whether a further pod fits when `used` and `wanted` share this.
+    pub(crate) fn fits(&self, used: &Self, wanted: &Self) -> bool {
+        used.pods < self.pods && self.insufficient(used, wanted).next().is_none()
+    }
 
-        let mut check = |name: &str, has: i64, used: i64, wants: i64| {
-            // A pod that wants none of a resource fits even where it is overcommitted (upstream `fitsRequest`).
-            if wants > 0 && wants > has.saturating_sub(used) {
-                missing.push(format!("Insufficient {name}"));
-            }
-        };
-        check("cpu", self.milli_cpu, used.milli_cpu, wanted.milli_cpu);
-        check("memory", self.memory, used.memory, wanted.memory);
-        check("ephemeral-storage", self.ephemeral_storage, used.ephemeral_storage, wanted.ephemeral_storage);
-        for (name, wants) in &wanted.scalar {
+    /// Upstream's reasons why a pod does not [fit](Self::fits).
+    pub(crate) fn shortages(&self, used: &Self, wanted: &Self) -> Vec<String> {
+        let pods = (used.pods >= self.pods).then(|| "Too many pods".to_owned());
+        pods.into_iter().chain(self.insufficient(used, wanted).map(|name| format!("Insufficient {name}"))).collect()
+    }
+
+    fn insufficient<'a>(&self, used: &Self, wanted: &'a Self) -> impl Iterator<Item = &'a str> {
+        let standard = [
+            ("cpu", self.milli_cpu, used.milli_cpu, wanted.milli_cpu),
+            ("memory", self.memory, used.memory, wanted.memory),
+            ("ephemeral-storage", self.ephemeral_storage, used.ephemeral_storage, wanted.ephemeral_storage),
+        ];
+        let scalar = wanted.scalar.iter().map(|(name, wants)| {
             let of = |list: &BTreeMap<String, i64>| list.get(name).copied().unwrap_or(0);
-            check(name, of(&self.scalar), of(&used.scalar), *wants);
-        }
-        missing
+            (name.as_str(), of(&self.scalar), of(&used.scalar), *wants)
+        });
+
+        // A pod that wants none of a resource fits even where it is overcommitted (upstream `fitsRequest`).
+        let all = standard.into_iter().chain(scalar);
+        all.filter(|&(_, has, used, wants)| wants > 0 && wants > has.saturating_sub(used)).map(|(name, ..)| name)
     }
 }
 
 /// What a pod occupies: the larger of its running containers and its greediest initialization, plus overhead
 /// (upstream `k8s.io/component-helpers/resource.PodRequests`; sidecars as in KEP-753).
-pub(crate) fn pod_requests(spec: &PodSpec) -> Resources {
-    held_requests(spec, &PodStatus::default())
-}
-
-/// The same for a pod that may be resizing: the larger of what it holds and what it asks for, unless it can never get that.
-pub(crate) fn held_requests(spec: &PodSpec, status: &PodStatus) -> Resources {
-    held(spec, status, |_, requests| requests)
+///
+/// During a resize: the larger of what it holds and what it asks for, unless it can never get that.
+pub(crate) fn held_requests(pod: &CachedPod) -> Resources {
+    held(pod, |_, requests| requests)
 }
 
 /// CPU and memory as scoring counts them: an absent request counts as a small one, an explicit 0 as 0.
-pub(crate) fn scored_requests(spec: &PodSpec, status: &PodStatus) -> (i64, i64) {
-    let total = held(spec, status, |container, mut requests| {
+pub(crate) fn scored_requests(pod: &CachedPod) -> (i64, i64) {
+    let total = held(pod, |container, mut requests| {
         let list = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
         let is_absent = |name: &str| list.is_none_or(|list| !list.contains_key(name));
         if requests.milli_cpu == 0 && is_absent("cpu") {
@@ -124,12 +126,11 @@ pub(crate) fn scored_requests(spec: &PodSpec, status: &PodStatus) -> (i64, i64) 
 }
 
 /// As [`held_requests`], with each container's amounts passed through `adjust`.
-fn held(spec: &PodSpec, status: &PodStatus, adjust: impl Fn(&Container, Resources) -> Resources) -> Resources {
-    let is_infeasible = status.conditions.iter().flatten().any(|condition| {
-        PodConditionType::PodResizePending.is(&condition.type_) && condition.reason.as_deref() == Some("Infeasible")
-    });
-    let actuated = status.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-    let allocated = status.allocated_resources.as_ref();
+fn held(pod: &CachedPod, adjust: impl Fn(&Container, Resources) -> Resources) -> Resources {
+    let CachedPod { spec, allocation, .. } = pod;
+    let is_infeasible = is_resize_infeasible(pod);
+    let actuated = allocation.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    let allocated = allocation.allocated_resources.as_ref();
 
     let mut total = if let (Some(actuated), Some(allocated)) = (actuated, allocated) {
         // The node reports the whole pod's amounts (KEP-5419), which include its containers'.
@@ -139,14 +140,14 @@ fn held(spec: &PodSpec, status: &PodStatus, adjust: impl Fn(&Container, Resource
         }
         total
     } else {
-        let of_container = held_by_container(status, is_infeasible);
+        let of_container = held_by_container(allocation, is_infeasible);
         effective(spec, |container| adjust(container, of_container(container)))
     };
 
     let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     if let Some(wanted) = pod_level.filter(|wanted| !wanted.is_empty()) {
         let mut lists = vec![wanted];
-        if status.resources.is_some() {
+        if allocation.resources.is_some() {
             if is_infeasible {
                 lists.clear();
             }
@@ -162,9 +163,14 @@ fn held(spec: &PodSpec, status: &PodStatus, adjust: impl Fn(&Container, Resource
     total
 }
 
-fn held_by_container(status: &PodStatus, is_infeasible: bool) -> impl Fn(&Container) -> Resources {
+pub(crate) fn is_resize_infeasible(pod: &CachedPod) -> bool {
+    let mut conditions = pod.status.conditions.iter();
+    conditions.any(|each| PodConditionType::PodResizePending.is(&each.type_) && &*each.reason == "Infeasible")
+}
+
+fn held_by_container(allocation: &Allocation, is_infeasible: bool) -> impl Fn(&Container) -> Resources {
     // A container that does not run, such as an init container before its turn, has only its allocation.
-    let statuses = [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
+    let statuses = allocation.containers.iter().chain(&allocation.init_containers);
     let statuses: BTreeMap<&str, _> = statuses
         .filter(|status| status.resources.is_some() || status.allocated_resources.is_some())
         .map(|status| {
@@ -279,7 +285,9 @@ mod tests {
             "overhead": {"cpu": "10m"},
         }))
         .unwrap();
-        assert_eq!(pod_requests(&spec).milli_cpu, 460, "50 + 400 while initializing, 350 running, 10 overhead");
-        assert_eq!(scored_requests(&spec, &PodStatus::default()), (460, 600 * 1024 * 1024));
+        let pod = CachedPod { spec: spec.into(), ..CachedPod::default() };
+
+        assert_eq!(held_requests(&pod).milli_cpu, 460, "50 + 400 while initializing, 350 running, 10 overhead");
+        assert_eq!(scored_requests(&pod), (460, 600 * 1024 * 1024));
     }
 }

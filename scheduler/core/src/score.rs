@@ -5,13 +5,14 @@ use xebec_api::typed::{enums::TaintEffect, taint::is_tolerated};
 
 use crate::affinity::preferences;
 use crate::devices::PodClaims;
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::{
     BALANCED_ALLOCATION, DYNAMIC_RESOURCES, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT,
     Strategy, TAINT_TOLERATION, TOPOLOGY_SPREAD,
 };
 use crate::selector::term_accepts;
-use crate::snapshot::{NodeInfo, Snapshot};
+use crate::snapshot::Snapshot;
 use crate::spread::soft_costs;
 
 /// The best score of a plugin.
@@ -32,12 +33,11 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
         }
     };
     let each = |score: &dyn Fn(&NodeInfo) -> i64| -> Vec<i64> { nodes.iter().map(|node| score(node)).collect() };
-    let node_count = if snapshot.image_nodes.is_empty() { 0 } else { snapshot.node_count() };
     let claims = PodClaims::new(snapshot, pod).ok();
 
     add(RESOURCES_FIT, &|| each(&|node| allocation(profile, pod, claims.as_ref(), node)));
     add(BALANCED_ALLOCATION, &|| each(&|node| balanced(pod, node)));
-    add(IMAGE_LOCALITY, &|| each(&|node| image_locality(snapshot, node_count, pod, node)));
+    add(IMAGE_LOCALITY, &|| image_locality(snapshot, pod, nodes));
     add(TAINT_TOLERATION, &|| reversed(each(&|node| untolerated(pod, node))));
     add(NODE_AFFINITY, &|| proportional(each(&|node| preferred_node(pod, node))));
     add(POD_AFFINITY, &|| preferences(profile, snapshot, pod, nodes).map(ranged).unwrap_or_default());
@@ -138,28 +138,29 @@ fn percent(part: i64, whole: i64) -> i64 {
     part.checked_mul(MAX).and_then(|scaled| scaled.checked_div(whole)).unwrap_or_else(wide)
 }
 
-/// The size of the pod's images on the node. Each counts by the fraction of nodes that have it, so that the first node
+/// The size of the pod's images on each node. Each counts by the fraction of nodes that have it, so that the first node
 /// to pull an image does not attract all of its pods.
-fn image_locality(snapshot: &Snapshot, node_count: usize, pod: &PodInfo, node: &NodeInfo) -> i64 {
-    if node.images.is_empty() {
-        return 0;
-    }
-
+fn image_locality(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Vec<i64> {
     let containers = || pod.spec.containers.iter().chain(pod.spec.init_containers.iter().flatten());
-    let present = containers().filter_map(|container| {
-        let image = container.image.as_deref()?;
+    let mut totals = vec![0_i64; nodes.len()];
+
+    for image in containers().filter_map(|container| container.image.as_deref()) {
         // A name without tag or digest means `latest`.
         let tagged = image.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
-        let normalized = if tagged { image.to_owned() } else { format!("{image}:latest") };
-        let bytes = node.images.get(&normalized)?;
-        let nodes = snapshot.image_nodes.get(&normalized)?;
-        bytes.saturating_mul(i64::from(*nodes)).checked_div(i64::try_from(node_count).ok()?)
-    });
-    let bytes: i64 = present.fold(0, i64::saturating_add);
+        let normalized = if tagged { image } else { &format!("{image}:latest") };
+        let Some(sizes) = snapshot.images.get(normalized) else { continue };
+
+        for (node, total) in nodes.iter().zip(&mut totals) {
+            if let Some(bytes) = sizes.get(&node.id) {
+                *total = total.saturating_add(bytes.saturating_mul(sizes.len() as i64) / snapshot.node_count() as i64);
+            }
+        }
+    }
 
     let containers = i64::try_from(containers().count()).unwrap_or(1).max(1);
     let most = IMAGE_BYTES_MAX.saturating_mul(containers);
-    percent(bytes.clamp(IMAGE_BYTES_MIN, most) - IMAGE_BYTES_MIN, most - IMAGE_BYTES_MIN)
+    let score = |bytes: i64| percent(bytes.clamp(IMAGE_BYTES_MIN, most) - IMAGE_BYTES_MIN, most - IMAGE_BYTES_MIN);
+    totals.into_iter().map(score).collect()
 }
 
 /// How many `PreferNoSchedule` taints the pod does not tolerate.

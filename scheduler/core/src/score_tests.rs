@@ -22,7 +22,7 @@ fn resources_score_to_the_point_as_upstream() {
         let snapshot = three();
         let nodes: Vec<_> = snapshot.nodes().collect();
         let profile = Profile { weights: [(plugin, 1)].into(), strategy, ..Profile::default() };
-        let scores = crate::score::scores(&profile, &snapshot, &PodInfo::new(&pod("p", fields.clone())), &nodes);
+        let scores = crate::score::scores(&profile, &snapshot, &PodInfo::of(&pod("p", fields.clone())), &nodes);
         assert_eq!(scores[0], expected, "{plugin} {fields}");
     }
 }
@@ -39,7 +39,7 @@ fn spreading_weighs_by_the_feasible_domains_and_is_the_default_only_for_replicas
         json!({"metadata": {"ownerReferences": [owner]}})
     };
     let mut snapshot = three();
-    snapshot.set_pod(&pod("placed", json!({"spec": {"nodeName": "n1"}})));
+    snapshot.update_pod(&pod("placed", json!({"spec": {"nodeName": "n1"}})));
     let feasible: Vec<_> = snapshot.nodes().take(2).collect();
 
     for (fields, expected) in [
@@ -48,7 +48,7 @@ fn spreading_weighs_by_the_feasible_domains_and_is_the_default_only_for_replicas
         (owned("apps/v1", "ReplicaSet"), Some(8)),
         (owned("batch/v1", "Job"), None),
     ] {
-        let pod = PodInfo::new(&pod("p", fields.clone()));
+        let pod = PodInfo::of(&pod("p", fields.clone()));
         let costs = crate::spread::soft_costs(&Profile::default(), &snapshot, &pod, &feasible);
         assert_eq!(costs.and_then(|costs| costs[0]), expected, "{fields}");
     }
@@ -60,7 +60,7 @@ fn a_relabelled_pod_keeps_its_anti_affinity() {
     let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
     let fields = json!({"metadata": {"labels": {"app": "b"}}, "spec": {"nodeName": "n", "affinity": affinity}});
     let mut snapshot = cluster(&[node("n", "a", json!({}))]);
-    snapshot.set_pod(&pod("relabelled", fields));
+    snapshot.update_pod(&pod("relabelled", fields));
     assert!(put_with(&Profile::default(), &mut snapshot, pod("p", json!({}))).contains("anti-affinity"));
 }
 

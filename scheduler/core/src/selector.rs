@@ -5,6 +5,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 use std::collections::BTreeMap;
 use xebec_api::typed::selector;
 
+use crate::label_index::Label;
+
 /// Labels of an object.
 pub(crate) type Labels = BTreeMap<String, String>;
 
@@ -28,6 +30,16 @@ impl Selector {
             operator: "In".to_owned(),
             values: Some(vec![value.to_owned()]),
         });
+    }
+
+    /// Labels that every matching object has.
+    pub(crate) fn required_labels(&self) -> impl Iterator<Item = Label<'_>> {
+        let expressions = self.requirements.match_expressions.iter().flatten();
+        let equalities = expressions.filter_map(|each| match each.values.as_deref() {
+            Some([value]) if each.operator == "In" => Some((&each.key, value)),
+            _ => None,
+        });
+        self.requirements.match_labels.iter().flatten().chain(equalities)
     }
 
     pub(crate) fn has_requirements(&self) -> bool {

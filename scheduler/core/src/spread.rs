@@ -2,14 +2,16 @@
 //! (`podtopologyspread` of upstream, defaults of KEP-1258).
 
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::filter::{Reason, node_affinity_accepts, taints_tolerated};
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::selector::{Labels, Selector};
-use crate::snapshot::{NodeInfo, PodGroup, Snapshot};
+use crate::snapshot::Snapshot;
+use crate::topology::{Domain, TopologyKey};
 
 /// Label of a node's host name.
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -20,7 +22,8 @@ const INDIVIDUAL_LABELS: [&str; 3] =
     ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "controller-revision-hash"];
 
 struct Constraint {
-    topology_key: String,
+    key_name: String,
+    key: TopologyKey,
     max_skew: i64,
     min_domains: Option<usize>,
     selector: Selector,
@@ -29,7 +32,7 @@ struct Constraint {
 }
 
 impl Constraint {
-    fn new(constraint: &TopologySpreadConstraint, labels: &Labels) -> Self {
+    fn new(snapshot: &Snapshot, constraint: &TopologySpreadConstraint, labels: &Labels) -> Self {
         let mut selector = Selector::from_labels(constraint.label_selector.as_ref());
         for key in constraint.match_label_keys.iter().flatten() {
             if let Some(value) = labels.get(key) {
@@ -37,7 +40,8 @@ impl Constraint {
             }
         }
         Self {
-            topology_key: constraint.topology_key.clone(),
+            key_name: constraint.topology_key.clone(),
+            key: snapshot.topology.key(&constraint.topology_key),
             max_skew: i64::from(constraint.max_skew),
             min_domains: constraint.min_domains.and_then(|domains| usize::try_from(domains).ok()),
             selector,
@@ -46,9 +50,13 @@ impl Constraint {
         }
     }
 
-    fn counts_on(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
-        (!self.honor_affinity || node_affinity_accepts(&pod.spec, node))
-            && (!self.honor_taints || taints_tolerated(&pod.spec, node))
+    /// The node's domain, if the node has all of `keys` and the policies let it count.
+    fn counted_domain(&self, pod: &PodInfo, node: &NodeInfo, keys: &[TopologyKey]) -> Option<Domain> {
+        let domain = node.domains.get(self.key)?;
+        let counts = node.domains.has_all(keys)
+            && (!self.honor_affinity || node_affinity_accepts(&pod.spec, node))
+            && (!self.honor_taints || taints_tolerated(&pod.spec, node));
+        counts.then_some(domain)
     }
 
     fn counts_on_all(&self, pod: &PodInfo) -> bool {
@@ -56,32 +64,29 @@ impl Constraint {
         !(self.honor_taints || self.honor_affinity && (has_affinity || pod.spec.node_selector.is_some()))
     }
 
-    /// The matching pods in the domains of the nodes that count and have all of `keys`, and the number of those domains.
-    /// Domains without pods may be left out.
-    fn domains<'a>(&self, snapshot: &'a Snapshot, pod: &PodInfo, keys: &[String]) -> (HashMap<&'a String, i64>, usize) {
-        let pods = matching(snapshot, &pod.namespace, &self.selector);
-        let mut domains = HashMap::new();
-        let mut add = |node: &'a Arc<NodeInfo>| {
-            if let Some(domain) = node.labels.get(&self.topology_key) {
-                *domains.entry(domain).or_insert(0) += pods.get(&node.name).copied().unwrap_or(0);
-            }
-        };
-
-        // The usual case costs as much as there are matching pods, however many nodes there are.
-        if self.counts_on_all(pod) && keys.iter().all(|key| *key == self.topology_key) {
-            for node in pods.keys().filter_map(|name| snapshot.node(name)) {
-                add(node);
-            }
-            return (domains, snapshot.domains.get(&self.topology_key).map_or(0, imbl::OrdMap::len));
+    /// The matching pods in each domain that has any, less those being deleted. Reads only the nodes of these pods.
+    fn pods_by_domain(&self, snapshot: &Snapshot, pod: &PodInfo, keys: &[TopologyKey]) -> BTreeMap<Domain, i64> {
+        let mut domains = BTreeMap::new();
+        let Some(groups) = snapshot.pod_groups.get(pod.namespace.as_str()) else { return domains };
+        // Unlike elsewhere, an empty selector counts no pods (upstream `countPodsMatchSelector`).
+        if !self.selector.has_requirements() {
+            return domains;
         }
 
-        let counts =
-            |node: &&Arc<NodeInfo>| keys.iter().all(|key| node.labels.contains_key(key)) && self.counts_on(pod, node);
-        for node in snapshot.nodes().filter(counts) {
-            add(node);
+        for (node, count) in groups.select(&self.selector).into_iter().flat_map(|group| &group.active) {
+            if let Some(domain) = self.counted_domain(pod, snapshot.nodes.get(*node), keys) {
+                *domains.entry(domain).or_insert(0) += i64::from(*count);
+            }
         }
-        let count = domains.len();
-        (domains, count)
+        domains
+    }
+
+    /// The number of domains that count, with or without pods.
+    fn domain_count(&self, snapshot: &Snapshot, pod: &PodInfo, keys: &[TopologyKey]) -> usize {
+        if self.counts_on_all(pod) && keys.iter().all(|key| *key == self.key) {
+            return snapshot.topology.domain_count(&self.key_name);
+        }
+        snapshot.nodes().filter_map(|node| self.counted_domain(pod, node, keys)).collect::<BTreeSet<_>>().len()
     }
 }
 
@@ -94,7 +99,7 @@ fn constraints(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, when: &str
     let of_kind = |all: &[TopologySpreadConstraint]| -> Vec<Constraint> {
         all.iter()
             .filter(|each| each.when_unsatisfiable == when)
-            .map(|each| Constraint::new(each, &pod.labels))
+            .map(|each| Constraint::new(snapshot, each, &pod.labels))
             .collect()
     };
     if !own_constraints(pod).is_empty() {
@@ -111,26 +116,6 @@ fn constraints(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, when: &str
     defaults
 }
 
-/// Matching pods per node: visits label sets of the pod's namespace, not pods. Pods being deleted do not count.
-fn matching(snapshot: &Snapshot, namespace: &str, selector: &Selector) -> HashMap<Arc<str>, i64> {
-    // Unlike elsewhere, an empty selector counts no pods (upstream `countPodsMatchSelector`).
-    if !selector.has_requirements() {
-        return HashMap::new();
-    }
-
-    let first = PodGroup { namespace: namespace.to_owned(), terminating: false, labels: Arc::default() };
-    let mut counts = HashMap::new();
-    let of_namespace = snapshot.pod_group.range(first..).take_while(|(pod_group, _)| pod_group.namespace == namespace);
-    for (pod_group, placement) in of_namespace {
-        if !pod_group.terminating && selector.matches(&pod_group.labels) {
-            for (node, count) in placement {
-                *counts.entry(node.clone()).or_insert(0) += i64::from(*count);
-            }
-        }
-    }
-    counts
-}
-
 /// Hard constraints, with the pods per domain counted once for all nodes.
 pub(crate) struct HardSpread {
     constraints: Vec<Counted>,
@@ -138,7 +123,7 @@ pub(crate) struct HardSpread {
 
 struct Counted {
     constraint: Constraint,
-    domains: HashMap<String, i64>,
+    domains: BTreeMap<Domain, i64>,
     fewest: i64,
     this_pod: i64,
 }
@@ -146,28 +131,29 @@ struct Counted {
 impl HardSpread {
     pub(crate) fn new(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Self {
         let constraints = constraints(profile, snapshot, pod, "DoNotSchedule");
-        let keys: Vec<_> = constraints.iter().map(|constraint| constraint.topology_key.clone()).collect();
+        let keys: Vec<_> = constraints.iter().map(|constraint| constraint.key).collect();
         let counted = constraints.into_iter().map(|constraint| count(snapshot, pod, &keys, constraint)).collect();
         Self { constraints: counted }
     }
 
     pub(crate) fn refusal(&self, node: &NodeInfo) -> Option<Reason> {
         self.constraints.iter().find_map(|counted| {
-            let Some(domain) = node.labels.get(&counted.constraint.topology_key) else {
+            let Some(domain) = node.domains.get(counted.constraint.key) else {
                 return Some(Reason::SpreadLabelMissing);
             };
-            let present = counted.domains.get(domain).copied().unwrap_or(0);
+            let present = counted.domains.get(&domain).copied().unwrap_or(0);
             (present + counted.this_pod - counted.fewest > counted.constraint.max_skew).then_some(Reason::Spread)
         })
     }
 }
 
-fn count(snapshot: &Snapshot, pod: &PodInfo, keys: &[String], constraint: Constraint) -> Counted {
-    let (domains, count) = constraint.domains(snapshot, pod, keys);
+fn count(snapshot: &Snapshot, pod: &PodInfo, keys: &[TopologyKey], constraint: Constraint) -> Counted {
+    let domains = constraint.pods_by_domain(snapshot, pod, keys);
+    let count = constraint.domain_count(snapshot, pod, keys);
+
     // Too few domains count as an empty one (KEP-3022).
     let has_empty = domains.len() < count || constraint.min_domains.is_some_and(|min| count < min);
     let fewest = if has_empty { 0 } else { domains.values().copied().min().unwrap_or(0) };
-    let domains = domains.into_iter().map(|(domain, pods)| (domain.clone(), pods)).collect();
     let this_pod = i64::from(constraint.selector.matches(&pod.labels));
     Counted { constraint, domains, fewest, this_pod }
 }
@@ -187,23 +173,22 @@ pub(crate) fn soft_costs(
         return None;
     }
 
-    let keys: Vec<String> =
-        if by_default { Vec::new() } else { constraints.iter().map(|each| each.topology_key.clone()).collect() };
-    let is_scored = |node: &NodeInfo| keys.iter().all(|key| node.labels.contains_key(key));
+    let keys: Vec<_> = if by_default { Vec::new() } else { constraints.iter().map(|each| each.key).collect() };
+    let is_scored = |node: &NodeInfo| node.domains.has_all(&keys);
     let mut costs: Vec<Option<f64>> = nodes.iter().map(|node| is_scored(node).then_some(0.0)).collect();
     for constraint in &constraints {
-        let (domains, _) = constraint.domains(snapshot, pod, &keys);
+        let domains = constraint.pods_by_domain(snapshot, pod, &keys);
         let scored = nodes.iter().filter(|node| is_scored(node));
-        let count = match constraint.topology_key.as_str() {
+        let count = match constraint.key_name.as_str() {
             HOSTNAME => scored.count(),
-            key => scored.map(|node| node.labels.get(key)).collect::<HashSet<_>>().len(),
+            _ => scored.map(|node| node.domains.get(constraint.key)).collect::<BTreeSet<_>>().len(),
         };
 
         // The weight evens out constraints over many small and few large domains (upstream `topologyNormalizingWeight`).
         let weight = f64::from(u32::try_from(count).unwrap_or(u32::MAX).saturating_add(2)).ln();
         for (node, cost) in nodes.iter().zip(&mut costs) {
-            if let (Some(cost), Some(domain)) = (cost.as_mut(), node.labels.get(&constraint.topology_key)) {
-                *cost += to_f64(domains.get(domain).copied().unwrap_or(0)) * weight + to_f64(constraint.max_skew - 1);
+            if let (Some(cost), Some(domain)) = (cost.as_mut(), node.domains.get(constraint.key)) {
+                *cost += to_f64(domains.get(&domain).copied().unwrap_or(0)) * weight + to_f64(constraint.max_skew - 1);
             }
         }
     }

@@ -1,16 +1,17 @@
 use crate::{Decision, Preemption, Profile, Snapshot, Unfit, VolumeStep};
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use xebec_cached_pod::CachedPod;
 
-pub(crate) fn schedule(snapshot: &Snapshot, pod: &Pod) -> Decision {
-    Profile::default().schedule(snapshot, pod)
+pub(crate) fn schedule(snapshot: &Snapshot, pod: &CachedPod) -> Decision {
+    Profile::default().decide(snapshot, &snapshot.pending(pod))
 }
 
-fn preempt(snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
-    Profile::default().post_filter(snapshot, pod, unfit).preemption
+fn preempt(snapshot: &Snapshot, pod: &CachedPod, unfit: &Unfit) -> Option<Preemption> {
+    Profile::default().run_post_filter(snapshot, &snapshot.pending(pod), unfit).preemption
 }
 
 pub(crate) fn node(name: &str, zone: &str, extra: Value) -> Node {
@@ -23,13 +24,17 @@ pub(crate) fn node(name: &str, zone: &str, extra: Value) -> Node {
     serde_json::from_value(node).unwrap()
 }
 
-pub(crate) fn pod(name: &str, extra: Value) -> Pod {
+pub(crate) fn pod(name: &str, extra: Value) -> CachedPod {
+    serde_json::from_value(pod_json(name, extra)).unwrap()
+}
+
+pub(crate) fn pod_json(name: &str, extra: Value) -> Value {
     let mut pod = json!({
         "metadata": {"namespace": "default", "name": name, "uid": name, "labels": {"app": "a"}},
         "spec": {"containers": [{"name": "c"}]},
     });
     merge(&mut pod, extra);
-    serde_json::from_value(pod).unwrap()
+    pod
 }
 
 fn merge(into: &mut Value, from: Value) {
@@ -56,15 +61,15 @@ pub(crate) fn three() -> Snapshot {
 }
 
 /// Schedules and places; the node's name, or the message.
-fn put(snapshot: &mut Snapshot, pod: Pod) -> String {
+fn put(snapshot: &mut Snapshot, pod: CachedPod) -> String {
     put_with(&Profile::default(), snapshot, pod)
 }
 
-pub(crate) fn put_with(profile: &Profile, snapshot: &mut Snapshot, mut pod: Pod) -> String {
-    match profile.schedule(snapshot, &pod) {
+pub(crate) fn put_with(profile: &Profile, snapshot: &mut Snapshot, mut pod: CachedPod) -> String {
+    match profile.decide(snapshot, &profile.pending(snapshot, &pod)) {
         Decision::Bind { node } => {
-            pod.spec.as_mut().unwrap().node_name = Some(node.clone());
-            snapshot.set_pod(&pod);
+            pod.node_name = node.clone();
+            snapshot.update_pod(&pod);
             node
         }
         Decision::Unfit(unfit) => unfit.to_string(),
@@ -84,7 +89,7 @@ fn messages_read_as_upstreams() {
     let picky = pod("p", picky);
     let Decision::Unfit(unfit) = schedule(&snapshot, &picky) else { panic!() };
     assert_eq!(
-        Profile::default().post_filter(&snapshot, &picky, &unfit).message,
+        Profile::default().run_post_filter(&snapshot, &snapshot.pending(&picky), &unfit).message,
         "0/3 nodes are available: 1 node(s) had untolerated taint(s), \
          2 node(s) didn't match Pod's node affinity/selector. \
          no new claims to deallocate, preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
@@ -171,19 +176,19 @@ fn preemption_takes_the_least_important_and_no_more_than_needed() {
     let mut snapshot = cluster(&[node("n1", "a", json!({}))]);
     let mut with_priority = |name: &str, amount: &str, priority: i32| {
         let mut pod = pod(name, cpu(amount));
-        pod.spec.as_mut().unwrap().priority = Some(priority);
+        Arc::make_mut(&mut pod.spec).priority = Some(priority);
         assert_eq!(put(&mut snapshot, pod), "n1");
     };
     with_priority("low", "500m", 1);
     with_priority("middle", "1", 5);
     with_priority("high", "500m", 9);
     let mut important = pod("vip", cpu("400m"));
-    important.spec.as_mut().unwrap().priority = Some(7);
+    Arc::make_mut(&mut important.spec).priority = Some(7);
     let Decision::Unfit(unfit) = schedule(&snapshot, &important) else { panic!() };
     let preemption = preempt(&snapshot, &important, &unfit).unwrap();
     let victims: Vec<_> = preemption.victims.iter().map(|victim| victim.name.as_str()).collect();
     assert_eq!((preemption.node.as_str(), victims), ("n1", vec!["low"]));
-    important.spec.as_mut().unwrap().priority = Some(0);
+    Arc::make_mut(&mut important.spec).priority = Some(0);
     assert!(preempt(&snapshot, &important, &unfit).is_none());
 }
 
@@ -193,8 +198,8 @@ fn preemption_breaks_a_disruption_budget_only_where_nothing_else_helps() {
     for (name, node, app) in [("kept", "n1", "a"), ("free", "n2", "b")] {
         let mut pod = pod(name, cpu("2"));
         pod.metadata.labels = Some(BTreeMap::from([("app".to_owned(), app.to_owned())]));
-        pod.spec.as_mut().unwrap().node_name = Some(node.to_owned());
-        snapshot.set_pod(&pod);
+        pod.node_name = node.to_owned();
+        snapshot.update_pod(&pod);
     }
     let budget = |name: &str, app: &str| {
         let budget = json!({
@@ -204,32 +209,36 @@ fn preemption_breaks_a_disruption_budget_only_where_nothing_else_helps() {
         });
         serde_json::from_value(budget).unwrap()
     };
+
     let mut important = pod("vip", cpu("1"));
-    important.spec.as_mut().unwrap().priority = Some(7);
+    Arc::make_mut(&mut important.spec).priority = Some(7);
     let Decision::Unfit(unfit) = schedule(&snapshot, &important) else { panic!() };
     let chosen = |snapshot: &Snapshot| {
         let preemption = preempt(snapshot, &important, &unfit).unwrap();
         (preemption.node, preemption.broken)
     };
+
     snapshot.set_budget(&budget("a", "a"));
     assert_eq!(chosen(&snapshot), ("n2".to_owned(), 0));
+
     snapshot.set_budget(&budget("b", "b"));
     assert_eq!(chosen(&snapshot).1, 1);
+
     snapshot.remove_budget("default", "a");
     assert_eq!(chosen(&snapshot), ("n1".to_owned(), 0));
 }
 
-fn ranked(name: &str, amount: &str, priority: i32) -> Pod {
+fn ranked(name: &str, amount: &str, priority: i32) -> CachedPod {
     let mut pod = pod(name, cpu(amount));
-    pod.spec.as_mut().unwrap().priority = Some(priority);
+    Arc::make_mut(&mut pod.spec).priority = Some(priority);
     pod
 }
 
 #[test]
 fn a_nominated_pod_keeps_its_room_against_all_but_higher_priorities() {
     let mut snapshot = cluster(&[node("n1", "a", json!({}))]);
-    snapshot.nominate(&ranked("nominee", "1500m", 5), "n1");
-    let tried = |pod: Pod| put(&mut snapshot.clone(), pod);
+    snapshot.set_nomination(&ranked("nominee", "1500m", 5), "n1");
+    let tried = |pod: CachedPod| put(&mut snapshot.clone(), pod);
     assert!(tried(ranked("equal", "1", 5)).contains("Insufficient cpu"));
     assert_eq!([tried(ranked("small", "500m", 0)), tried(ranked("higher", "1", 6))], ["n1", "n1"]);
     assert_eq!(put(&mut snapshot, ranked("nominee", "1500m", 5)), "n1");
@@ -240,7 +249,7 @@ fn a_nominated_pod_keeps_its_room_against_all_but_higher_priorities() {
 fn preemption_prefers_fewer_victims_at_negative_priorities_too() {
     let mut snapshot = cluster(&[node("n1", "a", json!({})), node("n2", "a", json!({}))]);
     for (name, amount, node) in [("a", "1", "n1"), ("b", "1", "n1"), ("c", "2", "n2")] {
-        snapshot.place(Arc::new(crate::PodInfo::new(&ranked(name, amount, -10))), node);
+        snapshot.place(Arc::new(crate::PodInfo::of(&ranked(name, amount, -10))), node);
     }
     let Decision::Unfit(unfit) = schedule(&snapshot, &ranked("vip", "2", 0)) else { panic!() };
     assert_eq!(preempt(&snapshot, &ranked("vip", "2", 0), &unfit).unwrap().node, "n2");
@@ -251,7 +260,7 @@ fn an_image_counts_by_how_many_nodes_have_it() {
     let image = json!({"status": {"images": [{"names": ["big:latest"], "sizeBytes": 1_048_576_000}]}});
     let score = |others: Value| {
         let snapshot = cluster(&[node("n1", "a", image.clone()), node("n2", "a", others)]);
-        let pod = crate::PodInfo::new(&pod("p", json!({"spec": {"containers": [{"name": "c", "image": "big"}]}})));
+        let pod = crate::PodInfo::of(&pod("p", json!({"spec": {"containers": [{"name": "c", "image": "big"}]}})));
         let profile = Profile { weights: [("ImageLocality", 1)].into(), ..Profile::default() };
         crate::score::scores(&profile, &snapshot, &pod, &snapshot.nodes().collect::<Vec<_>>())
     };
@@ -333,15 +342,18 @@ fn a_pod_goes_where_its_volumes_are() {
     let volumes = json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
     let pod = pod("p", volumes);
     let placed = |snapshot: &Snapshot| put(&mut snapshot.clone(), pod.clone());
+
     assert!(placed(&snapshot).contains("persistentvolumeclaim \"data\" not found"));
     snapshot.set_claim("default", "data", Some(Arc::new(serde_json::from_value(claim).unwrap())));
     snapshot.set_class("local", class("Immediate"));
     assert!(placed(&snapshot).contains("unbound immediate PersistentVolumeClaims"));
+
     snapshot.set_class("local", class("WaitForFirstConsumer"));
     assert!(placed(&snapshot).contains("didn't find available persistent volumes to bind"));
+
     snapshot.set_volume("disk", Some(Arc::new(serde_json::from_value(volume).unwrap())));
     assert_eq!(placed(&snapshot), "n3");
-    assert!(matches!(snapshot.volume_steps(&pod, "n3")[..], [VolumeStep::Reserve { .. }]));
+    assert!(matches!(snapshot.volume_plan(&snapshot.pending(&pod), "n3")[..], [VolumeStep::Reserve { .. }]));
 }
 
 #[test]
@@ -364,7 +376,8 @@ proptest! {
         sizes in proptest::collection::vec((0_i64..1500, 0_i64..3000, any::<bool>()), 1..40),
     ) {
         let mut snapshot = three();
-        let mut placed: Vec<Pod> = Vec::new();
+        let mut placed: Vec<CachedPod> = Vec::new();
+
         for (index, (milli, mebibytes, leaves)) in sizes.into_iter().enumerate() {
             let requests = json!({"cpu": format!("{milli}m"), "memory": format!("{mebibytes}Mi")});
             let spec = json!({"spec": {"containers": [{"name": "c", "resources": {"requests": requests}}]}});
@@ -373,8 +386,8 @@ proptest! {
             prop_assert_eq!(&decision, &schedule(&snapshot, &pod));
             match decision {
                 Decision::Bind { node } => {
-                    pod.spec.as_mut().unwrap().node_name = Some(node);
-                    snapshot.set_pod(&pod);
+                    pod.node_name = node;
+                    snapshot.update_pod(&pod);
                     placed.push(pod);
                 }
                 Decision::Unfit(unfit) => {
@@ -386,8 +399,9 @@ proptest! {
                 let gone = placed.swap_remove(index % placed.len());
                 snapshot.remove_pod(gone.metadata.uid.as_deref().unwrap());
             }
+
             let mut anew = three();
-            placed.iter().for_each(|pod| anew.set_pod(pod));
+            placed.iter().for_each(|pod| anew.update_pod(pod));
             for (node, counted) in snapshot.nodes().zip(anew.nodes()) {
                 prop_assert!(node.used.milli_cpu <= node.allocatable.milli_cpu);
                 prop_assert!(node.used.memory <= node.allocatable.memory);
@@ -422,7 +436,10 @@ fn a_reserved_volume_is_chosen_whatever_its_access_modes() {
     snapshot.set_volume("v", serde_json::from_value(volume).unwrap());
 
     let pod = pod("p", json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}}));
-    assert!(matches!(snapshot.volume_steps(&pod, "n")[..], [crate::volumes::VolumeStep::Reserve { .. }]));
+    assert!(matches!(
+        snapshot.volume_plan(&snapshot.pending(&pod), "n")[..],
+        [crate::volumes::VolumeStep::Reserve { .. }]
+    ));
 }
 
 #[test]
@@ -440,7 +457,7 @@ fn an_ephemeral_volume_takes_only_its_pods_own_claim() {
 fn preemption_frees_a_single_pod_claim() {
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "p-data"}}]);
     let mut snapshot = cluster_with_claim("", "ReadWriteOncePod");
-    snapshot.set_pod(&pod("low", json!({"spec": {"nodeName": "n", "volumes": volumes}})));
+    snapshot.update_pod(&pod("low", json!({"spec": {"nodeName": "n", "volumes": volumes}})));
     let high = pod("high", json!({"spec": {"priority": 1, "volumes": volumes}}));
 
     let Decision::Unfit(unfit) = schedule(&snapshot, &high) else { panic!("the claim is in use") };
@@ -455,7 +472,7 @@ fn a_resizing_pod_occupies_what_it_holds_or_can_get() {
         let mut fields = cpu(wants);
         fields["status"] = json!({"conditions": [{"type": "PodResizePending", "reason": reason}],
             "containerStatuses": [{"name": "c", "resources": {"requests": {"cpu": holds}}}]});
-        assert_eq!(crate::occupied(&pod("p", fields)).milli_cpu, millicores);
+        assert_eq!(crate::resources::held_requests(&pod("p", fields)).milli_cpu, millicores);
     }
 }
 
@@ -467,7 +484,7 @@ fn a_resized_init_container_occupies_its_allocation_before_it_runs() {
 
     let pod = pod("p", json!({"spec": {"initContainers": init}, "status": status}));
 
-    assert_eq!(crate::occupied(&pod).milli_cpu, 2000);
+    assert_eq!(crate::resources::held_requests(&pod).milli_cpu, 2000);
 }
 
 #[test]
@@ -478,6 +495,6 @@ fn a_pod_whose_own_resources_are_resized_occupies_what_it_holds_or_can_get() {
         let status = json!({"conditions": [{"type": "PodResizePending", "reason": reason}],
             "resources": {"requests": {"cpu": actuated}}, "allocatedResources": {"cpu": allocated}});
         let pod = pod("p", json!({"spec": {"resources": {"requests": {"cpu": wants}}}, "status": status}));
-        assert_eq!(crate::occupied(&pod).milli_cpu, millicores);
+        assert_eq!(crate::resources::held_requests(&pod).milli_cpu, millicores);
     }
 }

@@ -1,16 +1,17 @@
 //! The volumes that a pod claims: where they are, and which free ones it could have (upstream plugin `volumebinding`).
 
 use imbl::{OrdMap, OrdSet};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use xebec_api::typed::{enums::ClaimPhase, volume};
 
 use crate::filter::Reason;
+use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::selector::term_accepts;
-use crate::snapshot::{NodeInfo, Snapshot};
+use crate::snapshot::Snapshot;
 
 pub(crate) const CLAIM_IN_USE: &str =
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
@@ -201,7 +202,7 @@ fn is_taken(snapshot: &Snapshot, pod: &PodInfo, claim: &Claim) -> bool {
     let uses_it = |other: &Arc<PodInfo>| {
         other.namespace == pod.namespace && other.uid != pod.uid && claim_names(other).any(|used| used == name)
     };
-    modes.any(|mode| mode == "ReadWriteOncePod") && snapshot.nodes.values().any(|node| node.pods().any(uses_it))
+    modes.any(|mode| mode == "ReadWriteOncePod") && snapshot.nodes.all().any(|node| node.pods().any(uses_it))
 }
 
 /// What has to be written before a pod is bound to its node.
@@ -263,8 +264,9 @@ impl Snapshot {
     }
 
     /// What a pod's claims need before it is bound to `node`.
-    pub fn volume_steps(&self, pod: &Pod, node: &str) -> Vec<VolumeStep> {
-        let claimed = PodVolumes::new(self, &PodInfo::new(pod));
+    #[doc(hidden)]
+    pub fn volume_plan(&self, pod: &PodInfo, node: &str) -> Vec<VolumeStep> {
+        let claimed = PodVolumes::new(self, pod);
         let node = self.node(node);
         node.and_then(|node| claimed.plan(node).ok()).unwrap_or_default()
     }
@@ -338,6 +340,10 @@ impl PodVolumes {
 
     /// The reasons of the first volume plugin that rejects the node, in upstream's order.
     pub(crate) fn refusals(&self, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
+        if self.bound.is_empty() && self.open.is_empty() {
+            return Vec::new();
+        }
+
         if self.is_taken {
             return vec![Reason::Claim(CLAIM_IN_USE.to_owned())];
         }

@@ -2,13 +2,14 @@
 
 use http::{Method, Request};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 use serde_json::json;
 use tokio::time::{Duration, Instant};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType};
 use xebec_api::typed::volume;
+use xebec_cached_pod::{CachedPod, Condition};
 use xebec_client::ObjectKey;
 use xebec_scheduler_core::VolumeStep;
 
@@ -55,7 +56,7 @@ impl BindError {
 }
 
 /// Binds a pod to a node through `pods/binding`, on condition that it is still the same pod.
-pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &Pod, node: &str) -> Result<(), kube::Error> {
+pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &CachedPod, node: &str) -> Result<(), kube::Error> {
     let binding = json!({
         "apiVersion": "v1",
         "kind": "Binding",
@@ -155,28 +156,24 @@ pub(crate) async fn provisioned(
 /// Sets the pod's `PodScheduled` condition and its `nominatedNodeName`, unless it has them already.
 pub(crate) async fn report(
     client: &Client,
-    pod: &Pod,
+    pod: &CachedPod,
     reason: &str,
     message: &str,
     nominated: Option<&str>,
 ) -> Result<(), kube::Error> {
-    let status = pod.status.as_ref();
-    let present = PodConditionType::PodScheduled.find(pod);
-    let same = |condition: &PodCondition| {
-        ConditionStatus::False.is(&condition.status)
-            && condition.reason.as_deref() == Some(reason)
-            && condition.message.as_deref() == Some(message)
-            && condition.observed_generation == pod.metadata.generation
+    let present = pod.condition(PodConditionType::PodScheduled);
+    let present = present.filter(|condition| condition.status == Some(ConditionStatus::False));
+    let same = |condition: &Condition| {
+        &*condition.reason == reason
+            && &*condition.message == message
+            && condition.observed_generation == pod.metadata.generation.unwrap_or(0)
     };
-    let nominated_now = status.and_then(|status| status.nominated_node_name.as_deref());
-    if present.is_some_and(same) && nominated == nominated_now {
+    if present.is_some_and(same) && nominated == pod.status.nominated_node_name.as_deref() {
         return Ok(());
     }
+
     // The transition time tells when the status last changed, not the message (`podutil.UpdatePodCondition`).
-    let since = present
-        .filter(|condition| ConditionStatus::False.is(&condition.status))
-        .and_then(|condition| condition.last_transition_time.as_ref().map(|time| time.0))
-        .unwrap_or_else(Timestamp::now);
+    let since = present.and_then(|condition| condition.last_transition_time).unwrap_or_else(Timestamp::now);
     let mut status = json!({"conditions": [{
         "type": PodConditionType::PodScheduled.as_str(),
         "status": "False",

@@ -24,6 +24,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use xebec_cached_pod::CachedPod;
 use xebec_client::internal::with_causes;
 use xebec_client::{
     ObjectKey,
@@ -134,7 +135,7 @@ impl Devices {
     /// Takes the devices at once, before the next pod is tried. The future writes the claims, and returns a step for each.
     pub(crate) fn reserve(
         &self,
-        pod: Arc<Pod>,
+        pod: Arc<CachedPod>,
         mut plan: ClaimPlan,
     ) -> impl Future<Output = Result<Vec<ClaimStep>, BindError>> + use<> {
         for step in plan.steps.iter_mut().chain(plan.own_claim.as_mut().map(|own| &mut own.step)) {

@@ -1,11 +1,11 @@
 //! Startup and leader election.
 
 use futures::{FutureExt as _, future::BoxFuture};
-use k8s_openapi::api::core::v1::Pod;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
+use xebec_cached_pod::CachedPod;
 use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
 use xebec_client::health::{Health, HealthError, SecureServingError};
@@ -114,7 +114,7 @@ async fn run_until(flags: Flags, caches: SharedCaches, stop: CancellationToken) 
 /// The scheduler and its caches, without a connection, an election or health endpoints.
 pub struct Scheduler {
     config: Config,
-    pods: Cache<Pod>,
+    pods: Cache<CachedPod>,
     informers: Informers,
     status: Arc<Status>,
 }
@@ -125,7 +125,7 @@ impl Scheduler {
         let names: Vec<String> = config.profiles.iter().map(|profile| profile.name().to_owned()).collect();
         let metrics = Arc::new(Metrics::new(config.leader_election_name.as_deref().unwrap_or_default(), &names));
 
-        let pods = caches.pods(client, stop);
+        let pods = caches.cached_pods(client, stop);
         let informers = Informers::start(caches, client, stop);
         let state = State::new(names, config.backoff);
         state.follow(&pods, &informers);

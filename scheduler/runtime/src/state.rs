@@ -1,73 +1,29 @@
 //! What the scheduler knows, fed by the caches: the snapshot, the queue, and the pods it has assumed to be bound.
+//!
+//! A standby keeps the snapshot current, because building it reads every pod. It queues nothing: a term begins by reading the
+//! index of unbound pods.
 
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+mod informers;
+mod pod_events;
+
 use parking_lot::Mutex;
-use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use xebec_client::cache::{Cache, Cached, Change, by_node};
-use xebec_client::{ObjectKey, SharedCaches};
+use xebec_cached_pod::CachedPod;
+use xebec_client::ObjectKey;
+use xebec_client::cache::Cache;
 use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint};
-use xebec_scheduler_core::{
-    DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name,
-};
+use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting};
+
+pub(crate) use self::informers::Informers;
+use self::pod_events::PodState;
 
 /// The index of the pods without a node, which it has under this same word.
 const UNBOUND: &str = "unbound";
-
-/// The caches that scheduling needs besides pods.
-pub(crate) struct Informers {
-    nodes: Cache<Node>,
-    services: Cache<Service>,
-    namespaces: Cache<Namespace>,
-    budgets: Cache<PodDisruptionBudget>,
-    claims: Cache<PersistentVolumeClaim>,
-    volumes: Cache<PersistentVolume>,
-    classes: Cache<StorageClass>,
-    csi_nodes: Cache<CSINode>,
-    csi_drivers: Cache<CSIDriver>,
-    capacities: Cache<CSIStorageCapacity>,
-}
-
-impl Informers {
-    /// Starts the watches. They run until `stop`.
-    pub(crate) fn start(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Self {
-        Self {
-            nodes: caches.all(client, stop),
-            services: caches.all(client, stop),
-            namespaces: caches.all(client, stop),
-            budgets: caches.all(client, stop),
-            claims: caches.all(client, stop),
-            volumes: caches.all(client, stop),
-            classes: caches.all(client, stop),
-            csi_nodes: caches.all(client, stop),
-            csi_drivers: caches.all(client, stop),
-            capacities: caches.all(client, stop),
-        }
-    }
-
-    /// Waits until all have been listed.
-    pub(crate) async fn synced(&self) {
-        tokio::join!(
-            self.nodes.synced(),
-            self.services.synced(),
-            self.namespaces.synced(),
-            self.budgets.synced(),
-            self.claims.synced(),
-            self.volumes.synced(),
-            self.classes.synced(),
-            self.csi_nodes.synced(),
-            self.csi_drivers.synced(),
-            self.capacities.synced(),
-        );
-    }
-}
 
 /// Shared by the feeds and the term.
 pub(crate) struct State {
@@ -94,6 +50,8 @@ pub(crate) struct Sizes {
 struct Inner {
     snapshot: Snapshot,
     queue: SchedulingQueue,
+    /// The latest term of leadership; cancelled once it is over.
+    term: Option<CancellationToken>,
     /// Pods (by uid) placed in the snapshot whose binding the watch has not shown yet, with their keys.
     assumed: HashMap<String, ObjectKey>,
     /// How often in a row the binding of each pending pod (by uid) has failed.
@@ -109,21 +67,9 @@ pub(crate) enum Retry {
     /// The failure was transient, such as a rejected write.
     Backoff,
     /// An event that frees something, and that the hint allows.
-    Event(Option<Box<QueueingHint>>),
+    Event(Option<QueueingHint>),
     /// Another pod's arrival may help it too.
     AnyPodEvent,
-}
-
-/// What a pod is to the scheduler.
-enum PodState {
-    /// Bound to a node, or finished.
-    Assigned,
-    /// Waiting to be scheduled by us.
-    Pending,
-    /// Ours, once its scheduling gates are removed.
-    Gated,
-    /// Being deleted, or another scheduler's.
-    Ignored,
 }
 
 impl State {
@@ -131,6 +77,7 @@ impl State {
         let inner = Inner {
             snapshot: Snapshot::new(),
             queue: SchedulingQueue::new(),
+            term: None,
             assumed: HashMap::new(),
             failed_bindings: HashMap::new(),
             awaiting_pods: HashSet::new(),
@@ -143,89 +90,6 @@ impl State {
             scheduler_names,
             backoff,
         })
-    }
-
-    /// Keeps the state current with the caches.
-    pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<Pod>, informers: &Informers) {
-        pods.add_index(UNBOUND, |pod| if by_node(pod).is_empty() { vec![UNBOUND.to_owned()] } else { Vec::new() });
-
-        let state = self.clone();
-        pods.on_change(move |change| state.pod_changed(change));
-
-        let state = self.clone();
-        informers.nodes.on_change(move |change| state.node_changed(change));
-
-        let state = self.clone();
-        informers.services.on_change(move |change| {
-            let mut inner = state.inner.lock();
-            match &change.new {
-                Some(service) => inner.snapshot.set_service(service),
-                None => inner.snapshot.remove_service(&change.key.namespace, &change.key.name),
-            }
-        });
-
-        let state = self.clone();
-        informers.namespaces.on_change(move |change| {
-            let mut inner = state.inner.lock();
-            match &change.new {
-                Some(namespace) => {
-                    let labels = namespace.metadata.labels.clone().unwrap_or_default();
-                    inner.snapshot.set_namespace(&change.key.name, labels);
-                }
-                None => inner.snapshot.remove_namespace(&change.key.name),
-            }
-        });
-
-        let state = self.clone();
-        informers.budgets.on_change(move |change| {
-            let mut inner = state.inner.lock();
-            match &change.new {
-                Some(budget) => inner.snapshot.set_budget(budget),
-                None => inner.snapshot.remove_budget(&change.key.namespace, &change.key.name),
-            }
-        });
-
-        self.follow_storage(&informers.claims, |snapshot, change| {
-            snapshot.set_claim(&change.key.namespace, &change.key.name, change.new.clone());
-        });
-        self.follow_storage(&informers.volumes, |snapshot, change| {
-            snapshot.set_volume(&change.key.name, change.new.clone());
-        });
-        self.follow_storage(&informers.classes, |snapshot, change| {
-            snapshot.set_class(&change.key.name, change.new.clone());
-        });
-        let drivers = informers.csi_drivers.clone();
-        self.follow_storage(&informers.csi_drivers, move |snapshot, change| {
-            snapshot.set_csi_driver(&change.key.name, change.new.clone());
-
-            // k8s-openapi lacks this field.
-            let driver = drivers.json(&change.key).and_then(|json| serde_json::from_str::<Value>(&json).ok());
-            let is_required = driver.is_some_and(|driver| driver["spec"]["preventPodSchedulingIfMissing"] == true);
-            snapshot.require_csi_driver(&change.key.name, is_required);
-        });
-        self.follow_storage(&informers.capacities, |snapshot, change| {
-            snapshot.set_capacity(&change.key.namespace, &change.key.name, change.new.clone());
-        });
-        self.follow_storage(&informers.csi_nodes, |snapshot, change| {
-            snapshot.set_csi_node(&change.key.name, change.new.clone());
-        });
-    }
-
-    /// A volume, a claim or a class may be what a pod waits for.
-    fn follow_storage<K: Cached>(
-        self: &Arc<Self>,
-        cache: &Cache<K>,
-        set: impl Fn(&mut Snapshot, &Change<K>) + Send + Sync + 'static,
-    ) {
-        let state = self.clone();
-        cache.on_change(move |change| {
-            let now = state.now();
-            let mut inner = state.inner.lock();
-            set(&mut inner.snapshot, change);
-            inner.queue.observe(&ClusterEvent::NoRoom, now);
-            drop(inner);
-            state.wake.notify_one();
-        });
     }
 
     /// Reads or changes the inventory of devices, and wakes no pod.
@@ -243,7 +107,7 @@ impl State {
     }
 
     /// Whether a pod that waits for its volumes or devices, and its node, both still exist.
-    pub(crate) fn can_bind(&self, pod: &Pod, node: &str) -> bool {
+    pub(crate) fn can_bind(&self, pod: &CachedPod, node: &str) -> bool {
         let inner = self.inner.lock();
         inner.snapshot.node(node).is_some()
             && pod.metadata.uid.as_ref().is_some_and(|uid| inner.assumed.contains_key(uid))
@@ -253,124 +117,12 @@ impl State {
         self.start.elapsed()
     }
 
-    fn role(&self, pod: &Pod) -> PodState {
-        let bound = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).is_some_and(|name| !name.is_empty());
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        if bound || matches!(phase, Some("Succeeded" | "Failed")) {
-            PodState::Assigned
-        } else if pod.metadata.deletion_timestamp.is_some()
-            || !self.scheduler_names.iter().any(|name| name == scheduler_name(pod))
-        {
-            PodState::Ignored
-        } else if is_waiting_at_gate(pod) {
-            PodState::Gated
-        } else {
-            PodState::Pending
-        }
-    }
-
-    fn pod_changed(&self, change: &Change<Pod>) {
-        let now = self.now();
-        let key = change.key.to_string();
-        let mut inner = self.inner.lock();
-        inner.gated.remove(&key);
-
-        // After a relist, a new pod of the same name can replace the old one in a single change.
-        if let Some(old) = &change.old
-            && change.new.as_ref().is_none_or(|new| new.metadata.uid != old.metadata.uid)
-        {
-            inner.gone(old, &key, now);
-        }
-        let Some(pod) = &change.new else {
-            drop(inner);
-            return self.wake.notify_one();
-        };
-
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
-        match self.role(pod) {
-            PodState::Assigned => {
-                let finished = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-                // A resized or relabelled pod can make room too, and so can a nominated one that went elsewhere.
-                let old = change
-                    .old
-                    .as_deref()
-                    .filter(|old| old.metadata.uid == pod.metadata.uid && matches!(self.role(old), PodState::Assigned));
-                let was_nominated = inner.snapshot.clear_nomination(&uid);
-                let frees = matches!(finished, Some("Succeeded" | "Failed"))
-                    || old.is_some_and(|old| affects_scheduling(Some(old), pod))
-                    || was_nominated;
-                let counted_on = inner.snapshot.node_of_pod(&uid);
-
-                inner.assumed.remove(&uid);
-                inner.failed_bindings.remove(&uid);
-                inner.queue.remove(&key);
-                inner.awaiting_pods.remove(&key);
-
-                // Most changes of a bound pod are of its status.
-                let recounts = old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp);
-                if frees || recounts || old.is_some_and(|old| affects_preemption(old, pod)) {
-                    inner.snapshot.set_pod(pod);
-                }
-                // A pod that was assumed elsewhere, and bound by someone else, frees that node.
-                let has_moved = counted_on.is_some() && counted_on != inner.snapshot.node_of_pod(&uid);
-                if was_nominated {
-                    inner.queue.changed(now);
-                } else if frees || has_moved {
-                    inner.freed(pod, counted_on.as_deref(), now);
-                } else if recounts && !inner.awaiting_pods.is_empty() {
-                    inner.queue.observe(&ClusterEvent::NoRoom, now);
-                }
-            }
-            PodState::Gated => {
-                inner.gated.insert(key);
-            }
-            PodState::Ignored => {
-                inner.queue.remove(&key);
-                inner.awaiting_pods.remove(&key);
-                inner.nominate(pod, None, now);
-                // Deleted while it waited for its volumes, and kept by a finalizer.
-                if inner.assumed.contains_key(&uid) {
-                    inner.gone(pod, &key, now);
-                }
-            }
-            PodState::Pending if inner.assumed.contains_key(&uid) => {}
-            PodState::Pending => {
-                if !inner.queue.contains(&key) || affects_scheduling(change.old.as_deref(), pod) {
-                    inner.enqueue(&key, pod);
-                }
-            }
-        }
-        drop(inner);
-        self.wake.notify_one();
-    }
-
-    fn node_changed(&self, change: &Change<Node>) {
-        let now = self.now();
-        let mut inner = self.inner.lock();
-        match &change.new {
-            Some(node) => {
-                inner.snapshot.set_node(node);
-                if change.old.as_ref().is_none_or(|old| may_fit_more(old, node)) {
-                    inner.queue.changed(now);
-                }
-            }
-            None => {
-                inner.snapshot.remove_node(&change.key.name);
-                // The emptiest topology domain may have gone with it.
-                if !inner.awaiting_pods.is_empty() {
-                    inner.queue.changed(now);
-                }
-            }
-        }
-        drop(inner);
-        self.wake.notify_one();
-    }
-
     /// Begins a term: drops the assumed pods of an earlier one, and enqueues all pending pods.
-    pub(crate) fn restart(&self, pods: &Cache<Pod>) {
+    pub(crate) fn restart(&self, pods: &Cache<CachedPod>, term: CancellationToken) {
         // Listed under the lock: a change that the list does not show yet is applied afterwards.
         let mut inner = self.inner.lock();
         let unbound = pods.indexed(UNBOUND, UNBOUND);
+        inner.term = Some(term);
 
         let assumed: Vec<String> = inner.assumed.drain().map(|(uid, _)| uid).collect();
         for uid in &assumed {
@@ -384,7 +136,7 @@ impl State {
             if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
                 // The previous leader's preemptions keep their room.
-                let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
+                let nominated = pod.status.nominated_node_name.as_deref();
                 inner.nominate(&pod, nominated.filter(|node| !node.is_empty()), self.now());
             }
         }
@@ -401,8 +153,7 @@ impl State {
     }
 
     /// Counts a pod against its node before the binding is written. Returns how often it has been tried, and when first.
-    pub(crate) fn assume(&self, key: &ObjectKey, pod: &Pod, node: &str) -> Option<(u32, Instant)> {
-        let info = Arc::new(PodInfo::new(pod));
+    pub(crate) fn assume(&self, key: &ObjectKey, info: Arc<PodInfo>, node: &str) -> Option<(u32, Instant)> {
         let mut inner = self.inner.lock();
         // A pod that was deleted during its attempt has left the queue, and nothing would remove it from the node.
         let (attempts, first) = inner.queue.attempts(&key.to_string())?;
@@ -416,7 +167,7 @@ impl State {
     }
 
     /// Reserves room for a pending pod on `node`, or ends its reservation.
-    pub(crate) fn nominate(&self, key: &str, pod: &Pod, node: Option<&str>) {
+    pub(crate) fn nominate(&self, key: &str, pod: &CachedPod, node: Option<&str>) {
         let mut inner = self.inner.lock();
         if inner.queue.contains(key) {
             inner.nominate(pod, node, self.now());
@@ -424,7 +175,7 @@ impl State {
     }
 
     /// The binding was rejected: the pod is tried again, if it is still there.
-    pub(crate) fn forget(&self, key: &ObjectKey, pod: &Pod, present: bool) {
+    pub(crate) fn forget(&self, key: &ObjectKey, pod: &CachedPod, present: bool) {
         let now = self.now();
         let mut inner = self.inner.lock();
         let uid = pod.metadata.uid.clone().unwrap_or_default();
@@ -462,7 +213,7 @@ impl State {
 
         let is_transient = matches!(retry, Retry::Backoff);
         if let Retry::Event(hint) = retry {
-            inner.queue.set_hint(key, hint.map(|hint| *hint));
+            inner.queue.set_hint(key, hint);
         }
         inner.queue.failed(key, is_transient, now);
         drop(inner);
@@ -495,113 +246,90 @@ impl State {
 }
 
 impl Inner {
-    fn nominate(&mut self, pod: &Pod, node: Option<&str>, now: Duration) {
+    fn is_leading(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| !term.is_cancelled())
+    }
+
+    fn nominate(&mut self, pod: &CachedPod, node: Option<&str>, now: Duration) {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         if self.snapshot.nominated_node(uid) != node && self.snapshot.clear_nomination(uid) {
             self.queue.changed(now);
         }
         if let Some(node) = node {
-            self.snapshot.nominate(pod, node);
+            self.snapshot.set_nomination(pod, node);
         }
     }
 
-    fn enqueue(&mut self, key: &str, pod: &Pod) {
-        let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
+    fn enqueue(&mut self, key: &str, pod: &CachedPod) {
+        let priority = pod.spec.priority.unwrap_or(0);
         let created = pod.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_microsecond());
         self.queue.add(key, priority, created);
     }
 
-    fn gone(&mut self, pod: &Pod, key: &str, now: Duration) {
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
-        self.assumed.remove(&uid);
-        self.failed_bindings.remove(&uid);
-        self.queue.remove(key);
-        self.awaiting_pods.remove(key);
-
-        let counted_on = self.snapshot.node_of_pod(&uid);
-        self.snapshot.remove_pod(&uid);
-        if self.snapshot.clear_nomination(&uid) {
-            self.queue.changed(now);
-        } else {
-            self.freed(pod, counted_on.as_deref(), now);
-        }
-    }
-
-    fn freed(&mut self, pod: &Pod, node: Option<&str>, now: Duration) {
+    fn freed(&mut self, pod: &CachedPod, node: Option<&str>, now: Duration) {
         self.queue.observe(&ClusterEvent::of_freed_pod(&self.snapshot, pod, node), now);
     }
-}
-
-/// Whether a change of the pod may change the decision. Most of its status does not.
-fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
-    let claims = |pod: &Pod| pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone());
-    let has_own_claim =
-        |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
-    old.is_none_or(|old| {
-        old.spec != new.spec
-            || old.metadata.labels != new.metadata.labels
-            || occupied(old) != occupied(new)
-            || claims(old) != claims(new)
-            || (has_own_claim(old) && !has_own_claim(new))
-    })
-}
-
-/// Whether a bound pod's start time has changed, or the conditions that say why it terminates may have.
-fn affects_preemption(old: &Pod, new: &Pod) -> bool {
-    let started = |pod: &Pod| pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
-    started(old) != started(new) || new.metadata.deletion_timestamp.is_some()
-}
-
-/// Whether a change of the node may make room (upstream's `NodeAdd`, `NodeUpdate*` cluster events). Heartbeats do not.
-fn may_fit_more(old: &Node, new: &Node) -> bool {
-    let allocatable = |node: &Node| node.status.as_ref().and_then(|status| status.allocatable.clone());
-    let features = |node: &Node| node.status.as_ref().and_then(|status| status.declared_features.clone());
-    let placement = |node: &Node| {
-        let spec = node.spec.as_ref();
-        (spec.and_then(|spec| spec.taints.clone()), spec.and_then(|spec| spec.unschedulable))
-    };
-    old.metadata.labels != new.metadata.labels
-        || allocatable(old) != allocatable(new)
-        || features(old) != features(new)
-        || placement(old) != placement(new)
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
+    use xebec_client::cache::Change;
     use xebec_scheduler_core::Profile;
 
     use super::*;
 
     const NAME: &str = "default-scheduler";
 
-    fn add_pod(state: &State, name: &str, cpu: &str) -> (ObjectKey, Arc<Pod>) {
+    fn add_pod(state: &State, name: &str, cpu: &str) -> (ObjectKey, Arc<CachedPod>) {
         let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu}}});
         let pod =
             json!({"metadata": {"namespace": "n", "name": name, "uid": name}, "spec": {"containers": [container]}});
-        let pod: Arc<Pod> = Arc::new(from_value(pod).unwrap());
+        let pod: Arc<CachedPod> = Arc::new(from_value(pod).unwrap());
 
         let key = ObjectKey::new("n", name);
         state.pod_changed(&Change { key: key.clone(), old: None, new: Some(pod.clone()) });
         (key, pod)
     }
 
+    fn standby() -> Arc<State> {
+        State::new(vec![NAME.to_owned()], (Duration::from_secs(1), Duration::from_secs(10)))
+    }
+
+    #[tokio::test]
+    async fn pods_are_queued_only_during_a_term() {
+        let state = standby();
+        let (_, before) = add_pod(&state, "before", "1");
+        assert_eq!(state.sizes().active, 0);
+
+        let pods = Cache::fixed([CachedPod::clone(&before)]);
+        pods.add_index(UNBOUND, |_| vec![UNBOUND.to_owned()]);
+        let term = CancellationToken::new();
+        state.restart(&pods, term.clone());
+        add_pod(&state, "during", "1");
+        assert_eq!(state.sizes().active, 2);
+
+        term.cancel();
+        add_pod(&state, "after", "1");
+        assert_eq!(state.sizes().active, 2);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_refused_binding_backs_off_and_wakes_no_pod_that_cannot_fit() {
-        let state = State::new(vec![NAME.to_owned()], (Duration::from_secs(1), Duration::from_secs(10)));
+        let state = standby();
+        state.restart(&Cache::fixed([]), CancellationToken::new());
         let node = json!({"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
         let node = Arc::new(from_value(node).unwrap());
         state.node_changed(&Change { key: ObjectKey::new("", "a"), old: None, new: Some(node) });
 
         let (_, large) = add_pod(&state, "large", "100");
-        let (key, snapshot) = state.next().unwrap();
-        assert_eq!(key, "n/large");
-        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), &snapshot, &large).map(Box::new)));
+        assert_eq!(state.next().unwrap().0, "n/large");
+        state.failed("n/large", Retry::Event(QueueingHint::of(&Profile::named(NAME), Arc::new(PodInfo::of(&large)))));
 
         let (key, refused) = add_pod(&state, "refused", "1");
         for seconds in [1, 2, 4, 8, 10] {
             assert_eq!(state.next().unwrap().0, "n/refused");
-            state.assume(&key, &refused, "a").unwrap();
+            state.assume(&key, Arc::new(PodInfo::of(&refused)), "a").unwrap();
             state.forget(&key, &refused, true);
 
             let pause = Duration::from_secs(seconds);

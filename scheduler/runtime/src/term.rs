@@ -1,21 +1,20 @@
 //! One term of leadership: pods are tried one after the other, bound side by side.
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
+use xebec_cached_pod::CachedPod;
 use xebec_client::cache::Cache;
 use xebec_client::internal::with_causes;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_scheduler_core::internal::{ClaimPlan, Preparation, QueueingHint};
+use xebec_scheduler_core::internal::{ClaimPlan, Preparation, QueueingHint, profile_name};
 use xebec_scheduler_core::{
     ClaimProblem, ClaimStep, Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep,
-    scheduler_name,
 };
 
 use crate::bind::{self, BindError};
@@ -33,7 +32,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(crate) struct Term {
     pub(crate) state: Arc<State>,
-    pub(crate) pods: Cache<Pod>,
+    pub(crate) pods: Cache<CachedPod>,
     pub(crate) devices: Devices,
     /// A client under this term's fence.
     pub(crate) client: kube::Client,
@@ -48,14 +47,14 @@ struct Attempt {
     term: Term,
     profile: Arc<(Profile, Recorder)>,
     key: ObjectKey,
-    pod: Arc<Pod>,
+    pod: Arc<CachedPod>,
     started: Instant,
 }
 
 impl Term {
     /// Schedules until `cancel`. Writes in flight are dropped with it.
     pub(crate) async fn run(self, cancel: CancellationToken) {
-        self.state.restart(&self.pods);
+        self.state.restart(&self.pods, cancel.clone());
         // A pod that waits for its volumes or devices must not hold up others. Their number is bounded by the room on the nodes.
         let mut waits = JoinSet::new();
         let mut writes = JoinSet::new();
@@ -71,7 +70,7 @@ impl Term {
             }
             match self.state.next() {
                 Ok((name, snapshot)) => {
-                    if let Some((write, is_slow)) = self.attempt(&name, &snapshot, &cancel) {
+                    if let Some((write, is_slow)) = self.attempt(&name, snapshot, &cancel) {
                         if is_slow { &mut waits } else { &mut writes }.spawn(write);
                     }
                     // Decisions are computation: others on this thread get their turn between them.
@@ -93,14 +92,14 @@ impl Term {
     fn attempt(
         &self,
         name: &str,
-        snapshot: &Snapshot,
+        snapshot: Snapshot,
         cancel: &CancellationToken,
     ) -> Option<(BoxFuture<'static, ()>, bool)> {
         let (namespace, pod_name) = name.split_once('/')?;
         let key = ObjectKey::new(namespace, pod_name);
         let pod = self.pods.get(&key);
         let profile =
-            pod.as_ref().and_then(|pod| self.profiles.iter().find(|each| each.0.name() == scheduler_name(pod)));
+            pod.as_ref().and_then(|pod| self.profiles.iter().find(|each| each.0.name() == profile_name(&pod.spec)));
         let (Some(pod), Some(profile)) = (pod, profile.cloned()) else {
             self.state.drop_key(name);
             return None;
@@ -130,16 +129,17 @@ impl Attempt {
     fn decide(
         self,
         name: &str,
-        snapshot: &Snapshot,
+        snapshot: Snapshot,
         cancel: &CancellationToken,
     ) -> Option<(BoxFuture<'static, ()>, bool)> {
         xebec_failpoints::crash::at_object(&self.key.name, || true);
 
+        let info = Arc::new(self.profile.0.pending(&snapshot, &self.pod));
         let allocates = self.profile.0.allocates_devices();
-        if allocates && let Some(preparation) = snapshot.preparation(&self.pod) {
+        if allocates && let Some(preparation) = snapshot.preparation(&info) {
             return self.prepare(name, preparation).map(|writes| (writes, false));
         }
-        if allocates && let Some(problem) = snapshot.claim_problem(&self.pod) {
+        if allocates && let Err(problem) = snapshot.check_claims(&info) {
             if problem != ClaimProblem::NotReady {
                 self.event(&self.pod, EventType::Warning, "FailedScheduling", problem.to_string());
             }
@@ -155,23 +155,25 @@ impl Attempt {
         timed.devices_mut().end_searches_when(is_over);
         timed.devices_mut().end_bindings_before(binding_cutoff(self.profile.0.binding_timeout()));
 
-        let decision = self.profile.0.schedule(&timed, &self.pod);
+        let decision = self.profile.0.decide(&timed, &info);
         self.term.metrics.algorithm_duration.observe(self.started.elapsed().as_secs_f64());
 
         match decision {
             Decision::Bind { node } => {
-                let volumes = snapshot.volume_steps(&self.pod, &node);
-                let claims = if allocates { snapshot.claim_plan(&self.pod, &node) } else { Some(ClaimPlan::default()) };
+                let volumes = snapshot.volume_plan(&info, &node);
+                let claims = if allocates { snapshot.claim_plan(&info, &node) } else { Some(ClaimPlan::default()) };
                 let claims = claims.expect("the filter has found devices on this node in the same snapshot");
                 let is_slow = !volumes.is_empty() || !claims.steps.is_empty() || claims.own_claim.is_some();
 
-                let history = self.term.state.assume(&self.key, &self.pod, &node)?;
+                // While these clones exist, a change of the original copies what it touches.
+                drop((snapshot, timed));
+                let history = self.term.state.assume(&self.key, info, &node)?;
                 let reserved = self.term.devices.reserve(self.pod.clone(), claims);
                 Some((self.bind(node, reserved, volumes, history).boxed(), is_slow))
             }
             Decision::Unfit(unfit) => {
-                let Some(claim) = timed.claim_to_deallocate(&self.pod, &unfit) else {
-                    return Some((self.unschedulable(name, &timed, &unfit), false));
+                let Some(claim) = timed.blocking_claim(&info, &unfit) else {
+                    return Some((self.unschedulable(name, info, &timed, &unfit), false));
                 };
 
                 self.term.state.failed(name, Retry::Event(None));
@@ -220,7 +222,7 @@ impl Attempt {
         self.term.metrics.attempt(self.profile.0.name(), result, self.started.elapsed());
     }
 
-    fn event(&self, pod: &Pod, kind: EventType, reason: &str, message: String) {
+    fn event(&self, pod: &CachedPod, kind: EventType, reason: &str, message: String) {
         self.profile.1.event(pod, kind, reason, message);
     }
 
@@ -274,11 +276,17 @@ impl Attempt {
     }
 
     /// Looks for victims, updates the pod's nomination and requeues it. Returns the writes that follow from that.
-    fn unschedulable(self, name: &str, snapshot: &Snapshot, unfit: &Unfit) -> BoxFuture<'static, ()> {
+    fn unschedulable(
+        self,
+        name: &str,
+        info: Arc<PodInfo>,
+        snapshot: &Snapshot,
+        unfit: &Unfit,
+    ) -> BoxFuture<'static, ()> {
         let term = &self.term;
         term.metrics.preemption_attempts.inc();
         let PostFilter { preemption, nominated, displaced, message, awaits_pods, .. } =
-            self.profile.0.post_filter(snapshot, &self.pod, unfit);
+            self.profile.0.run_post_filter(snapshot, &info, unfit);
 
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
@@ -287,7 +295,7 @@ impl Attempt {
         } else if nominated.is_some() {
             Retry::Event(None)
         } else {
-            Retry::Event(QueueingHint::of(&self.profile.0, snapshot, &self.pod).map(Box::new))
+            Retry::Event(QueueingHint::of(&self.profile.0, info))
         };
         term.state.failed(name, retry);
 

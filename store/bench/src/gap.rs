@@ -31,10 +31,12 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 pub async fn after_kill_of_leader(members: &mut Members) -> Result<Duration> {
     let stop = CancellationToken::new();
     let gap = Arc::new(Mutex::new((Instant::now(), Duration::ZERO)));
+
     let mut writers = Vec::new();
     for number in 0..MEMBERS * WRITERS_PER_MEMBER {
         let mut session = Session::new(members.line(number)?, number);
-        let (stop, gap) = (stop.clone(), gap.clone());
+        let stop = stop.clone();
+        let gap = gap.clone();
         writers.push(tokio::spawn(async move {
             while !stop.is_cancelled() {
                 match timeout(ANSWER_LIMIT, session.put()).await {
@@ -48,18 +50,23 @@ pub async fn after_kill_of_leader(members: &mut Members) -> Result<Duration> {
             }
         }));
     }
+
     tokio::time::sleep(WINDOW).await;
     let leader = members.leader().await?;
+    // Discard gaps from the warm-up.
     *gap.lock().await = (Instant::now(), Duration::ZERO);
     members.kill(leader)?;
+
     tokio::time::sleep(WINDOW).await;
     stop.cancel();
     for writer in writers {
         writer.await?;
     }
+
     let (last, longest) = *gap.lock().await;
     // If no write succeeded afterwards, the gap is still open.
     let longest = longest.max(last.elapsed());
+
     members.start_one(leader)?;
     members.wait_until_writable(leader).await?;
     Ok(longest)

@@ -101,14 +101,17 @@ impl Line {
             None => Box::pin(self.place.sender()).await?,
         };
         poll_fn(|cx| sender.poll_ready(cx)).await?;
+
         let mut head = Request::post(self.place.uris[method as usize].clone());
         if let Some(headers) = head.headers_mut() {
             headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/grpc"));
             headers.insert(header::TE, header::HeaderValue::from_static("trailers"));
         }
+
         let (response, mut body) = sender.send_request(head.body(())?, false)?;
         self.sender = Some(sender);
         body.send_data(framed(request), true)?;
+
         let (head, body) = response.await?.into_parts();
         // A trailers-only response has its status in the headers.
         if let Some(status) = failure(&head.headers) {

@@ -123,7 +123,9 @@ pub async fn closed_loop<C: Client>(
             })
         })
         .collect();
+
     let seconds = phase.run(duration, begin).await?;
+
     let mut latency = histogram()?;
     for one in try_join_all(tasks).await? {
         latency.add(one?)?;

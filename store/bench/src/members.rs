@@ -96,6 +96,7 @@ impl Members {
             peer_ports: ports[count..].to_vec(),
             children: (0..count).map(|_| None).collect(),
         };
+
         if members.shape.own_disks {
             for number in 0..count {
                 let contents = members.dir.path().join(format!("disk{number}"));
@@ -103,6 +104,7 @@ impl Members {
                 members.disks.push(disk.context("failed to create a member's disk")?);
             }
         }
+
         for number in 0..count {
             members.start_one(number)?;
         }
@@ -120,6 +122,7 @@ impl Members {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let initial: Vec<String> =
             self.peer_ports.iter().enumerate().map(|(n, port)| format!("m{n}={}", url(*port))).collect();
+
         let mut command = Command::new(&self.binary);
         if self.binary.file_name().is_some_and(|name| name == "xebec") {
             command.arg("store");
@@ -138,6 +141,7 @@ impl Members {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
+
         let child = command.spawn().with_context(|| self.binary.display().to_string())?;
         self.children[number] = Some(child);
         Ok(())
@@ -324,17 +328,20 @@ impl Drop for Members {
             // A process blocked on its disk cannot be killed.
             disk.set(Conditions::default());
         }
+
         // Stop gracefully first: an instrumented binary writes its profile at exit.
         for child in self.children.iter().flatten() {
             if let Err(error) = kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM) {
                 eprintln!("process {}: {error}", child.id());
             }
         }
+
         let asked = Instant::now();
         let runs = |child: &mut Child| matches!(child.try_wait(), Ok(None));
         while self.children.iter_mut().flatten().any(runs) && asked.elapsed() < STOP_LIMIT {
             std::thread::sleep(LOOK_PAUSE);
         }
+
         for child in self.children.iter_mut().flatten() {
             if child.kill().is_ok() && child.wait().is_err() {
                 eprintln!("process {} is still running", child.id());

@@ -97,10 +97,12 @@ impl Row {
         // With fewer clients than members each uses all members; otherwise each uses one.
         let turns = if clients < members.count() { members.count() } else { 1 };
         let asks = clients * turns;
+
         let channels = connect(members, asks)?;
         let channel = |number: usize| channels[number % channels.len()].clone();
         let lines = lines(members, asks)?;
         let line = |number: usize| lines[number % lines.len()].clone();
+
         match self {
             Row::Watch => {
                 let writers =

@@ -81,6 +81,7 @@ pub async fn measure(sides: &[(&'static str, PathBuf)], dir: &Path, plan: &Plan)
         clusters.push(members);
         measured.push(Measured { name, cells: Vec::new(), resident_bytes: 0, gaps: Vec::new() });
     }
+
     for row in &plan.rows {
         for clients in &plan.clients {
             for turn in 0..plan.turns {
@@ -95,6 +96,7 @@ pub async fn measure(sides: &[(&'static str, PathBuf)], dir: &Path, plan: &Plan)
             }
         }
     }
+
     for (side, members) in measured.iter_mut().zip(&mut clusters) {
         side.resident_bytes = usage::of(&members.pids())?.resident_bytes;
         for _ in 0..plan.kills {
@@ -103,6 +105,7 @@ pub async fn measure(sides: &[(&'static str, PathBuf)], dir: &Path, plan: &Plan)
             side.gaps.push(longest);
         }
     }
+
     Ok(measured)
 }
 

@@ -9,6 +9,7 @@ pub fn render(sides: &[Measured]) -> String {
     let mut text = String::new();
     let head = "| work | clients | side | per second | p50 ms | p99 ms | p99.9 ms | CPU s per 1,000 | written bytes each | resident MiB |";
     let _infallible = writeln!(text, "{head}\n|---|---|---|---|---|---|---|---|---|---|");
+
     let count = sides.first().map_or(0, |side| side.cells.len());
     for index in 0..count {
         let cells: Vec<&Cell> = sides.iter().map(|side| &side.cells[index]).collect();
@@ -16,14 +17,17 @@ pub fn render(sides: &[Measured]) -> String {
             line(&mut text, cell, side.name, &figures(cell).map(|(value, decimals)| format!("{value:.decimals$}")));
         }
         if let [ours, theirs] = cells[..] {
-            let (ours_figures, theirs_figures) = (figures(ours), figures(theirs));
+            let ours_figures = figures(ours);
+            let theirs_figures = figures(theirs);
             let ratios = std::array::from_fn(|at| {
-                let (ours, theirs) = (ours_figures[at].0, theirs_figures[at].0);
+                let ours = ours_figures[at].0;
+                let theirs = theirs_figures[at].0;
                 if theirs > 0.0 { format!("**{:.2}**", ours / theirs) } else { "-".to_owned() }
             });
             line(&mut text, ours, "ratio", &ratios);
         }
     }
+
     for side in sides {
         let mut gaps: Vec<f64> = side.gaps.iter().map(std::time::Duration::as_secs_f64).collect();
         gaps.sort_by(f64::total_cmp);
@@ -35,6 +39,7 @@ pub fn render(sides: &[Measured]) -> String {
                 gaps.len()
             );
         }
+
         let mib = side.resident_bytes as f64 / 1_048_576.0;
         let _infallible =
             writeln!(text, "\n{}: resident memory of the largest member at the end: {mib:.0} MiB", side.name);

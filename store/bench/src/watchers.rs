@@ -41,6 +41,7 @@ pub async fn run(
 ) -> Result<Load> {
     let phase = Phase::default();
     let epoch = Instant::now();
+
     let mut watchers = Vec::new();
     let channels = (0..WATCH_CONNECTIONS).map(|number| members.connect(number)).collect::<Result<Vec<_>>>()?;
     let (last, done) = tokio::sync::watch::channel(None);
@@ -48,17 +49,20 @@ pub async fn run(
         let stream = subscribe(channels[number % channels.len()].clone()).await?;
         watchers.push(tokio::spawn(follow(stream, phase.clone(), epoch, done.clone())));
     }
+
     let tasks: Vec<_> = writers
         .into_iter()
         .enumerate()
         .map(|(number, channels)| tokio::spawn(write(channels, phase.clone(), epoch, number as u64)))
         .collect();
     let seconds = phase.run(duration, begin).await?;
+
     let mut revision = 0;
     for written in try_join_all(tasks).await? {
         revision = revision.max(written?);
     }
     last.send_replace(Some(revision));
+
     let mut latency = histogram()?;
     for one in try_join_all(watchers).await? {
         latency.add(one?)?;
@@ -93,6 +97,7 @@ async fn follow(
         if end.is_some_and(|end| seen >= end) {
             return Ok(latency);
         }
+
         let response = tokio::select! {
             response = responses.message() => response?.context("the watch ended")?,
             changed = last.changed(), if end.is_none() => {
@@ -101,6 +106,7 @@ async fn follow(
             }
             () = tokio::time::sleep(DRAIN) => bail!("events up to {end:?} did not arrive, the last was {seen}"),
         };
+
         let now = epoch.elapsed().as_micros() as u64;
         for event in response.events {
             let kv = event.kv.context("an event without a key")?;

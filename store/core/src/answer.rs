@@ -135,6 +135,7 @@ mod tests {
         let some = |limit| Op::Range(Range { limit, ..Range::new(prefix()) });
         let counted = Op::Range(Range { count_only: true, ..Range::new(prefix()) });
         let nested = Op::Txn(txn(vec![read(key("b"))], vec![delete(prefix(), true)]));
+
         let table = [
             (txn(vec![Op::Put(put("b", false))], vec![read(key("b"))]), 1, 1),
             (txn(vec![Op::Put(put("b", true)), delete(prefix(), false)], vec![counted]), 1, 1),
@@ -142,12 +143,14 @@ mod tests {
             (txn(vec![read(prefix())], vec![read(key("b"))]), usize::MAX, 3),
             (txn(vec![nested, Op::Put(put("c", false))], vec![read(key("b"))]), usize::MAX, 4),
         ];
+
         for (txn, keys, charged) in table {
             assert_eq!(txn.answered_keys(), keys, "{txn:?}");
             let command = Command::Txn(txn);
             assert_eq!(measured(&command, usize::MAX), (charged, true), "{command:?}");
             assert_eq!(measured(&command, charged - 1), (charged, false), "{command:?}");
         }
+
         let deletion = |prev_kv| Command::DeleteRange(DeleteRange { range: prefix(), prev_kv });
         assert_eq!((deletion(true).answered_keys(), measured(&deletion(true), 9)), (usize::MAX, (2, true)));
         assert_eq!((deletion(false).answered_keys(), measured(&deletion(false), 9)), (1, (0, true)));

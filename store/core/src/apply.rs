@@ -76,12 +76,14 @@ fn evaluate(evaluation: &mut Evaluation<'_>, command: &Command) -> Evaluated<Res
         Command::Authorized(authorized) => (Some(&authorized.caller), authorized.command.as_ref()),
         command => (None, command),
     };
+
     if let Some(refusal) = refused_by_alarm(evaluation.before(), command) {
         return Ok(Err(refusal));
     }
     if let Err(refusal) = permit_command(evaluation.before(), caller, command)? {
         return Ok(Err(refusal.into()));
     }
+
     Ok(Ok(match command {
         Command::Put(put) => Response::Put(accepted!(evaluation.put(put))),
         Command::DeleteRange(delete) => Response::DeleteRange(accepted!(evaluation.delete_range(delete))),
@@ -172,13 +174,16 @@ fn lease_grant(evaluation: &mut Evaluation<'_>, grant: &LeaseGrant) -> Evaluated
     if evaluation.now().lease(grant.id)?.is_some() {
         return Ok(Err(RequestError::LeaseExists));
     }
+
     // A leader whose lease table is not loaded yet proposes without a timestamp; the replicated cluster time applies
     // then.
     let now = grant.now.max(evaluation.now().cluster_time());
     advance_time(evaluation, now);
+
     let ttl_millis = u64::try_from(grant.ttl_seconds).unwrap_or(0).saturating_mul(1000);
     let lease = Lease { id: grant.id, ttl_seconds: grant.ttl_seconds, deadline: now.plus_millis(ttl_millis) };
     evaluation.record(Write::LeaseSet(lease));
+
     let revision = evaluation.before().current_revision();
     Ok(Ok(LeaseGrantResponse { revision, id: grant.id, ttl_seconds: grant.ttl_seconds }))
 }

@@ -79,15 +79,18 @@ impl EventLog {
             debug_assert!(false, "revision {revision} was appended already, current is {}", self.current);
             return;
         }
+
         if revision != self.current.next() {
             // A gap: the buffered events are not contiguous with the new ones. Cursors catch up from disk.
             self.reset(revision.previous());
         }
         self.current = revision;
+
         let deletes = entry.events.iter().filter(|event| event.kind == EventKind::Delete).count() as u64;
         self.totals.deletes += deletes;
         self.totals.puts += entry.events.len() as u64 - deletes;
         self.totals.txns += u64::from(entry.events.len() > 1);
+
         self.bytes += entry.weight_bytes();
         self.revisions.push_back(entry);
         while self.revisions.len() > 1

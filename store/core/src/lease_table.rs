@@ -304,16 +304,19 @@ mod tests {
     fn a_keep_alive_beyond_the_bound_waits_for_a_checkpoint() {
         let mut table = LeaseTable::default();
         table.observe(&applied(vec![Write::LeaseSet(lease(7, 60, 60_000))]), ClusterTime(0));
+
         assert_eq!(table.keep_alive(LeaseId(7), ClusterTime(9_000)), KeepAlive::Renewed { ttl_seconds: 60 });
         assert_eq!(
             table.checkpoint(ClusterTime(9_000)),
             Some(vec![LeaseDeadline { id: LeaseId(7), deadline: ClusterTime(69_000) }])
         );
+
         let checkpoint = LeaseDeadline { id: LeaseId(7), deadline: ClusterTime(80_000) };
         assert_eq!(
             table.keep_alive(LeaseId(7), ClusterTime(20_000)),
             KeepAlive::RenewedAfterCheckpoint { ttl_seconds: 60, checkpoint }
         );
+
         table.observe(
             &applied(vec![Write::ClusterTime(ClusterTime(20_000)), Write::LeaseSet(lease(7, 60, 80_000))]),
             ClusterTime(20_001),
@@ -327,6 +330,7 @@ mod tests {
     fn leases_granted_at_different_times_come_to_share_their_checkpoints() {
         let mut table = LeaseTable::default();
         let mut checkpoints = 0;
+
         for now in (0..60_000).step_by(100).map(ClusterTime) {
             for id in 1..=6 {
                 let granted = ClusterTime(u64::try_from(id).unwrap() * 700);
@@ -336,6 +340,7 @@ mod tests {
                     assert_eq!(table.keep_alive(LeaseId(id), now), KeepAlive::Renewed { ttl_seconds: 2 });
                 }
             }
+
             if now.0 % 1_000 == 0
                 && let Some(deadlines) = table.checkpoint(now)
             {
@@ -345,6 +350,7 @@ mod tests {
                 table.observe(&applied(writes.collect()), now);
             }
         }
+
         assert!((8..=12).contains(&checkpoints), "one about every five seconds, not {checkpoints}");
     }
 
@@ -399,6 +405,7 @@ mod tests {
             let mut table = LeaseTable::promoted(ClusterTime(0), [lease(1, 5, 4_000), lease(2, 60, 20_000)]);
             let mut now = ClusterTime(0);
             let mut expired = Vec::new();
+
             for (action, id, millis) in steps {
                 now = now.plus_millis(millis);
                 match action {
@@ -411,6 +418,7 @@ mod tests {
                     },
                     _ => drop(table.keep_alive(LeaseId(id), now)),
                 }
+
                 let living = || table.leases.iter().filter(|(_, entry)| !entry.expiring);
                 let by_deadline: BTreeSet<_> = living().map(|(id, entry)| (entry.deadline, *id)).collect();
                 prop_assert_eq!(&table.by_deadline, &by_deadline);

@@ -59,6 +59,7 @@ impl MemoryStore {
         let mut found = Vec::new();
         for (revision, events) in self.events.range(from..=to) {
             let mut kept: Vec<Event> = events.iter().filter(|event| range.contains(&event.kv.key)).cloned().collect();
+
             if revision.previous() < self.compacted {
                 kept.iter_mut().for_each(|event| event.prev_kv = None);
             }
@@ -71,10 +72,12 @@ impl MemoryStore {
                     event.kind == EventKind::Delete || all[index..].iter().all(|later| later.kv.key != event.kv.key)
                 });
             }
+
             if !kept.is_empty() {
                 found.push((*revision, kept));
             }
         }
+
         found
     }
 

@@ -129,6 +129,7 @@ impl ReadView for Overlay<'_> {
         if range.is_empty() {
             return Ok(());
         }
+
         if let KeyRange::Key(key) = range {
             if let Some(kv) = self.get(key, at)? {
                 // A single key: there is no scan to stop.
@@ -136,12 +137,14 @@ impl ReadView for Overlay<'_> {
             }
             return Ok(());
         }
+
         let mut written = self
             .keys
             .range::<[u8], _>((Bound::Included(range.start().as_ref()), Bound::Unbounded))
             .take_while(|(key, _)| !range.is_behind(key))
             .filter_map(|(key, versions)| version_at(versions, at).map(|version| (key, version)))
             .peekable();
+
         let mut flow = ControlFlow::Continue(());
         self.base.scan(range, self.base_revision(at), &mut |kv| {
             while let Some((_, version)) = written.next_if(|(key, _)| **key < kv.key) {
@@ -159,6 +162,8 @@ impl ReadView for Overlay<'_> {
             };
             flow
         })?;
+
+        // Written keys that sort after the base's last key.
         for (_, version) in written {
             if flow.is_break() {
                 break;

@@ -31,16 +31,19 @@ pub fn evaluate_range_within(
         Ok(at) => at,
         Err(refusal) => return Ok(Some(Err(refusal))),
     };
+
     let mut response = RangeResponse { revision: view.current_revision(), ..RangeResponse::default() };
     if range.count_only {
         response.count = signed(view.count(&range.range, at)?);
         return Ok(Some(Ok(response)));
     }
+
     let limit = usize::try_from(range.limit).unwrap_or(0);
     // One more than the limit is read, to know whether there is more.
     let read_limit = if limit == 0 || needs_everything(range) { usize::MAX } else { limit.saturating_add(1) };
     let mut seen = 0u64;
     let mut too_much = false;
+
     view.scan(&range.range, at, &mut |mut kv| {
         seen += 1;
         if passes_filters(range, &kv) {
@@ -59,9 +62,11 @@ pub fn evaluate_range_within(
     if too_much {
         return Ok(None);
     }
+
     // The count ignores limit and filters; where the scan stopped early it has to be taken separately.
     let stopped_early = response.kvs.len() >= read_limit;
     response.count = signed(if stopped_early { view.count(&range.range, at)? } else { seen });
+
     range.arrange(&mut response.kvs);
     if limit > 0 && response.kvs.len() > limit {
         response.kvs.truncate(limit);

@@ -53,6 +53,7 @@ impl Spans {
         {
             start = before.clone();
         }
+
         // Merge the spans that start inside the new one.
         while let Some((next, next_end)) = self
             .spans
@@ -67,6 +68,7 @@ impl Spans {
             };
             self.spans.remove(&next);
         }
+
         self.spans.insert(start, end);
     }
 }

@@ -150,16 +150,19 @@ impl<'v> Evaluation<'v> {
         if !put.lease.is_none() && self.now().lease(put.lease)?.is_none() {
             return Ok(Err(RequestError::LeaseNotFound));
         }
+
         let prev = self.current(&put.key)?;
         if (put.ignore_value || put.ignore_lease) && prev.is_none() {
             return Ok(Err(RequestError::KeyNotFound));
         }
+
         // Validation rejects such transactions before the proposal. If one gets through, every member rejects it here,
         // since a key has at most one version per revision. (It may be deleted before or after.)
         let revision = self.revision;
         if self.now().is_put_at(&put.key, revision) {
             return Ok(Err(RequestError::DuplicateKey));
         }
+
         let kept = prev.as_ref();
         let kv = KeyValue {
             key: put.key.clone(),
@@ -169,6 +172,7 @@ impl<'v> Evaluation<'v> {
             version: kept.map_or(1, |prev| prev.version + 1),
             lease: kept.filter(|_| put.ignore_lease).map_or(put.lease, |prev| prev.lease),
         };
+
         let answered = if put.prev_kv { prev.clone() } else { None };
         let sub = self.take_sub();
         self.record(Write::Put { sub, kv, prev });

@@ -112,6 +112,7 @@ fn written_keys(ops: &[Op]) -> Result<WrittenKeys, RequestError> {
             written.deletes.insert(&delete.range);
         }
     }
+
     for op in ops {
         if let Op::Txn(txn) = op {
             let then = written_keys(&txn.success)?;
@@ -125,6 +126,7 @@ fn written_keys(ops: &[Op]) -> Result<WrittenKeys, RequestError> {
             written.deletes.extend(nested.deletes);
         }
     }
+
     for op in ops {
         if let Op::Put(put) = op
             && (written.deletes.contains(&put.key) || !written.puts.insert(put.key.clone()))
@@ -132,5 +134,6 @@ fn written_keys(ops: &[Op]) -> Result<WrittenKeys, RequestError> {
             return Err(RequestError::DuplicateKey);
         }
     }
+
     Ok(written)
 }

@@ -115,12 +115,14 @@ impl WatchCursor {
     ) -> WatchStep {
         let current = log.current_revision().min(through);
         let is_new = std::mem::replace(&mut self.is_new, false);
+
         if is_new && self.next < compacted {
             return WatchStep::Compacted { compact_revision: compacted };
         }
         if self.next > current {
             return self.idle(current);
         }
+
         let mut first_in_memory = log.first_revision();
         if is_new && self.next == compacted {
             // Events at the compact revision come from disk: their previous versions are compacted, even if memory
@@ -133,6 +135,7 @@ impl WatchCursor {
             }
             return WatchStep::CatchUp { from: self.next, to: first_in_memory.previous().min(current) };
         }
+
         let entries = log.iter_from(self.next).take_while(|entry| entry.revision <= current);
         match self.take(entries, response_bytes_max) {
             Some(delivery) => WatchStep::Deliver(delivery),
@@ -169,6 +172,7 @@ impl WatchCursor {
     ) -> Option<Delivery> {
         let mut kept = Vec::new();
         let mut bytes = 0;
+
         for entry in entries {
             let before = kept.len();
             kept.extend(entry.events.iter().filter_map(|event| self.kept(event)));
@@ -177,9 +181,11 @@ impl WatchCursor {
                 kept.truncate(before);
                 break;
             }
+
             bytes += added;
             self.next = entry.revision.next();
         }
+
         self.deliver(kept)
     }
 

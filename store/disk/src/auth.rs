@@ -95,10 +95,12 @@ mod tests {
             AuthChange::RoleSet(Role { name: "r".into(), permissions: Vec::new() }),
             AuthChange::TokenSet(TokenHash([3; 32]), token),
         ];
+
         for change in changes {
             let (name, value) = record(&change);
             assert_eq!(parse(&name, &value.unwrap()), Some(change));
         }
+
         assert_eq!(parse(b"auth/user/bob", &record(&AuthChange::RoleRemoved("bob".into())).0), None);
         assert_eq!(parse(b"auth/other", b""), None);
     }

@@ -60,7 +60,8 @@ impl Keyspace {
             .ok_or_else(|| DiskError::corrupt(dir, None, "the state record is missing"))?;
         let taken = View::new(taken, state);
         let membership = taken.membership()?.map(Vec::from);
-        let (position, revision) = (taken.position(), taken.current_revision());
+        let position = taken.position();
+        let revision = taken.current_revision();
         drop(taken);
         let known = self.known_tables(database);
         let mut files = Vec::new();
@@ -100,6 +101,7 @@ impl Keyspace {
     pub fn install_checkpoint(&self, dir: &Path, checkpoint: &Checkpoint) -> Result<(), DiskError> {
         let _writer = self.writer.lock();
         let mut marker = self.marker.lock();
+
         let tables = checkpoint.files.iter().filter(|file| file.name.ends_with(".sst"));
         let next = Marker {
             generation: marker.generation + 1,
@@ -109,25 +111,34 @@ impl Keyspace {
                 .map(|file| (file.name.clone(), TableSum { size_bytes: file.size_bytes, crc32c: file.crc32c }))
                 .collect(),
         };
+
         let target = next.database_dir(&self.dir);
         if target.exists() {
             fs::remove_dir_all(&target).map_err(DiskError::io(&target))?;
         }
         fs::create_dir(&target).map_err(DiskError::io(&target))?;
+
         for file in &checkpoint.files {
             bring_in(dir, &target, file)?;
         }
         sync_dir(&target)?;
         sync_dir(&self.dir)?;
+
         let database = Arc::new(Database::open(&target, false, &self.options)?);
         let state = check_state(&database, &next, &self.options)?;
         if state.position != checkpoint.position || state.revision != checkpoint.revision {
+            let text = |position: Option<LogPosition>| position.map_or_else(|| "none".to_owned(), |at| at.to_string());
             let reason = format!(
-                "the checkpoint is at {:?} and revision {}, not at {:?} and {}",
-                state.position, state.revision, checkpoint.position, checkpoint.revision
+                "the checkpoint is at log position {} and revision {}, not at {} and {}",
+                text(state.position),
+                state.revision,
+                text(checkpoint.position),
+                checkpoint.revision
             );
             return Err(DiskError::corrupt(dir, None, reason));
         }
+
+        // Writing the marker is the switch: a crash before it leaves the old keyspace in use.
         *marker = record_durable(&self.dir, &database, next)?;
         let replaced = self.view();
         self.publish(database, state);
@@ -152,6 +163,7 @@ fn bring_in(from: &Path, target: &Path, file: &CheckpointFile) -> Result<(), Dis
     if !is_part_of_checkpoint(&file.name) || file.name.contains(['/', '\\']) {
         return Err(DiskError::corrupt(from.join(&file.name), None, "not a name of a checkpoint's file"));
     }
+
     let source = from.join(&file.name);
     let is_table = file.name.ends_with(".sst");
     let Ok(metadata) = fs::metadata(&source) else {
@@ -164,11 +176,13 @@ fn bring_in(from: &Path, target: &Path, file: &CheckpointFile) -> Result<(), Dis
     if !is_table && measure(&source)?.crc32c != file.crc32c {
         return Err(DiskError::corrupt(source, None, "the checksum does not match"));
     }
+
     let destination = target.join(&file.name);
     // Tables are immutable, so a hard link is enough; RocksDB may append to other files.
     if is_table && fs::hard_link(&source, &destination).is_ok() {
         return Ok(());
     }
+
     fs::copy(&source, &destination).map_err(DiskError::io(&destination))?;
     let handle = fs::File::open(&destination).map_err(DiskError::io(&destination))?;
     handle.sync_all().map_err(DiskError::io(&destination))

@@ -13,7 +13,7 @@ use crate::sizes::{change_bytes, version_bytes};
 use crate::state::Cleaning;
 use crate::{DiskError, Keyspace, View};
 
-/// Changes scanned by one [`Keyspace::compact_step`], so that it blocks commits for less than a millisecond.
+/// Changes scanned by one [`Keyspace::compact_step_pausing`], so that it blocks commits for under a millisecond.
 pub const COMPACTION_STEP_EVENTS_MAX: usize = 100;
 /// Byte limit for one step, counting changes and their previous versions. A hundred values can be 150 MB.
 const STEP_READ_BYTES_MAX: usize = 512 * 1024;
@@ -56,13 +56,7 @@ impl Keyspace {
     /// it is before that revision, since a watch may still start exactly there. Waypoints up to that revision point to
     /// nothing readable.
     ///
-    /// # Errors
-    /// On an I/O error.
-    pub fn compact_step(&self) -> Result<CompactionStep, DiskError> {
-        self.compact_step_pausing(|| {})
-    }
-
-    /// Like [`Keyspace::compact_step`], but calls `pause` every few changes during the scan, which is most of the work.
+    /// Calls `pause` every few changes during the scan, which is most of the work.
     /// No lock is held then, so a pause delays only this step.
     ///
     /// # Errors
@@ -73,8 +67,10 @@ impl Keyspace {
         if state.cleaning.done >= state.compacted {
             return Ok(CompactionStep::Done);
         }
+
         // Planned without the writer's lock: only this step modifies entries that old.
         let plan = plan(&view, state.compacted, pause)?;
+
         let _writer = self.writer.lock();
         let latest = self.view();
         let is_same = latest.state().cleaning == state.cleaning && latest.state().compacted == state.compacted;
@@ -82,6 +78,7 @@ impl Keyspace {
             // A snapshot was installed, the compact revision advanced, or another thread did this step.
             return Ok(CompactionStep::More { looked_at: 0, removed: 0 });
         }
+
         let mut batch = Batch::new(latest.database(), latest.state().clone());
         for key in &plan.changes {
             batch.delete(Column::ByRevision, key);
@@ -92,10 +89,12 @@ impl Keyspace {
         batch.state_mut().cleaning = plan.cleaning;
         let held = &mut batch.state_mut().held;
         held.bytes = held.bytes.saturating_sub(plan.freed_bytes);
+
         let state = batch.write()?;
         let done = state.cleaning.done >= state.compacted;
         self.publish(Arc::clone(latest.database()), state);
         self.removed.fetch_add(plan.changes.len() as u64, Ordering::Relaxed);
+
         let more = CompactionStep::More { looked_at: plan.looked_at, removed: plan.changes.len() };
         Ok(if done { CompactionStep::Done } else { more })
     }
@@ -154,6 +153,7 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
     let upper = encoding::revision_key(compacted.next(), 0).to_vec();
     let mut iterator = view.iterate(Column::ByRevision, Some(upper));
     iterator.seek(encoding::revision_key(next_revision, next_sub));
+
     let cleaning = Cleaning { done, next_revision, next_sub };
     let mut plan = Plan { changes: Vec::new(), waypoints: Vec::new(), freed_bytes: 0, looked_at: 0, cleaning };
     let mut read_bytes = 0;
@@ -162,16 +162,19 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
         if plan.looked_at.is_multiple_of(EVENTS_BETWEEN_PAUSES) {
             pause();
         }
+
         let Some((entry, value)) = iterator.item() else {
             view.database().finished(&iterator)?;
             // Changes at the compact revision itself stay until the next compaction.
             plan.cleaning = Cleaning { done: compacted, next_revision: compacted, next_sub: 0 };
             return Ok(plan);
         };
+
         let (revision, sub) = encoding::parse_revision_key(entry).map_err(|Malformed| malformed())?;
         let change = encoding::parse_change(value).map_err(|Malformed| malformed())?;
         let key = change.key;
         read_bytes += value.len();
+
         if change.prev_mod.0 != 0 {
             let before = view.put_at(key, change.prev_mod, sub, |sub, before| {
                 Ok((sub, before.value().len(), before.numbers()?.version))
@@ -186,6 +189,7 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
                 plan.changes.push(encoding::revision_key(change.prev_mod, sub));
             }
         }
+
         let is_waypoint = match change.kind {
             EventKind::Delete => true,
             EventKind::Put => history::has_waypoint(change.numbers().map_err(|Malformed| malformed())?.version),
@@ -193,13 +197,16 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
         if is_waypoint {
             plan.waypoints.push(encoding::waypoint_key(key, revision));
         }
+
         if revision < compacted && change.kind == EventKind::Delete {
             plan.freed_bytes += change_bytes(key);
             plan.changes.push(encoding::revision_key(revision, sub));
         }
+
         plan.cleaning = Cleaning { done, next_revision: revision, next_sub: sub + 1 };
         iterator.next();
     }
+
     Ok(plan)
 }
 
@@ -254,7 +261,7 @@ mod tests {
         assert!(before.len() >= 6, "{before:?}");
 
         commit(&keyspace, &[Command::Compact { revision }, put(0, 1)]);
-        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+        while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         before.difference(&history_tables(&keyspace)).count()
     }
 
@@ -265,7 +272,7 @@ mod tests {
         // Three of these exceed a step's byte limit, and an overwrite counts twice.
         commit(&keyspace, &vec![put(0, 50_000); 6]);
         commit(&keyspace, &[Command::Compact { revision: keyspace.view().current_revision() }]);
-        let steps: Vec<_> = (0..4).map(|_| keyspace.compact_step().unwrap()).collect();
+        let steps: Vec<_> = (0..4).map(|_| keyspace.compact_step_pausing(|| {}).unwrap()).collect();
         let more = |removed| CompactionStep::More { looked_at: 2, removed };
         assert_eq!(steps, [more(1), more(2), more(2), CompactionStep::Done]);
     }

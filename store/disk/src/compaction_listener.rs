@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn listener_gets_tables_before_deletion_but_not_moved_tables() {
-        let (dir, announced) = (tempfile::tempdir().unwrap(), Arc::new(Announced::default()));
+        let dir = tempfile::tempdir().unwrap();
+        let announced = Arc::new(Announced::default());
         let options = Options { replaced_tables: Some(announced.clone()), ..Options::default() };
         let keyspace = Keyspace::open(dir.path(), options).unwrap();
         for _ in 0..3 {
@@ -137,7 +138,8 @@ mod tests {
         }
         let before = tables(&keyspace);
         keyspace.reclaim();
-        let (after, announced_tables) = (tables(&keyspace), announced.0.lock().clone());
+        let after = tables(&keyspace);
+        let announced_tables = announced.0.lock().clone();
         assert!(!before.is_subset(&after), "some are deleted");
         assert!(before.difference(&after).all(|table| announced_tables.contains(table)));
         assert!(announced_tables.is_disjoint(&after), "{announced_tables:?}");

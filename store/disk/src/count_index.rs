@@ -104,6 +104,7 @@ impl Inner {
             is_uncounted = true;
         }
         self.at = Some(last.revision);
+
         for write in applied.iter().flat_map(|applied| &applied.writes) {
             let (key, grown) = match write {
                 Write::Put { kv, prev: None, .. } => (&kv.key, 1),
@@ -116,6 +117,7 @@ impl Inner {
                 is_uncounted |= *keys > 2 * self.block_keys;
             }
         }
+
         is_uncounted
     }
 
@@ -251,9 +253,11 @@ impl Keyspace {
 fn count_uncounted(view: &View) -> Result<Option<Counted>, DiskError> {
     let found = view.database().count_index().0.lock().uncounted();
     let Some((block, keys_max)) = found else { return Ok(None) };
+
     let mut counted = Counted { start: block.start().clone(), end: block.end(), at: view.state().revision, keys: 0 };
     let mut iterator = view.iterate_once(Column::Current);
     iterator.seek(block.start());
+
     let mut bytes = 0;
     while let Some((key, value)) = iterator.item() {
         if block.is_behind(key) {
@@ -263,10 +267,12 @@ fn count_uncounted(view: &View) -> Result<Option<Counted>, DiskError> {
             counted.end = Some(Bytes::copy_from_slice(key));
             break;
         }
+
         counted.keys += 1;
         bytes += key.len() + value.len();
         iterator.next();
     }
+
     view.database().finished(&iterator)?;
     Ok(Some(counted))
 }
@@ -412,6 +418,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let keyspace = open(dir.path());
             let mut held = Vec::new();
+
             for (number, (action, range, back)) in actions.into_iter().enumerate() {
                 match action {
                     Action::Commit(commands) => commit(&keyspace, &commands),
@@ -426,10 +433,11 @@ mod tests {
                     Action::Hold => held.push(keyspace.view()),
                     Action::Compact => {
                         commit(&keyspace, &[Command::Compact { revision: keyspace.view().current_revision() }]);
-                        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+                        while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
                     }
                     Action::Replace => replace(&keyspace, &dir.path().join(format!("checkpoint-{number}"))),
                 }
+
                 let now = keyspace.view();
                 assert_blocks_are_exact(&now);
                 for view in held.iter().chain([&now]) {
@@ -448,10 +456,12 @@ mod tests {
     fn full_count_is_a_sum_and_empty_blocks_are_merged() {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = open(dir.path());
+
         let count_all = || {
             while count_uncounted(&keyspace.view()).unwrap().is_some() {
                 keyspace.count_block().unwrap();
             }
+
             let view = keyspace.view();
             let blocks = view.database().count_index().within(&KeyRange::all()).unwrap();
             assert!(blocks.is_nearly_all);
@@ -460,8 +470,10 @@ mod tests {
             assert!(index.blocks.iter().all(|block| block.keys.is_some_and(|keys| keys <= 2 * BLOCK_KEYS)));
             (blocks.keys, index.blocks.len())
         };
+
         commit(&keyspace, &[puts(0, KEYS)]);
         assert_eq!(count_all(), (60, 20));
+
         commit(&keyspace, &[Command::DeleteRange(delete(0, KEYS - 1))]);
         // Empty blocks are merged at the next split.
         commit(&keyspace, &[puts(KEYS, 10)]);
@@ -483,22 +495,27 @@ mod tests {
         let keyspace = open(dir.path());
         let woken = Arc::new(Woken(AtomicBool::new(false)));
         let waker = Waker::from(Arc::clone(&woken));
+
         let count = || {
             while keyspace.poll_uncounted(&mut Context::from_waker(&waker)).is_ready() {
                 keyspace.count_block().unwrap();
             }
         };
         let was_woken = || woken.0.swap(false, Ordering::AcqRel);
+
         count();
         commit(&keyspace, &[puts(0, 2)]);
         assert!(!was_woken(), "that is no more than a block may have");
+
         commit(&keyspace, &[puts(0, KEYS)]);
         assert!(was_woken());
+
         count();
         let checkpoint = keyspace.checkpoint(&dir.path().join("checkpoint")).unwrap();
         assert!(!was_woken());
         keyspace.install_checkpoint(&dir.path().join("checkpoint"), &checkpoint).unwrap();
         assert!(was_woken());
+
         count();
         assert!(keyspace.view().database().count_index().within(&KeyRange::all()).is_some());
     }

@@ -80,10 +80,12 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision) -> Result<u64, 
     if range.is_empty() {
         return Ok(0);
     }
+
     let at = at.min(view.state().revision);
     let database = view.database();
     let counts = database.counts();
     let blocks = database.count_index().within(range);
+
     // Then little is left to scan, and replaying many changes would cost more.
     let is_quick = blocks.as_ref().is_some_and(|blocks| blocks.is_nearly_all);
     for entry in counts.candidates(range, at, view.state().compacted) {
@@ -93,6 +95,7 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision) -> Result<u64, 
             return Ok(count);
         }
     }
+
     let sum = blocks.map(|blocks| added_up(view, range, at, &blocks)).transpose()?.flatten();
     let count = match sum {
         Some(count) => count,
@@ -155,22 +158,28 @@ pub(crate) fn growth(
     if from == to {
         return Ok(Some(0));
     }
+
     // Every revision has at least one change.
     let is_near = usize::try_from(to.0 - from.0).is_ok_and(|revisions| revisions <= changes_max);
     if !is_near {
         return Ok(None);
     }
+
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(encoding::revision_key(to.next(), 0));
     let mut iterator = database.db().raw_iterator_cf_opt(database.column(Column::ByRevision), options);
+
     // The iterator is a snapshot. Reading the state after creating it covers every compaction whose deletions it shows.
     let state = database.read_state(ReadTier::All)?;
     if state.is_none_or(|state| state.compacted > from) {
         return Ok(None);
     }
+
     let malformed = || database.malformed(Column::ByRevision);
     iterator.seek(encoding::revision_key(from.next(), 0));
-    let (mut grown, mut looked_at, mut looked_at_bytes) = (0, 0, 0);
+    let mut grown = 0;
+    let mut looked_at = 0;
+    let mut looked_at_bytes = 0;
     while let Some(value) = iterator.value() {
         let change = encoding::parse_change(value).map_err(|Malformed| malformed())?;
         if range.contains(change.key) {
@@ -182,6 +191,7 @@ pub(crate) fn growth(
                 (EventKind::Delete, _) => -1,
             };
         }
+
         looked_at += 1;
         looked_at_bytes += value.len();
         if looked_at > changes_max || looked_at_bytes > CHANGES_BYTES_MAX {
@@ -189,6 +199,7 @@ pub(crate) fn growth(
         }
         iterator.next();
     }
+
     database.finished(&iterator)?;
     Ok(Some(grown))
 }

@@ -87,6 +87,7 @@ impl Unverified {
                 }
             }
         };
+
         let mut bytes = Vec::with_capacity(bytes_max);
         let read = (&reading.file).take(bytes_max as u64).read_to_end(&mut bytes);
         if let Err(error) = read {
@@ -96,6 +97,7 @@ impl Unverified {
             // The file opened, so this is a media error.
             return Err(self.damage.note(DiskError::corrupt(reading.path, None, format!("cannot be read: {error}"))));
         }
+
         reading.found.crc32c = crc32c::crc32c_append(reading.found.crc32c, &bytes);
         reading.found.size_bytes += bytes.len() as u64;
         if bytes.len() == bytes_max {

@@ -1,6 +1,6 @@
-//! Former names of this crate's exported items.
+//! Former names and forms of this crate's exported items.
 
-use crate::{CacheOnlyView, DiskError, HashRange, RangeHashes, ScanCursor, View};
+use crate::{CacheOnlyView, CompactionStep, DiskError, HashRange, Keyspace, RangeHashes, ScanCursor, View};
 
 /// Former name of [`CompactionListener`](crate::CompactionListener).
 #[deprecated(note = "renamed to `CompactionListener`")]
@@ -21,6 +21,17 @@ pub type Stretch = HashRange;
 /// Former name of [`RangeHashes`].
 #[deprecated(note = "renamed to `RangeHashes`")]
 pub type Sums = RangeHashes;
+
+impl Keyspace {
+    /// [`Keyspace::compact_step_pausing`] without pauses.
+    ///
+    /// # Errors
+    /// On an I/O error.
+    #[deprecated(note = "use `compact_step_pausing`")]
+    pub fn compact_step(&self) -> Result<CompactionStep, DiskError> {
+        self.compact_step_pausing(|| {})
+    }
+}
 
 impl View {
     /// Former name of [`View::cache_only`].

@@ -316,7 +316,8 @@ mod tests {
     proptest! {
         #[test]
         fn waypoint_keys_sort_by_key_then_revision_and_round_trip(a in key(), b in key(), x in 0i64..9, y in 0i64..9) {
-            let (left, right) = (waypoint_key(&a, Revision(x)), waypoint_key(&b, Revision(y)));
+            let left = waypoint_key(&a, Revision(x));
+            let right = waypoint_key(&b, Revision(y));
             prop_assert_eq!(left.cmp(&right), (&a, x).cmp(&(&b, y)));
             prop_assert_eq!(parse_waypoint_key(&left).unwrap(), (a, Revision(x)));
         }
@@ -332,11 +333,13 @@ mod tests {
             version: 3,
             lease: LeaseId(-9),
         };
+
         let record = version_record(&kv);
         assert_eq!(parse_version(kv.key.clone(), &record, Bytes::copy_from_slice).unwrap(), kv);
         let numbers = Numbers { create_revision: Revision(2), mod_revision: Revision(7), version: 3 };
         assert_eq!(parse_numbers(&record).unwrap(), numbers);
         assert!(parse_version(kv.key.clone(), &record[..20], Bytes::copy_from_slice).is_err());
+
         let large = KeyValue { value: vec![7; VALUE_AT_HAND_BYTES_MAX + 1].into(), ..kv.clone() };
         for (kv, value) in [
             (&kv, CurrentValue::AtHand(b"v")),
@@ -347,12 +350,14 @@ mod tests {
             assert_eq!(parse_numbers(&current).unwrap(), numbers);
             assert!(parse_current(&current[..RECORD_HEADER_BYTES]).is_err());
         }
+
         let change = Change { kind: EventKind::Put, prev_mod: Revision(4), key: b"k", made: &record };
         let encoded = change_value(&change);
         assert_eq!(parse_change(&encoded).unwrap(), change);
         assert_eq!((change.version().unwrap(), change.value()), (kv, b"v".as_slice()));
         assert!(parse_change(&[7]).is_err());
         assert!(parse_change(&encoded[..CHANGE_HEADER_BYTES]).is_err());
+
         let waypoint = Waypoint { create_revision: Revision(2), prev_mod: Revision(6) };
         assert_eq!(parse_waypoint(&waypoint_value(&waypoint)).unwrap(), waypoint);
     }

@@ -190,10 +190,12 @@ mod tests {
             ("Corruption: Sst file size mismatch: /data/db-1/000011.sst. Size recorded", "/data/db-1/000011.sst", None),
             ("Corruption: something", "/data/db-1", None),
         ];
+
         for (text, file, offset) in table {
             assert_eq!(named_file(dir, text), PathBuf::from(file), "{text}");
             assert_eq!(named_offset(text), offset, "{text}");
         }
+
         let text = "Corruption: block checksum mismatch in m1.etcd/db-1/000012.sst offset 345 size 67";
         assert_eq!(named_file(Path::new("m1.etcd/db-1"), text), PathBuf::from("m1.etcd/db-1/000012.sst"));
     }

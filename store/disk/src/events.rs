@@ -50,12 +50,15 @@ impl Keyspace {
         if from < compact_revision {
             return Ok(CatchUp::Compacted { compact_revision });
         }
+
         let to = to.min(view.current_revision());
         let mut iterator = view.iterate(Column::ByRevision, Some(encoding::revision_key(to.next(), 0).to_vec()));
         iterator.seek(encoding::revision_key(from, 0));
+
         let mut gathered = EventCollector { events: Vec::new(), open: Vec::new(), bytes: 0 };
         let mut at = from;
-        let (mut looked_at, mut looked_at_bytes) = (0, 0);
+        let mut looked_at = 0;
+        let mut looked_at_bytes = 0;
         while let Some((key, value)) = iterator.item() {
             let malformed = || view.database().malformed(Column::ByRevision);
             let (revision, sub) = encoding::parse_revision_key(key).map_err(|Malformed| malformed())?;
@@ -67,6 +70,7 @@ impl Keyspace {
                 }
                 at = revision;
             }
+
             looked_at += 1;
             looked_at_bytes += value.len();
             let change = encoding::parse_change(value).map_err(|Malformed| malformed())?;
@@ -75,6 +79,7 @@ impl Keyspace {
             }
             iterator.next();
         }
+
         view.database().finished(&iterator)?;
         gathered.close(at);
         Ok(CatchUp::Events { events: gathered.events, through: to })
@@ -119,6 +124,7 @@ fn event(view: &View, revision: Revision, sub: u32, change: &Change<'_>) -> Resu
             Some(version.ok_or_else(|| view.missing(change.key, change.prev_mod))?)
         }
     };
+
     let kv = match change.kind {
         EventKind::Put if revision == view.compacted_revision() => {
             let Some(kv) = view.version_at(change.key, revision)? else { return Ok(None) };
@@ -129,5 +135,6 @@ fn event(view: &View, revision: Revision, sub: u32, change: &Change<'_>) -> Resu
             KeyValue { key: Bytes::copy_from_slice(change.key), mod_revision: revision, ..KeyValue::default() }
         }
     };
+
     Ok(Some(Event { kind: change.kind, kv, prev_kv }))
 }

@@ -33,17 +33,20 @@ impl Keyspace {
     /// [`DiskError::Unreadable`] for a compacted or future revision, or a read error.
     pub fn hash_kv(&self, revision: Revision) -> Result<HashKv, DiskError> {
         let view = self.view();
-        let (compacted, current) = (view.compacted_revision(), view.current_revision());
+        let compacted = view.compacted_revision();
+        let current = view.current_revision();
         let at = if revision.0 <= 0 { current } else { revision };
         if at > current || at < compacted {
             return Err(DiskError::Unreadable { revision, compacted, current });
         }
+
         let is_same = |known: &HashKv| {
             known.hash_revision == at && (known.compact_revision == compacted || revision == compacted)
         };
         if let Some(known) = self.hashes.lock().iter().find(|known| is_same(known)) {
             return Ok(*known);
         }
+
         let hash = HashKv { hash: view.hash_history(at)?, hash_revision: at, compact_revision: compacted };
         let mut hashes = self.hashes.lock();
         if hashes.len() == HASHES_KEPT_MAX {
@@ -64,12 +67,14 @@ impl View {
             ControlFlow::Break(())
         };
         crate::scan::scan(self, &KeyRange::all(), at, &mut stop_at_first)?;
+
         let mut hash = hash_seed();
         let mut add = |version| {
             let Version { revision, sub, change } = version;
             if revision > at {
                 return ControlFlow::Break(());
             }
+
             let is_old = revision <= compacted && compacted.0 > 0;
             let key = |is_tombstone| bucket_key_bytes(&BucketKey { revision, sub, is_tombstone });
             let (key, value) = match &change {
@@ -81,6 +86,7 @@ impl View {
             hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key), &value);
             ControlFlow::Continue(())
         };
+
         match some_live {
             true => self.versions_live_at(at, &mut add)?,
             false => self.versions(&mut add)?,

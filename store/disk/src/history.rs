@@ -47,6 +47,7 @@ impl View {
                 return take(sub, &change).map(Some).map_err(malformed);
             }
         }
+
         let upper = encoding::revision_key(revision.next(), 0).to_vec();
         let mut iterator = self.iterate(Column::ByRevision, Some(upper));
         iterator.seek(encoding::revision_key(revision, 0));
@@ -58,6 +59,7 @@ impl View {
             }
             iterator.next();
         }
+
         self.database().finished(&iterator)?;
         Ok(None)
     }
@@ -101,7 +103,9 @@ impl View {
             There(KeyValue),
             Before(Revision, u32),
         }
-        let (mut revision, mut sub) = (from, 0);
+
+        let mut revision = from;
+        let mut sub = 0;
         while revision.0 > 0 {
             let step = self.put_at(key, revision, sub, |sub, change| {
                 // The chain must go backward, or this would loop forever.
@@ -110,6 +114,7 @@ impl View {
                 }
                 Ok(if revision <= at { Step::There(change.version()?) } else { Step::Before(change.prev_mod, sub) })
             })?;
+
             match step {
                 Some(Step::There(version)) => return Ok(Some(version)),
                 Some(Step::Before(prev_mod, at_sub)) => (revision, sub) = (prev_mod, at_sub),
@@ -192,6 +197,7 @@ impl<'v> HistoryScan<'v> {
                 live: if is_living { self.live.numbers()? } else { None },
                 waypoint: self.waypoints.waypoint().filter(|_| has_waypoint),
             };
+
             let was_there = match &found {
                 Found { live: Some(live), .. } if live.mod_revision <= self.at => true,
                 Found { waypoint: Some(waypoint), .. } => waypoint.create_revision <= self.at,
@@ -201,6 +207,7 @@ impl<'v> HistoryScan<'v> {
             if was_there {
                 return Ok(Some(found));
             }
+
             self.advance(&found)?;
         }
     }

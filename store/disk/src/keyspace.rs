@@ -61,10 +61,12 @@ impl Keyspace {
             // Synced files are lost if the directory's own entry is not durable.
             sync_dir(parent)?;
         }
+
         let marker = match Marker::read(dir)? {
             Some(marker) => marker,
             None => begin(dir)?,
         };
+
         let database_dir = marker.database_dir(dir);
         let database = match &marker.manifest {
             None => create(&database_dir, &options)?,
@@ -76,16 +78,20 @@ impl Keyspace {
                     .map_err(|error| add_suspect_files(error, &database_dir, &marker.tables))?
             }
         };
+
         let mut state = check_state(&database, &marker, &options)?;
         if is_enabled(Failpoint::ReuseRevision) && marker.manifest.is_some() && state.revision > state.compacted {
             state.revision.0 -= 1;
         }
+
         if database.disk_bytes()? <= options.verify_bytes_max {
             database.verify()?;
         }
+
         remove_leftovers(dir, &database_dir)?;
         let database = Arc::new(database);
         let marker = record_durable(dir, &database, marker)?;
+
         Ok(Keyspace {
             dir: dir.to_owned(),
             options,
@@ -154,6 +160,7 @@ impl Keyspace {
         if let Some(applied) = before.position().filter(|applied| applied.index >= position.index) {
             return Err(DiskError::OutOfOrder { position, applied });
         }
+
         let mut batch = Batch::new(before.database(), before.state().clone());
         for applied in applied {
             batch.add(applied)?;
@@ -166,11 +173,14 @@ impl Keyspace {
         // Unapplied entries may still be truncated, so they prove nothing.
         batch.set_log_kept(self.log_kept.load(Ordering::Acquire).min(position.index));
         let state = batch.write_now(waits)?;
+
+        // Before the view is published, so that no reader finds the cache or the index behind it.
         before.database().value_cache().observe(applied);
         let leaves_uncounted = before.database().count_index().observe(before.state().revision, applied);
         self.remember_digests(digests);
         self.publish(Arc::clone(before.database()), state);
         drop(writer);
+
         if leaves_uncounted {
             self.wake_counting();
         }
@@ -296,6 +306,7 @@ pub(crate) fn check_state(database: &Database, marker: &Marker, options: &Option
         return Err(database.corrupt("the state record is missing"));
     };
     state.auth = Arc::new(auth::load(database)?);
+
     if options.cluster_id != 0 && state.cluster_id != 0 && state.cluster_id != options.cluster_id {
         return Err(DiskError::OtherCluster {
             dir: database.dir().to_owned(),
@@ -303,6 +314,7 @@ pub(crate) fn check_state(database: &Database, marker: &Marker, options: &Option
             expected: options.cluster_id,
         });
     }
+
     let index = |position: Option<LogPosition>| position.map_or(0, |position| position.index);
     if index(state.position) < index(marker.promised) {
         let manifest = database.dir().join(manifest::current_manifest(database.dir())?);

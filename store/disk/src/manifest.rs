@@ -65,6 +65,7 @@ fn check_records(path: &Path, bytes: &[u8], durable_bytes: u64) -> Result<(), Di
                 // Preallocated space.
                 break;
             }
+
             let Some(payload) = block.get(at + HEADER_BYTES..at + HEADER_BYTES + length) else {
                 let is_torn_tail = (index + 1) * BLOCK_BYTES >= bytes.len() && offset >= durable_bytes;
                 if is_torn_tail {
@@ -72,14 +73,17 @@ fn check_records(path: &Path, bytes: &[u8], durable_bytes: u64) -> Result<(), Di
                 }
                 return Err(DiskError::corrupt(path, Some(offset), "a record extends past its block"));
             };
+
             let stored = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
             let computed = crc32c::crc32c_append(crc32c::crc32c(&header[6..7]), payload);
             if computed.rotate_right(15).wrapping_add(CHECKSUM_MASK_DELTA) != stored {
                 return Err(DiskError::corrupt(path, Some(offset), "a record's checksum does not match"));
             }
+
             at += HEADER_BYTES + length;
         }
     }
+
     Ok(())
 }
 

@@ -87,6 +87,7 @@ impl Marker {
         let corrupt = |reason: &str| DiskError::corrupt(path, None, reason);
         let text = std::str::from_utf8(bytes)
             .map_err(|error| DiskError::corrupt(path, u64::try_from(error.valid_up_to()).ok(), "not text"))?;
+
         let body_end = text.rfind("crc32c ").ok_or_else(|| {
             DiskError::corrupt(path, u64::try_from(text.len()).ok(), "truncated: the checksum line is missing")
         })?;
@@ -95,10 +96,12 @@ impl Marker {
         if tail != expected {
             return Err(corrupt("the checksum does not match"));
         }
+
         let mut lines = body.lines();
         if lines.next() != Some(TITLE) {
             return Err(corrupt("not a keyspace marker"));
         }
+
         let mut field = |name: &str| {
             lines
                 .next()
@@ -106,11 +109,13 @@ impl Marker {
                 .ok_or_else(|| corrupt(&format!("the line {name:?} is missing")))
         };
         let number = |text: &str| text.parse::<u64>().map_err(|_| corrupt(&format!("{text:?} is not a number")));
+
         let format = number(field("format")?)?;
         if format != u64::from(FORMAT) {
             let found = u32::try_from(format).unwrap_or(u32::MAX);
             return Err(DiskError::Format { file: path.to_owned(), found, known: FORMAT });
         }
+
         let generation = number(field("generation")?)?;
         let promised = match field("promised")?.split(' ').collect::<Vec<_>>()[..] {
             ["-"] => None,
@@ -124,6 +129,7 @@ impl Marker {
             [name, size] => Some((name.to_owned(), number(size)?)),
             _ => return Err(corrupt("the line \"manifest\" has the wrong number of fields")),
         };
+
         let tables = lines
             .map(|line| parse_table(line).ok_or_else(|| corrupt(&format!("malformed SST file line {line:?}"))))
             .collect::<Result<Tables, DiskError>>()?;

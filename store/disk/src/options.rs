@@ -192,10 +192,12 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_paranoid_checks(true);
+
     // Commits bypass the write-ahead log, so all column families must reach the disk at the same commit.
     options.set_atomic_flush(true);
     // There is one writer, so inserts need no atomics and sequential inserts can use a hint.
     options.set_allow_concurrent_memtable_write(false);
+
     options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager(WRITE_BUFFERS_BYTES, false));
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(if keyspace.is_on_small_disk() {
@@ -203,18 +205,22 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     } else {
         BACKGROUND_JOBS_MAX
     });
+
     options.set_writable_file_max_buffer_size(TABLE_PIECE_BYTES);
     options.set_bytes_per_sync(TABLE_PIECE_BYTES);
     options.set_compaction_readahead_size(MERGE_READ_BYTES);
     options.set_auto_tuned_ratelimiter(TABLE_BYTES_PER_SECOND_MAX, TABLE_RATE_PERIOD_MICROS, FLUSHES_FIRST);
+
     // Compactions can wait and writes cannot, so compactions run at low CPU priority. Flushes keep theirs.
     let mut environment = Env::new().expect("RocksDB's default environment is always available");
     environment.lower_thread_pool_cpu_priority();
     options.set_env(&environment);
+
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX);
     options.set_max_log_file_size(INFO_LOG_FILE_BYTES_MAX);
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_stats_dump_period_sec(0);
+
     if let Some(listener) = &keyspace.replaced_tables {
         compaction_listener::listen(&mut options, Arc::clone(listener));
     }
@@ -226,15 +232,18 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+
     // A table's index is hundreds of kilobytes and compressed. If the cache cannot hold all indexes, one lookup would
     // read and decompress a whole index. A partitioned index needs only one block.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_pin_top_level_index_and_filter(true);
+
     if column != Column::ByRevision {
         // In `by_revision`, every key looked up exists, and in only one table.
         table.set_bloom_filter(10.0, false);
     }
+
     let mut options = rocksdb::Options::default();
     if column == Column::Current {
         // Every put first looks up the previous version, which usually exists. Without a filter it would search every
@@ -244,6 +253,7 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
         table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         table.set_data_block_hash_ratio(DATA_BLOCK_HASH_RATIO);
     }
+
     options.set_block_based_table_factory(&table);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES.min(keyspace.table_bytes_max as usize));
     options.set_arena_block_size(WRITE_BUFFER_BLOCK_BYTES);
@@ -252,6 +262,7 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
     options.set_disable_auto_compactions(keyspace.compacts_inline);
     options.set_target_file_size_base(keyspace.table_bytes_max);
     options.set_max_bytes_for_level_base(keyspace.table_bytes_max * FIRST_LEVEL_TABLES);
+
     if keyspace.is_on_small_disk() {
         options.set_max_compaction_bytes(keyspace.table_bytes_max * MERGE_TABLES_MAX);
         if matches!(column, Column::Current | Column::ByRevision) {
@@ -273,12 +284,14 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
             options.set_compression_per_level(&COMPRESSION);
         }
     }
+
     if column == Column::ByRevision {
         let table_bytes = keyspace.table_bytes_max.min(HISTORY_TABLE_BYTES_MAX);
         options.set_target_file_size_base(table_bytes);
         options.set_max_compaction_bytes(table_bytes * HISTORY_MERGE_TABLES_MAX);
         options.set_max_bytes_for_level_base(HISTORY_FIRST_LEVEL_BYTES_MAX.min(table_bytes / HISTORY_FIRST_LEVEL_PART));
     }
+
     if matches!(column, Column::ByRevision | Column::Waypoints) {
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW_ENTRIES, DELETIONS_IN_WINDOW_MIN, 0.0);
     }

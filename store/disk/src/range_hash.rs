@@ -103,7 +103,9 @@ impl View {
     /// On a read error.
     pub fn hash_range(&self, from: ScanCursor, bytes_max: u64, pause: impl FnMut()) -> Result<HashRange, DiskError> {
         let mut hash_range = HashRange { from, to: None };
-        let (mut bytes, mut end) = (0, None);
+        let mut bytes = 0;
+        let mut end = None;
+
         self.walk(&hash_range, pause, &mut |column, key, value| {
             if bytes >= bytes_max {
                 // An empty range would never make progress.
@@ -112,12 +114,14 @@ impl View {
                     return Ok(ControlFlow::Break(()));
                 }
             }
+
             bytes += RECORD_BYTES + (key.len() + value.len()) as u64;
             if let Some(old) = self.old_version(ORDER[column], key, value)? {
                 bytes += OLD_VERSION_BYTES + old.value.len() as u64;
             }
             Ok(ControlFlow::Continue(()))
         })?;
+
         hash_range.to = end;
         Ok(hash_range)
     }
@@ -131,10 +135,12 @@ impl View {
         let small = bincode::serialize(&(revision, compacted, cluster_time, alarms, digest))
             .expect("the state is plain data, which bincode can always write");
         let mut sums = BTreeMap::from([(SMALL_STATE, digest::of_record(&[], &small))]);
+
         let mut add = |column, key: &[u8], value: &[u8]| {
             let sum = sums.entry(part(column, key)).or_default();
             *sum = sum.wrapping_add(digest::of_record(key, value));
         };
+
         self.walk(hash_range, pause, &mut |column, key, value| {
             let column = ORDER[column];
             if self.is_common(column, key)? {
@@ -145,6 +151,7 @@ impl View {
             }
             Ok(ControlFlow::Continue(()))
         })?;
+
         Ok(RangeHashes(sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()))
     }
 
@@ -154,15 +161,18 @@ impl View {
         let HashRange { from, to } = hash_range;
         let mut visited: u64 = 0;
         let uncompacted = encoding::revision_key(self.state().compacted.next(), 0);
+
         for (number, column) in ORDER.into_iter().enumerate().skip(from.column) {
             let first: &[u8] = if number == from.column { &from.key } else { &[] };
             let mut iterator = self.iterate_once(column);
             iterator.seek(if column == Column::ByRevision { first.max(&uncompacted) } else { first });
+
             while let Some((key, value)) = iterator.item() {
                 let is_behind = to.as_ref().is_some_and(|to| (number, key) >= (to.column, to.key.as_slice()));
                 if is_behind || visit(number, key, value)?.is_break() {
                     return Ok(());
                 }
+
                 visited += 1;
                 if visited.is_multiple_of(RECORDS_BETWEEN_PAUSES) {
                     pause();
@@ -171,6 +181,7 @@ impl View {
             }
             self.database().finished(&iterator)?;
         }
+
         Ok(())
     }
 

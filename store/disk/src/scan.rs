@@ -49,6 +49,7 @@ pub(crate) fn scan(view: &View, range: &KeyRange, at: Revision, visit: &mut Visi
     if range.is_empty() {
         return Ok(());
     }
+
     let mut ahead = Ahead::new(view);
     if at >= view.state().revision {
         let mut live = LiveKeys::new(view, range)?;
@@ -68,6 +69,7 @@ pub(crate) fn scan(view: &View, range: &KeyRange, at: Revision, visit: &mut Visi
             }
         }
     }
+
     // Whether or not the visitor stopped, nothing is left.
     let (ControlFlow::Continue(()) | ControlFlow::Break(())) = ahead.complete(visit)?;
     Ok(())
@@ -131,14 +133,17 @@ impl<'v> Ahead<'v> {
                 bytes
             }
         };
+
         self.looks += usize::from(!matches!(value, Value::AtHand));
         self.bytes += bytes;
         self.versions.push(version);
+
         let is_full =
             self.looks >= self.looks_max || self.bytes >= AHEAD_BYTES_MAX || self.versions.len() >= AHEAD_VERSIONS_MAX;
         if !is_full {
             return Ok(ControlFlow::Continue(()));
         }
+
         self.looks_max = LOOKUPS_AT_ONCE_MAX.min(2 * self.looks_max);
         self.complete(visit)
     }
@@ -170,6 +175,7 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision, count_max: u64)
     if range.is_empty() {
         return Ok(0);
     }
+
     let mut count = 0;
     if at >= view.state().revision {
         let mut live = LiveKeys::new(view, range)?;
@@ -179,6 +185,7 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision, count_max: u64)
         }
         return Ok(count);
     }
+
     let mut history = HistoryScan::new(view, range, at)?;
     while count < count_max
         && let Some(found) = history.find()?
@@ -222,7 +229,8 @@ impl<'v> LiveKeys<'v> {
             CurrentValue::AtHand(bytes) => (bytes, Value::AtHand),
             CurrentValue::ByRevision { sub, bytes, .. } => (&[][..], Value::Elsewhere { sub, bytes: bytes as usize }),
         };
-        let (key, at_hand) = (self.copies.copy(key), self.copies.copy(at_hand));
+        let key = self.copies.copy(key);
+        let at_hand = self.copies.copy(at_hand);
         let version = encoding::parse_version(key, current.header, |_| at_hand).map_err(malformed)?;
         Ok(Some(Listed { version, value }))
     }

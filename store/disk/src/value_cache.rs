@@ -107,7 +107,8 @@ impl ValueCache {
         for write in applied.iter().flat_map(|applied| &applied.writes) {
             match write {
                 Write::Put { kv, .. } => {
-                    let (hash, record) = (self.hasher.hash_one(&*kv.key), Record::new(kv));
+                    let hash = self.hasher.hash_one(&*kv.key);
+                    let record = Record::new(kv);
                     self.records.write().insert(hash, record);
                 }
                 Write::Delete { prev, .. } => {

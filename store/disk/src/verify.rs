@@ -44,12 +44,15 @@ pub fn verify(dir: &Path) -> Result<Verified, DiskError> {
         manifest::check(&database_dir, recorded)?;
         verify_tables(&database_dir, &marker.tables, u64::MAX)?;
     }
+
     let database = Database::open_read_only(&database_dir, BLOCK_CACHE_BYTES)?;
     database.verify()?;
     let state = crate::keyspace::check_state(&database, &marker, &Options::default())?;
+
     let view = View::new(Arc::new(database), state);
     let counted = count(&view)?;
     agree(&view, &counted)?;
+
     Ok(Verified {
         position: view.position(),
         promised: marker.promised,
@@ -91,6 +94,7 @@ struct Counted {
 
 fn count(view: &View) -> Result<Counted, DiskError> {
     let mut counted = Counted::default();
+
     let mut iterator = view.iterate(Column::Current, None);
     iterator.seek_to_first();
     while let Some((key, value)) = iterator.item() {
@@ -103,6 +107,7 @@ fn count(view: &View) -> Result<Counted, DiskError> {
                 format!("{} has mod revision {mod_revision}, which is after the current revision", key.escape_ascii());
             return Err(view.database().corrupt(reason));
         }
+
         counted.current += 1;
         counted.digest = counted.digest.wrapping_add(digest::of_current(key, &found));
         if !lease.is_none() {
@@ -111,6 +116,7 @@ fn count(view: &View) -> Result<Counted, DiskError> {
         iterator.next();
     }
     view.database().finished(&iterator)?;
+
     let mut iterator = view.iterate(Column::LeaseKeys, None);
     iterator.seek_to_first();
     while let Some(entry) = iterator.key() {
@@ -118,12 +124,14 @@ fn count(view: &View) -> Result<Counted, DiskError> {
         iterator.next();
     }
     view.database().finished(&iterator)?;
+
     let mut iterator = view.iterate_once(Column::ByRevision);
     iterator.seek_to_first();
     while let Some((entry, value)) = iterator.item() {
         let malformed = |_| view.database().malformed(Column::ByRevision);
         let (revision, _) = encoding::parse_revision_key(entry).map_err(malformed)?;
         let change = encoding::parse_change(value).map_err(malformed)?;
+
         counted.bytes += change_bytes(change.key);
         if change.kind == EventKind::Put {
             counted.bytes += version_bytes(change.key, change.value().len());
@@ -132,6 +140,7 @@ fn count(view: &View) -> Result<Counted, DiskError> {
         iterator.next();
     }
     view.database().finished(&iterator)?;
+
     view.versions(&mut |_| {
         counted.versions += 1;
         std::ops::ControlFlow::Continue(())
@@ -155,16 +164,23 @@ fn lives(view: &View, revision: Revision, change: &Change<'_>) -> Result<bool, D
 fn agree(view: &View, counted: &Counted) -> Result<(), DiskError> {
     let differs = |reason: String| Err(view.database().corrupt(reason));
     let Counted { current, leased, bytes, lease_keys, living_versions, .. } = counted;
+
     if living_versions != current {
         return differs(format!("{current} live keys, but the history has {living_versions}"));
     }
     if counted.digest != view.state().digest {
         return differs("the digest of the live keys does not match the stored digest".to_owned());
     }
-    let (held, found) = (view.state().held, Held { keys: *current, bytes: *bytes });
+
+    let held = view.state().held;
+    let found = Held { keys: *current, bytes: *bytes };
     if held != found {
-        return differs(format!("size counters mismatch: stored {held:?}, found {found:?}"));
+        return differs(format!(
+            "size counters mismatch: stored {} keys and {} bytes, found {} keys and {} bytes",
+            held.keys, held.bytes, found.keys, found.bytes
+        ));
     }
+
     if lease_keys.count != leased.count {
         return differs(format!(
             "{} keys are attached to leases, but the lease index has {}",

@@ -57,6 +57,7 @@ impl View {
     ) -> Result<(), DiskError> {
         let malformed = |Malformed| self.database().malformed(Column::ByRevision);
         let compacted = self.state().compacted;
+
         let mut iterator = self.iterate_once(Column::ByRevision);
         iterator.seek_to_first();
         while let Some((entry, value)) = iterator.item() {
@@ -68,6 +69,7 @@ impl View {
                 EventKind::Put if revision <= compacted && !is_kept(change.key, revision)? => None,
                 EventKind::Put => Some(VersionChange::Put(change.version().map_err(malformed)?)),
             };
+
             if let Some(change) = change
                 && visit(Version { revision, sub, change }).is_break()
             {
@@ -75,6 +77,7 @@ impl View {
             }
             iterator.next();
         }
+
         self.database().finished(&iterator)
     }
 }

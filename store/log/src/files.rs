@@ -285,11 +285,14 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("file");
             let file = LocalFiles.create(&path).unwrap();
-            let (mut written, mut prepared) = (Vec::new(), 0);
+            let mut written = Vec::new();
+            let mut prepared = 0;
+
             for (number, step) in steps.into_iter().enumerate() {
                 match step {
                     Step::Append(length) => {
-                        let (bytes, offset) = (vec![number as u8 + 1; length], written.len() as u64);
+                        let bytes = vec![number as u8 + 1; length];
+                        let offset = written.len() as u64;
                         if number % 4 == 0 || !file.write_prepared(&bytes, offset).unwrap() {
                             file.write_all_at(&bytes, offset).unwrap();
                         }
@@ -308,6 +311,7 @@ mod tests {
                         file.set_len(written.len() as u64).unwrap();
                     }
                 }
+
                 let found = fs::read(&path).unwrap();
                 prop_assert_eq!(&found[..written.len()], &written[..]);
                 prop_assert!(found[written.len()..].iter().all(|byte| *byte == 0));
@@ -322,7 +326,8 @@ mod tests {
     #[test]
     fn created_files_and_directories_are_owner_only() {
         let dir = tempfile::tempdir().unwrap();
-        let (above, below) = (dir.path().join("a"), dir.path().join("a/b"));
+        let above = dir.path().join("a");
+        let below = dir.path().join("a/b");
         make_dirs(&below).unwrap();
         assert_eq!((mode(&above), mode(&below)), (0o700, 0o700));
         let path = |name: &str| below.join(name);

@@ -130,15 +130,18 @@ impl<E: LogEntry> Log<E> {
         let Some(lock) = files.lock(&lock_path).map_err(LogError::io(&lock_path))? else {
             return Err(LogError::InUse { dir });
         };
+
         let facts = StateFile::read(&*files, &dir)?;
         let first_index = facts.purged.as_ref().map_or(0, |(index, _)| index + 1);
         let segments = open_segments(&*files, &dir, first_index)?;
         let next_index = segments.back().map_or(first_index, |segment| segment.next_index().max(first_index));
         let synced_bytes = segments.back().map_or(0, |segment| segment.size_bytes);
+
         if let Some(segment) = segments.back() {
             // Sync what a crashed process wrote but did not sync, since it is relied on from here.
             segment.file.sync_all().map_err(LogError::io(&segment.path))?;
         }
+
         let (commit_hint, committed) = CommitHint::open(&*files, &dir)?;
         if let Some((index, _)) = &committed
             && *index >= next_index
@@ -148,6 +151,7 @@ impl<E: LogEntry> Log<E> {
             return Err(LogError::Cut { dir, last, committed: *index });
         }
         let committed_index = committed.as_ref().map_or(0, |(index, _)| *index);
+
         let shared = Arc::new(Shared {
             queue: Queue::new(),
             busy_since: Mutex::new(None),
@@ -169,6 +173,7 @@ impl<E: LogEntry> Log<E> {
                 truncations: 0,
             }),
         });
+
         let writer = Writer {
             files: files.clone(),
             dir: dir.clone(),
@@ -183,6 +188,7 @@ impl<E: LogEntry> Log<E> {
             hinted: committed_index,
             commit_hint,
         };
+
         let thread = files.start(Box::new(writer)).map_err(LogError::io(&dir))?;
         let writer = Mutex::new(thread);
         Ok(Self { handle: Arc::new(Handle { dir, shared, writer, files, _lock: lock }) })
@@ -222,10 +228,12 @@ impl<E: LogEntry> Log<E> {
                 want += 1;
                 weight_bytes += entry.weight_bytes();
             }
+
             state.cache.extend(entries.iter().cloned());
             state.cache_bytes += weight_bytes;
             state.next_index = want;
         }
+
         let done: Done = Box::new(done);
         self.handle.shared.queue.push(Command::Append { entries, done }, weight_bytes)
     }
@@ -319,6 +327,7 @@ impl<E: LogEntry> Log<E> {
                 Source::Memory(entries) => return Ok(entries),
                 Source::Disk(extent, first_index) => (extent, first_index),
             };
+
             let read = extent.read().and_then(|payloads| {
                 payloads
                     .into_iter()
@@ -332,6 +341,8 @@ impl<E: LogEntry> Log<E> {
                     })
                     .collect()
             });
+
+            // The file was read without the lock, so a truncation may have replaced these entries.
             let truncated = self.handle.shared.state.lock().truncations != truncations;
             if !truncated || attempt == READ_ATTEMPTS_MAX {
                 return read;
@@ -487,6 +498,7 @@ impl<E: LogEntry> State<E> {
         if start >= end {
             return Source::Memory(Vec::new());
         }
+
         let cache_first = self.cache_first();
         if start >= cache_first {
             let mut bytes: usize = 0;
@@ -502,9 +514,11 @@ impl<E: LogEntry> State<E> {
                 .collect();
             return Source::Memory(entries);
         }
+
         let at = self.segments.partition_point(|segment| segment.next_index() <= start);
         let segment = &self.segments[at];
         let limit = end.min(segment.next_index());
+
         // The last record that starts within the limit, but at least one.
         let first = (start - segment.first_index) as usize;
         let begin = u64::from(segment.offsets[first]);
@@ -527,11 +541,13 @@ fn open_segments(files: &dyn Files, dir: &std::path::Path, first_index: u64) -> 
         }
         segments.extend(Segment::open(files, &path, index, position + 1 == count)?);
     }
+
     if let Some(first) = segments.front()
         && first.first_index > first_index
     {
         return Err(LogError::MissingSegment { dir: dir.to_path_buf(), index: first_index });
     }
+
     // A crash may have occurred between recording a purge and removing its segments.
     while segments.front().is_some_and(|segment| segment.next_index() < first_index)
         || (segments.len() > 1 && segments[0].next_index() <= first_index)
@@ -540,6 +556,7 @@ fn open_segments(files: &dyn Files, dir: &std::path::Path, first_index: u64) -> 
             files.remove(&segment.path).map_err(LogError::io(&segment.path))?;
         }
     }
+
     segment::sync_dir(files, dir)?;
     Ok(segments)
 }

@@ -64,16 +64,19 @@ pub(crate) fn scan(file: &[u8], offset: usize) -> Scan {
     if rest.len() < HEADER_BYTES {
         return Scan::Torn("the file ends within a record's header");
     }
+
     let Some(header) = header(rest) else {
         if has_zero_sector(file, offset, offset + HEADER_BYTES) {
             return Scan::Torn("a record's header was not written");
         }
         return Scan::Bad("a record's header has a wrong checksum");
     };
+
     let end = HEADER_BYTES + header.length as usize;
     if rest.len() < end {
         return Scan::Torn("the file ends within a record");
     }
+
     if crc32c::crc32c(&rest[HEADER_BYTES..end]) != header.payload_crc {
         if has_zero_sector(file, offset, offset + end) {
             return Scan::Torn("a record was not written completely");

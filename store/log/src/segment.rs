@@ -61,11 +61,13 @@ impl Segment {
             }
             return Err(header_error(path, &bytes, first_index));
         }
+
         let (offsets, end) = Self::scan(path, &bytes, first_index, last)?;
         let file = files.open(path, false).map_err(LogError::io(path))?;
         if end < bytes.len() {
             file.set_len(end as u64).and_then(|()| file.sync_all()).map_err(LogError::io(path))?;
         }
+
         if last {
             // After a failed sync the kernel marks unwritten pages clean, and the next sync skips them. So everything
             // after the last record's `synced` offset is rewritten before it is relied on.
@@ -73,6 +75,7 @@ impl Segment {
             let from = last_header.map_or(0, |header| header.synced as usize).min(end);
             file.write_all_at(&bytes[from..end], from as u64).map_err(LogError::io(path))?;
         }
+
         Ok(Some(Self { path: path.to_path_buf(), file, first_index, offsets, size_bytes: end as u64 }))
     }
 
@@ -85,6 +88,7 @@ impl Segment {
             if last && bytes[at..].iter().all(|byte| *byte == 0) {
                 break;
             }
+
             match record::scan(bytes, at) {
                 Scan::Record(header) => {
                     let expected = first_index + offsets.len() as u64;
@@ -104,6 +108,7 @@ impl Segment {
                 }
             }
         }
+
         Ok((offsets, at))
     }
 
@@ -155,6 +160,7 @@ impl Extent {
         let mut buffer = vec![0; self.len_bytes() as usize];
         self.file.read_exact_at(&mut buffer, self.start).map_err(LogError::io(&self.path))?;
         let buffer = Bytes::from(buffer);
+
         let mut payloads = Vec::new();
         let mut at = 0;
         while at < buffer.len() {
@@ -165,13 +171,16 @@ impl Extent {
             if end > buffer.len() || header.index != self.first_index + payloads.len() as u64 {
                 return Err(self.damaged(at, "unexpected record"));
             }
+
             let payload = buffer.slice(at + HEADER_BYTES..end);
             if crc32c::crc32c(&payload) != header.payload_crc {
                 return Err(self.damaged(at, "a record has a wrong checksum"));
             }
+
             payloads.push(payload);
             at = end;
         }
+
         Ok(payloads)
     }
 

@@ -38,6 +38,7 @@ impl StateFile {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(LogError::io(&path)(error)),
         };
+
         if bytes.len() < HEADER_BYTES {
             return Err(LogError::corrupt(&path, bytes.len() as u64, "the file is truncated"));
         }
@@ -50,6 +51,7 @@ impl StateFile {
         if bytes[12..16] != crc32c::crc32c(&bytes[HEADER_BYTES..]).to_le_bytes() {
             return Err(LogError::corrupt(&path, 12, "wrong checksum"));
         }
+
         bincode::deserialize(&bytes[HEADER_BYTES..])
             .map_err(|error| LogError::corrupt(&path, HEADER_BYTES as u64, error.to_string()))
     }

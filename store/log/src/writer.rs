@@ -80,6 +80,7 @@ impl<E: LogEntry> Writer<E> {
                 self.shared.queue.close("stopped");
                 return false;
             }
+
             *self.shared.busy_since.lock() = Some(Instant::now());
             let done = self.execute(command, &mut commands);
             *self.shared.busy_since.lock() = None;
@@ -89,6 +90,7 @@ impl<E: LogEntry> Writer<E> {
                 return false;
             }
         }
+
         true
     }
 
@@ -98,6 +100,7 @@ impl<E: LogEntry> Writer<E> {
             Command::Append { entries, done } => {
                 let mut dones = vec![done];
                 let mut result = self.write(&entries);
+                // Group commit: consecutive appends share one fsync.
                 while result.is_ok()
                     && let Some(Command::Append { .. }) = rest.front()
                     && let Some(Command::Append { entries, done }) = rest.pop_front()
@@ -105,8 +108,10 @@ impl<E: LogEntry> Writer<E> {
                     dones.push(done);
                     result = self.write(&entries);
                 }
+
                 let result = result.and_then(|()| self.flush_durably());
                 self.report(dones, result.clone());
+
                 if self.buffer.capacity() > BUFFER_KEEP_BYTES {
                     self.buffer = Vec::new();
                 }
@@ -172,6 +177,7 @@ impl<E: LogEntry> Writer<E> {
                 self.flush()?;
                 at = self.end_of_active().0;
             }
+
             let start = self.buffer.len();
             self.buffer.resize(start + HEADER_BYTES, 0);
             let unstorable = |reason| LogError::Unstorable { index, reason };
@@ -179,9 +185,11 @@ impl<E: LogEntry> Writer<E> {
             if self.buffer.len() - start > PAYLOAD_BYTES_MAX {
                 return Err(unstorable(format!("more than {PAYLOAD_BYTES_MAX} bytes")));
             }
+
             record::seal(&mut self.buffer, start, index, self.synced_bytes);
             self.buffered.push((at + start as u64) as u32);
         }
+
         Ok(())
     }
 
@@ -261,11 +269,14 @@ impl<E: LogEntry> Writer<E> {
         let Some((file, path, size)) = self.active() else { return Ok(()) };
         // Whole blocks allow direct I/O.
         let end = (size + step).next_multiple_of(step.clamp(1, BLOCK_BYTES as u64));
-        let (from, to) = (self.prepared_bytes.max(size), end.min(self.segment_bytes_max));
+        let from = self.prepared_bytes.max(size);
+        let to = end.min(self.segment_bytes_max);
+
         // The failpoint's entries would be synced with the zeros.
         if from - size >= step / PREPARED_LEFT_PART || to <= from || is_enabled(Failpoint::SkipFsync) {
             return Ok(());
         }
+
         let prepared = file.prepare(from, to);
         // If the disk is full, appends fall back to extending the file.
         self.prepared_bytes = to;
@@ -301,6 +312,7 @@ impl<E: LogEntry> Writer<E> {
     fn truncate_from(&mut self, index: u64) -> Result<(), LogError> {
         // First, so that readers do not look for entries in removed segments.
         self.shared.state.lock().truncate_cache(index);
+
         loop {
             let removed = {
                 let mut state = self.shared.state.lock();
@@ -313,11 +325,13 @@ impl<E: LogEntry> Writer<E> {
                     Some(_) => state.segments.pop_back(),
                 }
             };
+
             if let Some(segment) = removed {
                 self.files.remove(&segment.path).map_err(LogError::io(&segment.path))?;
                 sync_dir(&*self.files, &self.dir)?;
             }
         }
+
         let state = self.shared.state.lock();
         self.synced_bytes = state.segments.back().map_or(0, |segment| segment.size_bytes);
         self.prepared_bytes = self.synced_bytes;
@@ -326,13 +340,16 @@ impl<E: LogEntry> Writer<E> {
 
     /// Records the purge, then removes the segments that lie wholly below it.
     fn purge(&mut self, index: u64, marker: Vec<u8>) -> Result<(), LogError> {
+        // Record the purge first. Otherwise a crash would leave a log that seems to have lost segments.
         self.facts.purged = Some((index, marker));
         self.facts.write(&*self.files, &self.dir)?;
+
         let shared = self.shared.clone();
         self.files.report(Box::new(move || {
             let mut state = shared.state.lock();
             state.flushed_next = state.flushed_next.max(index + 1);
         }));
+
         let mut removed = Vec::new();
         {
             let mut state = self.shared.state.lock();
@@ -348,6 +365,7 @@ impl<E: LogEntry> Writer<E> {
                 self.prepared_bytes = 0;
             }
         }
+
         for segment in &removed {
             self.files.remove(&segment.path).map_err(LogError::io(&segment.path))?;
         }

@@ -205,12 +205,14 @@ fn torn_last_record_is_truncated_and_appends_continue() {
 fn every_flipped_bit_is_rejected_with_its_offset() {
     let dir = TempDir::new().unwrap();
     filled(dir.path(), 20);
+
     for path in segments(dir.path()) {
         let whole = fs::read(&path).unwrap();
         for at in (0..whole.len()).step_by(7) {
             let mut bad = whole.clone();
             bad[at] ^= 16;
             fs::write(&path, &bad).unwrap();
+
             match Log::<Item>::open(options(dir.path())) {
                 Err(LogError::Corrupt { path: named, offset, .. }) => {
                     assert_eq!(named, path);
@@ -253,21 +255,25 @@ fn zeros_are_a_torn_write_in_the_last_batch_and_corruption_before_it() {
 
 #[test]
 fn preallocated_zeros_after_a_kill_are_no_entry_and_hide_no_corruption() {
-    let (dir, left) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let left = TempDir::new().unwrap();
     let log = open(dir.path());
     let items: Vec<Item> = (0..6).map(|index| item(index, 9)).collect();
     // An append completes before preallocation for the next one, which waits for it.
     items.iter().for_each(|item| append(&log, std::slice::from_ref(item)));
+
     for entry in fs::read_dir(dir.path()).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), left.path().join(entry.file_name())).unwrap();
     }
+
     let path = segments(left.path()).pop().unwrap();
     let found = fs::read(&path).unwrap();
     let record = 28 + 8 + items[5].1.len();
     let end = 24 + items.len() * record;
     assert!(found.len() > end && found[end..].iter().all(|byte| *byte == 0), "{} bytes", found.len());
     assert_eq!(all(&open(left.path())), items);
+
     for at in end - record..end {
         let mut bad = found.clone();
         bad[at] ^= 16;
@@ -359,6 +365,7 @@ proptest! {
         let mut log = open_with(dir.path(), segment_bytes_max);
         let mut model: Vec<Item> = Vec::new();
         let mut first = 0u64;
+
         for step in steps {
             let next = first + model.len() as u64;
             match step {
@@ -383,6 +390,7 @@ proptest! {
                     log = open_with(dir.path(), segment_bytes_max);
                 }
             }
+
             prop_assert_eq!(all(&log), model.clone());
             prop_assert_eq!(log.last_index(), (first + model.len() as u64).checked_sub(1));
         }

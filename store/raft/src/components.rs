@@ -49,6 +49,7 @@ impl Components {
         let leases = LeaseService { node: node.clone(), reads: reads.clone(), renewals };
         let reconfigurator =
             Reconfigurator { node: node.clone(), reads: reads.clone(), limits, reconfiguring: Arc::default() };
+
         let bootstrap = Bootstrap {
             node: node.clone(),
             reads: reads.clone(),
@@ -56,10 +57,12 @@ impl Components {
             metadata_file: metadata_file.clone(),
             first_members: Arc::new(first_members),
         };
+
         let removal = RemovalMonitor { node: node.clone(), metadata_file, exit_signal };
         let stall = StallMonitor { node: node.clone(), reconfigurator: reconfigurator.clone() };
         let campaign = Campaign::new(node.clone());
         let gc = GarbageCollector { node: node.clone() };
+
         (Self { node, reads, proposer, leases, reconfigurator, bootstrap, removal, stall, campaign, gc }, renewal_queue)
     }
 
@@ -68,23 +71,29 @@ impl Components {
         let node = &self.node;
         let feed = node.feed().clone();
         node.spawn_for_callers(async move { feed.fan_out().await });
+
         node.spawn(self.proposer.clone().run());
         node.spawn(run_rounds(self.reads.clone()));
         node.spawn(renewals::run(self.leases.clone(), renewal_queue));
         node.spawn(expiry::run(self.leases.clone()));
         node.spawn(follow_leadership(node.clone()));
         node.spawn(self.leases.clone().follow_leases());
+
         node.spawn(self.gc.clone().purge_log());
         node.spawn(self.gc.clone().clean_keyspace());
         node.spawn(self.gc.clone().count_keys());
+
         node.spawn(self.reconfigurator.clone().settle_voters());
         node.spawn(self.stall.clone().yield_when_stalled());
         node.spawn(fast_failover::detect_dead_leaders(node.clone()));
         node.spawn(self.campaign.clone().run());
+
         node.spawn(self.removal.clone().stop_on_exit_signal());
         node.spawn(self.removal.clone().follow_own_entry());
         node.spawn(self.removal.clone().ask_about_removal());
-        let (bootstrap, exit_signal) = (self.bootstrap.clone(), self.removal.exit_signal.clone());
+
+        let bootstrap = self.bootstrap.clone();
+        let exit_signal = self.removal.exit_signal.clone();
         node.spawn(async move {
             if let Err(error) = bootstrap.enter(is_new_cluster).await {
                 exit_signal.note(&error.to_string());

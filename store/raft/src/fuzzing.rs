@@ -126,12 +126,14 @@ pub type WireSeed = (u16, Vec<u8>);
 pub fn wire_seeds(commands: &[Command]) -> Result<Vec<WireSeed>, Box<dyn std::error::Error>> {
     let vote = Vote::new(3, 1);
     let mut seeds = Vec::new();
+
     for command in commands {
         seeds.push((0, wire::encode(command)?));
     }
     for entry in entries(commands) {
         seeds.push((2, wire::encode(&entry)?));
     }
+
     let request: AppendEntriesRequest<TypeConfig> = AppendEntriesRequest {
         vote,
         prev_log_id: Some(log_id(1)),
@@ -140,24 +142,30 @@ pub fn wire_seeds(commands: &[Command]) -> Result<Vec<WireSeed>, Box<dyn std::er
     };
     seeds.push((3, wire::encode(&request)?));
     seeds.push((6, wire::encode(&VoteMessage { vote, last_log_id: Some(log_id(7)), is_leadership_transfer: false })?));
+
     let add = MembershipChange::Add { peer_urls: vec!["http://m4:2380".to_owned()], is_learner: true };
     seeds.push((10, wire::encode(&add)?));
     seeds.push((12, wire::encode(&membership())?));
+
     let meta = SnapshotMeta { last_log_id: Some(log_id(9)), last_membership: membership() };
     seeds.push((13, wire::encode(&meta)?));
     seeds.push((14, wire::encode(&vote)?));
     seeds.push((15, wire::encode(&checkpoint(&[("CURRENT", b"MANIFEST-000001\n")]))?));
+
     let mut metadata = MemberMetadata::new(Identity { member: 1, cluster: 2 });
     metadata.incarnation = 7;
     metadata.witnesses.insert(2, 9);
     seeds.push((16, wire::encode(&metadata)?));
+
     let about = question::About::Term(TermRequest {});
     seeds.push((17, Question { number: 1, about: Some(about) }.encode_to_vec()));
     let about = answer::About::Refusal(Refusal { code: 14, message: "etcdserver: no leader".to_owned() });
     seeds.push((18, Answer { number: 1, about: Some(about) }.encode_to_vec()));
+
     let member = MemberEntry { id: 1, peer_urls: vec!["http://m1:2380".to_owned()], ..MemberEntry::default() };
     seeds.push((19, MembersResponse { cluster: 2, members: vec![member] }.encode_to_vec()));
     seeds.push((20, GreetResponse { cluster: 2, member: 1, ..GreetResponse::default() }.encode_to_vec()));
+
     Ok(seeds)
 }
 
@@ -181,12 +189,14 @@ pub fn read_log(files: Arc<dyn Files>, dir: &Path) -> Result<u64, String> {
     let text = |error: &dyn std::error::Error| error.to_string();
     let options = LogOptions { dir: dir.to_owned(), segment_bytes_max: 1 << 16, cache_bytes_max: 0 };
     let log: Log<StoredEntry> = Log::open_in(files, options).map_err(|error| text(&error))?;
+
     if let Some(vote) = log.vote() {
         wire::decode::<Vote>(&vote).map_err(|error| text(&error))?;
     }
     for (_, marker) in log.purged().into_iter().chain(log.committed()) {
         wire::decode::<LogId>(&marker).map_err(|error| text(&error))?;
     }
+
     let mut next = log.first_index();
     let mut count = 0;
     loop {

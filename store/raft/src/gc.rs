@@ -49,10 +49,12 @@ impl GarbageCollector {
             if self.node.raft().trigger().snapshot().await.is_err() {
                 return;
             }
+
             let covered = |metrics: &openraft::RaftMetrics<TypeConfig>| {
                 metrics.snapshot.is_some_and(|snapshot| snapshot.index >= applied)
             };
             let waited = self.node.raft().wait(Some(SNAPSHOT_TIMEOUT)).metrics(covered, "a snapshot").await;
+
             let retention = &self.node.machine().retention;
             let alarms = self.node.machine().keyspace.view().alarms();
             let is_short = alarms.iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
@@ -60,6 +62,7 @@ impl GarbageCollector {
                 1.. if !is_short => retention.log_kept_sending_bytes,
                 _ => retention.log_kept_bytes,
             };
+
             match (waited, self.node.machine().log.purgeable(kept_bytes)) {
                 (Ok(_), Some(upto)) => {
                     if self.node.raft().trigger().purge_log(upto.min(applied)).await.is_err() {
@@ -79,13 +82,16 @@ impl GarbageCollector {
 
     /// Removes old versions after compactions, in steps.
     pub async fn clean_keyspace(self) {
-        let (mut flushed, mut pace) = (0, Pace::EASY);
+        let mut flushed = 0;
+        let mut pace = Pace::EASY;
+
         loop {
             let keyspace = self.node.keyspace();
             // Under NOSPACE there are no writes to delay, and clients are waiting for the space.
             let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
             pace.keep_up_with(keyspace.revisions_to_clean());
             let patience = if is_awaited { Duration::ZERO } else { pace.period(COMPACTION_STEP_EVENTS_MAX) };
+
             let begun = Instant::now();
             match self.clean_step(patience.min(YIELD_TIME_MAX)).await {
                 Ok(CompactionStep::More { .. }) if is_awaited => {}
@@ -98,6 +104,7 @@ impl GarbageCollector {
                         flushed = removed;
                         self.flush_removals().await;
                     }
+
                     self.node.machine().compacted.notified().await;
                 }
                 Err(error) => {
@@ -120,16 +127,19 @@ impl GarbageCollector {
         let revision = || self.node.keyspace().view().current_revision();
         let begun_at = revision();
         let mut seen = begun_at;
+
         loop {
             let next_step = Instant::now() + AWAITED_PERIOD;
             if timeout(AWAITED_STEP_TIMEOUT, self.clean_step(YIELD_TIME_MAX)).await?? == CompactionStep::Done {
                 break;
             }
+
             let latest = revision();
             if std::mem::replace(&mut seen, latest) != latest {
                 sleep_until(next_step).await;
             }
         }
+
         if revision() == begun_at {
             let keyspace = self.node.keyspace().clone();
             blocking(move || keyspace.reclaim()).await?;

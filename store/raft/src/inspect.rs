@@ -38,6 +38,7 @@ pub(crate) fn logged(log: &Log<StoredEntry>, from: u64) -> Result<Vec<LoggedEntr
             EntryPayload::Membership(membership) => Some(membership.nodes().map(|(id, _)| *id).collect()),
             EntryPayload::Blank | EntryPayload::Normal(_) => None,
         };
+
         Ok(LoggedEntry {
             members,
             index: stored.0.log_id.index,
@@ -49,5 +50,6 @@ pub(crate) fn logged(log: &Log<StoredEntry>, from: u64) -> Result<Vec<LoggedEntr
             },
         })
     });
+
     logged.collect()
 }

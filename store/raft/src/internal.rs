@@ -16,3 +16,8 @@ pub fn election_timeout(member: &Member) -> Duration {
 pub fn latencies(member: &Member) -> Latencies {
     member.0.node.latencies()
 }
+
+/// Waits for the next turn of a periodic check, at which the member's other checks are due too.
+pub async fn poll_tick(member: &Member, period: Duration) {
+    member.0.node.timer().grid.tick(period).await;
+}

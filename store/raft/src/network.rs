@@ -1,4 +1,10 @@
 //! openraft's network over the peer service.
+//!
+//! Entries go over one pipelined stream per follower, which fails if they stay unacknowledged too long. Heartbeats and
+//! snapshots have their own connections. A commit index update waits briefly for the next entries, unless a reader
+//! needs it, and every commit index is recorded in `Peers` before it is sent. Votes and heartbeats are awaited for
+//! several election timeouts, since a retry would be just as late. A checkpoint is created only for a reachable peer,
+//! and is never sent under the vote of an earlier term.
 
 use std::{
     pin::{Pin, pin},
@@ -203,6 +209,7 @@ fn piggyback_commits(
     let state = (input.fuse(), proposals, 0, Streak::default());
     stream::unfold(state, |(mut input, proposals, told, mut streak)| async move {
         let mut request = input.next().await?;
+
         if request.entries.is_empty() && (streak.is_long() || proposals.is_busy()) {
             let until = Instant::now() + COMMIT_WAIT_MAX;
             while request.entries.is_empty() {
@@ -217,6 +224,7 @@ fn piggyback_commits(
                 }
             }
         }
+
         if !request.entries.is_empty() {
             streak.note();
         }
@@ -233,6 +241,7 @@ fn with_response_timeout(
 ) -> impl Stream<Item = Rpc<AppendResult>> + Send {
     stream::unfold(Some((answers, sent, None)), |state| async move {
         let (mut answers, sent, mut taken) = state?;
+
         loop {
             let owes = taken.is_none_or(|taken| taken < sent.load(Ordering::Relaxed));
             match timeout(ANSWER_MAX, answers.next()).await {
@@ -324,6 +333,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if self.purpose == Purpose::Heartbeat {
             return stream_append_sequential(self, input, option);
         }
+
         Box::pin(async move {
             // openraft applies its backoff while producing a request, so wait for one before connecting. Otherwise a
             // peer that refuses connections would be retried without a pause.
@@ -331,10 +341,14 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             if Pin::new(&mut input).peek().await.is_none() {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             }
+
             let mut client = self.client()?;
-            let (sent, received) = (self.counts.clone(), self.counts.clone());
+            let sent = self.counts.clone();
+            let received = self.counts.clone();
             let last_sent = Arc::new(AtomicU64::new(0));
-            let (last, peers) = (last_sent.clone(), self.peers.clone());
+            let last = last_sent.clone();
+            let peers = self.peers.clone();
+
             let requests = Box::pin(piggyback_commits(input, self.proposals.clone()))
                 .map(move |request| {
                     if let Some(entry) = request.entries.last() {
@@ -351,9 +365,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                     std::future::ready(frame.is_ok())
                 })
                 .filter_map(|frame| std::future::ready(frame.ok()));
+
             // Setting up takes a round trip; a stream that stops answering is noticed by HTTP/2 keep-alive.
             let call = async move { client.append(requests).await.map_err(|status| failure(&status)) };
             let responses = within(&self.timer, call).await?.into_inner();
+
             let results = responses
                 .inspect_ok(move |frame| received.received(frame.body.len()))
                 .map(|response| reply(response.map(Response::new)));
@@ -387,25 +403,32 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
-        let (machine, peers, counts, to) = (self.machine.clone(), self.peers.clone(), self.counts.clone(), self.to);
+        let machine = self.machine.clone();
+        let peers = self.peers.clone();
+        let counts = self.counts.clone();
+        let to = self.to;
         let timer = self.timer.clone();
+
         let call = async move {
             // Create the checkpoint only for a reachable peer.
             probe(&timer, &mut client).await?;
             let _sending = machine.counts.snapshots_sending.hold();
             let snapshot = machine.snapshot_to_send().await.map_err(|error| Unreachable::new(&error))?;
+
             // The checkpoint is newer than the one openraft asked for. A deposed leader must not send a later term's
             // state under its old vote.
             let term = snapshot.meta.last_log_id.as_ref().map_or(0, |id| position(id).term);
             if term > vote.leader_id.term {
                 return Err(ReplicationClosed::new("leadership lost").into());
             }
+
             peers.tell_commit(snapshot.meta.last_log_id.as_ref());
             let sending = counts.snapshots_sent.begin();
             let parts =
                 snapshot::send(&vote, &snapshot.meta, snapshot.snapshot).map_err(|error| NetworkError::new(&error))?;
             let taken = client.install_snapshot(parts).await;
             sending.end(taken.is_ok());
+
             if let Err(status) = &taken
                 && status.code() == Code::Aborted
             {
@@ -414,6 +437,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             }
             reply(taken).map_err(StreamingError::from)
         };
+
         tokio::select! {
             result = call => result,
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -482,8 +506,10 @@ mod tests {
         let committed = |request: Option<AppendEntriesRequest<TypeConfig>>| {
             request.map(|request| (request.leader_commit.unwrap().index, request.entries.len()))
         };
+
         send(request(1, 0));
         assert_eq!(committed(sent.next().now_or_never().unwrap()), Some((1, 0)), "nothing else is coming");
+
         let (reply, _answer) = oneshot::channel();
         let command = Command::Compact { revision: Revision(1) };
         proposals.push([command], Instant::now(), Reply::One(reply)).unwrap();
@@ -491,12 +517,14 @@ mod tests {
         assert!(sent.next().now_or_never().is_none());
         send(request(3, 1));
         assert_eq!(committed(sent.next().await), Some((3, 1)));
+
         send(request(4, 0));
         assert!(sent.next().now_or_never().is_none());
         proposals.want_commit(3);
         assert!(sent.next().now_or_never().is_none(), "known already");
         proposals.want_commit(4);
         assert_eq!(committed(sent.next().now_or_never().unwrap()), Some((4, 0)));
+
         send(request(5, 0));
         let begun = Instant::now();
         assert_eq!(committed(sent.next().await), Some((5, 0)));

@@ -117,8 +117,10 @@ impl Raft for PeerService {
     type AskStream = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
 
     async fn append(&self, request: Request<Streaming<Frame>>) -> Result<Response<Self::AppendStream>, Status> {
-        let (node, counts) = (self.0.node.clone(), self.counts(request.metadata()));
+        let node = self.0.node.clone();
+        let counts = self.counts(request.metadata());
         let log = node.machine().log.clone();
+
         let requests = request
             .into_inner()
             .inspect_ok(move |frame| counts.received(frame.body.len()))
@@ -142,9 +144,12 @@ impl Raft for PeerService {
                     request
                 }
             });
+
         // A request without entries only updates the commit index, and its response repeats the last one. It is useful
         // only as a sign of life when responses are rare.
-        let (mut told, mut told_at, mut is_rare) = (None, Instant::now(), true);
+        let mut told = None;
+        let mut told_at = Instant::now();
+        let mut is_rare = true;
         let news = self.0.node.raft().stream_append(requests).filter(move |result| {
             let Ok(Ok(matching)) = result else { return ready(true) };
             let is_news = told.replace(*matching) != Some(*matching);
@@ -153,6 +158,7 @@ impl Raft for PeerService {
             }
             ready(is_news || is_rare)
         });
+
         let results = news.map(|result| match result {
             Ok(result) => {
                 frame::<AppendResult>(&result.map_err(Into::into)).map_err(|error| Status::internal(error.to_string()))
@@ -163,7 +169,8 @@ impl Raft for PeerService {
     }
 
     async fn ask(&self, request: Request<Streaming<Question>>) -> Result<Response<Self::AskStream>, Status> {
-        let (service, from) = (self.clone(), id_in(request.metadata(), FROM_KEY).unwrap_or(0));
+        let service = self.clone();
+        let from = id_in(request.metadata(), FROM_KEY).unwrap_or(0);
         let answers = request.into_inner().map(move |question| {
             let service = service.clone();
             async move { service.answer(from, question?).await }
@@ -281,6 +288,7 @@ impl PeerService {
             // The peer's next stream is rejected with the reason.
             return Err(Status::unavailable("the calling member was removed"));
         }
+
         let about = match question.about {
             Some(question::About::Term(_)) => {
                 Ok(answer::About::Term(TermResponse { term: self.0.node.term_of_vote() }))
@@ -297,6 +305,7 @@ impl PeerService {
             }
             None => Err(Status::unimplemented("unknown peer request")),
         };
+
         let about = about.unwrap_or_else(|status| refusal(&status));
         Ok(Answer { number: question.number, about: Some(about) })
     }
@@ -308,14 +317,17 @@ impl PeerService {
         if !self.0.node.leads() {
             return Err(not_leader());
         }
+
         let commands: Result<Vec<Command>, _> = request.commands.iter().map(|command| wire::decode(command)).collect();
         let commands = commands.map_err(|error| Status::invalid_argument(error.to_string()))?;
+
         // All commands are queued or none. Only a failure here may be reported as having had no effect.
         let answer = self.0.proposer.queue_all(commands).map_err(|failure| match failure {
             // Another member will be leader shortly.
             RequestFailure::Stopped => not_leader(),
             failure => status(failure),
         })?;
+
         let outcomes = answer.await.map_err(|failure| status(once_queued(failure)))?;
         let outcomes = wire::encode_each(outcomes.iter(), |_| OUTCOME_BYTES);
         let outcomes = outcomes.map_err(|error| Status::internal(error.to_string()))?;

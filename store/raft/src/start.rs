@@ -1,4 +1,10 @@
 //! Startup: from a configuration to a running member.
+//!
+//! The identity file comes first. An `Active` member ignores the initial cluster flags, and a `Removed` one does not
+//! start. A `Waiting` or new one takes its identity from the flags or from the cluster that it joins. Then the log and
+//! the keyspace are opened. A truncated log, a missing vote or data without an identity file stops the start, because
+//! the member could contradict what it has acknowledged. `--force-new-cluster` is applied before Raft runs. Bootstrap
+//! continues in the background, so a started member may have no leader yet.
 
 use std::{
     collections::BTreeMap,
@@ -125,8 +131,10 @@ async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError
         .build()
         .map_err(|error| StartError::Raft(error.to_string()))?;
     let handle = runtime.handle().clone();
+
     let reserve = Reserve::of(&config.data_dir);
-    let (reserve_handle, data_dir) = (reserve.clone(), config.data_dir.clone());
+    let reserve_handle = reserve.clone();
+    let data_dir = config.data_dir.clone();
     let prepared = blocking(move || {
         restrict_permissions(&data_dir);
         reserve_handle.free_space_to_start()
@@ -137,6 +145,7 @@ async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError
         Ok(Err(error)) => tracing::warn!(%error, "failed to free disk space for startup"),
         Err(error) => tracing::warn!(%error, "failed to free disk space for startup"),
     }
+
     let storage_env = StorageEnv::on_disk(reserve.disk_bytes());
     let delete_scheduler = DeleteScheduler::start().map_err(|error| StartError::Raft(error.to_string()))?;
     let storage_env = StorageEnv {
@@ -145,6 +154,7 @@ async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError
         room: Arc::new(reserve),
         ..storage_env
     };
+
     let started = handle.spawn(start_on(config, storage_env, Handle::current(), RuntimeGuard(Some(runtime)))).await;
     started.map_err(|error| StartError::Raft(error.to_string()))?
 }
@@ -261,6 +271,7 @@ async fn load_metadata(
         Some(Stage::Removed) => return Err(StartError::Config(REMOVED.to_owned())),
         Some(Stage::Waiting) | None => {}
     }
+
     let joined = if config.is_new_cluster {
         initial_members(config)?
     } else {
@@ -268,6 +279,7 @@ async fn load_metadata(
     };
     let others = joined.members.iter().filter(|(id, _)| **id != joined.identity.member);
     let first_peers: Vec<Vec<String>> = others.map(|(_, node)| node.peer_urls.clone()).collect();
+
     let metadata = match found {
         Some(metadata) => {
             metadata.check(dir, joined.identity)?;
@@ -286,11 +298,13 @@ async fn load_metadata(
                     return Err(StartError::File { path: dir.join("identity"), reason });
                 }
             }
+
             let metadata = MemberMetadata { first_peers, ..MemberMetadata::new(joined.identity) };
             metadata.write(dir)?;
             metadata
         }
     };
+
     Ok((metadata, joined.members))
 }
 
@@ -320,6 +334,7 @@ fn open(
         let path = path.to_path_buf();
         move |error: std::io::Error| StartError::File { path, reason: error.to_string() }
     };
+
     make_dirs(dir).map_err(file(dir))?;
     find_log(dir)?;
     let log_dir = dir.join(LOG_DIR);
@@ -330,11 +345,13 @@ fn open(
         cache_bytes_max: retention.log_cache_bytes_max,
     };
     let log: Log<StoredEntry> = Log::open_in(log_files, log_options)?;
+
     // The log's lock is held, so no other process uses this directory.
     let snapshots_dir = dir.join(SNAPSHOTS_DIR);
     if snapshots_dir.exists() {
         fs::remove_dir_all(&snapshots_dir).map_err(file(&snapshots_dir))?;
     }
+
     let options = Options {
         cluster_id: identity.cluster,
         compacts_inline,
@@ -343,6 +360,7 @@ fn open(
         ..Options::default()
     };
     let keyspace = Keyspace::open(&dir.join(KEYSPACE_DIR), options)?;
+
     let view = keyspace.view();
     let applied = view.position().map_or(0, |position| position.index);
     let last = log.last_index().unwrap_or(0);
@@ -354,10 +372,12 @@ fn open(
     if end.lacks_vote() {
         return Err(StartError::VoteMissing { log_dir });
     }
+
     let feed = Feed::new(retention.events, view.current_revision(), applied);
     let cluster_members = ClusterMembers::read(&view)
         .map_err(|error| StartError::File { path: dir.join(KEYSPACE_DIR), reason: error.to_string() })?;
     drop(view);
+
     Ok(Machine {
         cluster_members: watch::Sender::new(Arc::new(cluster_members)),
         keyspace: Arc::new(keyspace),

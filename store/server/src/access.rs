@@ -67,6 +67,7 @@ pub(crate) async fn control(State(access): State<Access>, request: Request, next
         );
         return plain_error(StatusCode::MISDIRECTED_REQUEST, &reason);
     }
+
     let origin = request.headers().get(header::ORIGIN).cloned();
     let is_foreign = origin.is_some() && access.allowed(origin.as_ref()).is_none();
     if is_foreign && request.headers().contains_key(header::UPGRADE) {
@@ -74,6 +75,7 @@ pub(crate) async fn control(State(access): State<Access>, request: Request, next
         let reason = format!("WebSocket origin {origin:?} is not allowed; add it to --cors.");
         return plain_error(StatusCode::FORBIDDEN, &reason);
     }
+
     let mut response = match *request.method() {
         Method::OPTIONS => StatusCode::OK.into_response(),
         _ => next.run(request).await,

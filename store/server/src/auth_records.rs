@@ -39,6 +39,7 @@ fn permission(permission: &Permission) -> authpb::Permission {
 /// The changes that rebuild the auth state from these records; `None` if a record is malformed.
 pub(crate) fn changes(records: &AuthRecords) -> Option<Vec<AuthChange>> {
     let mut changes = Vec::new();
+
     for (_, bytes) in &records.roles {
         let role = authpb::Role::decode(bytes.clone()).ok()?;
         let mut permissions = Vec::new();
@@ -50,9 +51,11 @@ pub(crate) fn changes(records: &AuthRecords) -> Option<Vec<AuthChange>> {
             };
             permissions.push(Permission { kind, key: it.key, range_end: it.range_end });
         }
+
         permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
         changes.push(AuthChange::RoleSet(Role { name: text(&role.name)?, permissions }));
     }
+
     for (_, bytes) in &records.users {
         let user = authpb::User::decode(bytes.clone()).ok()?;
         let has_password = !user.password.is_empty() && !user.options.is_some_and(|options| options.no_password);
@@ -62,6 +65,7 @@ pub(crate) fn changes(records: &AuthRecords) -> Option<Vec<AuthChange>> {
             roles: user.roles.into_iter().collect(),
         }));
     }
+
     if records.revision > 0 {
         changes.push(AuthChange::Status { enabled: records.enabled, revision: records.revision });
     }
@@ -96,6 +100,7 @@ mod tests {
             AuthChange::UserSet(User { name: "cert".into(), password: None, roles: Default::default() }),
             AuthChange::Status { enabled: true, revision: 9 },
         ];
+
         let mut state = AuthState::default();
         expected.iter().for_each(|change| state.absorb(change));
         assert_eq!(changes(&records(&state)).unwrap(), expected);

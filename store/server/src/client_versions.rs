@@ -84,20 +84,24 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_version_up_to_the_limit() {
-        let (versions, unary, streams) =
-            (ClientVersions::default(), CallsByVersion::default(), CallsByVersion::default());
+        let versions = ClientVersions::default();
+        let unary = CallsByVersion::default();
+        let streams = CallsByVersion::default();
         let headers = |version: &str| -> HeaderMap {
             HeaderMap::from_iter([(HeaderName::from_static(VERSION_KEY), version.parse().unwrap())])
         };
+
         unary.note(&versions, &HeaderMap::new());
         (0..3).for_each(|_| unary.note(&versions, &headers("3.6.0")));
         streams.note(&versions, &headers("3.5.9"));
         streams.note(&versions, &headers(&"9".repeat(VERSION_BYTES_MAX + 1)));
         (0..20).for_each(|number| streams.note(&versions, &headers(&format!("v{number}"))));
         assert_eq!((unary.total(), streams.total()), (4, 22));
+
         let mut exposition = Exposition::default();
         versions.expose([(false, &unary), (true, &streams)].into_iter(), &mut exposition);
         let text = exposition.into_text();
+
         for line in [
             "{client_api_version=\"unknown\",type=\"unary\"} 1",
             "{client_api_version=\"3.6.0\",type=\"unary\"} 3",

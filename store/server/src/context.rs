@@ -230,10 +230,12 @@ impl Context {
             // still forwards writes.
             return Err(RequestError::NoSpace.into_status());
         }
+
         let live_bytes = self.member.keyspace().view().live_bytes();
         if self.limits.quota_bytes <= 0 || live_bytes + added_bytes as u64 <= self.limits.quota_bytes as u64 {
             return Ok(());
         }
+
         self.health.note_full_at(live_bytes);
         let alarm = Alarm { member: self.member.id(), kind: AlarmKind::NoSpace };
         self.propose(Command::AlarmActivate(alarm)).await?;
@@ -252,6 +254,7 @@ impl Context {
         if view.alarms().is_empty() {
             return Ok(());
         }
+
         let command = command.clone();
         let count = move || {
             deleted_keys(&command, &|range| view.count(range, view.current_revision())).map_err(IntoStatus::into_status)
@@ -261,6 +264,7 @@ impl Context {
         if needed_bytes <= spare_bytes {
             return Ok(());
         }
+
         tracing::warn!(
             needed_bytes,
             spare_bytes,

@@ -20,6 +20,7 @@ use crate::status::IntoStatus;
 
 pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, Status> {
     check_range(&request).map_err(IntoStatus::into_status)?;
+
     let invalid = |_| RequestError::InvalidSortOption.into_status();
     let sort_order = match range_request::SortOrder::try_from(request.sort_order).map_err(invalid)? {
         range_request::SortOrder::None => SortOrder::None,
@@ -33,6 +34,7 @@ pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, Status> {
         range_request::SortTarget::Mod => SortTarget::Mod,
         range_request::SortTarget::Value => SortTarget::Value,
     };
+
     Ok(Range {
         range: KeyRange::from_wire(request.key, request.range_end),
         limit: request.limit,
@@ -147,23 +149,27 @@ fn op(request: pb::RequestOp) -> Result<Op, Status> {
 fn compare(request: pb::Compare) -> Compare {
     let range = detached_range(&request.key, &request.range_end);
     let target = pb::compare::CompareTarget::try_from(request.target);
+
     let Ok(result) = pb::compare::CompareResult::try_from(request.result) else {
         // In etcd (`txn.compareKV`) an unknown operator is true, except that a value compare on a missing key is always
         // false.
         let least = if target == Ok(pb::compare::CompareTarget::Value) { 0 } else { -1 };
         return Compare { range, operator: CompareOperator::Greater, target: CompareTarget::Version(least) };
     };
+
     let operator = match result {
         pb::compare::CompareResult::Equal => CompareOperator::Equal,
         pb::compare::CompareResult::Greater => CompareOperator::Greater,
         pb::compare::CompareResult::Less => CompareOperator::Less,
         pb::compare::CompareResult::NotEqual => CompareOperator::NotEqual,
     };
+
     let Ok(target) = target else {
         // An unknown target compares as equal.
         let least = if result == pb::compare::CompareResult::Equal { -1 } else { i64::MAX };
         return Compare { range, operator: CompareOperator::Greater, target: CompareTarget::Version(least) };
     };
+
     // etcd reads the operand of the named target and takes an absent one for zero.
     let operand = request.target_union;
     let target = match target {
@@ -188,6 +194,7 @@ fn compare(request: pb::Compare) -> Compare {
             _ => 0,
         })),
     };
+
     Compare { range, operator, target }
 }
 

@@ -107,12 +107,14 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
     if is_initialized(&flags.data_dir())? {
         return Ok(flags);
     }
+
     if let Some(domain) = &discovery.discovery_srv {
         let cluster = dns::first_members(domain, discovery.discovery_srv_name.as_deref(), &flags).await?;
         tracing::info!(cluster, "discovered the initial members in DNS");
         flags.initial_cluster = Some(cluster);
         return Ok(flags);
     }
+
     let registry = format!("/_etcd/registry/{}", discovery.discovery_token);
     let id = member_id(&flags.initial_advertise_peer_urls, &flags.initial_cluster_token);
     let urls = flags.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", flags.name));
@@ -123,6 +125,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
         own_urls: urls.collect::<Vec<_>>().join(","),
         request_timeout: discovery.discovery_request_timeout,
     };
+
     loop {
         let failed = match discovery.client().connect().await {
             Ok((_, connection)) => match meeting.register_and_wait(connection).await {
@@ -136,6 +139,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
             },
             Err(error) => error.to_string(),
         };
+
         tracing::warn!(error = failed, "failed to reach the discovery service; retrying");
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -220,7 +224,8 @@ impl Rendezvous {
         let present = self.present(&mut kv).await?;
         self.cluster(&present, size)?;
         if !present.keys.contains(&self.own_key) {
-            let (key, value) = (self.own_key.clone().into(), self.own_urls.clone().into());
+            let key = self.own_key.clone().into();
+            let value = self.own_urls.clone().into();
             kv.put(self.request(PutRequest { key, value, ..Default::default() })).await?;
         }
         loop {

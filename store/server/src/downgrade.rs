@@ -56,10 +56,12 @@ pub(crate) async fn downgrade<F: Future<Output = Result<(), Status>>>(
     let view = context.view(false).await?;
     let DowngradeRecord { enabled, .. } = info(&view)?;
     let current = cluster_version(&view)?;
+
     let set = |record: &DowngradeRecord| {
         let value = serde_json::to_vec(record).expect("a name and a flag are always JSON");
         Command::SetClusterRecord { name: RECORD_NAME.to_owned(), value: Some(value.into()) }
     };
+
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
             validate(&current, &request.version, enabled)?;
@@ -73,6 +75,7 @@ pub(crate) async fn downgrade<F: Future<Output = Result<(), Status>>>(
         Ok(DowngradeAction::Cancel) => {}
         Err(_) => return Err(Status::unknown("etcdserver: unknown method")),
     }
+
     let view = context.member.keyspace().view();
     let now = cluster_version(&view)?;
     let version = minor(&now).map(|(major, minor)| format!("{major}.{minor}")).unwrap_or_default();

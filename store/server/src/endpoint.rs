@@ -138,6 +138,7 @@ pub(crate) async fn bind(
         };
         places.insert(&endpoint.place, both);
     }
+
     let mut ports = Vec::new();
     for (place, security) in places {
         if matches!((place, &security), (Place::Socket(_), Security::Either(_))) {
@@ -146,6 +147,7 @@ pub(crate) async fn bind(
         let listeners = place.bind().await.map_err(|source| Error::Listen { address: place.to_string(), source })?;
         ports.extend(listeners.into_iter().map(|listener| Port { listener, security: security.clone() }));
     }
+
     Ok(ports)
 }
 

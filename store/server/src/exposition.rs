@@ -176,16 +176,19 @@ impl Exposition {
         count: u64,
         sum_seconds: f64,
     ) {
-        let (bucket_name, mut below) = (format!("{name}_bucket"), 0);
+        let bucket_name = format!("{name}_bucket");
+        let mut below = 0;
         let bucket = |this: &mut Self, bound: &str, value: u64| {
             let with_bound: Vec<(&str, &str)> = labels.iter().copied().chain([("le", bound)]).collect();
             this.sample(&bucket_name, &with_bound, value);
         };
+
         for (bound, here) in buckets {
             below += here;
             bucket(self, &bound.to_string(), below);
         }
         bucket(self, "+Inf", count);
+
         self.sample(&format!("{name}_sum"), labels, sum_seconds);
         self.sample(&format!("{name}_count"), labels, count);
     }

@@ -205,6 +205,7 @@ impl FastPath {
         if kind != Kind::Range && context.member.is_learner() {
             return Err(status::not_for_learners());
         }
+
         let message = read_message(body, context).await?;
         match kind {
             Kind::Range => self.range(decoded(caller, message)?, call).await,
@@ -226,6 +227,7 @@ impl FastPath {
         let context = &self.0.0;
         let (view, range) = self.0.open_range(request).await?;
         call.begin_range();
+
         let revision = view.current_revision();
         let is_unchanged = |range: &KeyRange, after, through| {
             context.member.feed().with_events(|events| events.has_changed(range, after, through)) == Some(false)
@@ -235,6 +237,7 @@ impl FastPath {
             let share = context.responses.reserve(body.len(), ResponseBudget::deadline()).await?;
             return Answer::of(&header, body, Some(share));
         }
+
         let (response, share) = range_read::read(context, view, range.clone()).await?;
         let body = if response.kvs.len() > ENCODED_HERE_MAX {
             // Encoding a large response here would delay the other connections on this thread.
@@ -242,6 +245,7 @@ impl FastPath {
         } else {
             encode::range_body(&response)
         };
+
         context.lists.offer(&range, revision, &body);
         Answer::of(&header, body, share)
     }
@@ -258,12 +262,14 @@ fn decoded<Q: Message + Default>(
 /// The request's message, without its prefix.
 async fn read_message<B: RequestBody>(mut body: B, context: &Context) -> Result<Bytes, Status> {
     let bytes_max = context.limits.request_bytes_max.saturating_add(GRPC_OVERHEAD_BYTES);
+
     let mut received = Bytes::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| Status::from_error(error.into()))?;
         let Ok(data) = frame.into_data() else { continue };
         context.metrics.received_bytes.inc_by(data.len() as u64);
         received = joined(received, data)?;
+
         if let Some(length) = announced(&received)?
             && length > bytes_max
         {
@@ -273,6 +279,7 @@ async fn read_message<B: RequestBody>(mut body: B, context: &Context) -> Result<
             break;
         }
     }
+
     match announced(&received)? {
         Some(length) if received.len() >= PREFIX_BYTES + length => {
             Ok(received.slice(PREFIX_BYTES..PREFIX_BYTES + length))
@@ -335,6 +342,7 @@ impl http_body::Body for Reply {
             Self::General(body) => return Pin::new(body).poll_frame(cx),
             Self::Message(sending) => sending,
         };
+
         for piece in [&mut sending.answer.head, &mut sending.answer.body] {
             if !piece.is_empty() {
                 let piece = std::mem::take(piece);
@@ -342,9 +350,11 @@ impl http_body::Body for Reply {
                 return Poll::Ready(Some(Ok(Frame::data(piece))));
             }
         }
+
         if sending.call.is_over() {
             return Poll::Ready(None);
         }
+
         sending.call.end(Code::Ok);
         let mut trailers = HeaderMap::with_capacity(1);
         trailers.insert("grpc-status", STATUS_OK.clone());

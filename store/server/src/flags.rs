@@ -219,7 +219,8 @@ mod tests {
     #[test]
     fn listen_client_urls_requires_advertise_client_urls() {
         let judge = |words: &[&str]| check(&Flags::read(words, []).unwrap());
-        let (listen, advertise) = ("--listen-client-urls=http://0.0.0.0:1", "--advertise-client-urls=http://m1:1");
+        let listen = "--listen-client-urls=http://0.0.0.0:1";
+        let advertise = "--advertise-client-urls=http://m1:1";
         assert!(judge(&[listen]).unwrap_err().starts_with("--advertise-client-urls is required"));
         let accepted: [&[&str]; 3] = [&[], &[advertise], &[listen, advertise]];
         for words in accepted {

@@ -9,15 +9,18 @@ pub(crate) fn split(response: WatchResponse, bytes_max: usize) -> Vec<WatchRespo
     if response.encoded_len() < bytes_max || response.events.len() < 2 {
         return vec![response];
     }
+
     let WatchResponse { events, .. } = response;
     let empty = WatchResponse { events: Vec::new(), fragment: true, ..response };
     let empty_bytes = empty.encoded_len();
+
     let mut parts = vec![empty.clone()];
     let mut bytes = empty_bytes;
     for event in events {
         let length = event.encoded_len();
         // The field's number takes a byte, its length one or more.
         let added = 1 + encoded_len_varint(length as u64) + length;
+
         let part = parts.last_mut().expect("there is always one");
         if part.events.is_empty() || bytes + added < bytes_max {
             bytes += added;
@@ -27,6 +30,7 @@ pub(crate) fn split(response: WatchResponse, bytes_max: usize) -> Vec<WatchRespo
             parts.push(WatchResponse { events: vec![event], ..empty.clone() });
         }
     }
+
     parts.last_mut().expect("there is always one").fragment = false;
     parts
 }

@@ -48,6 +48,7 @@ pub fn check_kv(message: usize, bytes: &[u8]) -> Result<Checked, String> {
     let malformed = |error: prost::DecodeError| error.to_string();
     let refused = |refusal: xebec_store_core::RequestError| refusal.to_string();
     let status = |status: tonic::Status| status.message().to_owned();
+
     let command = match KV_MESSAGES.get(message).copied().unwrap_or_default() {
         "RangeRequest" => {
             let range = convert::range(pb::RangeRequest::decode(bytes).map_err(malformed)?).map_err(status)?;
@@ -76,6 +77,7 @@ pub fn check_kv(message: usize, bytes: &[u8]) -> Result<Checked, String> {
             Command::Compact { revision: Revision(request.revision) }
         }
     };
+
     Ok(Checked::Command(command))
 }
 
@@ -220,6 +222,7 @@ pub fn restore(file: &Path, data_dir: PathBuf) -> Result<(), String> {
         mark_compacted: false,
         skip_hash_check: true,
     };
+
     operate::restore(&flags).map_err(|error| error.to_string())
 }
 

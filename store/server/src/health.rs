@@ -111,6 +111,7 @@ async fn read(context: &Context, serializable: bool) -> Result<(), String> {
 async fn health(State(context): State<Context>, RawQuery(query): RawQuery) -> Response {
     let excluded: Vec<&str> = values(query.as_deref(), "exclude").collect();
     let serializable = values(query.as_deref(), "serializable").next() == Some("true");
+
     let alarms = context.member.keyspace().view().alarms();
     let alarm = alarms.iter().map(|alarm| alarm_name(alarm.kind)).find(|name| !excluded.contains(name));
     let failed = if let Some(alarm) = alarm {
@@ -120,6 +121,7 @@ async fn health(State(context): State<Context>, RawQuery(query): RawQuery) -> Re
     } else {
         read(&context, serializable).await.err().map(|reason| format!("RANGE ERROR:{reason}"))
     };
+
     let text = json!({ "health": failed.is_none().to_string(), "reason": failed.clone().unwrap_or_default() });
     match failed {
         None => {
@@ -142,9 +144,11 @@ async fn probe_all(probe: Probe, State(context): State<Context>, RawQuery(query)
 }
 
 async fn report(context: &Context, probe: Probe, checks: &[Check], verbose: bool) -> Response {
-    let (mut lines, mut passed) = (String::new(), true);
+    let mut lines = String::new();
+    let mut passed = true;
     for check in checks {
         let result = check.run(context).await;
+
         let mut seen = context.metrics.checks.lock();
         let entry = seen.entry((probe.kind, check.name())).or_default();
         entry.0 = result.is_ok();
@@ -160,10 +164,12 @@ async fn report(context: &Context, probe: Probe, checks: &[Check], verbose: bool
             }
         }
     }
+
     if !passed {
         tracing::warn!(probe = probe.kind, checks = lines, "health check failed");
         return plain_error(StatusCode::SERVICE_UNAVAILABLE, &lines);
     }
+
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8")),
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
@@ -189,6 +195,7 @@ impl Check {
                 if keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
                     return Err("alarm activated: CORRUPT".to_owned());
                 }
+
                 // Not part of `/health`, which is used for restarts, and a restart does not fix the disk. A single
                 // member stays ready, since clients have no alternative.
                 let has_others =

@@ -45,7 +45,8 @@ async fn version(State(context): State<Context>) -> Response {
 
 /// Go's expvar, as far as etcd adds to it (`server/etcdserver/api/etcdhttp/debug.go`, `server/etcdserver/raft.go`).
 async fn variables(State(context): State<Context>) -> Response {
-    let (status, member) = (context.member.status(), &context.member);
+    let status = context.member.status();
+    let member = &context.member;
     let leader = member.leaders().borrow().map(|leader| format!("{leader:x}"));
     let text = json!({
         // Only the program name: arguments may contain a password, and this endpoint is unauthenticated.

@@ -47,9 +47,11 @@ pub(crate) fn member_config(flags: &Flags, dialer: Dialer) -> Result<MemberConfi
     } else {
         first_members(flags)?
     };
+
     if let Some(wal_dir) = &flags.wal_dir {
         place_log(&data_dir, wal_dir)?;
     }
+
     Ok(MemberConfig {
         name: flags.name.clone(),
         data_dir,
@@ -73,6 +75,7 @@ fn first_members(flags: &Flags) -> Result<BTreeMap<String, Vec<String>>, Error> 
         Some(text) => parse_cluster(text)?,
         None => BTreeMap::from([(flags.name.clone(), flags.initial_advertise_peer_urls.clone())]),
     };
+
     let mut own = initial_cluster
         .get(&flags.name)
         .cloned()
@@ -88,10 +91,12 @@ fn first_members(flags: &Flags) -> Result<BTreeMap<String, Vec<String>>, Error> 
             advertised.join(",")
         )));
     }
+
     let mut seen = BTreeSet::new();
     if let Some(twice) = initial_cluster.values().flatten().find(|url| !seen.insert(url.as_str())) {
         return Err(Error::Flag(format!("--initial-cluster has duplicate url {twice}")));
     }
+
     Ok(initial_cluster)
 }
 
@@ -137,7 +142,8 @@ mod tests {
             assert!(!is_same_place("http://127.0.0.1:2380", other), "{other}");
         }
         let urls = |urls: &[&str]| urls.iter().map(|url| (*url).to_owned()).collect::<Vec<_>>();
-        let (some, others) = (urls(&["http://localhost:1"]), urls(&["http://127.0.0.1:1", "http://127.0.0.1:2"]));
+        let some = urls(&["http://localhost:1"]);
+        let others = urls(&["http://127.0.0.1:1", "http://127.0.0.1:2"]);
         assert!(are_same_places(&some, &others[..1]) && !are_same_places(&some, &others));
     }
 

@@ -39,11 +39,13 @@ const ELECTION_SYNCS: u32 = 8;
 pub(crate) async fn intercept(State(context): State<Context>, request: Request, next: Next) -> Response {
     let mut call = Call::begin(&context.metrics, request.uri().path(), request.headers());
     let is_stream = call.method.as_ref().is_some_and(|method| method.is_stream);
+
     let needs_leader = request.headers().get(REQUIRE_LEADER_KEY).is_some_and(|value| value == "true");
     if needs_leader && context.member.leaders().borrow().is_none() {
         call.end(Code::Unavailable);
         return status::no_leader().into_http();
     }
+
     let bytes_max = context.limits.request_bytes_max.saturating_add(GRPC_OVERHEAD_BYTES);
     let received = context.metrics.received_bytes.clone();
     let request = request.map(|body| {
@@ -53,11 +55,13 @@ pub(crate) async fn intercept(State(context): State<Context>, request: Request, 
             _ => body,
         }
     });
+
     let response = next.run(request).await;
     call.note(response.headers());
     if !is_stream {
         call.answered();
     }
+
     let (mut parts, inner) = response.into_parts();
     let shares = parts.extensions.remove::<Shares>();
     let ending: Option<Ending> = match is_stream {
@@ -129,6 +133,7 @@ impl http_body::Body for Answer {
         if self.is_over {
             return Poll::Ready(None);
         }
+
         // End only at a message boundary. The rest of a message is always ready, and a client that got half of one
         // would not read the status.
         if self.messages.are_whole()
@@ -137,6 +142,7 @@ impl http_body::Body for Answer {
         {
             return Poll::Ready(Some(Ok(self.end_leaderless(&status))));
         }
+
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
         match &polled {
             Poll::Ready(Some(Ok(frame))) => {
@@ -155,6 +161,7 @@ impl http_body::Body for Answer {
             Poll::Ready(_) => self.is_over = true,
             Poll::Pending => {}
         }
+
         match &self.shares {
             Some(shares) => polled.map_ok(|frame| frame.map_data(|data| shares.cover(data))),
             None => polled,

@@ -106,12 +106,15 @@ impl Kv for KvService {
         let credentials = Credentials::of(&request);
         let request = request.into_inner();
         let serializable = request.serializable;
+
         let range = convert::range(request)?;
         validate::range(&range).map_err(IntoStatus::into_status)?;
         range_read::check_streamable(&range)?;
+
         let (view, caller) = self.0.view_as(&credentials, serializable).await?;
         permit(&view, &caller, Demand::Read(&range.range))?;
         self.0.metrics.ranges.inc();
+
         let shares = Shares::default();
         let chunks: Self::RangeStreamStream = Box::pin(range_read::stream(self.0.clone(), view, range, shares.clone()));
         let mut response = Response::new(chunks);
@@ -143,15 +146,19 @@ impl Kv for KvService {
         let credentials = Credentials::of(&request);
         let request = request.into_inner();
         let bytes = request.encoded_len();
+
         let delete = convert::delete_range(request);
         validate::delete_range(&delete).map_err(IntoStatus::into_status)?;
         let command = Command::DeleteRange(delete);
+
         self.0.check_space_to_delete(&command).await?;
         let share = metered::reserve_answer(&self.0, &credentials, &command).await?;
+
         let outcome = self.0.propose_as(&credentials, Proposal::of(command, bytes)).await?;
         let Outcome::DeleteRange(response) = outcome else {
             return Err(mismatch());
         };
+
         let header = self.0.header(response.revision);
         Ok(holding(share, convert::delete_response(Some(header), response)))
     }

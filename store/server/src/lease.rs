@@ -91,11 +91,13 @@ impl Lease for LeaseService {
         self.0.check_leader(request.metadata())?;
         self.0.check_health()?;
         self.0.authorize(&Credentials::of(&request), Demand::Known).await?;
+
         let request = request.into_inner();
         // A TTL that is too large is rejected at apply time: as in etcd, alarms take precedence.
         let limits = &self.0.limits;
         let ttl_seconds = request.ttl.max(ttl_seconds_min(limits.heartbeat_interval, limits.election_timeout));
         self.0.check_quota(LEASE_BYTES).await?;
+
         for attempt in 0..ID_ATTEMPTS_MAX {
             let id = if request.id == 0 { random_id(attempt) } else { LeaseId(request.id) };
             // The leader stamps the time.
@@ -116,6 +118,7 @@ impl Lease for LeaseService {
                 Ok(_) => return Err(Status::internal("etcdserver: internal error")),
             }
         }
+
         Err(RequestError::LeaseExists.into_status())
     }
 
@@ -140,8 +143,10 @@ impl Lease for LeaseService {
         let context = self.0.clone();
         let stopped = self.0.member.stopped().clone();
         let credentials = Arc::new(Credentials::of(&request));
+
         let answers = request.into_inner().map(move |request| {
-            let (context, credentials) = (context.clone(), credentials.clone());
+            let context = context.clone();
+            let credentials = credentials.clone();
             async move {
                 let id = request?.id;
                 context.authorize_renewal(&credentials, LeaseId(id)).await?;
@@ -152,9 +157,11 @@ impl Lease for LeaseService {
                 Ok(pb::LeaseKeepAliveResponse { header: Some(context.header(revision)), id, ttl })
             }
         });
+
         // Clients keep all their leases alive on one stream. Sequential renewals would each wait for their own quorum
         // round.
         let answers = answers.buffered(RENEWALS_AHEAD_MAX);
+
         // Clients never close this stream, so a stopping server must.
         Ok(self.0.with_latencies(Box::pin(answers.take_until(stopped.cancelled_owned()))))
     }
@@ -168,6 +175,7 @@ impl Lease for LeaseService {
         let request = request.into_inner();
         let id = LeaseId(request.id);
         self.0.authorize(&credentials, Demand::Known).await?;
+
         let life = self.0.member.lease_ttl(id).await.map_err(IntoStatus::into_status)?;
         let (view, caller) = self.0.view_as(&credentials, !request.keys).await?;
         if request.keys {
@@ -175,6 +183,7 @@ impl Lease for LeaseService {
                 .map_err(IntoStatus::into_status)?
                 .map_err(IntoStatus::into_status)?;
         }
+
         let mut response = pb::LeaseTimeToLiveResponse {
             header: Some(self.0.header(view.current_revision())),
             id: request.id,
@@ -188,6 +197,7 @@ impl Lease for LeaseService {
                 response.keys = view.lease_keys(id).map_err(IntoStatus::into_status)?;
             }
         }
+
         let bytes = response.keys.iter().map(|key| key.len() + LISTED_BYTES).sum();
         let share = metered::reserve(&self.0, bytes).await?;
         Ok(holding(share, response))
@@ -200,6 +210,7 @@ impl Lease for LeaseService {
         self.0.check_leader(request.metadata())?;
         let (view, caller) = self.0.view_as(&Credentials::of(&request), false).await?;
         permit(&view, &caller, Demand::Known)?;
+
         let leases = view.leases().map_err(IntoStatus::into_status)?;
         if view.auth().is_enabled() && view.auth().permit_admin(&caller).is_err() {
             for lease in &leases {
@@ -207,6 +218,7 @@ impl Lease for LeaseService {
                 permitted.map_err(IntoStatus::into_status)?;
             }
         }
+
         let share = metered::reserve(&self.0, leases.len() * LISTED_BYTES).await?;
         let response = pb::LeaseLeasesResponse {
             header: Some(self.0.header(view.current_revision())),

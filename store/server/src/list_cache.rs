@@ -63,9 +63,11 @@ impl ListCache {
         if !is_list(range) {
             return None;
         }
+
         let mut lists = self.0.lock();
         let at = lists.kept.iter().position(|list| list.range == *range)?;
         let list = &mut lists.kept[at];
+
         if revision < list.from {
             return None;
         }
@@ -75,6 +77,7 @@ impl ListCache {
             }
             list.through = revision;
         }
+
         let body = list.body.clone();
         // Move up one position only, so that a single use does not displace hot entries.
         if at > 0 {
@@ -88,12 +91,15 @@ impl ListCache {
         if !is_list(range) || body.len() > LIST_BYTES_MAX {
             return;
         }
+
         let mut lists = self.0.lock();
+        // Cache a list only from its second request, so that one-off lists evict nothing.
         if !lists.asked.contains(range) {
             lists.asked.push_front(range.clone());
             lists.asked.truncate(ASKED_MAX);
             return;
         }
+
         if let Some(at) = lists.kept.iter().position(|list| list.range == *range)
             && let Some(old) = lists.kept.remove(at)
         {
@@ -101,6 +107,7 @@ impl ListCache {
         }
         lists.bytes += body.len();
         lists.kept.push_front(List { range: range.clone(), from: revision, through: revision, body: body.clone() });
+
         while (lists.bytes > BYTES_MAX || lists.kept.len() > LISTS_MAX)
             && let Some(old) = lists.kept.pop_back()
         {
@@ -133,24 +140,29 @@ mod tests {
     fn a_list_is_cached_from_its_second_request_until_it_changes() {
         let mut store = MemoryStore::default();
         let mut events = EventLog::new(EventLogOptions::default(), store.current_revision());
-        let (lists, range) = (ListCache::default(), Range::new(KeyRange::prefix(b"a/")));
+        let lists = ListCache::default();
+        let range = Range::new(KeyRange::prefix(b"a/"));
         let body = Bytes::from_static(b"body");
         let find = |revision: Revision, events: &EventLog| {
             lists.find(&range, revision, |range, after, through| {
                 events.has_changed(range, after, through) == Some(false)
             })
         };
+
         put(&mut store, &mut events, "a/1");
         lists.offer(&range, Revision(2), &body);
         assert_eq!(find(Revision(2), &events), None);
+
         lists.offer(&range, Revision(2), &body);
         assert_eq!(find(Revision(2), &events), Some(body.clone()));
+
         put(&mut store, &mut events, "b/1");
         assert_eq!(find(Revision(3), &events), Some(body.clone()));
         // A reader with an older view gets the same list, unless the view predates the list.
         assert_eq!((find(Revision(2), &events), find(Revision(1), &events)), (Some(body.clone()), None));
         // The event log does not have this revision yet.
         assert_eq!(find(Revision(4), &events), None);
+
         put(&mut store, &mut events, "a/1");
         assert_eq!((find(Revision(4), &events), find(Revision(3), &events)), (None, Some(body)));
     }

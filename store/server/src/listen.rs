@@ -61,7 +61,8 @@ pub(crate) struct ConnectionLimits {
 
 impl Default for ConnectionLimits {
     fn default() -> Self {
-        let (streams_max, wait) = (CONCURRENT_STREAMS_DEFAULT, Duration::from_secs(10));
+        let streams_max = CONCURRENT_STREAMS_DEFAULT;
+        let wait = Duration::from_secs(10);
         Self { streams_max, probe_after: Some(wait), probe_timeout: wait }
     }
 }
@@ -147,7 +148,8 @@ impl Slots {
         PORTS_FULL.fetch_add(1, Ordering::Relaxed);
         loop {
             if self.reminded.is_none_or(|at| at.elapsed() >= FULL_REMINDER) {
-                let (endpoint, connections) = (self.kind, self.max);
+                let endpoint = self.kind;
+                let connections = self.max;
                 tracing::warn!(endpoint, connections, "connection limit reached; new connections are waiting");
                 self.reminded = Some(Instant::now());
             }
@@ -163,6 +165,7 @@ pub(crate) async fn serve(port: Port, service: Service, stop: CancellationToken)
     let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(RLIM_INFINITY, |(soft, _)| soft);
     let mut slots = Slots::new(service.kind, connections_max(files));
     let connections = TaskTracker::new();
+
     loop {
         let accepted = tokio::select! {
             accepted = accept(&port.listener, &mut slots) => accepted,
@@ -171,12 +174,16 @@ pub(crate) async fn serve(port: Port, service: Service, stop: CancellationToken)
         let Some((wire, from, slot)) = accepted else {
             continue;
         };
-        let (security, service, stop) = (port.security.clone(), service.clone(), stop.clone());
+
+        let security = port.security.clone();
+        let service = service.clone();
+        let stop = stop.clone();
         connections.spawn(async move {
             handle(wire, &from, security, service, stop).await;
             drop(slot);
         });
     }
+
     drop(port);
     connections.close();
     if timeout(DRAIN_TIMEOUT * 2, connections.wait()).await.is_err() {
@@ -203,6 +210,7 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
         tracing::debug!(%error, "connection closed before the first byte");
         return;
     }
+
     let tls = match security {
         Security::Plain => None,
         Security::Tls(tls) => Some(tls),
@@ -212,9 +220,11 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
             Err(_) => return tracing::debug!(from, "connection sent no data in time"),
         },
     };
+
     let Some(tls) = tls else {
         return speak(wire, service.plain, service.limits, stop).await;
     };
+
     match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(wire)).await {
         Ok(Ok(stream)) => {
             if service.checks_origin
@@ -290,9 +300,11 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         .keep_alive_interval(limits.probe_after)
         .keep_alive_timeout(limits.probe_timeout);
     builder.http1().timer(TokioTimer::new());
+
     let stream = Rewriting::new(CoalescingStream::new(stream));
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), connection_service);
     let mut connection = std::pin::pin!(connection);
+
     let result = tokio::select! {
         result = connection.as_mut() => result,
         () = stop.cancelled() => {
@@ -303,6 +315,7 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             }
         }
     };
+
     if let Err(error) = result {
         tracing::debug!(error, "connection closed");
     }
@@ -319,22 +332,26 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_cancels_many_calls_at_once_keeps_its_connection() {
         const CANCEL: u32 = 8;
+
         let mut sent = connection(&[]);
         for stream in (1..1_000).step_by(2) {
             sent.extend(frame(HEADERS, END_HEADERS, stream, &REQUEST));
             sent.extend(frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes()));
         }
         sent.extend(frame(PING, 0, 0, b"go on?.."));
+
         // All frames are already buffered when the server first reads.
         let (mut client, server) = duplex(sent.len());
         client.write_all(&sent).await.unwrap();
         let connection_service = ConnectionService::from(axum::Router::<()>::new());
         tokio::spawn(speak(server, connection_service, ConnectionLimits::default(), CancellationToken::new()));
+
         loop {
             let mut head = [0; 9];
             client.read_exact(&mut head).await.unwrap();
             let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
             client.read_exact(&mut payload).await.unwrap();
+
             assert_ne!(head[3], GOAWAY, "{}", String::from_utf8_lossy(&payload));
             if head[3] == PING && payload == b"go on?.." {
                 break;

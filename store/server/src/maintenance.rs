@@ -79,6 +79,7 @@ impl Maintenance for MaintenanceService {
         let request = request.into_inner();
         let is_get = request.action == i32::from(AlarmAction::Get);
         self.0.authorize(&credentials, if is_get { Demand::Known } else { Demand::Admin }).await?;
+
         let kind = alarm_kind(request.alarm)?;
         let action = AlarmAction::try_from(request.action)
             .map_err(|_| Status::invalid_argument("etcdserver: unknown alarm action"))?;
@@ -92,6 +93,7 @@ impl Maintenance for MaintenanceService {
             }
             (AlarmAction::Activate | AlarmAction::Deactivate, None) => None,
         };
+
         let alarms = match command {
             Some(command) => match change_alarm(&self.0, &credentials, command).await? {
                 Outcome::Alarm(response) => response.alarms,
@@ -104,6 +106,7 @@ impl Maintenance for MaintenanceService {
                 alarms.into_iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind == kind)).collect()
             }
         };
+
         let revision = self.0.member.keyspace().view().current_revision();
         Ok(Response::new(pb::AlarmResponse {
             header: Some(self.0.header(revision)),
@@ -114,10 +117,12 @@ impl Maintenance for MaintenanceService {
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Known).await?;
         self.0.catch_up().await;
+
         let status = self.0.member.status();
         let view = self.0.member.keyspace().view();
         let downgrade = downgrade::info(&view)?;
         let size = DatabaseSize::measure(&self.0).await?;
+
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Ok(self.0.with_latencies(pb::StatusResponse {
             header: Some(self.0.header(view.current_revision())),

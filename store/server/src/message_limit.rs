@@ -44,7 +44,8 @@ impl http_body::Body for LimitedMessages {
             && let Some(data) = frame.data_ref()
         {
             self.received_bytes.inc_by(data.len() as u64);
-            let (longest, max) = (self.messages.begun_in(data).longest, self.bytes_max);
+            let longest = self.messages.begun_in(data).longest;
+            let max = self.bytes_max;
             if longest > max {
                 return Poll::Ready(Some(Err(axum::Error::new(too_large(longest, max)))));
             }

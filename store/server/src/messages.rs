@@ -36,10 +36,12 @@ impl Messages {
             let [byte, rest @ ..] = &bytes[passed..] else {
                 return begun;
             };
+
             // The length shifts the flag byte out.
             self.length = self.length << 8 | u32::from(*byte);
             self.prefix_read += 1;
             bytes = rest;
+
             if self.prefix_read == PREFIX_BYTES {
                 self.message_left = self.length as usize;
                 self.prefix_read = 0;
@@ -62,17 +64,19 @@ mod tests {
             stream.extend_from_slice(&length.to_be_bytes());
             stream.extend(std::iter::repeat_n(0xff, length as usize));
         }
+
         for piece in [1, 2, 5, 7, 300, stream.len()] {
             let mut messages = Messages::default();
             let begun: Vec<Begun> = stream.chunks(piece).map(|bytes| messages.begun_in(bytes)).collect();
-            let (count, longest) =
-                (begun.iter().map(|begun| begun.count).sum(), begun.iter().map(|begun| begun.longest).max());
+            let count = begun.iter().map(|begun| begun.count).sum();
+            let longest = begun.iter().map(|begun| begun.longest).max();
             assert_eq!(
                 Begun { count, longest: longest.unwrap() },
                 Begun { count: 4, longest: 700 },
                 "pieces of {piece}"
             );
             assert!(messages.are_whole(), "pieces of {piece}");
+
             messages.begun_in(&stream[..stream.len() - 1]);
             assert!(!messages.are_whole());
         }

@@ -97,15 +97,19 @@ pub(crate) async fn read<T: Send + 'static>(
     first_bytes: usize,
     mut attempt: impl FnMut(&mut Meter) -> Metered<T> + Send + 'static,
 ) -> Result<(T, Option<Reservation>), Status> {
-    let (budget, deadline) = (&context.responses, ResponseBudget::deadline());
+    let budget = &context.responses;
+    let deadline = ResponseBudget::deadline();
     let mut bytes = first_bytes;
+
     loop {
-        let (mut share, mut turn) = (None, None);
+        let mut share = None;
+        let mut turn = None;
         if bytes > 0 {
             share = Some(budget.reserve(bytes, deadline).await?);
             // A permit holder never waits for budget, so permits cannot deadlock.
             turn = context.range_turns.clone().acquire_owned().await.ok();
         }
+
         let covered_bytes = bytes.max(SMALL_RESPONSE_BYTES);
         let mut meter = Meter { budget: budget.clone(), share, bytes: 0, covered_bytes };
         let reading = blocking(move || {
@@ -114,6 +118,7 @@ pub(crate) async fn read<T: Send + 'static>(
             Ok((read, meter, attempt))
         });
         let (read, meter, again) = reading.await?;
+
         match read {
             Some(read) => return Ok((read.map_err(IntoStatus::into_status)?, meter.into_share())),
             // Double the reservation, up to the whole budget.

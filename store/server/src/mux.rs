@@ -58,7 +58,8 @@ impl Mux {
     pub fn http(&self, is_tls: bool) -> Router {
         let mut router = endpoints::routes(self.context.clone());
         if self.flags.enable_grpc_gateway {
-            let (bytes_max, stopped) = (self.context.limits.request_bytes_max, self.stopped().clone());
+            let bytes_max = self.context.limits.request_bytes_max;
+            let stopped = self.stopped().clone();
             router = router.merge(gateway::routes(self.services.clone(), bytes_max, stopped));
         }
         let access = Access::new(&self.flags.cors, &self.flags.host_whitelist, is_tls);

@@ -40,7 +40,9 @@ const WINDOW_BYTES: u32 = 8 << 20;
 pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
     let cert = flags.tls.peer_client_cert_file.clone().or_else(|| flags.peer_cert_file.clone());
     let key = flags.tls.peer_client_key_file.clone().or_else(|| flags.peer_key_file.clone());
-    let (policy, alpn) = (flags.tls.peer_policy(), vec![b"h2".to_vec()]);
+    let policy = flags.tls.peer_policy();
+    let alpn = vec![b"h2".to_vec()];
+
     let named = match &flags.peer_trusted_ca_file {
         None if flags.tls.peer_auto_tls && flags.peer_cert_file.is_none() => {
             Some(TlsConnector::new(xebec_pki::unverified_client_config_with(None, &alpn)?))
@@ -51,14 +53,17 @@ pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
             Some(TlsConnector::new(xebec_pki::client_config_with(&tls, &policy)?))
         }
     };
+
     // Without a CA file, use the system's CAs, as etcd does. Loaded lazily, because plain-text peers never need them.
     let system = LazyLock::new(move || {
         let config = xebec_pki::system_client_config(cert.as_deref().zip(key.as_deref()), &alpn, &policy);
         config.map(TlsConnector::new).map_err(|error| format!("{error}: give --peer-trusted-ca-file"))
     });
+
     // For connecting to one URL, and for a ping. Failover does not wait for it, and a new handshake would only add to the load
     // of a slow peer.
     let response_timeout = election_timeout_max(Duration::from_millis(flags.election_timeout));
+
     let lookups = Mutex::new(HashMap::<String, Arc<Semaphore>>::new());
     Ok(Arc::new(move |urls: &[String]| -> Result<PeerTransport, String> {
         let way = |url: &String| {
@@ -73,8 +78,10 @@ pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
             let permits = lookups.lock().entry(url.clone()).or_insert_with(permits).clone();
             Way::to(url, connector.with_lookups(permits))
         };
+
         let ways = urls.iter().map(way).collect::<Result<Vec<Way>, String>>()?;
         let count = u32::try_from(ways.len()).map_err(|error| error.to_string())?;
+
         let endpoint = Endpoint::from(ways.first().ok_or("the member has no peer URL")?.uri.clone())
             .connect_timeout(response_timeout * count)
             .tcp_nodelay(true)

@@ -68,14 +68,17 @@ async fn is_one_of(resolver: &TokioResolver, address: IpAddr, hosts: &[String]) 
         found.map(|found| found.answers().iter().any(|record| is_one(&record.data)))
     }
     .boxed();
+
     let by_name = |host: &String| {
         let host = host.clone();
         let found = async move { resolver.lookup_ip(host.as_str()).await };
         found.map_ok(move |found| found.iter().any(|found| found == address)).boxed()
     };
+
     let mut lookups = vec![by_address];
     lookups.extend(hosts.iter().filter(|host| !host.starts_with("*.")).map(by_name));
     let mut answers = stream::iter(lookups).buffer_unordered(LOOKUPS_AT_ONCE);
+
     let mut failure = None;
     while let Some(answer) = answers.next().await {
         match answer {
@@ -90,7 +93,8 @@ async fn is_one_of(resolver: &TokioResolver, address: IpAddr, hosts: &[String]) 
 
 /// Whether a SAN matches a host name. As in etcd, a wildcard matches any depth.
 fn covers(name: &str, host: &str) -> bool {
-    let (name, host) = (name.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
+    let name = name.to_ascii_lowercase();
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
     match name.strip_prefix('*') {
         Some(domain) if domain.starts_with('.') => host.ends_with(domain),
         _ => host == name,
@@ -118,9 +122,11 @@ mod tests {
         let nobody = ResolverConfig::from_parts(None, Vec::new(), Vec::new());
         let builder = TokioResolver::builder_with_config(nobody, TokioRuntimeProvider::default());
         let mut resolver = builder.build().unwrap();
+
         let mut known = Hosts::default();
         known.read_hosts_conf(&b"10.0.0.1 m1.example\n10.0.0.2 m2.example other\nfd00::3 m3.example\n"[..]).unwrap();
         resolver.set_hosts(Arc::new(known));
+
         for (address, hosts, expected) in [
             ("10.0.0.1", &["m1.example"][..], Some(true)),
             ("10.0.0.1", &["m2.example", "m3.example"], Some(false)),

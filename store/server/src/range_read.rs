@@ -118,6 +118,7 @@ pub(crate) fn stream(
         is_done: false,
         shares,
     };
+
     stream::unfold(streaming, |mut streaming| async move {
         if streaming.is_done {
             return None;
@@ -135,35 +136,47 @@ impl Streaming {
             self.view = self.context.member.keyspace().view();
             self.view_since = Instant::now();
         }
+
         readable(&self.view, self.rest.revision)?;
+
         if self.rest.count_only {
-            let (view, range) = (self.view.clone(), self.rest.clone());
+            let view = self.view.clone();
+            let range = self.rest.clone();
             let count = blocking(move || view.count(&range.range, range.revision).map_err(IntoStatus::into_status));
             self.is_done = true;
             self.sent = signed(count.await?);
             return Ok(self.last(Vec::new(), false, 0));
         }
+
         let bytes_max = self.context.limits.request_bytes_max;
         // A chunk ends with the key that exceeds the bound, and no key-value is larger than a request.
         let mut share = self.shares.reserve_next(&self.context.responses, bytes_max * 2).await?;
-        let (view, range) = (self.view.clone(), self.rest.clone());
-        let (keys, keys_left) = (self.chunk_keys.min(self.keys_left), self.keys_left);
+
+        let view = self.view.clone();
+        let range = self.rest.clone();
+        let keys = self.chunk_keys.min(self.keys_left);
+        let keys_left = self.keys_left;
         let mut chunk = blocking(move || read_chunk(&view, &range, keys, keys_left, bytes_max)).await?;
+
         let bytes = weight_bytes(&chunk.kvs);
         share.shrink_to(bytes);
         self.shares.hold(share);
+
         self.sent += chunk.kvs.len() as i64;
         self.keys_left -= chunk.kvs.len() as i64;
         if let Some(last) = chunk.kvs.last() {
             self.rest.range = after(&self.rest.range, &last.key);
         }
+
         // With a sort target and no order, each chunk is sorted separately. (etcd continues after the last key in that
         // order, and may skip keys.)
         self.rest.arrange(&mut chunk.kvs);
+
         if !chunk.more || self.keys_left <= 0 {
             self.is_done = true;
             return Ok(self.last(chunk.kvs, chunk.more, chunk.uncounted));
         }
+
         self.chunk_keys = next_chunk_keys(self.chunk_keys, bytes, bytes_max);
         let kvs = chunk.kvs.into_iter().map(convert::key_value).collect();
         Ok(pb::RangeResponse { kvs, ..pb::RangeResponse::default() })
@@ -198,11 +211,13 @@ fn read_chunk(view: &View, range: &Range, keys: i64, keys_left: i64, bytes_max: 
     let mut chunk = Chunk { kvs: Vec::new(), more: false, uncounted: 0 };
     let keys = usize::try_from(keys).unwrap_or(usize::MAX);
     let mut bytes = 0;
+
     let mut visit = |mut kv: KeyValue| {
         if chunk.kvs.len() >= keys || bytes >= bytes_max {
             chunk.more = true;
             return ControlFlow::Break(());
         }
+
         if range.keys_only && range.sort_target != SortTarget::Value {
             // Drop the value now, not when the chunk is complete.
             kv.value = Bytes::new();
@@ -211,7 +226,9 @@ fn read_chunk(view: &View, range: &Range, keys: i64, keys_left: i64, bytes_max: 
         chunk.kvs.push(kv);
         ControlFlow::Continue(())
     };
+
     view.scan(&range.range, range.revision, &mut visit).map_err(IntoStatus::into_status)?;
+
     if chunk.more
         && chunk.kvs.len() as i64 >= keys_left
         && let Some(last) = chunk.kvs.last()

@@ -193,7 +193,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_waits_for_its_own_client_without_a_timeout() {
         const MESSAGE_BYTES: usize = 4 * UNIT_BYTES;
-        let (budget, shares) = (ResponseBudget::new(2 * ENCODING_COPIES * MESSAGE_BYTES), Shares::default());
+        let budget = ResponseBudget::new(2 * ENCODING_COPIES * MESSAGE_BYTES);
+        let shares = Shares::default();
         let mut unread = Vec::new();
         for _ in 0..2 {
             shares.hold(shares.reserve_next(&budget, MESSAGE_BYTES).now_or_never().unwrap().unwrap());
@@ -213,11 +214,13 @@ mod tests {
         let budget = ResponseBudget::new(4 * MIB);
         let held = budget.reserve(2 * MIB, ResponseBudget::deadline()).await.unwrap();
         assert_eq!(budget.reserved_bytes(), 4 * MIB);
+
         let deadline = Instant::now() + Duration::from_millis(20);
         let refused = budget.reserve(1, deadline).await.err().unwrap();
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert!(Instant::now() >= deadline);
         assert!(refused.message().contains("too many bytes of responses in flight"), "{refused}");
+
         let waiting = tokio::spawn({
             let budget = budget.clone();
             async move { budget.reserve(MIB, ResponseBudget::deadline()).await.is_ok() }
@@ -226,6 +229,7 @@ mod tests {
         drop(held);
         assert!(waiting.await.unwrap());
         assert_eq!(budget.reserved_bytes(), 0);
+
         let hopeless = budget.reserve(3 * MIB, ResponseBudget::deadline()).await.err().unwrap();
         assert!(hopeless.message().contains("larger than --max-response-bytes-in-flight"), "{hopeless}");
     }

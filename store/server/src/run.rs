@@ -114,17 +114,20 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
 
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     listen::raise_files_limit();
+
     let flags = match &flags.config_file {
         Some(path) => crate::flags::read_config_file(path).map_err(Error::Flag)?,
         None => flags,
     };
     crate::flags::check(&flags).map_err(Error::Flag)?;
     let is_discovered = flags.membership.discovery.is_asked(&flags)?;
+
     let client_tls = tls::for_clients(&flags)?;
     let peer_tls = tls::for_peers(&flags)?;
     let client_endpoints = endpoints(&flags.listen_client_urls)?;
     let peer_endpoints = endpoints(&flags.listen_peer_urls)?;
     let authenticator = Arc::new(Authenticator::new(&flags)?);
+
     // Bind first: a member that cannot serve should not campaign.
     let client_ports = bind(&client_endpoints, Purpose::Clients, client_tls.as_ref()).await?;
     let http_ports =
@@ -132,9 +135,13 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let metrics_ports =
         bind(&endpoints(&flags.http.listen_metrics_urls)?, Purpose::Metrics, client_tls.as_ref()).await?;
     let client_ports = ClientPorts { client: client_ports, http: http_ports, metrics: metrics_ports };
-    let (data_dir, wal_dir, alone) = (flags.data_dir(), flags.wal_dir.clone(), flags.membership.force_new_cluster);
+
+    let data_dir = flags.data_dir();
+    let wal_dir = flags.wal_dir.clone();
+    let alone = flags.membership.force_new_cluster;
     let adopted = operate::blocking(move || operate::adopt(&data_dir, wal_dir.as_deref(), alone)).await;
     adopted.map_err(|error| Error::Adopt(error.to_string()))?;
+
     let flags = match is_discovered {
         false => flags,
         true => tokio::select! {
@@ -142,23 +149,29 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
             () = stop.cancelled() => return Ok(()),
         },
     };
+
     let member = start(initial::member_config(&flags, peer_dialer::dialer(&flags)?)?).await?;
     let served = match background::initial_check(&member, &flags).await {
         Ok(()) => serve(&flags, &member, authenticator, client_ports, &peer_endpoints, peer_tls.as_ref(), &stop).await,
         Err(error) => Err(error),
     };
+
     if served.is_ok() {
         tokio::select! {
             () = stop.cancelled() => {}
             () = member.stopped().cancelled() => {}
         }
     }
-    let (failed, is_stuck) = (member.status().failed, member.is_stuck());
+
+    let failed = member.status().failed;
+    let is_stuck = member.is_stuck();
     member.stop().await;
+
     let clients = served?;
     // Let clients receive their final status. Dropping the runtime first would reset the streams, which etcd's client
     // treats as a cancellation: it would abandon its watches instead of resuming them elsewhere.
     clients.join_all().await;
+
     match failed {
         Some(reason) if !stop.is_cancelled() => {
             Err(if is_stuck { Error::Stuck(reason) } else { Error::Stopped(reason) })
@@ -187,22 +200,27 @@ async fn serve(
 ) -> Result<JoinSet<()>, Error> {
     let router = PeerService::routes(member).into_axum_router();
     // On Raft's runtime: heartbeats must not wait for clients.
-    let (endpoints, tls) = (peer_endpoints.to_vec(), peer_tls.cloned());
+    let endpoints = peer_endpoints.to_vec();
+    let tls = peer_tls.cloned();
     let bound = member.raft_runtime().spawn(async move { bind(&endpoints, Purpose::Peers, tls.as_ref()).await });
     for port in bound.await.map_err(|error| Error::Stopped(error.to_string()))?? {
         let limits = ConnectionLimits::default();
-        let (plain, encrypted) = (router.clone().into(), router.clone().into());
+        let plain = router.clone().into();
+        let encrypted = router.clone().into();
         let checks_origin = !flags.tls.peer_skip_client_san_verification;
         let service = Service { kind: "peer", plain, encrypted, limits, checks_origin };
         member.raft_runtime().spawn(listen::serve(port, service, member.stopped().clone()));
     }
+
     let context = Context::new(member.clone(), limits(flags), authenticator);
     tokio::spawn(metrics::follow_leaders(context.clone()));
     background::spawn(&context, flags);
     tokio::spawn(auth::expire_tokens(member.clone()));
+
     let mux = Mux::new(context.clone(), flags.http.clone(), client_router(&context));
     let clients = serve_clients(&mux, ConnectionLimits::of(&flags.connections), client_ports);
     tokio::spawn(announce(member.clone(), flags.clone(), stop.clone()));
+
     tracing::info!(
         member = format!("{:x}", member.id()),
         cluster = format!("{:x}", member.cluster_id()),
@@ -266,6 +284,7 @@ fn serve_clients(mux: &Mux, limits: ConnectionLimits, ports: ClientPorts) -> Joi
         let service = Service { kind: "client", plain, encrypted, limits, checks_origin: false };
         serving.spawn(listen::serve(port, service, mux.stopped().clone()));
     };
+
     for port in ports.client {
         match separate {
             true => serve(port, mux.grpc_service(), mux.grpc_service()),
@@ -278,6 +297,7 @@ fn serve_clients(mux: &Mux, limits: ConnectionLimits, ports: ClientPorts) -> Joi
     for port in ports.metrics {
         serve(port, mux.metrics().into(), mux.metrics().into());
     }
+
     serving
 }
 

@@ -46,16 +46,20 @@ pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> 
     let permit = PERMITS.acquire().await.map_err(|_| crate::status::stopped())?;
     let view = context.member.keyspace().view();
     let contents = contents(&context.member.cluster_members(), &view)?;
+
     let (tx, rx) = mpsc::channel(CHUNKS_AHEAD_MAX);
     tokio::task::spawn_blocking(move || {
-        let (revision, sent) = (view.current_revision().0, send(&view, &contents, &tx));
+        let revision = view.current_revision().0;
+        let sent = send(&view, &contents, &tx);
         // Release these before the send below, which may block on the client.
         drop((view, permit));
+
         match sent {
             Ok(bytes) => tracing::info!(bytes, revision, "sent a snapshot"),
             Err(SnapshotError::Gone) => tracing::debug!("client disconnected before the snapshot was complete"),
             Err(error) => {
-                tracing::error!(%error, cause = ?std::error::Error::source(&error), "failed to create a snapshot");
+                let cause = std::error::Error::source(&error).map(ToString::to_string);
+                tracing::error!(%error, cause = cause.as_deref(), "failed to create a snapshot");
                 let status = Status::internal(format!("etcdserver: cannot make a snapshot: {error}"));
                 if tx.blocking_send(Err(status)).is_err() {
                     tracing::debug!("snapshot failed with no waiter");
@@ -63,6 +67,7 @@ pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> 
             }
         }
     });
+
     Ok(Box::pin(ReceiverStream::new(rx)))
 }
 
@@ -194,12 +199,14 @@ fn record(version: Version) -> VersionRecord {
 fn contents(cluster_members: &ClusterMembers, view: &Arc<View>) -> Result<Contents, Status> {
     let position = view.position();
     let now = view.cluster_time();
+
     let remaining = |lease: &Lease| {
         // Zero would mean "no checkpoint".
         let seconds = i64::try_from(lease.deadline.millis_since(now).div_ceil(1000)).unwrap_or(i64::MAX);
         seconds.clamp(1, lease.ttl_seconds.max(1))
     };
     let leases = view.leases().map_err(IntoStatus::into_status)?;
+
     let members = cluster_members.members().iter().cloned().map(|member| MemberRecord {
         id: member.id,
         peer_urls: member.peer_urls,
@@ -207,6 +214,7 @@ fn contents(cluster_members: &ClusterMembers, view: &Arc<View>) -> Result<Conten
         name: member.name,
         client_urls: member.client_urls,
     });
+
     Ok(Contents {
         consistent_index: position.map_or(0, |position| position.index),
         term: position.map_or(0, |position| position.term),

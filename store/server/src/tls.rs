@@ -60,7 +60,8 @@ fn application_protocols() -> Vec<Vec<u8>> {
 
 impl Files<'_> {
     fn server(&self, policy: &TlsPolicy) -> Result<Option<Arc<ServerConfig>>, Error> {
-        let (prefix, client_ca) = (self.prefix, self.client_ca);
+        let prefix = self.prefix;
+        let client_ca = self.client_ca;
         let names_asked = !policy.allowed_common_names.is_empty() || !policy.allowed_host_names.is_empty();
         if client_ca.is_none() && (self.client_cert_auth || names_asked || policy.crl.is_some()) {
             return Err(Error::Flag(format!("verifying certificates needs --{prefix}trusted-ca-file")));
@@ -87,6 +88,7 @@ impl Files<'_> {
         policy: &TlsPolicy,
     ) -> Result<Arc<ServerConfig>, Error> {
         const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
         let prefix = self.prefix;
         if self.client_ca.is_some() {
             return Err(Error::Flag(format!(
@@ -95,6 +97,7 @@ impl Files<'_> {
             )));
         }
         tracing::warn!("--{prefix}auto-tls encrypts connections, but does not authenticate this member");
+
         let hosts = urls.filter_map(|url| url.parse::<http::Uri>().ok()?.host().map(str::to_owned));
         let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
         let (addresses, dns_names): (Vec<String>, Vec<String>) = hosts.partition(|host| host.parse::<IpAddr>().is_ok());
@@ -106,6 +109,7 @@ impl Files<'_> {
             usages: vec![Usage::Server, Usage::Client],
             validity: YEAR * flags.tls.self_signed_cert_validity,
         };
+
         Ok(xebec_pki::self_signed_server_config(&request, application_protocols(), policy)?)
     }
 }

@@ -94,6 +94,7 @@ impl WatchService {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<mpsc::Receiver<Result<WatchAnswer, Status>>, Status> {
         self.0.check_leader(request.metadata())?;
+
         let (tx, rx) = mpsc::channel(RESPONSES_AHEAD_MAX);
         let stream = WatchStream {
             context: self.0.clone(),
@@ -106,6 +107,7 @@ impl WatchService {
             owes_progress: false,
             credentials: Credentials::of(&request),
         };
+
         tokio::spawn(stream.run(request.into_inner()));
         Ok(rx)
     }
@@ -131,6 +133,17 @@ impl WatchStream {
         // Create this future once, not per event: all streams register with it under one lock.
         let mut stopped = pin!(self.context.member.stopped().clone().cancelled_owned());
         loop {
+            let reports_progress = self.watchers.values().any(|watcher| watcher.progress_notify);
+            // A stream of many watchers has events at most revisions, and parking them all would cost more than polling them.
+            let may_park = self.watchers.len() == 1 && !self.owes_progress;
+            let news = async {
+                match self.watchers.values_mut().next() {
+                    Some(watcher) if may_park => self.context.member.feed().wait_for_events(&mut watcher.cursor).await,
+                    _ => self.revisions.changed().await.map_err(|_| status::stopped())?,
+                }
+                Ok::<_, Status>(())
+            };
+
             tokio::select! {
                 // A lagging watcher keeps the last branch ready, which must not starve the others.
                 biased;
@@ -143,12 +156,12 @@ impl WatchStream {
                     // Usually the client disconnected. Otherwise it sent an invalid message and gets the error.
                     Err(status) => return Err(status.into()),
                 },
-                () = sleep_until(progress_at), if self.watchers.values().any(|watcher| watcher.progress_notify) => {
+                () = sleep_until(progress_at), if reports_progress => {
                     progress_at = Instant::now() + interval;
                     self.periodic_progress().await?;
                 }
-                changed = self.revisions.changed() => {
-                    changed.map_err(|_| status::stopped())?;
+                news = news => {
+                    news?;
                     self.pump().await?;
                 }
             }
@@ -185,10 +198,12 @@ impl WatchStream {
         let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key.clone() };
         let range = KeyRange::from_wire(key.clone(), request.range_end.clone());
         let is_empty = matches!(&range, KeyRange::Span { start, end } if start >= end);
+
         // etcd checks the revision first, and checks permissions only when the watch is created.
         if request.start_revision < 0 {
             return self.refuse(status::COMPACTED).await;
         }
+
         // Catch up before checking permissions: the last write acknowledged here may have revoked them.
         self.context.catch_up().await;
         let permitted = match self.context.check_health() {
@@ -203,6 +218,7 @@ impl WatchStream {
             }
             return self.refuse(&watch_refusal(&status)).await;
         }
+
         let refusal = if is_empty {
             Some(status::EMPTY_WATCH_RANGE)
         } else if request.watch_id != 0 && self.is_taken(request.watch_id) {
@@ -217,6 +233,7 @@ impl WatchStream {
         if let Some(reason) = refusal {
             return self.refuse(reason).await;
         }
+
         let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         let spec = WatchSpec {
             range,
@@ -233,9 +250,11 @@ impl WatchStream {
         };
         self.watchers.insert(watch_id, watcher);
         self.context.metrics.watchers.inc();
+
         let mut response = self.response(watch_id, current);
         response.created = true;
         self.send(response).await?;
+
         self.pump_one(watch_id, None).await.map(|_| ())
     }
 
@@ -293,10 +312,12 @@ impl WatchStream {
         let mut slow = None;
         // Concurrent writes, and whatever does not fit, wait for the next turn.
         let target = end.unwrap_or_else(|| self.current());
+
         for step in 0..TURN_STEPS_MAX {
             if self.responses.capacity() == 0 {
                 slow.get_or_insert_with(|| self.context.metrics.slow_watchers.hold());
             }
+
             let keyspace = self.context.member.keyspace();
             let compacted = keyspace.view().compacted_revision();
             let Some(watcher) = self.watchers.get_mut(&watch_id) else {
@@ -306,6 +327,7 @@ impl WatchStream {
             if step > 0 && from > target {
                 return Ok(Some(from.previous()));
             }
+
             if !watcher.fragment
                 && let Some((through, events, event_count)) = self.context.deliveries.find(&watcher.cursor)
                 && end.is_none_or(|end| through <= end)
@@ -316,6 +338,7 @@ impl WatchStream {
                 self.answer(WatchAnswer { events, ..self.response(watch_id, through).into() }).await?;
                 continue;
             }
+
             let feed = self.context.member.feed();
             match feed.with_events(|events| watcher.cursor.poll_through(target, events, compacted, bytes_max)) {
                 WatchStep::Deliver(delivery) => self.deliver(watch_id, delivery, Some(from)).await?,
@@ -331,6 +354,8 @@ impl WatchStream {
                 WatchStep::Future => return Ok(None),
             }
         }
+
+        // The turn's steps are used up: wake the stream again without waiting for a write.
         self.is_behind = true;
         self.revisions.mark_changed();
         Ok(None)
@@ -343,12 +368,14 @@ impl WatchStream {
         if is_enabled(Failpoint::DropWatchEvent) {
             events.retain(|event| event.kv.mod_revision.0 % 50 != 7);
         }
+
         let Some(watcher) = self.watchers.get_mut(&watch_id) else {
             return Ok(());
         };
         watcher.is_fresh = true;
         let event_count = events.len() as u64;
         self.context.metrics.answers.watch_events.inc_by(event_count);
+
         if !watcher.fragment {
             let events = encode::events(&events);
             if let Some(from) = from {
@@ -357,6 +384,7 @@ impl WatchStream {
             }
             return self.answer(WatchAnswer { events, ..response.into() }).await;
         }
+
         response.events = events.into_iter().map(convert::event).collect();
         for part in fragments::split(response, self.context.limits.request_bytes_max + FRAGMENT_OVERHEAD_BYTES) {
             self.send(part).await?;
@@ -368,10 +396,12 @@ impl WatchStream {
         let Some(watcher) = self.watchers.get(&watch_id) else {
             return Ok(());
         };
+
         let bytes_max = self.context.limits.request_bytes_max;
         let range = watcher.cursor.spec().range.clone();
         let keyspace = self.context.member.keyspace().clone();
         let read = blocking(move || keyspace.events(from, to, &range, bytes_max).map_err(IntoStatus::into_status));
+
         match read.await? {
             CatchUp::Compacted { compact_revision } => self.cancel_compacted(watch_id, compact_revision).await,
             CatchUp::Events { events, through } => {

@@ -61,17 +61,21 @@ mod tests {
         let (slow, mut slow_end) = mpsc::channel(4);
         let (other, mut other_end) = mpsc::channel(4);
         let queue = |queue, bytes| send(&budget, queue, answer(bytes)).now_or_never().is_some();
+
         assert!(queue(&slow, LARGE_BYTES), "within the budget");
         assert!(!queue(&slow, LARGE_BYTES), "the client has not taken the first");
         assert!(queue(&slow, 10) && queue(&slow, 10));
+
         assert!(queue(&other, LARGE_BYTES), "nobody waits for another client");
         assert!(!queue(&other, LARGE_BYTES));
+
         for _ in 0..3 {
             assert!(slow_end.recv().await.unwrap().is_ok());
         }
         // The reservation was released with its response.
         assert_eq!(budget.reserved_bytes(), 0);
         assert!(queue(&other, LARGE_BYTES));
+
         drop(slow_end);
         assert!(send(&budget, &slow, answer(10)).await.is_err(), "the client is gone");
         assert!(other_end.recv().await.is_some());

@@ -148,12 +148,14 @@ impl WatchServer {
             status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
             return Err(status);
         }
+
         // The interceptor enforces the message size: see `message_limit`.
         let decoder =
             ProstDecoder::<WatchRequest>::new(BufferSettings::new(REQUEST_BUFFER_BYTES, REQUEST_BUFFER_BYTES));
         let requests = Streaming::new_request(decoder, body, None, Some(usize::MAX));
         let metadata = MetadataMap::from_headers(parts.headers);
         let answers = self.0.watch(Request::from_parts(metadata, parts.extensions, requests))?;
+
         let mut response = http::Response::new(Body::new(Answers::new(answers)));
         response.headers_mut().insert(header::CONTENT_TYPE, CONTENT_TYPE.clone());
         Ok(response)
@@ -179,7 +181,8 @@ impl Answers {
     /// reservation; otherwise the reservation is returned, to be held with `out`.
     fn put(&mut self, answer: WatchAnswer, out: &mut BytesMut) -> Result<Option<Reservation>, Status> {
         let WatchAnswer { response, events, share } = answer;
-        let (response_bytes, is_copied) = (response.encoded_len(), events.len() <= COPIED_BYTES_MAX);
+        let response_bytes = response.encoded_len();
+        let is_copied = events.len() <= COPIED_BYTES_MAX;
         out.reserve(PREFIX_BYTES + response_bytes + if is_copied { events.len() } else { 0 });
         encode::put_prefix(response_bytes + events.len(), out)?;
         response.encode(out).map_err(|error| Status::internal(error.to_string()))?;
@@ -203,8 +206,10 @@ impl http_body::Body for Answers {
         if self.is_over {
             return Poll::Ready(None);
         }
+
         // A response with a reservation is large enough to end the batch.
-        let (mut gathered, mut share) = (BytesMut::new(), None);
+        let mut gathered = BytesMut::new();
+        let mut share = None;
         while self.events.is_empty() && self.end.is_none() && gathered.len() < GATHERED_BYTES_MAX {
             match self.answers.poll_recv(cx) {
                 Poll::Ready(Some(Ok(answer))) => match self.put(answer, &mut gathered) {
@@ -217,10 +222,12 @@ impl http_body::Body for Answers {
                 Poll::Pending => break,
             }
         }
+
         let data = if gathered.is_empty() { mem::take(&mut self.events) } else { covered(gathered.freeze(), share) };
         if !data.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
+
         self.is_over = true;
         Poll::Ready(self.end.take().map(|end| Ok(Frame::trailers(status::trailers(&end)))))
     }
@@ -256,15 +263,18 @@ mod tests {
         let nothing_yet = EventLog::new(EventLogOptions::default(), Revision(1));
         let deliveries = Deliveries::default();
         let remember = |key, bytes| deliveries.remember(&spec(key), Revision(2), Revision(2), (&events(bytes), 1));
+
         for key in ["a", "b", "c"] {
             remember(key, DELIVERIES_BYTES_MAX / 2);
         }
+
         let is_found = |key| {
             let mut cursor = WatchCursor::new(spec(key), Revision(1));
             cursor.poll(&nothing_yet, Revision(0), usize::MAX);
             deliveries.find(&cursor).is_some()
         };
         assert_eq!(["a", "b", "c"].map(is_found), [false, true, true]);
+
         remember("d", DELIVERIES_BYTES_MAX + 1);
         assert_eq!(["b", "c", "d"].map(is_found), [true, true, false]);
     }
@@ -275,7 +285,8 @@ mod tests {
             tx.try_send(answer).unwrap();
         }
         drop(tx);
-        let (mut data, mut body) = (Vec::new(), Answers::new(rx));
+        let mut data = Vec::new();
+        let mut body = Answers::new(rx);
         loop {
             match body.frame().await.expect("trailers come last").unwrap().into_data() {
                 Ok(piece) => data.push(piece),
@@ -289,7 +300,8 @@ mod tests {
 
     #[tokio::test]
     async fn small_responses_are_batched_and_large_events_are_not_copied() {
-        let (small, large) = (events(7), events(COPIED_BYTES_MAX + 1));
+        let small = events(7);
+        let large = events(COPIED_BYTES_MAX + 1);
         let answers = vec![answer(1, &small), answer(2, &small), answer(3, &large), answer(4, &small)];
         let (data, trailers) = sent(answers).await;
         let [first, shared, last] = &data[..] else { panic!("{} pieces", data.len()) };

@@ -154,6 +154,7 @@ impl Client {
             revision,
             streamed: memory.operations.is_multiple_of(2),
         };
+
         let rng = &mut memory.rng;
         let number = rng.below(KEYS);
         match rng.within(0, 100) {
@@ -181,12 +182,14 @@ impl Client {
     }
 
     async fn perform(&self, member: usize, ask: Ask) -> Answer {
-        let (began, began_millis) = (self.history.tick(), self.network.now_millis());
+        let began = self.history.tick();
+        let began_millis = self.network.now_millis();
         let answer = match timeout(PATIENCE, self.request(member, &ask)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => failure(&status),
             Err(_) => Answer::Unknown("client timeout".to_owned()),
         };
+
         let operation = Operation {
             client: self.number,
             member,
@@ -208,6 +211,7 @@ impl Client {
         let mut leases = LeaseClient::new(self.transport(member));
         let revision =
             |header: Option<xebec_proto::etcdserverpb::ResponseHeader>| header.map_or(0, |header| header.revision);
+
         Ok(match ask.clone() {
             Ask::Put { key, value, lease } => {
                 let request = put(key, value, lease);
@@ -306,16 +310,19 @@ impl Client {
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
+
         let request = |union| WatchRequest { request_union: Some(union) };
         let mut next = from;
         if requests.send(request(watch_request::RequestUnion::CreateRequest(create))).is_err() {
             return next;
         }
+
         let mut client = WatchClient::new(self.transport(member));
         let Ok(Ok(answers)) = timeout(WATCH_PATIENCE, client.watch(UnboundedReceiverStream::new(outgoing))).await
         else {
             return next;
         };
+
         let mut answers = answers.into_inner();
         loop {
             let Ok(Ok(Some(response))) = timeout(WATCH_PATIENCE, answers.message()).await else { return next };
@@ -323,6 +330,7 @@ impl Client {
                 Some(()) => {}
                 None => return next,
             }
+
             if rng.percent(3) {
                 return next;
             }
@@ -342,6 +350,7 @@ impl Client {
                 *next = header + 1;
             }
         }
+
         if response.canceled {
             if response.compact_revision > 0 {
                 *next = response.compact_revision;
@@ -349,6 +358,7 @@ impl Client {
             }
             return None;
         }
+
         if !response.events.is_empty() {
             let last = response.events.iter().filter_map(|event| event.kv.as_ref()).map(|kv| kv.mod_revision).max();
             *next = last.map_or(*next, |last| last + 1);

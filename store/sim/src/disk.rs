@@ -7,6 +7,8 @@
 //! On a full disk a write blocks until there is space (`ReservedFiles` in `store/raft/src/storage/reserve.rs`), and so
 //! does everything after it. A crash before then leaves at most the first sectors of that write.
 
+mod file;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt, io,
@@ -108,7 +110,8 @@ struct SimFile {
 }
 
 fn put(contents: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
-    let (start, end) = (offset as usize, offset as usize + bytes.len());
+    let start = offset as usize;
+    let end = offset as usize + bytes.len();
     if contents.len() < end {
         contents.resize(end, 0);
     }
@@ -186,9 +189,11 @@ impl Inner {
     fn begun_write(&mut self) -> Option<Op> {
         let waiting = self.journal.iter().find(|(at, _)| *at == NOT_BEFORE_SPACE);
         let Some((_, Op::Write { inode, offset, bytes })) = waiting else { return None };
-        let (inode, offset) = (*inode, *offset);
+        let inode = *inode;
+        let offset = *offset;
         // Sectors of the file, not of the write.
-        let (first, last) = (offset / SECTOR_BYTES, (offset + bytes.len() as u64) / SECTOR_BYTES);
+        let first = offset / SECTOR_BYTES;
+        let last = (offset + bytes.len() as u64) / SECTOR_BYTES;
         let end = (first + self.rng.below((last - first + 1) as usize) as u64) * SECTOR_BYTES;
         let kept = end.saturating_sub(offset) as usize;
         let bytes = bytes[..kept].to_vec();
@@ -202,6 +207,7 @@ impl Inner {
             self.journal.iter().position(|(at, op)| *at <= now && matches!(op, Op::SyncFile(_) | Op::SyncNames))
         {
             let Some((_, sync)) = self.journal.remove(position) else { return };
+
             let mut index = 0;
             let mut limit = position;
             while index < limit {
@@ -210,6 +216,7 @@ impl Inner {
                     (Op::Name { .. }, Op::SyncNames) => true,
                     _ => false,
                 };
+
                 if covered && let Some((_, op)) = self.journal.remove(index) {
                     self.make_durable(op);
                     limit -= 1;
@@ -242,6 +249,7 @@ impl Inner {
     fn tear(&mut self, inode: u64, offset: u64, bytes: &[u8], damage: &mut Damage) {
         let fate = self.rng.within(0, 4);
         let garbage = self.rng.per_million(30_000);
+
         let mut at = offset;
         let end = offset + bytes.len() as u64;
         while at < end {
@@ -251,6 +259,7 @@ impl Inner {
                 1 => true,
                 _ => self.rng.percent(50),
             };
+
             let piece = &bytes[(at - offset) as usize..(next - offset) as usize];
             let beyond = at >= self.inodes.entry(inode).or_default().durable.len() as u64;
             if keep {
@@ -267,6 +276,7 @@ impl Inner {
             } else {
                 damage.torn = true;
             }
+
             at = next;
         }
     }
@@ -307,10 +317,12 @@ impl SimDisk {
             let writer = if inner.busy_until_micros <= now_micros { inner.writer.take() } else { None };
             (due, writer)
         };
+
         // Outside the lock: both come back to this disk.
         for (_, news) in due {
             news();
         }
+
         if let Some(mut writer) = writer
             && writer.run_queued()
         {
@@ -356,6 +368,7 @@ impl SimDisk {
                 .map(|(_, op)| op)
                 .chain(begun)
                 .collect();
+
             let mut damage = Damage::default();
             inner.garbage.clear();
             // Names become durable in order, contents in any.
@@ -381,18 +394,21 @@ impl SimDisk {
                     Op::SyncFile(_) | Op::SyncNames => {}
                 }
             }
+
             inner.names = inner.durable_names.clone();
             let named: BTreeSet<u64> = inner.names.values().copied().collect();
             inner.inodes.retain(|inode, _| named.contains(inode));
             for contents in inner.inodes.values_mut() {
                 contents.now = contents.durable.clone();
             }
+
             inner.life += 1;
             inner.fail_syncs = false;
             inner.is_full = false;
             inner.busy_until_micros = now;
             (inner.writer.take(), std::mem::take(&mut inner.news), damage)
         };
+
         // Outside the lock: both may hold files of this disk.
         drop((writer, news));
         damage
@@ -414,10 +430,13 @@ impl SimDisk {
         if candidates.is_empty() {
             return None;
         }
+
         let (name, inode) = inner.rng.pick(&candidates).clone();
         // Preallocated zeros are not data.
         let length = inner.inodes.get(&inode)?.now.iter().rposition(|byte| *byte != 0)? as u64 + 1;
-        let (offset, bit) = (inner.rng.within(0, length), inner.rng.below(8));
+        let offset = inner.rng.within(0, length);
+        let bit = inner.rng.below(8);
+
         let contents = inner.inodes.get_mut(&inode)?;
         contents.now[offset as usize] ^= 1 << bit;
         contents.durable = contents.now.clone();
@@ -481,6 +500,7 @@ impl Files for SimDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let mut inner = self.0.lock();
         let name = name_of(path);
+
         let inode = match inner.names.get(&name).copied() {
             Some(inode) => {
                 inner.inodes.entry(inode).or_default().now.clear();
@@ -496,6 +516,7 @@ impl Files for SimDisk {
                 inode
             }
         };
+
         Ok(self.opened(inode, inner.life))
     }
 
@@ -513,7 +534,8 @@ impl Files for SimDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut inner = self.0.lock();
-        let (from, to) = (name_of(from), name_of(to));
+        let from = name_of(from);
+        let to = name_of(to);
         let inode = inner.names.remove(&from).ok_or_else(missing)?;
         inner.names.insert(to.clone(), inode);
         // The new name first: a crash may leave both, never neither.
@@ -547,48 +569,5 @@ impl Files for SimDisk {
         let mut inner = self.0.lock();
         let at = inner.at();
         inner.news.push_back((at, news));
-    }
-}
-
-impl File for SimFile {
-    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let mut inner = self.disk.0.lock();
-        put(&mut inner.file(self.inode, self.life)?.now, offset, bytes);
-        inner.note(Op::Write { inode: self.inode, offset, bytes: bytes.to_vec() });
-        Ok(())
-    }
-
-    fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        let mut inner = self.disk.0.lock();
-        let contents = inner.file(self.inode, self.life)?;
-        let start = offset as usize;
-        let found = contents.now.get(start..start + bytes.len());
-        bytes.copy_from_slice(found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
-        Ok(())
-    }
-
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        let mut inner = self.disk.0.lock();
-        inner.file(self.inode, self.life)?.now.resize(length as usize, 0);
-        inner.note(Op::SetLen { inode: self.inode, length });
-        Ok(())
-    }
-
-    fn prepare(&self, from: u64, to: u64) -> io::Result<()> {
-        if self.disk.0.lock().is_full {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        self.write_all_at(&vec![0; (to - from) as usize], from)?;
-        self.sync_data()
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        let mut inner = self.disk.0.lock();
-        inner.file(self.inode, self.life)?;
-        inner.sync(Op::SyncFile(self.inode))
-    }
-
-    fn sync_all(&self) -> io::Result<()> {
-        self.sync_data()
     }
 }

@@ -89,11 +89,13 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     if arguments.one || arguments.verbose {
         return one(arguments);
     }
+
     let mut progress = Progress::new(arguments);
     let times = if arguments.twice { 2 } else { 1 };
     let mut next = (arguments.seed, 0);
     let end = arguments.seed + arguments.seeds;
     let mut running: BTreeMap<(u64, u32), (Child, Instant)> = BTreeMap::new();
+
     loop {
         let in_time = arguments.seconds.is_none_or(|seconds| progress.began.elapsed().as_secs() < seconds);
         let go_on = in_time && (progress.failures == 0 || arguments.keep_going);
@@ -107,6 +109,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         if running.is_empty() {
             break;
         }
+
         let finished: Vec<(u64, u32)> = running
             .iter_mut()
             .filter_map(|(run, (child, began))| match child.try_wait() {
@@ -121,6 +124,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         }
         thread::sleep(LOOK_EVERY);
     }
+
     progress.end();
     if progress.failures > 0 {
         bail!("{} of {} seeds failed", progress.failures, progress.seeds);
@@ -151,6 +155,7 @@ fn one(arguments: &Arguments) -> Result<()> {
             .with_env_filter(filter)
             .init();
     }
+
     let memory = PathBuf::from("/dev/shm");
     let plan = Plan {
         seed: arguments.seed,
@@ -162,6 +167,7 @@ fn one(arguments: &Arguments) -> Result<()> {
     };
     let bug = arguments.failpoint.clone();
     let schedule = if arguments.sustained { Schedule::Sustained } else { Schedule::Random };
+
     // A new thread, which has not drawn any randomness yet.
     let run = move || {
         if let Some(bug) = &bug {
@@ -171,6 +177,7 @@ fn one(arguments: &Arguments) -> Result<()> {
     };
     let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run)?;
     let outcome = thread.join().map_err(|_| anyhow::anyhow!("the simulation panicked"))??;
+
     println!("{}", serde_json::to_string(&outcome)?);
     match outcome.violation {
         Some(violation) if arguments.verbose => bail!("seed {}: {violation}", arguments.seed),
@@ -213,9 +220,11 @@ impl Progress {
         if child.try_wait()?.is_none() {
             child.kill()?;
         }
+
         let output = child.wait_with_output()?;
         let text = String::from_utf8_lossy(&output.stdout);
         let outcome = text.lines().last().and_then(|line| serde_json::from_str::<Outcome>(line).ok());
+
         self.seeds += 1;
         match outcome {
             Some(outcome) => self.add(arguments, outcome),
@@ -226,6 +235,7 @@ impl Progress {
                 println!("replay: {}", arguments.replay(seed));
             }
         }
+
         self.show();
         Ok(())
     }
@@ -237,6 +247,7 @@ impl Progress {
             println!("\nseed {} does not replay: {first:08x}, then {:08x}", outcome.seed, outcome.trace_hash);
             println!("compare two outputs of: {} --messages", arguments.replay(outcome.seed));
         }
+
         let total = &mut self.total;
         total.changes += outcome.changes;
         total.farewells += outcome.farewells;
@@ -251,6 +262,7 @@ impl Progress {
         total.entries += outcome.entries;
         total.messages += outcome.messages;
         total.millis += outcome.millis;
+
         if let Some(violation) = &outcome.violation {
             self.failures += 1;
             println!("\nseed {} failed after {:.1} s\n", outcome.seed, self.began.elapsed().as_secs_f64());
@@ -262,6 +274,7 @@ impl Progress {
     fn line(&self) -> String {
         let elapsed = self.began.elapsed().as_secs_f64().max(0.001);
         let hours = self.total.millis as f64 / 3_600_000.0;
+
         format!(
             "{} seeds ({} failed), {} operations, {} entries, {} messages, {} faults, {} elections, {} \
              membership changes, {} removed members rejected, {} refused starts, {} writes rejected and {} \

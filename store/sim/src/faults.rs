@@ -92,6 +92,7 @@ impl Faults {
         let next_at = 1_500 + rng.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1);
         let patients = (0..machines).map(|_| Patient::default()).collect();
         let estate = Estate::new(machines, members, board);
+
         Self {
             rng,
             next_at,
@@ -127,21 +128,25 @@ impl Faults {
                 self.cut_leader_off(now, machines, network);
             }
         }
+
         if self.fair_at.is_some_and(|at| at <= now) {
             self.fair_at = None;
             network.set_weather(Weather::FAIR);
             self.note(now, format_args!("the network is fair"));
         }
+
         self.follow_the_list(now, machines);
         for (id, machine) in machines.iter_mut().enumerate() {
             if self.patients[id].heal_disk_at.is_some_and(|at| at <= now) {
                 self.patients[id].heal_disk_at = None;
                 machine.disk.set_speed(HEALTHY);
             }
+
             if self.patients[id].space_at.is_some_and(|at| at <= now) {
                 self.give_space(now, id, machine);
                 self.note(now, format_args!("m{id} has space again"));
             }
+
             if self.patients[id].start_at.is_some_and(|at| at <= now) {
                 self.patients[id].start_at = None;
                 if !quiet {
@@ -151,6 +156,7 @@ impl Faults {
                 machine.start()?;
             }
         }
+
         if !quiet && self.next_at <= now {
             self.next_at = now + self.rng.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1);
             self.count += 1;
@@ -197,7 +203,8 @@ impl Faults {
             26..50 => self.partition(now, machines, network),
             50..60 => self.pause(now, machines),
             60..66 => {
-                let (id, millis) = (self.rng.below(members), self.rng.within(20, 4_000));
+                let id = self.rng.below(members);
+                let millis = self.rng.within(20, 4_000);
                 machines[id].jump(millis);
                 self.jumps.push(now);
                 self.note(now, format_args!("m{id}'s clock jumps {millis} ms"));
@@ -209,7 +216,8 @@ impl Faults {
             }
             70..82 => self.storm(now, network),
             82..90 => {
-                let (id, for_millis) = (self.rng.below(members), self.rng.within(200, 3_000));
+                let id = self.rng.below(members);
+                let for_millis = self.rng.within(200, 3_000);
                 let slow = self.rng.within(10_000, 900_000);
                 machines[id].disk.set_speed(DiskSpeed { sync_micros_min: slow / 2, sync_micros_max: slow });
                 self.patients[id].heal_disk_at = Some(now + for_millis);
@@ -240,16 +248,19 @@ impl Faults {
         if machine.is_down() || has_to_refuse {
             return Ok(());
         }
+
         let ending = if self.rng.percent(70) { Ending::PowerLoss } else { Ending::Killed };
         let silently = self.rng.percent(40);
         let damage = machine.crash(ending, silently)?;
         self.give_space(now, id, machine);
+
         let away = if self.rng.percent(20) { self.rng.within(3_000, 9_000) } else { self.rng.within(20, 2_000) };
         let patient = &mut self.patients[id];
         patient.start_at = Some(now + away);
         patient.garbage = damage.garbage;
         patient.clean = !damage.torn && !damage.garbage;
         patient.may_stop = false;
+
         self.note(now, format_args!("m{id} dies ({ending:?}, silently: {silently}, {damage:?}) for {away} ms"));
         Ok(())
     }
@@ -259,15 +270,18 @@ impl Faults {
             self.leave_behind(now, machines, network);
             return;
         }
+
         let members = machines.len();
         let millis = self.rng.within(100, 7_000);
         self.heal_at = Some(now + millis);
+
         // The clients' host is the last one.
         let hosts = if self.rng.percent(30) { members + 1 } else { members };
         let mut order: Vec<usize> = (0..hosts).collect();
         self.rng.shuffle(&mut order);
         let side = 1 + self.rng.below(hosts - 1);
         let (here, there) = order.split_at(side);
+
         let kind = self.rng.below(4);
         for from in here {
             for to in there {
@@ -282,6 +296,7 @@ impl Faults {
                 }
             }
         }
+
         let kind = ["both ways", "both ways", "one way", "some ways"][kind];
         self.note(now, format_args!("{here:?} and {there:?} are cut {kind} for {millis} ms"));
     }
@@ -293,7 +308,8 @@ impl Faults {
         if followers.is_empty() {
             return;
         }
-        let (id, millis) = (*self.rng.pick(&followers), self.rng.within(500, 3_000));
+        let id = *self.rng.pick(&followers);
+        let millis = self.rng.within(500, 3_000);
         isolate(id, machines.len(), network);
         self.heal_at = Some(now + millis);
         self.moves_to_leader = true;
@@ -317,7 +333,8 @@ impl Faults {
             Some(leader) if self.rng.percent(60) => leader,
             _ => self.rng.below(machines.len()),
         };
-        let (millis, clock_goes_on) = (self.rng.within(50, 6_000), self.rng.percent(70));
+        let millis = self.rng.within(50, 6_000);
+        let clock_goes_on = self.rng.percent(70);
         machines[id].pause(now, millis, clock_goes_on);
         self.jumps.push(now + millis);
         self.note(now, format_args!("m{id} is stopped for {millis} ms, its clock goes on: {clock_goes_on}"));
@@ -330,10 +347,12 @@ impl Faults {
             Some(leader) if self.rng.percent(50) => leader,
             _ => self.rng.below(machines.len()),
         };
-        let (kind, millis) = (self.rng.below(3), self.rng.within(200, 6_000));
+        let kind = self.rng.below(3);
+        let millis = self.rng.within(200, 6_000);
         if machines[id].member().is_none() {
             return;
         }
+
         if kind != 0 {
             machines[id].disk.set_full(true);
         }
@@ -343,6 +362,7 @@ impl Faults {
             self.rumour.say(Some(id));
             self.shortages.push(Shortage { machine: id, began: now, ended: None });
         }
+
         self.patients[id].space_at = Some(now + millis);
         let what = ["keyspace", "log", "keyspace and log"][kind];
         self.note(now, format_args!("m{id} has no space for its {what} for {millis} ms"));
@@ -419,6 +439,7 @@ impl Faults {
         if !dir.exists() {
             return Ok(None);
         }
+
         let mut entries = fs::read_dir(&dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         entries.sort();
         let mut files = Vec::new();
@@ -433,12 +454,15 @@ impl Faults {
         if files.is_empty() {
             return Ok(None);
         }
+
         let Table { path, what } = files.swap_remove(self.rng.below(files.len()));
         let contents = fs::read(&path)?;
         let mut damaged = contents.clone();
-        let (offset, bit) = (self.rng.below(damaged.len().max(1)), self.rng.below(8));
+        let offset = self.rng.below(damaged.len().max(1));
+        let bit = self.rng.below(8);
         let Some(byte) = damaged.get_mut(offset) else { return Ok(None) };
         *byte ^= 1 << bit;
+
         fs::write(&path, damaged)?;
         Ok(Some(Flipped::Keyspace { what, path, contents, offset }))
     }
@@ -481,10 +505,12 @@ impl Faults {
         self.note(now, format_args!("m{id} refuses to start"));
         // RocksDB's error text depends on the exact location of the corruption.
         self.trace.tell(now * 1_000, format_args!("      m{id}: {}", error.replace(&self.directory, "")));
+
         let patient = &mut self.patients[id];
         patient.start_at = Some(now + 5);
         let flipped = patient.flipped.take();
         let garbage = std::mem::take(&mut patient.garbage);
+
         match flipped {
             Some(Flipped::Log { what, backup }) => {
                 self.refusals += 1;
@@ -492,6 +518,7 @@ impl Faults {
                 if self.refused_as_joiner(now, id, machine, error)? {
                     return Ok(None);
                 }
+
                 let name = what.split_whitespace().next().unwrap_or_default();
                 let named = error.contains(name) && error.contains("offset");
                 Ok((!named).then(|| format!("m{id} refused {what}, but names neither file nor offset: {error}")))
@@ -504,6 +531,7 @@ impl Faults {
                     // There is nothing to check in its tables.
                     return Ok(None);
                 }
+
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 let told = if is_data { format!("{name} at offset ") } else { name.to_string() };
                 let is_told = error.contains(&told);
@@ -527,12 +555,15 @@ mod tests {
     /// Regression: a crash copied the corruption to a new directory, where it was never undone.
     #[test]
     fn member_is_not_crashed_while_starting_on_corrupt_data() {
-        let (directory, mut rng, trace) = (tempfile::tempdir().unwrap(), SeededRng::new(1), Trace::default());
+        let directory = tempfile::tempdir().unwrap();
+        let mut rng = SeededRng::new(1);
+        let trace = Trace::default();
         let network = Network::new(2, rng.split(), trace.clone());
         let mut machine = Machine::new(0, 1, 1, directory.path(), network, rng.split());
         let mut faults = Faults::new(1, 1, Board::default(), rng.split(), trace, String::new(), Rumour::default());
         machine.start().unwrap();
-        let (path, contents) = (machine.keyspace_dir(), Vec::new());
+        let path = machine.keyspace_dir();
+        let contents = Vec::new();
         let flipped = Flipped::Keyspace { what: String::new(), path, contents, offset: 0 };
         faults.patients[0].flipped = Some(flipped);
         faults.crash(1, 0, &mut machine).unwrap();

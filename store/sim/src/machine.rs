@@ -198,7 +198,10 @@ impl Machine {
     pub fn start(&mut self) -> io::Result<()> {
         fs::create_dir_all(self.dir())?;
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
-        let (network, from, machines) = (self.network.clone(), self.id, self.machines);
+
+        let network = self.network.clone();
+        let from = self.id;
+        let machines = self.machines;
         let config = MemberConfig {
             name: name_of(self.id),
             data_dir: self.dir(),
@@ -215,6 +218,7 @@ impl Machine {
                 Ok(network.transport(from, to, Port::Peer))
             }),
         };
+
         let storage_env = StorageEnv {
             log_files: Arc::new(self.disk.clone()),
             retention: SMALL,
@@ -223,6 +227,7 @@ impl Machine {
             replaced_tables: None,
             room: Arc::new(self.keyspace_room.clone()),
         };
+
         let starting = runtime.spawn(start_here(config, storage_env));
         self.life = Life::Starting(runtime, starting);
         Ok(())
@@ -234,10 +239,12 @@ impl Machine {
         if now_millis < self.paused_until_millis {
             return Happened::Nothing;
         }
+
         self.clock_debt_micros += 1_000 + self.drift_per_million / 1_000;
         let millis = u64::try_from(self.clock_debt_micros / 1_000).unwrap_or(0);
         self.clock_debt_micros -= millis as i64 * 1_000;
         let jump = std::mem::take(&mut self.pause_jump_millis);
+
         match std::mem::replace(&mut self.life, Life::Down) {
             Life::Down => Happened::Nothing,
             Life::Up(runtime, member) => {
@@ -252,6 +259,7 @@ impl Machine {
                     self.life = Life::Starting(runtime, starting);
                     return Happened::Nothing;
                 }
+
                 match runtime.block_on(starting) {
                     Ok(Ok(member)) => {
                         if let Err(error) = self.serve(&runtime, &member) {
@@ -289,7 +297,8 @@ impl Machine {
             client: xebec_store::client_services(member, &flags())?,
         };
         self.network.up(self.id, host);
-        let (published, name) = (member.clone(), name_of(self.id));
+        let published = member.clone();
+        let name = name_of(self.id);
         runtime.spawn(async move { published.publish(&name, &[format!("http://{name}:2379")]).await });
         Ok(())
     }
@@ -409,7 +418,8 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let is_table = |name: &std::ffi::OsStr| name.to_string_lossy().ends_with(".sst");
     entries.sort_by_key(|entry| (is_table(&entry.file_name()), entry.file_name()));
     for entry in entries {
-        let (name, target) = (entry.file_name(), to.join(entry.file_name()));
+        let name = entry.file_name();
+        let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             if name != "snapshots" {
                 copy(&entry.path(), &target)?;

@@ -219,6 +219,7 @@ impl Network {
                 .filter(|(_, call)| call.client == id || call.server == id)
                 .map(|(id, _)| *id)
                 .collect();
+
             for call in touched {
                 if silently && inner.calls.get(&call).is_some_and(|known| known.client != id) {
                     if let Some(known) = inner.calls.get_mut(&call) {
@@ -232,6 +233,7 @@ impl Network {
                 }
             }
         }
+
         // Outside the lock, since waiters may call back.
         drop(closed);
     }
@@ -261,10 +263,12 @@ impl Network {
             let collected = (&mut body).collect().await.map_err(|status| TransportError(status.into()))?;
             Some(collected.to_bytes())
         };
+
         let (reply, answer) = oneshot::channel();
         let (id, closed) = self.open(client, server, port, &parts, reply, is_stream);
         let guard = Guard { network: self.clone(), call: id };
         self.send(id, client, server, Payload::Open { parts: Box::new(parts), whole });
+
         if is_stream {
             let network = self.clone();
             tokio::spawn(async move {
@@ -276,6 +280,7 @@ impl Network {
                 }
             });
         }
+
         let answered = answer.await.unwrap_or_else(|_| Err(broken()));
         if answered.is_ok() && is_stream {
             // The stream goes on; its body closes the call.
@@ -296,6 +301,7 @@ impl Network {
         let mut inner = self.0.lock();
         let id = inner.next_call;
         inner.next_call += 1;
+
         let (request, request_rx) = mpsc::unbounded_channel();
         let closed = CancellationToken::new();
         let call = Call {
@@ -315,6 +321,7 @@ impl Network {
             silent_since: None,
             held: Default::default(),
         };
+
         inner.calls.insert(id, call);
         (id, closed)
     }
@@ -354,6 +361,7 @@ impl Network {
             freed.flat_map(std::mem::take).collect()
         };
         freed.into_iter().for_each(|message| self.arrive(message));
+
         loop {
             let message = {
                 let mut inner = self.0.lock();
@@ -368,6 +376,7 @@ impl Network {
                 self.deliver(message);
             }
         }
+
         let silent: Vec<_> = {
             let mut inner = self.0.lock();
             let cut = inner.cut.clone();
@@ -378,6 +387,7 @@ impl Network {
                     call.silent_since = None;
                 }
             }
+
             let silent = inner
                 .calls
                 .iter()
@@ -408,6 +418,7 @@ impl Network {
         let mut inner = self.0.lock();
         inner.count_delivery(id, &payload);
         inner.trace_delivery(from, to, id, &payload);
+
         let host = inner.hosts[to].clone();
         let Some(call) = inner.calls.get_mut(&id) else { return };
         match payload {
@@ -416,6 +427,7 @@ impl Network {
                     // Addressed to an earlier boot of this host.
                     return;
                 }
+
                 let requests = call.request_rx.take();
                 call.opened = true;
                 let Some(host) = host else {
@@ -425,6 +437,7 @@ impl Network {
                 let router = if call.port == Port::Peer { host.peer } else { host.client };
                 let closed = call.closed.clone();
                 drop(inner);
+
                 let body = match whole {
                     Some(bytes) => Body::new(http_body_util::Full::new(bytes)),
                     None => match requests {
@@ -433,6 +446,7 @@ impl Network {
                     },
                 };
                 let request = Request::from_parts(*parts, body);
+
                 let network = self.clone();
                 host.runtime.spawn(async move {
                     tokio::select! {
@@ -452,6 +466,7 @@ impl Network {
                 let reply = call.reply.take();
                 let closed = inner.forget(id);
                 drop(inner);
+
                 if let Some(reply) = reply {
                     let refused = tonic::ConnectError("connection refused (simulated)".into());
                     if reply.send(Err(TransportError(Box::new(refused)))).is_err() {
@@ -475,6 +490,7 @@ impl Network {
                     }
                 };
                 drop(inner);
+
                 if let Some(reply) = reply
                     && reply.send(Ok(Response::from_parts(*parts, body))).is_err()
                 {

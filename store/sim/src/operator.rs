@@ -135,16 +135,19 @@ impl Operator {
                 if self.done.load(Ordering::Relaxed) {
                     continue;
                 }
+
                 let leader = timeout(PATIENCE, self.leader(at)).await.ok().and_then(Result::ok);
                 let Some(change) = choose(&members, leader, &self.board.spares(), self.voters_min, &mut rng) else {
                     continue;
                 };
+
                 let asked = timeout(PATIENCE, self.ask(at, change)).await;
                 let told = match &asked {
                     Ok(Ok(())) => "done".to_owned(),
                     Ok(Err(status)) => status.message().to_owned(),
                     Err(_) => "request timed out".to_owned(),
                 };
+
                 self.trace
                     .note(self.network.now_millis() * 1_000, format_args!("OPERATOR at m{at} {change:?}: {told}"));
                 self.board.0.lock().changes += u64::from(matches!(asked, Ok(Ok(()))));
@@ -198,6 +201,7 @@ fn choose(
     if let Some(learner) = members.iter().find(|member| member.is_learner) {
         return Some(if rng.percent(15) { Change::Remove(learner.id) } else { Change::Promote(learner.id) });
     }
+
     let leads = |member: &&Listed| leader == Some(member.id);
     if members.len() > voters_min && rng.percent(60) {
         let chosen = match members.iter().find(leads) {
@@ -206,6 +210,7 @@ fn choose(
         };
         return Some(Change::Remove(chosen.id));
     }
+
     if spares.is_empty() || !rng.percent(50) {
         return None;
     }

@@ -144,11 +144,13 @@ pub fn run_schedule(plan: &Plan, schedule: Schedule) -> Result<Outcome> {
     entropy::seed_this_thread(plan.seed);
     let directory = tempfile::Builder::new().prefix("xebec-sim-").tempdir_in(&plan.directory)?;
     let mut world = World::new(plan, schedule, directory.path())?;
+
     let violation = match schedule {
         Schedule::Random => world.run_random_faults(plan.millis)?,
         Schedule::Sustained => world.run_sustained_faults(plan.millis, plan.members)?,
     };
     let violation = if violation.is_some() { violation } else { world.quiesce(schedule)? };
+
     let seen = space::seen(&world.history.operations(), &world.faults.shortages);
     let tail = if violation.is_some() { world.trace.tail(TAIL_LINES) } else { Vec::new() };
     Ok(Outcome {
@@ -176,6 +178,7 @@ impl World {
     fn new(plan: &Plan, schedule: Schedule, directory: &std::path::Path) -> Result<Self> {
         let trace = Trace::new(plan.verbose, plan.messages);
         let mut rng = SeededRng::new(plan.seed);
+
         // The clients' host comes after the machines.
         let count = plan.members + SPARE_MACHINES;
         let network = Network::new(count + 1, rng.split(), trace.clone());
@@ -186,10 +189,13 @@ impl World {
         for machine in &mut machines[..plan.members] {
             machine.start().context("cannot start a member")?;
         }
+
         let clients = Builder::new_current_thread().enable_time().start_paused(true).build()?;
         let nothing = axum::Router::new();
         network.up(count, Host { runtime: clients.handle().clone(), peer: nothing.clone(), client: nothing });
-        let (history, done) = (History::default(), Arc::new(AtomicBool::new(false)));
+
+        let history = History::default();
+        let done = Arc::new(AtomicBool::new(false));
         let rumour = Rumour::default();
         let client = |number| Client {
             number,
@@ -200,10 +206,12 @@ impl World {
             history: history.clone(),
             done: done.clone(),
         };
+
         let served = (0..CLIENTS).map(|number| clients.spawn(client(number).work(rng.split()))).collect();
         for (number, prefix) in WATCHED.iter().enumerate() {
             clients.spawn(client(CLIENTS + number).watch(rng.split(), prefix));
         }
+
         let board = Board::default();
         let operator = Operator {
             host: count,
@@ -217,6 +225,7 @@ impl World {
         if schedule == Schedule::Random {
             clients.spawn(operator.work(rng.split()));
         }
+
         let told = directory.display().to_string();
         let faults = Faults::new(count, plan.members, board.clone(), rng.split(), trace.clone(), told, rumour);
         let checks = RaftChecks::default();
@@ -258,6 +267,7 @@ impl World {
         crate::log_clock::LogClock::set(self.now);
         self.faults.advance(self.now, &mut self.machines, &self.network, quiet)?;
         self.network.advance(self.now * 1_000);
+
         let mut order: Vec<usize> = (0..self.machines.len()).collect();
         self.rng.shuffle(&mut order);
         for id in order {
@@ -265,6 +275,7 @@ impl World {
             if let Some(wrong) = self.faults.happened(self.now, id, &mut self.machines[id], happened)? {
                 return Ok(Some(Violation::new("members start and run", wrong)));
             }
+
             match self.machines[id].member() {
                 Some(member) => {
                     if let Err(violation) = self.checks.observe(id, member, self.now, &self.trace) {
@@ -275,6 +286,7 @@ impl World {
                 None => self.checks.forget(id),
             }
         }
+
         self.clients.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
         Ok(None)
     }
@@ -286,17 +298,20 @@ impl World {
         if !self.faults.is_settled() || !self.served.iter().all(JoinHandle::is_finished) {
             return false;
         }
+
         for machine in self.machines.iter().filter(|machine| !self.faults.is_spare(machine.id)) {
             let Some(member) = machine.member() else { return false };
             if member.is_out_of_space() {
                 return false;
             }
+
             let view = member.keyspace().view();
             let here = (view.position().map(|position| position.index), view.current_revision());
             if *reached.get_or_insert(here) != here || !view.leases().is_ok_and(|leases| leases.is_empty()) {
                 return false;
             }
         }
+
         let revision = reached.map_or(0, |(_, revision)| revision.0);
         let last_seen = |watched: &crate::history::Watched| watched.reached;
         self.history.watchers().iter().all(|watched| last_seen(watched) >= revision || !self.owes(watched, revision))
@@ -329,8 +344,10 @@ impl World {
                 }
             })
             .collect();
+
         let watchers: Vec<i64> = self.history.watchers().iter().map(|watched| watched.reached).collect();
         let served = self.served.iter().filter(|client| client.is_finished()).count();
+
         let detail = format!(
             "after {REST_MILLIS_MAX} ms without faults: {members:?}, {served} of {CLIENTS} clients were served, watchers have reached {watchers:?}"
         );
@@ -341,18 +358,20 @@ impl World {
     fn judge(&self, millis: u64) -> Result<(), Violation> {
         let truth = Truth::new(&self.checks.committed)?;
         let operations = self.history.operations();
+
         for machine in &self.machines {
             let Some(member) = machine.member() else { continue };
             let view = member.keyspace().view();
             let unreadable =
                 |error: xebec_store_core::ViewError| Violation::new("a keyspace that can be read", error.to_string());
-            let (here, model) =
-                (state_hash(&*view).map_err(unreadable)?, state_hash(&truth.store).map_err(unreadable)?);
+            let here = state_hash(&*view).map_err(unreadable)?;
+            let model = state_hash(&truth.store).map_err(unreadable)?;
             if here != model {
                 let detail = format!("m{} has state {here:08x}, the log means {model:08x}", machine.id);
                 return Err(Violation::new("state machine safety", detail));
             }
         }
+
         operations::check(&truth, &operations)?;
         service::check(&operations, millis)?;
         space::check(&operations, &self.faults.shortages)?;

@@ -11,6 +11,7 @@ pub fn check(database: &Database) -> Result<(), SnapshotError> {
         .map_err(|_| database.damaged_at(0, "the page count overflows usize"))?;
     let mut seen = Seen { words: vec![0; pages.div_ceil(64)] };
     seen.claim(database, 0, 2)?;
+
     let free = database.freelist(&mut |first, span| seen.claim(database, first, span))?;
     for page in free.iter().flatten() {
         if *page >= database.meta.high_water {
@@ -18,6 +19,7 @@ pub fn check(database: &Database) -> Result<(), SnapshotError> {
         }
         seen.claim(database, *page, 1)?;
     }
+
     let buckets = database.buckets(Some(&mut |first, span| seen.claim(database, first, span)))?;
     for (_, bucket) in &buckets {
         let mut claim = |first, span| seen.claim(database, first, span);
@@ -27,6 +29,7 @@ pub fn check(database: &Database) -> Result<(), SnapshotError> {
         };
         database.walk(bucket, &mut |_, _| Ok(()), pages)?;
     }
+
     // Without a freelist, bbolt computes the free pages at the next open.
     if free.is_some()
         && let Some(lost) = (0..database.meta.high_water).find(|page| !seen.contains(*page))

@@ -134,6 +134,7 @@ pub fn hash(contents: &Contents, versions: &mut VersionSource<'_>) -> Result<u32
     let mut buckets = small_buckets(contents);
     buckets.push((bucket::KEY, Vec::new()));
     buckets.sort_by_key(|(name, _)| *name);
+
     let mut sum = 0;
     let mut add = |bytes: &[u8]| sum = crc32c::crc32c_append(sum, bytes);
     for (name, mut entries) in buckets {
@@ -145,6 +146,7 @@ pub fn hash(contents: &Contents, versions: &mut VersionSource<'_>) -> Result<u32
                 add(&value);
             }
         }
+
         if name == bucket::KEY {
             versions(&mut |record| {
                 add(&bucket_key_bytes(&record.key));
@@ -153,6 +155,7 @@ pub fn hash(contents: &Contents, versions: &mut VersionSource<'_>) -> Result<u32
             })?;
         }
     }
+
     Ok(sum)
 }
 
@@ -171,6 +174,7 @@ fn small_buckets(contents: &Contents) -> Vec<(&'static [u8], Entries)> {
     let json = |value: &dyn erased::Json| value.to_json();
     let auth = &contents.auth;
     let pairs = |list: &[(Bytes, Bytes)]| list.iter().map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
+
     let mut cluster: Entries = Vec::new();
     if let Some(version) = &contents.cluster_version {
         cluster.push((CLUSTER_VERSION.to_vec(), version.clone().into_bytes()));
@@ -178,10 +182,12 @@ fn small_buckets(contents: &Contents) -> Vec<(&'static [u8], Entries)> {
     if let Some(downgrade) = &contents.downgrade {
         cluster.push((DOWNGRADE.to_vec(), json(downgrade)));
     }
+
     let mut auth_facts: Entries = vec![(AUTH_ENABLED.to_vec(), vec![u8::from(auth.enabled)])];
     if auth.revision > 0 {
         auth_facts.push((AUTH_REVISION.to_vec(), auth.revision.to_be_bytes().to_vec()));
     }
+
     let member_key = |id: u64| format!("{id:x}").into_bytes();
     vec![
         (bucket::META, meta_entries(contents)),
@@ -207,12 +213,14 @@ fn meta_entries(contents: &Contents) -> Entries {
             meta.push((name.to_vec(), number.to_be_bytes().to_vec()));
         }
     }
+
     if contents.compacted.0 > 0 {
         for (name, revision) in [(SCHEDULED_COMPACT, contents.compacted), (FINISHED_COMPACT, contents.cleaned)] {
             let key = BucketKey { revision, sub: 0, is_tombstone: false };
             meta.push((name.to_vec(), bucket_key_bytes(&key)));
         }
     }
+
     let ids = |is_learner: bool| {
         let members = contents.members.iter().filter(move |member| member.is_learner == is_learner);
         members.map(|member| member.id).collect::<Vec<_>>()
@@ -221,6 +229,7 @@ fn meta_entries(contents: &Contents) -> Entries {
         let conf_state = ConfState { voters: ids(false), learners: ids(true), auto_leave: false };
         meta.push((CONF_STATE.to_vec(), erased::Json::to_json(&conf_state)));
     }
+
     if let Some(version) = &contents.storage_version {
         meta.push((STORAGE_VERSION.to_vec(), version.clone().into_bytes()));
     }
@@ -257,6 +266,7 @@ pub fn read_versions(database: &Database, visit: &mut VersionVisit<'_>) -> Resul
 /// [`SnapshotError::Damaged`].
 pub fn contents_of(database: &Database) -> Result<Contents, SnapshotError> {
     let mut contents = read_meta(database)?;
+
     read_each(database, bucket::LEASE, |_, value| {
         contents.leases.push(LeaseRecord::decode(value).ok()?);
         Some(())
@@ -265,6 +275,7 @@ pub fn contents_of(database: &Database) -> Result<Contents, SnapshotError> {
         contents.alarms.push(AlarmRecord::decode(key).ok()?);
         Some(())
     })?;
+
     read_each(database, bucket::CLUSTER, |key, value| {
         match key {
             CLUSTER_VERSION => contents.cluster_version = Some(String::from_utf8(value.to_vec()).ok()?),
@@ -281,6 +292,7 @@ pub fn contents_of(database: &Database) -> Result<Contents, SnapshotError> {
         contents.removed.push(u64::from_str_radix(std::str::from_utf8(key).ok()?, 16).ok()?);
         Some(())
     })?;
+
     let auth = &mut contents.auth;
     read_each(database, bucket::AUTH, |key, value| {
         match key {
@@ -296,6 +308,7 @@ pub fn contents_of(database: &Database) -> Result<Contents, SnapshotError> {
             Some(())
         })?;
     }
+
     Ok(contents)
 }
 

@@ -86,6 +86,7 @@ impl Meta {
         let body = page.get(HEADER_BYTES..HEADER_BYTES + META_BYTES).ok_or("the file ends within a meta page")?;
         let word = |at| u32_at(body, at).unwrap_or(0);
         let long = |at| u64_at(body, at).unwrap_or(0);
+
         if word(0) != MAGIC {
             return Err("not a bbolt database");
         }
@@ -95,6 +96,7 @@ impl Meta {
         if long(56) != fnv64a(&body[..56]) {
             return Err("a meta page's checksum does not match");
         }
+
         let meta = Meta {
             page_bytes: word(8),
             root: long(16),

@@ -58,6 +58,7 @@ impl Database {
     pub fn open(path: &Path) -> Result<Database, SnapshotError> {
         let file = File::open(path).map_err(SnapshotError::io(path))?;
         let size_bytes = file.metadata().map_err(SnapshotError::io(path))?.len();
+
         let meta_at = |offset: u64| {
             let mut page = vec![0; 128];
             match file.read_exact_at(&mut page, offset) {
@@ -66,6 +67,7 @@ impl Database {
             }
         };
         let first = meta_at(0);
+        // The second meta page is one page in. If the first is corrupt, the page size is unknown, so try each.
         let second = match &first {
             Ok(meta) => meta_at(u64::from(meta.page_bytes)),
             Err(_) => PAGE_SIZES
@@ -74,6 +76,7 @@ impl Database {
                 .find(Result::is_ok)
                 .unwrap_or(Err("")),
         };
+
         let meta = match (first, second) {
             (Ok(first), Ok(second)) if second.transaction > first.transaction => second,
             (Ok(first), _) => first,
@@ -82,6 +85,7 @@ impl Database {
                 return Err(SnapshotError::Damaged { path: path.to_owned(), offset: 0, reason: reason.to_owned() });
             }
         };
+
         let database = Database { file, path: path.to_owned(), size_bytes, meta };
         let page_bytes = database.page_bytes();
         if meta.high_water.checked_mul(page_bytes).is_none_or(|used| used > size_bytes) {
@@ -165,6 +169,7 @@ impl Database {
             None => Ok(()),
         };
         let mut walk = Walk { last: None, visit: &mut visit, pages: &mut count, left: self.meta.high_water };
+
         match bucket {
             Bucket::Page(root) => self.descend(*root, None, 0, &mut walk),
             Bucket::Inline(leaf, offset) => {
@@ -181,10 +186,13 @@ impl Database {
         if depth > DEPTH_MAX {
             return Err(self.damaged(id, "the tree exceeds the maximum depth"));
         }
+
         let (header, page) = self.page(id)?;
         (walk.pages)(id, u64::from(header.overflow) + 1)?;
+        // Bounds the walk if corrupt branches point to the same pages.
         walk.left =
             walk.left.checked_sub(1).ok_or_else(|| self.damaged(id, "the tree has more pages than the file"))?;
+
         match header.flags {
             LEAF => {
                 let first = element(&page, 0, header.count).filter(|_| header.count > 0);
@@ -252,11 +260,13 @@ impl Database {
         if id == NO_FREELIST {
             return Ok(None);
         }
+
         let (header, page) = self.page(id)?;
         if header.flags != FREELIST {
             return Err(self.damaged(id, "not a freelist"));
         }
         pages(id, u64::from(header.overflow) + 1)?;
+
         let short = || self.damaged(id, "the freelist extends past its page");
         let (first, count) = match header.count {
             FREELIST_COUNT_OVERFLOW => (HEADER_BYTES + 8, u64_at(&page, HEADER_BYTES).ok_or_else(short)?),
@@ -265,6 +275,7 @@ impl Database {
         if count > page.len() as u64 / 8 {
             return Err(short());
         }
+
         (0..count as usize)
             .map(|index| u64_at(&page, first + index * 8).ok_or_else(short))
             .collect::<Result<_, _>>()
@@ -277,6 +288,7 @@ impl Database {
             let reason = format!("names page {id} of {}", self.meta.high_water);
             return Err(self.damaged(self.meta.root, reason));
         }
+
         let page_bytes = self.page_bytes();
         let offset = id * page_bytes;
         let read = |bytes: &mut [u8]| {
@@ -287,6 +299,7 @@ impl Database {
         };
         let mut page = vec![0; page_bytes as usize];
         read(&mut page)?;
+
         let header = Header::read(&page).ok_or_else(|| self.damaged(id, "the page has no header"))?;
         if header.id != id {
             return Err(self.damaged(id, format!("page {id} says it is page {}", header.id)));
@@ -298,6 +311,7 @@ impl Database {
         if header.overflow > OVERFLOW_PAGES_MAX || end > self.meta.high_water {
             return Err(self.damaged(id, format!("page {id} continues beyond the last page")));
         }
+
         if header.overflow > 0 {
             page.resize((page_bytes * (1 + u64::from(header.overflow))) as usize, 0);
             read(&mut page)?;

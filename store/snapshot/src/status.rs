@@ -24,9 +24,11 @@ pub struct Status {
 /// [`SnapshotError::Damaged`] names the first bad page.
 pub fn status(database: &Database) -> Result<Status, SnapshotError> {
     check(database)?;
+
     let mut hash = 0;
     let mut revision = 0;
     let mut living: HashSet<u64> = HashSet::new();
+
     for (name, tree) in database.buckets(None)? {
         hash = crc32c::crc32c_append(hash, &name);
         let is_key = name == bucket::KEY;
@@ -52,6 +54,7 @@ pub fn status(database: &Database) -> Result<Status, SnapshotError> {
             None,
         )?;
     }
+
     let version = contents_of(database)?.storage_version.unwrap_or_default();
     let total_keys = living.len() as u64;
     Ok(Status { hash, revision, total_keys, total_bytes: database.size_bytes(), version })

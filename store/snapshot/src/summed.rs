@@ -49,11 +49,13 @@ impl SnapshotFile {
         let io = |error| SnapshotError::io(path)(error);
         let mut file = File::open(path).map_err(io)?;
         let size = file.metadata().map_err(io)?.len();
+
         let has_checksum = size % SECTOR_BYTES == CHECKSUM_BYTES as u64;
         if !has_checksum && !skip_check {
             return Err(SnapshotError::NoChecksum);
         }
         let database_bytes = if has_checksum { size - CHECKSUM_BYTES as u64 } else { size };
+
         let mut sum = Summed::default();
         let mut left = database_bytes;
         let mut buffer = vec![0; BUFFER_BYTES];
@@ -64,6 +66,7 @@ impl SnapshotFile {
             left -= wanted as u64;
         }
         let sha256 = sum.finish();
+
         if has_checksum && !skip_check {
             let mut expected = [0; CHECKSUM_BYTES];
             file.seek(SeekFrom::Start(database_bytes)).map_err(io)?;
@@ -75,6 +78,7 @@ impl SnapshotFile {
                 });
             }
         }
+
         Ok(SnapshotFile { database_bytes, has_checksum, sha256 })
     }
 }

@@ -74,7 +74,9 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
     }
     // Their names begin with their number, in hexadecimal of a fixed length.
     segments.sort();
-    let (mut summary, mut sum) = (WalSummary::default(), 0);
+
+    let mut summary = WalSummary::default();
+    let mut sum = 0;
     // A leader may overwrite uncommitted entries; the later ones win.
     let mut requests: Vec<u64> = Vec::new();
     for path in &segments {
@@ -85,6 +87,7 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
             let damaged =
                 |reason: &str| SnapshotError::Damaged { path: path.clone(), offset, reason: reason.to_owned() };
             let record = Record::decode(record).map_err(|_| damaged("malformed WAL record"))?;
+
             if record.kind == CHECKSUM {
                 if sum != 0 && record.checksum != sum {
                     return Err(damaged("CRC does not continue the previous segment"));
@@ -96,6 +99,7 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
                     return Err(damaged("wrong checksum"));
                 }
             }
+
             match record.kind {
                 METADATA => {
                     let found =
@@ -111,9 +115,11 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
                 }
                 _ => {}
             }
+
             rest = behind;
         }
     }
+
     summary.last_request = requests.last().copied().unwrap_or(0);
     Ok(summary)
 }
@@ -126,9 +132,11 @@ fn changes_data(mut request: &[u8]) -> bool {
     const V2: usize = 2;
     const HEADER: usize = 100;
     const CLUSTER: usize = 1300;
+
     let mut changes = false;
     while !request.is_empty() {
         let Ok(key) = prost::decode_length_delimiter(&mut request) else { return true };
+        // The low three bits are the protobuf wire type; the rest is the field number.
         let value_bytes = match key & 7 {
             0 => prost::decode_length_delimiter(&mut request).map(|_| 0),
             1 => Ok(8),
@@ -137,6 +145,7 @@ fn changes_data(mut request: &[u8]) -> bool {
         };
         let Some(rest) = value_bytes.ok().and_then(|bytes| request.get(bytes..)) else { return true };
         request = rest;
+
         match key >> 3 {
             V2 => return false,
             ID | HEADER | CLUSTER.. => {}
@@ -190,13 +199,16 @@ mod tests {
     #[test]
     fn wal_summary_has_the_ids_and_the_last_request_index() {
         let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (dir.path().join("0000-0000.wal"), dir.path().join("0001-0005.wal"));
+        let first = dir.path().join("0000-0000.wal");
+        let second = dir.path().join("0001-0005.wal");
         let mut sum = 0;
         let metadata = (METADATA, Metadata { node: 7, cluster: 9 }.encode_to_vec());
+
         let joined = entry(1, 1, b"member");
         fs::write(&first, segment(&mut sum, &[metadata.clone(), joined, entry(NORMAL, 2, b"")])).unwrap();
         let whose = WalSummary { member: 7, cluster: 9, last_request: 0 };
         assert_eq!(read_wal(dir.path()).unwrap(), whose);
+
         // A put, a cluster version, and a put that another leader's entry overwrote.
         let put = [0x08, 5, 0x22, 0];
         let version = [0x08, 5, 0x12, 3, b'P', b'U', b'T'];
@@ -209,6 +221,7 @@ mod tests {
         ];
         fs::write(&second, segment(&mut sum, &requests)).unwrap();
         assert_eq!(read_wal(dir.path()).unwrap(), WalSummary { last_request: 3, ..whose });
+
         let mut damaged = fs::read(&second).unwrap();
         damaged[40] ^= 1;
         fs::write(&second, damaged).unwrap();

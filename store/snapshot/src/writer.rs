@@ -94,10 +94,12 @@ impl<'s> Writer<'s> {
             };
             sink(&meta.page(id))?;
         }
+
         let mut freelist = Vec::with_capacity(PAGE_BYTES);
         Header { id: FREELIST_PAGE, flags: FREELIST, count: 0, overflow: 0 }.write(&mut freelist);
         freelist.resize(PAGE_BYTES, 0);
         sink(&freelist)?;
+
         let mut writer = Writer::new(Some(layout), sink);
         fill(&mut writer)?;
         if writer.finish()? == layout { Ok(()) } else { Err(SnapshotError::Layout) }
@@ -203,18 +205,22 @@ impl<'s> Writer<'s> {
         let payload: usize = elements.iter().map(|it| ELEMENT_BYTES + it.key.len() + it.value.len()).sum();
         let pages = (HEADER_BYTES + payload).div_ceil(PAGE_BYTES);
         self.next_page += pages as u64;
+        // Measuring needs only the page count.
         if self.layout.is_none() {
             return Ok(id);
         }
+
         let count = u16::try_from(elements.len()).map_err(|_| SnapshotError::Layout)?;
         let overflow = u32::try_from(pages - 1).map_err(|_| SnapshotError::Layout)?;
         let mut page = Vec::with_capacity(pages * PAGE_BYTES);
         Header { id, flags, count, overflow }.write(&mut page);
+
         let mut data = HEADER_BYTES + elements.len() * ELEMENT_BYTES;
         for element in elements {
             // Positions count from the element itself.
             let position = (data - page.len()) as u32;
-            let (key_bytes, value_bytes) = (element.key.len() as u32, element.value.len() as u32);
+            let key_bytes = element.key.len() as u32;
+            let value_bytes = element.value.len() as u32;
             if flags == LEAF {
                 for number in [element.flags, position, key_bytes, value_bytes] {
                     page.extend_from_slice(&number.to_le_bytes());
@@ -226,10 +232,12 @@ impl<'s> Writer<'s> {
             }
             data += element.key.len() + element.value.len();
         }
+
         for element in elements {
             page.extend_from_slice(&element.key);
             page.extend_from_slice(&element.value);
         }
+
         page.resize(pages * PAGE_BYTES, 0);
         (self.sink)(&page)?;
         Ok(id)

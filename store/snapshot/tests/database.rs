@@ -98,11 +98,14 @@ proptest! {
         if let Some(cut) = cut {
             file.truncate(cut.index(file.len()));
         }
+
         in_file(&file, |path| {
             if let Ok(database) = Database::open(path) {
-                let (checked, read) = (check(&database), read(&database, [b"key".to_vec()]));
+                let checked = check(&database);
+                let read = read(&database, [b"key".to_vec()]);
                 prop_assert!(checked.is_err() || read.is_ok());
-                let (summed, contents) = (status(&database), contents_of(&database));
+                let summed = status(&database);
+                let contents = contents_of(&database);
                 prop_assert!(summed.is_ok() <= checked.is_ok() && (contents.is_ok() || checked.is_err() || summed.is_err()));
             }
             Ok(())
@@ -214,6 +217,7 @@ fn snapshot_round_trips_and_has_a_status() {
     let mut source = |visit: &mut xebec_store_snapshot::VersionVisit<'_>| versions.iter().try_for_each(visit);
     let contents = contents();
     let layout = measure(&contents, &mut source).unwrap();
+
     let mut file = Vec::new();
     let mut sum = Summed::default();
     write(layout, &contents, &mut source, &mut |page| {
@@ -224,9 +228,11 @@ fn snapshot_round_trips_and_has_a_status() {
     .unwrap();
     let sha256 = sum.finish();
     file.extend_from_slice(&sha256);
+
     in_file(&file, |path| {
         let found = SnapshotFile::verify(path, false).unwrap();
         assert_eq!((found.sha256, found.has_checksum), (sha256, true));
+
         let database = Database::open(path).unwrap();
         let mut read = Vec::new();
         read_versions(&database, &mut |record| {
@@ -236,15 +242,18 @@ fn snapshot_round_trips_and_has_a_status() {
         .unwrap();
         assert_eq!(read, versions);
         assert_eq!(contents_of(&database).unwrap(), contents);
+
         let status = status(&database).unwrap();
         assert_eq!((status.revision, status.total_keys, status.version.as_str()), (7, 1, "3.6.0"));
     });
+
     let last = file.len() - 1;
     file[last] ^= 1;
     in_file(&file, |path| {
         assert!(matches!(SnapshotFile::verify(path, false), Err(SnapshotError::Checksum { .. })));
         assert!(SnapshotFile::verify(path, true).is_ok());
     });
+
     file.truncate(file.len() - CHECKSUM_BYTES);
     in_file(&file, |path| {
         assert!(matches!(SnapshotFile::verify(path, false), Err(SnapshotError::NoChecksum)));

@@ -9,6 +9,8 @@ use crate::{
     conformance::stock,
 };
 
+const GENERATOR: &str = "xebec-apiserver-bench";
+
 /// Installs the stock programs, runs both sides, and prints the table.
 pub fn apiserver(options: &[String]) -> Result<()> {
     let mut command = of_dist_build("apiserver")?;
@@ -41,8 +43,11 @@ fn of_dist_build(benchmark: &str) -> Result<Command> {
 /// The load generator's command for one benchmark of this `xebec`.
 pub fn load(xebec: &Path, benchmark: &str) -> Result<Command> {
     // Not `dist`: the generator waits for the servers, and a second link-time optimisation would take many minutes.
-    let mut command =
-        Profile::Release.cargo(&["run", "--quiet", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
-    command.arg(xebec).arg(benchmark);
+    // With the product selected too, their dependencies have the features with which a `release` build has compiled them already.
+    let [package, binary] = ["--package", "--bin"].map(|flag| format!("{flag}={GENERATOR}"));
+    build::run_visibly(&mut Profile::Release.cargo(&["build", "--package=xebec-cli", &package, &binary])?)?;
+
+    let mut command = Command::new(build::target_dir().join("release").join(GENERATOR));
+    command.arg("--xebec").arg(xebec).arg(benchmark);
     Ok(command)
 }

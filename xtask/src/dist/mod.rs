@@ -47,9 +47,20 @@ pub struct Flags {
 }
 
 pub fn run(flags: &Flags) -> Result<()> {
+    build_packages(flags.arch.map_or_else(Architecture::native, Ok)?).map(drop)
+}
+
+/// Builds this machine's packages, and returns the binary that the Debian package installs.
+pub fn packaged_binary() -> Result<PathBuf> {
+    let Packages { deb, .. } = build_packages(Architecture::native()?)?;
+    let root = build::target_dir().join("unpacked");
+    shell::run("dpkg-deb", &["--extract", &deb.to_string_lossy(), &root.to_string_lossy()])?;
+    Ok(root.join("usr/bin/xebec"))
+}
+
+fn build_packages(architecture: Architecture) -> Result<Packages> {
     build::install_missing(Need::Build)?;
     build::install_optional(&[("rpmbuild", "rpm")]);
-    let architecture = flags.arch.map_or_else(Architecture::native, Ok)?;
     let binary = architecture.build()?;
     let linkage = Linkage::of(&binary)?;
     linkage.check_portable()?;
@@ -64,7 +75,8 @@ pub fn run(flags: &Flags) -> Result<()> {
     let sbom = dir.join(format!("xebec-{VERSION}-linux-{}.cdx.json", architecture.debian_name()));
     fs::write(sbom, format!("{:#}\n", sbom::document(architecture)?))?;
     fs::copy(build::root().join(INSTALL_SCRIPT), dir.join("install.sh"))?;
-    write_checksums(&dir)
+    write_checksums(&dir)?;
+    Ok(Packages { deb, tarball })
 }
 
 /// Of this version's files, also those that an earlier run made for another architecture.

@@ -29,7 +29,9 @@ const EFFECTS: [&str; 16] = [
 const BASIC_LIBRARIES: [&str; 3] = ["xebec-duration", "xebec-neighbor", "xebec-yaml"];
 
 fn is_pure(package: &str) -> bool {
-    package.ends_with("-core") || ["xebec-api", "xebec-cel"].contains(&package) || BASIC_LIBRARIES.contains(&package)
+    package.ends_with("-core")
+        || ["xebec-api", "xebec-cached-pod", "xebec-cel"].contains(&package)
+        || BASIC_LIBRARIES.contains(&package)
 }
 
 pub fn check() -> Result<Vec<String>> {

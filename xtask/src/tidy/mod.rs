@@ -1,5 +1,6 @@
 //! `cargo xtask tidy`: the project's rules that can be checked mechanically.
 
+pub mod advisories;
 mod build_cost;
 mod cycles;
 mod dependencies;
@@ -35,6 +36,7 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(field_names::check()?);
     violations.extend(missing_gates::check()?);
     if !quick {
+        violations.extend(advisories::check());
         violations.extend(go::check()?);
         violations.extend(java::check());
         violations.extend(provisioning::check());

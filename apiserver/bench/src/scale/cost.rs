@@ -38,6 +38,7 @@ struct Readings {
 
 pub async fn measure(cluster: &Cluster, workload: Workload, nodes: usize, idle: Duration) -> Result<()> {
     cluster.api.create_with_retries(CONFIG_MAPS, named("v1", "ConfigMap", "probe").to_string()).await?;
+    let deployments = workload.deployments(nodes);
     let timer = Timer::start(cluster).await?;
     tokio::time::sleep(SETTLE).await;
 
@@ -45,13 +46,13 @@ pub async fn measure(cluster: &Cluster, workload: Workload, nodes: usize, idle: 
     let without_pods = cluster.usage()?;
     let mut latencies = Vec::new();
     tokio::select! {
-        deployed = workload.deploy(cluster, PREFIX, nodes, REPLICAS) => deployed?,
+        deployed = workload.deploy(cluster, PREFIX, deployments, REPLICAS) => deployed?,
         () = probe(&cluster.api, &mut latencies) => {}
     }
     cluster.record("All pods ready, s", without_pods.at.elapsed().as_secs_f64());
     cluster.record("p99 of single-object requests meanwhile, s", p99(latencies).as_secs_f64());
 
-    let burst = timer.latencies(without_pods.at, workload.services(nodes) * REPLICAS).await?;
+    let burst = timer.latencies(without_pods.at, workload.services(deployments) * REPLICAS).await?;
     cluster.record("p99 from a pod's creation to ready, s", p99(burst.to_ready).as_secs_f64());
     cluster.record("p99 from ready to the last node, s", p99(burst.to_last_node).as_secs_f64());
     until_events_are_written(&cluster.api).await?;
@@ -62,7 +63,7 @@ pub async fn measure(cluster: &Cluster, workload: Workload, nodes: usize, idle: 
     tokio::time::sleep(idle).await;
 
     let readings = Readings { without_pods, with_pods, after_idling: cluster.usage()? };
-    let pods = (nodes * REPLICAS) as f64;
+    let pods = (deployments * REPLICAS) as f64;
     readings.record(cluster, nodes as f64, pods)?;
     readings.print_by_process(pods);
 

@@ -70,7 +70,7 @@ pub async fn fail_over(cluster: &mut Cluster, workload: Workload, nodes: usize) 
     cluster.kill_leader().await?;
     let killed = Instant::now();
 
-    workload.deploy(cluster, "failover", nodes / 10, REPLICAS).await?;
+    workload.deploy(cluster, "failover", workload.deployments(nodes).div_ceil(10), REPLICAS).await?;
     cluster.record("`kill -9` of the leading master to a tenth more pods ready, s", killed.elapsed().as_secs_f64());
 
     tokio::time::sleep(FAULT_WINDOW.saturating_sub(killed.elapsed())).await;

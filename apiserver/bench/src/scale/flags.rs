@@ -9,7 +9,7 @@ use super::workload::Workload;
 
 #[derive(Args)]
 pub struct Flags {
-    /// Hollow nodes; each gets 30 pods
+    /// Hollow nodes
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u16).range(10..=30_000))]
     pub nodes: u16,
     /// The phases to run [default: all; with --soak, none]
@@ -23,7 +23,7 @@ pub struct Flags {
     /// Length of the idle window, at whose end memory is read
     #[arg(long, default_value_t = 120, value_parser = value_parser!(u64).range(10..=3600))]
     pub idle_seconds: u64,
-    /// Another `xebec` whose masters and hollow nodes run the phase `pods`
+    /// Another `xebec` whose masters and hollow nodes run the phases `pods` and `job`
     #[arg(long, value_name = "BINARY")]
     pub against: Option<PathBuf>,
     /// The version that all sides serve [default: the newest that both builds serve]
@@ -52,8 +52,10 @@ pub struct Flags {
 /// In the order in which they run.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Phase {
-    /// 30 pods start on each node, the cluster idles, and 600 more start at a steady rate
+    /// All pods start at once, the cluster idles, and 600 more start at a steady rate
     Pods,
+    /// A Job of 500 pods runs alone, and another beside a rollout
+    Job,
     /// 1,500 clients write for a minute
     Overload,
     /// Lease renewals saturate the masters while 100 pods start

@@ -29,7 +29,7 @@ use crate::{
 };
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-const CLIENT_STEPS: [usize; 6] = [500, 1000, 2000, 4000, 8000, 16_000];
+const CLIENT_STEPS: [usize; 7] = [500, 1000, 2000, 4000, 8000, 16_000, 32_000];
 /// A node's pause after a failed renewal.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const PODS: usize = 100;

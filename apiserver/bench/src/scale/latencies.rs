@@ -10,8 +10,9 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use k8s_openapi::api::{core::v1::Pod, discovery::v1::EndpointSlice};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_cached_pod::CachedPod;
 use xebec_client::internal::watch_endpoint_slices;
 
 use super::{
@@ -44,7 +45,7 @@ impl Starts {
         self.0.entry(uid.to_owned()).or_insert(Start { created: now, ready: None, known: [None; PROBES] })
     }
 
-    fn saw_pod(&mut self, pod: &Pod, now: Instant) {
+    fn saw_pod(&mut self, pod: &CachedPod, now: Instant) {
         let start = self.of(pod.metadata.uid.as_deref().unwrap_or_default(), now);
         if is_ready(pod) {
             start.ready.get_or_insert(now);

@@ -6,6 +6,7 @@ mod cost;
 mod faults;
 mod flags;
 mod heartbeats;
+mod job;
 mod latencies;
 mod levelling;
 mod masters;
@@ -82,16 +83,18 @@ impl Benchmark<'_> {
         let mut ours = Series::new("xebec");
         let mut theirs: Vec<Series> = others.iter().map(|&(name, _)| Series::new(name)).collect();
         let mut losses = 0;
+        let without_faults: Vec<_> =
+            phases.iter().copied().filter(|phase| matches!(phase, Phase::Pods | Phase::Job)).collect();
 
         for turn in 1..=self.flags.turns {
             for ((side, programs), series) in others.iter().zip(&mut theirs) {
                 let mut cluster = Cluster::start(*programs, self.dir, &format!("{side}-{nodes}-{turn}"), &[]).await?;
                 let agent = if let Programs::Xebec(own, _) = programs { own } else { self.xebec };
                 cluster.join(agent, nodes).await?;
-                series.figures.extend(self.run_phases(&mut cluster, nodes, &[Phase::Pods]).await?);
+                series.figures.extend(self.run_phases(&mut cluster, nodes, &without_faults).await?);
             }
 
-            let phases: &[Phase] = if turn == self.flags.turns { phases } else { &[Phase::Pods] };
+            let phases: &[Phase] = if turn == self.flags.turns { phases } else { &without_faults };
             let name = format!("xebec-{nodes}-{turn}");
             let mut cluster = Cluster::start(Programs::Xebec(self.xebec, self.release), self.dir, &name, &[]).await?;
             cluster.join(self.xebec, nodes).await?;
@@ -99,7 +102,7 @@ impl Benchmark<'_> {
             losses += cluster.lost_nodes() + cluster.lost_leaderships()?;
         }
 
-        let pods = if phases.contains(&Phase::Pods) { nodes * REPLICAS } else { 0 };
+        let pods = if phases.contains(&Phase::Pods) { self.flags.workload.deployments(nodes) * REPLICAS } else { 0 };
         println!("\n{}", report::table(&format!("{nodes} nodes, {pods} pods"), &ours, &theirs));
         ensure!(losses == 0, "the cluster lost nodes or leaderships");
         Ok(())
@@ -109,6 +112,9 @@ impl Benchmark<'_> {
         let workload = self.flags.workload;
         if phases.contains(&Phase::Pods) {
             cost::measure(cluster, workload, nodes, Duration::from_secs(self.flags.idle_seconds)).await?;
+        }
+        if phases.contains(&Phase::Job) {
+            job::measure(cluster, workload, nodes).await?;
         }
         if phases.contains(&Phase::Overload) {
             faults::overload(cluster).await?;

@@ -5,12 +5,10 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use k8s_openapi::{
-    api::core::v1::{Node, Pod},
-    apimachinery::pkg::apis::meta::v1::Time,
-};
+use k8s_openapi::{api::core::v1::Node, apimachinery::pkg::apis::meta::v1::Time};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_api::typed::enums::PodConditionType;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{Cache, SharedCaches};
 
 /// The index of the ready pods, which it has under this same word.
@@ -18,7 +16,7 @@ const READY: &str = "ready";
 
 pub struct Observer {
     nodes: Cache<Node>,
-    pub pods: Cache<Pod>,
+    pub pods: Cache<CachedPod>,
     lost: Arc<AtomicUsize>,
     _watches: DropGuard,
 }
@@ -38,7 +36,7 @@ impl Observer {
             }
         });
 
-        let pods = SharedCaches::default().pods(client, &stop);
+        let pods = SharedCaches::default().cached_pods(client, &stop);
         pods.add_index(READY, |pod| if is_ready(pod) { vec![READY.to_owned()] } else { Vec::new() });
         Self { nodes, pods, lost, _watches: stop.drop_guard() }
     }
@@ -56,8 +54,8 @@ impl Observer {
     }
 }
 
-pub fn is_ready(pod: &Pod) -> bool {
-    PodConditionType::Ready.find_true(pod).is_some()
+pub fn is_ready(pod: &CachedPod) -> bool {
+    pod.true_condition(PodConditionType::Ready).is_some()
 }
 
 fn ready_since(node: &Node) -> Option<&Time> {

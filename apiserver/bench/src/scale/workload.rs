@@ -10,13 +10,16 @@ use crate::{
     objects::{deployment, named, small_template},
 };
 
-/// Replicas of each Deployment; there is one for each node.
+/// Replicas of each Deployment.
 pub const REPLICAS: usize = 30;
 const DEPLOYMENTS_PER_NAMESPACE: usize = 100;
 const CLIENTS: usize = 8;
 
 #[derive(Args, Clone, Copy)]
 pub struct Workload {
+    /// Pods for each node, in Deployments of 30
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u8).range(1..=60))]
+    pods_per_node: u8,
     /// Percentage of the Deployments that have a Service
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u8).range(0..=100))]
     service_percent: u8,
@@ -26,6 +29,11 @@ pub struct Workload {
 }
 
 impl Workload {
+    /// The Deployments of a cluster of this size.
+    pub fn deployments(self, nodes: usize) -> usize {
+        (nodes * usize::from(self.pods_per_node)).div_ceil(REPLICAS)
+    }
+
     /// Creates `count` Deployments at once, in new namespaces with this prefix, and waits until all pods are ready.
     pub async fn deploy(self, cluster: &Cluster, prefix: &str, count: usize, replicas: usize) -> Result<()> {
         let namespace = |number: usize| format!("{prefix}-{}", number / DEPLOYMENTS_PER_NAMESPACE);

@@ -91,8 +91,8 @@ mod tests {
     use serde_json::json;
     use xebec_api::internal::{Features, Release};
 
+    use super::super::Plugins;
     use super::super::test_world::{World, with_attributes};
-    use super::super::{Attributes, Plugins};
     use super::*;
 
     fn node(system: &str, declared: &[&str]) -> World {
@@ -112,8 +112,7 @@ mod tests {
         let new = json!({"metadata": {"generation": 2}, "spec": spec});
         let verdict = with_attributes(Operation::Update, "pods/resize", |base| {
             let request = Request { old: Some(&old), ..base.request };
-            let attributes = Attributes { request, features: Features::of(release), ..*base };
-            plugins.validate_in_release(world, &attributes, &new)
+            plugins.run_validating(Features::of(release), world, &request, &new)
         });
         verdict.err().map(|status| status.to_value()).unwrap_or_default()
     }

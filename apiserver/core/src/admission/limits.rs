@@ -197,6 +197,7 @@ mod tests {
             let (refusal, _) = run(resource, item, object);
             assert_eq!(refusal.split_once("forbidden: ").map_or("", |(_, why)| why), expected);
         };
+
         let two = json!({"spec": {"containers": [{"resources": {"requests": {"cpu": "1"}}}, {"resources": {"requests": {"cpu": "1"}}}]}});
         let least = json!({"type": "Pod", "min": {"cpu": "3"}});
         check("pods", least, two.clone(), "minimum cpu usage per Pod is 3, but request is 2");
@@ -206,6 +207,7 @@ mod tests {
             two,
             "maximum cpu usage per Pod is 3.  No limit is specified",
         );
+
         let ratio = json!({"type": "Container", "maxLimitRequestRatio": {"cpu": "2"}});
         check(
             "pods",
@@ -213,6 +215,7 @@ mod tests {
             pod(json!({"requests": {"cpu": "1"}, "limits": {"cpu": "3"}})),
             "cpu max limit to request ratio per Container is 2, but provided ratio is 3.000000",
         );
+
         let claim = json!({"spec": {"resources": {"requests": {"storage": "1Gi"}}}});
         let item = json!({"type": "PersistentVolumeClaim", "min": {"storage": "2Gi"}, "max": {"storage": "5Gi"}});
         check(

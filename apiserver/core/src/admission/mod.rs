@@ -36,7 +36,7 @@ use serde_json::Value;
 use xebec_api::{GroupResource, Status};
 
 #[allow(deprecated)]
-pub use crate::deprecated::{Right, required_rights};
+pub use crate::deprecated::{Right, required_rights, validate};
 pub use attributes::{Attributes, Options, Target};
 pub use connect::connect_options;
 pub use external_ips::deny_service_external_ips;
@@ -122,7 +122,7 @@ pub fn run_mutating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, object
 /// # Errors
 /// The Status that rejects the request.
 pub fn run_validating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
-    validate(snapshot, &attributes.request, object)
+    Plugins::default().run_validating(attributes.features, snapshot, &attributes.request, object)
 }
 
 /// Runs the plugins that may change the object (`Null` for deletes). The server undoes nothing when it runs them again,
@@ -132,14 +132,6 @@ pub fn run_validating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, obje
 /// The Status that rejects the request.
 pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value) -> Result<(), Status> {
     Plugins::default().mutate(snapshot, request, object)
-}
-
-/// Runs the plugins that only reject.
-///
-/// # Errors
-/// The Status that rejects the request.
-pub fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
-    Plugins::default().validate(snapshot, request, object)
 }
 
 #[cfg(test)]

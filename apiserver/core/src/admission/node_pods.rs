@@ -211,6 +211,7 @@ mod tests {
             })
         };
         assert_eq!(create(&mirror()), Ok(()));
+
         for (field, value) in [
             ("serviceAccountName", json!("sa")),
             ("imagePullSecrets", json!([{"name": "s"}])),
@@ -226,6 +227,7 @@ mod tests {
             let refusal = create(&pod).expect_err(field).message;
             assert!(refusal.contains("can not create pods that reference"), "{refusal}");
         }
+
         let mut adopted = mirror();
         adopted["metadata"]["ownerReferences"][0]["kind"] = json!("ReplicaSet");
         assert!(create(&adopted).is_err());

@@ -26,7 +26,8 @@ fn admit(
     let request = Request { operation, resource: &resource, subresource, namespace: "ns", name: "x", old, ctx: &ctx };
     mutate(world, &request, &mut object).map_err(|status| status.message)?;
     between(&mut object);
-    validate(world, &request, &object).map(|()| object).map_err(|status| status.message)
+    let verdict = Plugins::default().run_validating(crate::validate::OLDEST, world, &request, &object);
+    verdict.map(|()| object).map_err(|status| status.message)
 }
 
 fn create(world: &World, path: &str, object: Value) -> Result<Value, String> {
@@ -192,13 +193,16 @@ fn a_run_with_an_unanswered_lookup_does_not_change_the_result_of_the_next() {
         .with("scheduling.k8s.io/priorityclasses//a", class)
         .with("node.k8s.io/runtimeclasses//r", runtime)
         .with("/nodes//n", json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "z"}}}));
+
     let sent = json!({"spec": {"nodeName": "n", "runtimeClassName": "r", "containers": [{"name": "c"}]}});
     let (pods, ctx, operation) = (GroupResource::new("", "pods"), test_context(User::default()), Operation::Create);
     let request =
         Request { operation, resource: &pods, subresource: "", namespace: "ns", name: "x", old: None, ctx: &ctx };
+
     let mut expected = sent.clone();
     mutate(&world, &request, &mut expected).unwrap();
     assert_eq!(expected["spec"]["priority"], 7);
+
     for resource in ["namespaces", "limitranges", "serviceaccounts", "priorityclasses", "runtimeclasses", "nodes"] {
         let (lagging, mut pod) = (Lagging { world: &world, resource, missed: Cell::default() }, sent.clone());
         let _discarded = mutate(&lagging, &request, &mut pod);

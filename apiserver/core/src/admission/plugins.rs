@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 use xebec_api::Status;
+use xebec_api::internal::Features;
 
 use super::{
-    Attributes, Request, Snapshot, always_pull, bound_pod, devices, external_ips, limits, namespace, node, permissions,
-    pod, runtime_class, service_account, storage,
+    Request, Snapshot, always_pull, bound_pod, devices, external_ips, limits, namespace, node, permissions, pod,
+    runtime_class, service_account, storage,
 };
 
 /// The built-in plugins. The default is upstream's.
@@ -53,11 +54,18 @@ impl Plugins {
         Ok(())
     }
 
-    /// As [`super::validate`].
+    /// Runs the plugins that only reject, as far as `features` has them.
     ///
     /// # Errors
     /// The Status that rejects the request.
-    pub fn validate(self, snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
+    #[doc(hidden)]
+    pub fn run_validating(
+        self,
+        features: Features,
+        snapshot: &dyn Snapshot,
+        request: &Request<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
         if self.deny_external_ips {
             external_ips::deny_service_external_ips(request, object)?;
         }
@@ -72,21 +80,8 @@ impl Plugins {
         storage::check_resize(snapshot, request, object)?;
         runtime_class::validate(snapshot, request, object)?;
         permissions::restrict_subject(request, object)?;
-        devices::check_admin_access(snapshot, request, object)
-    }
+        devices::check_admin_access(snapshot, request, object)?;
 
-    /// The validating plugins that later releases run after those of [`Self::validate`].
-    ///
-    /// # Errors
-    /// The Status that rejects the request.
-    #[doc(hidden)]
-    pub fn validate_in_release(
-        self,
-        snapshot: &dyn Snapshot,
-        attributes: &Attributes<'_>,
-        object: &Value,
-    ) -> Result<(), Status> {
-        let Attributes { request, features, .. } = attributes;
         if !self.skip_declared_features && features.is_on("NodeDeclaredFeatures") {
             bound_pod::check_declared_features(snapshot, request, object)?;
         }

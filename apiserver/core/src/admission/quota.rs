@@ -15,6 +15,9 @@ use xebec_api::{GroupResource, Quantity, Status, meta};
 
 use super::{Operation, Request};
 
+#[allow(deprecated)]
+pub use crate::deprecated::charge;
+
 /// Names that, once limited, every container has to state.
 const STATED: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
@@ -55,20 +58,12 @@ pub(crate) fn drop_unenforced_usage(quota: &mut Value, features: Features) {
     }
 }
 
-/// The quotas that a write changes, as they are to be stored with it, in the oldest release.
+/// The quotas that a write changes, as they are to be stored with it.
 ///
 /// # Errors
 /// 403 where a quota has too little left, is not counted yet, or wants containers to say more.
-pub fn charge(request: &Request<'_>, object: &Value, quotas: &[Value]) -> Result<Vec<Value>, Status> {
-    charge_with(&Accounting::default(), request, object, quotas)
-}
-
-/// As [`charge`], by the rules of `accounting`.
-///
-/// # Errors
-/// As [`charge`].
 #[doc(hidden)]
-pub fn charge_with(
+pub fn charged_quotas(
     accounting: &Accounting,
     request: &Request<'_>,
     object: &Value,
@@ -209,7 +204,8 @@ mod tests {
             ctx: &ctx,
         };
         assert!(is_charged(&request) || changes_scope(&request, object));
-        let charged = charge(&request, object, quotas).map_err(|status| status.message)?;
+        let charged =
+            charged_quotas(&Accounting::default(), &request, object, quotas).map_err(|status| status.message)?;
         Ok(charged.into_iter().map(|quota| quota["status"]["used"].clone()).collect())
     }
 

@@ -52,6 +52,36 @@ pub enum Verdict {
     Denied(Status),
 }
 
+/// Why a webhook gave no verdict. Its failure policy then decides.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[doc(hidden)]
+pub enum AdmissionReviewError {
+    #[error("webhook does not accept known AdmissionReview versions (v1, v1beta1)")]
+    NoCommonVersion,
+    #[error("received invalid webhook response: {0}")]
+    Response(#[from] ResponseError),
+}
+
+/// How a response breaks the protocol.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[doc(hidden)]
+pub enum ResponseError {
+    #[error("webhook response was absent")]
+    Absent,
+    #[error("expected response.uid={expected:?}, got {got:?}")]
+    Uid { expected: String, got: String },
+    #[error("expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {api_version}, Kind={kind}")]
+    Kind { api_version: String, kind: String },
+    #[error("{0}")]
+    PatchFields(&'static str),
+    #[error("response.patch is not base64: {0}")]
+    PatchEncoding(#[source] base64::DecodeError),
+    #[error("response.patch is not JSON: {0}")]
+    PatchSyntax(#[source] xebec_api::codec::Error),
+    #[error("response.patch is not a list of operations")]
+    PatchNotList,
+}
+
 impl Webhook {
     /// Reads a defaulted webhook.
     pub fn parse(webhook: &Value, is_mutating: bool) -> Self {
@@ -83,15 +113,15 @@ impl Webhook {
     ///
     /// # Errors
     /// The webhook speaks no known version.
-    pub fn review(
+    #[doc(hidden)]
+    pub fn request_body(
         &self,
         attributes: &Attributes<'_>,
         seen_as: &Target,
         uid: &str,
         (object, old): (&Value, &Value),
-    ) -> Result<Value, String> {
-        let version =
-            self.review_version.ok_or("webhook does not accept known AdmissionReview versions (v1, v1beta1)")?;
+    ) -> Result<Value, AdmissionReviewError> {
+        let version = self.review_version.ok_or(AdmissionReviewError::NoCommonVersion)?;
 
         let mut request = attributes.to_value(seen_as);
         request["uid"] = uid.into();
@@ -107,17 +137,22 @@ impl Webhook {
     ///
     /// # Errors
     /// What is malformed; the failure policy then decides.
-    pub fn verdict(&self, attributes: &Attributes<'_>, uid: &str, review: &Value) -> Result<Verdict, String> {
-        let invalid = |why: String| format!("received invalid webhook response: {why}");
+    #[doc(hidden)]
+    pub fn read_response(
+        &self,
+        attributes: &Attributes<'_>,
+        uid: &str,
+        review: &Value,
+    ) -> Result<Verdict, AdmissionReviewError> {
         let response = review.get("response").filter(|response| response.is_object());
-        let response = response.ok_or_else(|| invalid("webhook response was absent".into()))?;
+        let response = response.ok_or(ResponseError::Absent)?;
         if self.review_version == Some("v1") {
-            self.check_v1(uid, review, response).map_err(invalid)?;
+            self.check_v1(uid, review, response)?;
         }
 
         let patch = match meta::str_at(response, &["patch"]) {
             encoded if encoded.is_empty() || !self.is_mutating => None,
-            encoded => decode_patch(encoded).map(Some).map_err(invalid)?,
+            encoded => Some(decode_patch(encoded)?),
         };
 
         for (key, value) in response["auditAnnotations"].as_object().into_iter().flatten() {
@@ -137,18 +172,16 @@ impl Webhook {
         Status::internal_error(&format!("failed calling webhook {:?}: {why}", self.name))
     }
 
-    fn check_v1(&self, uid: &str, review: &Value, response: &Value) -> Result<(), String> {
+    fn check_v1(&self, uid: &str, review: &Value, response: &Value) -> Result<(), ResponseError> {
         let responded = meta::str_at(response, &["uid"]);
         if responded != uid {
-            return Err(format!("expected response.uid={uid:?}, got {responded:?}"));
+            return Err(ResponseError::Uid { expected: uid.into(), got: responded.into() });
         }
 
         let api_version = meta::api_version(review);
         let kind = meta::kind(review);
         if (api_version, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
-            return Err(format!(
-                "expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {api_version}, Kind={kind}"
-            ));
+            return Err(ResponseError::Kind { api_version: api_version.into(), kind: kind.into() });
         }
 
         let why = match (meta::str_at(response, &["patch"]).is_empty(), meta::str_at(response, &["patchType"])) {
@@ -160,7 +193,7 @@ impl Webhook {
             (false, _) => "unsupported patch type",
             (true, _) => "webhook returned response.patchType but not response.patch",
         };
-        Err(why.into())
+        Err(ResponseError::PatchFields(why))
     }
 
     fn denial(&self, status: &Value) -> Status {
@@ -190,12 +223,12 @@ impl Webhook {
     }
 }
 
-fn decode_patch(encoded: &str) -> Result<Value, String> {
-    let bytes = STANDARD.decode(encoded).map_err(|error| format!("response.patch is not base64: {error}"))?;
+fn decode_patch(encoded: &str) -> Result<Value, ResponseError> {
+    let bytes = STANDARD.decode(encoded).map_err(ResponseError::PatchEncoding)?;
     match crate::limits::parse_embedded_json(bytes) {
         Ok(patch @ (Value::Array(_) | Value::Null)) => Ok(patch),
-        Ok(_) => Err("response.patch is not a list of operations".into()),
-        Err(error) => Err(format!("response.patch is not JSON: {error}")),
+        Ok(_) => Err(ResponseError::PatchNotList),
+        Err(error) => Err(ResponseError::PatchSyntax(error)),
     }
 }
 
@@ -205,11 +238,11 @@ mod tests {
     use super::super::test_world::with_attributes;
     use super::*;
 
-    fn verdict(is_mutating: bool, mut response: Value) -> Result<Verdict, String> {
+    fn verdict(is_mutating: bool, mut response: Value) -> Result<Verdict, AdmissionReviewError> {
         let webhook = Webhook::parse(&json!({"name": "w", "admissionReviewVersions": ["v2", "v1"]}), is_mutating);
         response.as_object_mut().map(|response| response.entry("uid").or_insert("u".into()));
         let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
-        with_attributes(Operation::Create, "pods", |attributes| webhook.verdict(attributes, "u", &review))
+        with_attributes(Operation::Create, "pods", |attributes| webhook.read_response(attributes, "u", &review))
     }
 
     #[test]
@@ -241,7 +274,7 @@ mod tests {
             (true, json!({"allowed": true, "patch": "e30=", "patchType": "JSONPatch"}), "not a list"),
             (false, with_patch, "validating webhook may not return response.patch"),
         ] {
-            let error = verdict(is_mutating, response).expect_err(why);
+            let error = verdict(is_mutating, response).expect_err(why).to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -8,6 +8,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use xebec_api::GroupVersion;
 
+use super::error::DocumentError;
+
+#[allow(deprecated)]
+pub use crate::deprecated::string_errors::resources;
+
 #[derive(Deserialize)]
 struct ResourceList {
     resources: Option<Vec<Resource>>,
@@ -31,9 +36,9 @@ struct Resource {
 ///
 /// # Errors
 /// The body is no APIResourceList.
-pub fn resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, String> {
-    let list: ResourceList =
-        serde_json::from_slice(body).map_err(|error| format!("not an APIResourceList: {error}"))?;
+#[doc(hidden)]
+pub fn parse_resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, DocumentError> {
+    let list: ResourceList = serde_json::from_slice(body).map_err(DocumentError::ResourceList)?;
 
     let mut found: BTreeMap<&str, Value> = BTreeMap::new();
     let mut subresources: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
@@ -80,7 +85,7 @@ mod tests {
 
     #[test]
     fn subresources_move_below_their_parents_and_wrong_types_are_rejected() {
-        let convert = |body: &str| resources(&GroupVersion::new("e.com", "v1"), body.as_bytes());
+        let convert = |body: &str| parse_resources(&GroupVersion::new("e.com", "v1"), body.as_bytes());
         let list = json!({"resources": [
             {"name": "widgets/scale", "namespaced": true, "group": "autoscaling", "version": "v1", "kind": "Scale", "verbs": ["get"]},
             {"name": "widgets", "singularName": "widget", "namespaced": true, "kind": "Widget", "verbs": null, "shortNames": ["w"]},
@@ -89,8 +94,8 @@ mod tests {
             "responseKind": {"group": "autoscaling", "version": "v1", "kind": "Scale"}});
         let expected = json!({"resource": "widgets", "scope": "Namespaced", "singularResource": "widget", "verbs": [],
             "responseKind": {"group": "e.com", "version": "v1", "kind": "Widget"}, "shortNames": ["w"], "subresources": [scale]});
-        assert_eq!(convert(&list.to_string()), Ok(vec![expected]));
-        assert_eq!(convert(r#"{"resources": null}"#), Ok(vec![]));
+        assert_eq!(convert(&list.to_string()).unwrap(), vec![expected]);
+        assert_eq!(convert(r#"{"resources": null}"#).unwrap(), Vec::<Value>::new());
         for malformed in ["<html>", r#"{"resources": 1}"#, r#"{"resources": [{"name": "a", "verbs": [1]}]}"#] {
             assert!(convert(malformed).is_err(), "{malformed}");
         }

@@ -3,11 +3,19 @@
 use crate::User;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+/// A part of an identity that HTTP cannot carry unchanged.
+#[derive(Debug, thiserror::Error)]
+#[error("the identity {value:?} cannot be sent in the header {name}")]
+pub struct HeaderError {
+    name: String,
+    value: String,
+}
+
 /// Names and values of the headers for `user`.
 ///
 /// # Errors
 /// A value that would not arrive unchanged: HTTP trims white space, so that the user ` admin` would become `admin`.
-pub fn identity_headers(user: &User) -> Result<Vec<(String, &str)>, String> {
+pub fn auth_proxy_headers(user: &User) -> Result<Vec<(String, &str)>, HeaderError> {
     let mut headers = vec![("x-remote-user".to_owned(), user.name.as_str())];
     if !user.uid.is_empty() {
         headers.push(("x-remote-uid".to_owned(), &user.uid));
@@ -19,7 +27,7 @@ pub fn identity_headers(user: &User) -> Result<Vec<(String, &str)>, String> {
     }
 
     match headers.iter().find(|(_, value)| value.trim() != *value || value.contains(char::is_control)) {
-        Some((name, value)) => Err(format!("the identity {value:?} cannot be sent in the header {name}")),
+        Some((name, value)) => Err(HeaderError { name: name.clone(), value: (*value).to_owned() }),
         None => Ok(headers),
     }
 }
@@ -38,12 +46,12 @@ mod tests {
         let mut user = User::new("alice", &["a", "b"]);
         user.extra.insert("e.com/scope".into(), vec!["view".into()]);
         let headers: Vec<String> =
-            identity_headers(&user).unwrap().iter().map(|(name, value)| format!("{name}: {value}")).collect();
+            auth_proxy_headers(&user).unwrap().iter().map(|(name, value)| format!("{name}: {value}")).collect();
         assert_eq!(
             headers,
             ["x-remote-user: alice", "x-remote-group: a", "x-remote-group: b", "x-remote-extra-e.com%2Fscope: view"]
         );
-        assert!(identity_headers(&User::new(" admin", &[])).is_err());
-        assert!(identity_headers(&User::new("alice", &["a\r\nx-remote-group: system:masters"])).is_err());
+        assert!(auth_proxy_headers(&User::new(" admin", &[])).is_err());
+        assert!(auth_proxy_headers(&User::new("alice", &["a\r\nx-remote-group: system:masters"])).is_err());
     }
 }

@@ -3,8 +3,10 @@
 
 pub mod availability;
 pub mod discovery;
-mod identity;
+pub(crate) mod error;
+pub(crate) mod identity;
 pub mod openapi;
 pub mod registration;
 
-pub use identity::identity_headers;
+#[allow(deprecated)]
+pub use crate::deprecated::string_errors::identity_headers;

@@ -6,6 +6,11 @@
 use serde_json::{Map, Value, json};
 use xebec_api::{GroupVersion, meta};
 
+use super::error::{DocumentError, SchemaError};
+
+#[allow(deprecated)]
+pub use crate::deprecated::string_errors::v2_share;
+
 const KINDS: &str = "x-kubernetes-group-version-kind";
 /// Sections of a v2 document that a `$ref` can point into.
 const SECTIONS: [&str; 2] = ["definitions", "parameters"];
@@ -16,9 +21,10 @@ const HASH_BYTES_MAX: usize = 128;
 ///
 /// # Errors
 /// A reference that leads nowhere, or a schema that kubectl could not parse.
-pub fn v2_share(served: &GroupVersion, document: &Value) -> Result<Value, String> {
+#[doc(hidden)]
+pub fn extract_v2(served: &GroupVersion, document: &Value) -> Result<Value, DocumentError> {
     let prefix = format!("/apis/{served}/");
-    let paths = document["paths"].as_object().ok_or("the document has no paths")?;
+    let paths = document["paths"].as_object().ok_or(DocumentError::NoPaths)?;
     let paths: Map<String, Value> = paths
         .iter()
         .filter(|(path, _)| path.starts_with(&prefix))
@@ -34,7 +40,7 @@ pub fn v2_share(served: &GroupVersion, document: &Value) -> Result<Value, String
     while let Some(reference) = wanted.pop() {
         let target = reference.strip_prefix("#/").and_then(|rest| rest.split_once('/'));
         let found = target.filter(|(section, name)| SECTIONS.contains(section) && document[section][name].is_object());
-        let (section, name) = found.ok_or_else(|| format!("unknown reference {reference:?}"))?;
+        let (section, name) = found.ok_or_else(|| DocumentError::UnknownReference(reference.clone()))?;
         if share[section].get(name).is_some() {
             continue;
         }
@@ -42,7 +48,7 @@ pub fn v2_share(served: &GroupVersion, document: &Value) -> Result<Value, String
         let mut value = document[section][name].clone();
         references(&value, &mut wanted);
         if section == "definitions" {
-            check_schema(&value).map_err(|why| format!("{name}: {why}"))?;
+            check_schema(&value).map_err(|source| DocumentError::Schema { name: name.into(), source })?;
             // It must not pass for the schema of another group's kind.
             let kinds = meta::list_at(&value, &[KINDS]).iter();
             let is_own = |kind: &&Value| kind["group"] == *served.group && kind["kind"].is_string();
@@ -91,15 +97,15 @@ fn references(value: &Value, found: &mut Vec<String>) {
 }
 
 /// What kube-openapi's `proto.NewOpenAPIData` demands.
-fn check_schema(schema: &Value) -> Result<(), String> {
+fn check_schema(schema: &Value) -> Result<(), SchemaError> {
     if !schema.is_object() {
-        return Err("a schema must be an object".into());
+        return Err(SchemaError::NotObject);
     }
 
     let has_properties = schema.get("properties").is_some();
     match schema.get("$ref") {
         Some(reference) if has_properties || !reference.as_str().is_some_and(|to| to.starts_with("#/definitions/")) => {
-            return Err(format!("invalid reference {reference}"));
+            return Err(SchemaError::Reference(reference.clone()));
         }
         _ => {}
     }
@@ -108,7 +114,7 @@ fn check_schema(schema: &Value) -> Result<(), String> {
         None | Some("object") => {}
         Some("array") => check_schema(&schema["items"])?,
         Some("string" | "number" | "integer" | "boolean") => {}
-        Some(other) => return Err(format!("unknown type {other:?}")),
+        Some(other) => return Err(SchemaError::UnknownType(other.into())),
     }
 
     let additional = schema.get("additionalProperties").filter(|additional| !additional.is_boolean());
@@ -120,7 +126,7 @@ fn check_schema(schema: &Value) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn share(part: Value) -> Result<Value, String> {
+    fn share(part: Value) -> Result<Value, DocumentError> {
         let item =
             |name: &str| json!({"get": {"responses": {"200": {"schema": {"$ref": format!("#/definitions/{name}")}}}}});
         let kinds = json!([{"group": "e.com", "version": "v1", "kind": "Widget"}, {"group": "", "version": "v1", "kind": "Pod"}]);
@@ -129,7 +135,7 @@ mod tests {
             "definitions": {"Pod": {}, "Part": part,
                 "Widget": {"type": "object", KINDS: kinds, "properties": {"part": {"$ref": "#/definitions/Part"}}}},
         });
-        v2_share(&GroupVersion::new("e.com", "v1"), &document)
+        extract_v2(&GroupVersion::new("e.com", "v1"), &document)
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The audit policy: the first rule that matches a request decides what is recorded of it.
 
-use crate::config_file;
+use crate::config_file::{self, ConfigError};
 use crate::rbac::Attributes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -90,13 +90,14 @@ impl Policy {
     ///
     /// # Errors
     /// A message for the operator.
-    pub fn parse(document: Value) -> Result<Self, String> {
-        let policy: Self = config_file::decode(document, "Policy", &["audit.k8s.io/v1"])?;
+    #[doc(hidden)]
+    pub fn from_document(document: Value) -> Result<Self, ConfigError> {
+        let policy: Self = config_file::decode_document(document, "Policy", &["audit.k8s.io/v1"])?;
         if policy.rules.is_empty() {
-            return Err("rules: at least one rule is required".into());
+            return Err(ConfigError::at("rules", "at least one rule is required"));
         }
         for (index, rule) in policy.rules.iter().enumerate() {
-            rule.validate().map_err(|reason| format!("rules[{index}]: {reason}"))?;
+            rule.validate().map_err(|reason| ConfigError::at(format!("rules[{index}]"), reason))?;
         }
         Ok(policy)
     }
@@ -182,9 +183,9 @@ mod tests {
     use crate::User;
     use serde_json::json;
 
-    fn parse(rules: Value) -> Result<Policy, String> {
+    fn parse(rules: Value) -> Result<Policy, ConfigError> {
         let (version, stages) = ("audit.k8s.io/v1", ["RequestReceived"]);
-        Policy::parse(json!({"apiVersion": version, "kind": "Policy", "omitStages": stages, "rules": rules}))
+        Policy::from_document(json!({"apiVersion": version, "kind": "Policy", "omitStages": stages, "rules": rules}))
     }
 
     #[test]
@@ -196,9 +197,11 @@ mod tests {
             {"level": "RequestResponse", "nonResourceURLs": ["/api*"]},
         ]))
         .unwrap();
+
         let (user, quiet) = (User::new("u", &[]), User::new("u", &["quiet"]));
         let secret = Attributes::of_resource(&user, "get", "", "secrets", "a", "s");
         let pod = Attributes { resource: "pods", name: "p", path: "/api/v1", ..secret };
+
         for (request, expected) in [
             (secret, Some(Level::Metadata)),
             (Attributes { user: &quiet, ..secret }, None),
@@ -212,6 +215,7 @@ mod tests {
         ] {
             assert_eq!(policy.evaluate(&request).map(|found| found.level), expected, "{request:?}");
         }
+
         assert_eq!(policy.evaluate(&secret).unwrap().omit_stages, [Stage::RequestReceived, Stage::Panic]);
     }
 
@@ -225,7 +229,7 @@ mod tests {
             (json!([{"level": "None", "nonResourceURLs": ["/a"], "namespaces": ["a"]}]), "combined"),
             (json!([{"level": "None", "resources": [{"group": "apps/v1"}]}]), "without a version"),
         ] {
-            let error = parse(rules).unwrap_err();
+            let error = parse(rules).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -2,7 +2,7 @@
 
 use super::jwt::{ClaimRule, JwtRules, Mapping, Rule};
 use crate::cel::{Environment, Program, Type};
-use crate::config_file;
+use crate::config_file::{self, ConfigError};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -70,7 +70,7 @@ impl Issuer {
         }
     }
 
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), ConfigError> {
         let is_plain_https = |url: &str| {
             let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             host.is_some_and(|host| !host.is_empty() && !host.contains('@')) && !url.contains(['?', '#', ' '])
@@ -89,7 +89,7 @@ impl Issuer {
         } else {
             return Ok(());
         };
-        Err(format!("issuer: {problem}"))
+        Err(ConfigError::at("issuer", problem))
     }
 }
 
@@ -155,29 +155,33 @@ impl AuthenticationConfig {
     ///
     /// # Errors
     /// A message for the operator.
-    pub fn parse(document: Value, reserved_issuers: &[String]) -> Result<Self, String> {
-        let file: File = config_file::decode(document, "AuthenticationConfiguration", &API_VERSIONS)?;
+    #[doc(hidden)]
+    pub fn from_document(document: Value, reserved_issuers: &[String]) -> Result<Self, ConfigError> {
+        let file: File = config_file::decode_document(document, "AuthenticationConfiguration", &API_VERSIONS)?;
         if file.jwt.len() > ISSUERS_MAX {
-            return Err(format!("jwt: at most {ISSUERS_MAX} issuers are allowed"));
+            return Err(ConfigError::at("jwt", format!("at most {ISSUERS_MAX} issuers are allowed")));
         }
         if file.anonymous.as_ref().is_some_and(|anonymous| !anonymous.enabled && !anonymous.conditions.is_empty()) {
-            return Err("anonymous: conditions require enabled: true".into());
+            return Err(ConfigError::at("anonymous", "conditions require enabled: true"));
         }
 
         let mut jwt: Vec<JwtRules> = Vec::new();
         for (index, entry) in file.jwt.into_iter().enumerate() {
             let url = &entry.issuer.url;
             if reserved_issuers.contains(url) || jwt.iter().any(|other| other.issuer.url == *url) {
-                return Err(format!("jwt[{index}].issuer: {url:?} is a duplicate, or a --service-account-issuer"));
+                return Err(ConfigError::at(
+                    format!("jwt[{index}].issuer"),
+                    format!("{url:?} is a duplicate, or a --service-account-issuer"),
+                ));
             }
-            jwt.push(entry.compile().map_err(|reason| format!("jwt[{index}].{reason}"))?);
+            jwt.push(entry.compile().map_err(|error| error.below(&format!("jwt[{index}]")))?);
         }
         Ok(Self { jwt, anonymous: file.anonymous })
     }
 }
 
 impl JwtEntry {
-    fn compile(self) -> Result<JwtRules, String> {
+    fn compile(self) -> Result<JwtRules, ConfigError> {
         self.issuer.validate()?;
 
         let Mappings { username, groups, uid, extra } = self.claim_mappings;
@@ -189,7 +193,8 @@ impl JwtEntry {
                 .into_iter()
                 .map(ClaimRuleEntry::compile)
                 .collect::<Result<_, _>>()?,
-            username: username.ok_or("claimMappings.username: claim or expression is required")?,
+            username: username
+                .ok_or_else(|| ConfigError::at("claimMappings.username", "claim or expression is required"))?,
             groups: groups.compile("groups", true, &[])?,
             uid: uid.compile("uid", false, &[Type::String])?,
             extra: Vec::new(),
@@ -198,9 +203,12 @@ impl JwtEntry {
 
         for ExtraEntry { key, value_expression } in extra {
             if !is_extra_key(&key) || rules.extra.iter().any(|(other, _)| *other == key) {
-                return Err(format!(
-                    "claimMappings.extra: key {key:?} must be unique, lower case and of the form example.com/name, \
-                     outside k8s.io and kubernetes.io"
+                return Err(ConfigError::at(
+                    "claimMappings.extra",
+                    format!(
+                        "key {key:?} must be unique, lower case and of the form example.com/name, \
+                         outside k8s.io and kubernetes.io"
+                    ),
                 ));
             }
             rules.extra.push((key, over_claims("claimMappings.extra", &value_expression, &[])?));
@@ -212,7 +220,7 @@ impl JwtEntry {
 }
 
 impl ClaimRuleEntry {
-    fn compile(self) -> Result<ClaimRule, String> {
+    fn compile(self) -> Result<ClaimRule, ConfigError> {
         let Self { claim, required_value, expression, message } = self;
         match (claim.is_empty(), expression.is_empty()) {
             (false, true) if message.is_empty() => Ok(ClaimRule::Equals { claim, value: required_value }),
@@ -220,25 +228,29 @@ impl ClaimRuleEntry {
                 let program = over_claims("claimValidationRules", &expression, &[Type::Bool])?;
                 Ok(ClaimRule::Expression(Rule { program, expression, message }))
             }
-            _ => Err("claimValidationRules: expected either claim and requiredValue, or expression and message".into()),
+            _ => Err(ConfigError::at(
+                "claimValidationRules",
+                "expected either claim and requiredValue, or expression and message",
+            )),
         }
     }
 }
 
 impl UserRuleEntry {
-    fn compile(self) -> Result<Rule, String> {
+    fn compile(self) -> Result<Rule, ConfigError> {
         let strings = || Type::list(Type::String);
         let extra = Type::map(Type::String, strings());
         let fields = [("username", Type::String), ("uid", Type::String), ("groups", strings()), ("extra", extra)];
         let environment = Environment::default().variable("user", Type::object("kubernetes.UserInfo", fields));
         let program = environment.compile(&self.expression, &[Type::Bool]);
-        let program = program.map_err(|error| format!("userValidationRules: {error}"))?;
+        let program =
+            program.map_err(|source| ConfigError::Expression { path: "userValidationRules".into(), source })?;
         Ok(Rule { program, expression: self.expression, message: self.message })
     }
 }
 
 impl MappingEntry {
-    fn compile(self, name: &str, has_prefix: bool, results: &[Type]) -> Result<Option<Mapping>, String> {
+    fn compile(self, name: &str, has_prefix: bool, results: &[Type]) -> Result<Option<Mapping>, ConfigError> {
         let field = format!("claimMappings.{name}");
         match (self.claim.is_empty(), self.expression.is_empty(), self.prefix) {
             (true, true, None) => Ok(None),
@@ -247,16 +259,16 @@ impl MappingEntry {
                 Ok(Some(Mapping::Claim { claim: self.claim, prefix: prefix.unwrap_or_default() }))
             }
             _ if has_prefix => {
-                Err(format!("{field}: expected either claim and prefix (which may be \"\"), or expression"))
+                Err(ConfigError::at(field, "expected either claim and prefix (which may be \"\"), or expression"))
             }
-            _ => Err(format!("{field}: expected either claim or expression")),
+            _ => Err(ConfigError::at(field, "expected either claim or expression")),
         }
     }
 }
 
-fn over_claims(field: &str, expression: &str, results: &[Type]) -> Result<Program, String> {
+fn over_claims(field: &str, expression: &str, results: &[Type]) -> Result<Program, ConfigError> {
     let environment = Environment::default().variable("claims", Type::map(Type::String, Type::Dyn));
-    environment.compile(expression, results).map_err(|error| format!("{field}: {error}"))
+    environment.compile(expression, results).map_err(|source| ConfigError::Expression { path: field.into(), source })
 }
 
 fn is_extra_key(key: &str) -> bool {
@@ -269,7 +281,7 @@ fn is_extra_key(key: &str) -> bool {
 }
 
 /// Many issuers let users enter any address: an unverified one must not become a user name unnoticed.
-fn check_email_verified(rules: &JwtRules) -> Result<(), String> {
+fn check_email_verified(rules: &JwtRules) -> Result<(), ConfigError> {
     let Mapping::Expression(username) = &rules.username else { return Ok(()) };
     let validations = rules.claim_rules.iter().filter_map(|rule| match rule {
         ClaimRule::Expression(rule) => Some(&rule.program),
@@ -277,9 +289,10 @@ fn check_email_verified(rules: &JwtRules) -> Result<(), String> {
     });
     let mut programs = validations.chain(rules.extra.iter().map(|(_, program)| program)).chain([username]);
     if username.selects("claims", "email") && !programs.any(|program| program.selects("claims", "email_verified")) {
-        return Err(
-            "claimMappings.username: uses claims.email, so some expression must use claims.email_verified".into()
-        );
+        return Err(ConfigError::at(
+            "claimMappings.username",
+            "uses claims.email, so some expression must use claims.email_verified",
+        ));
     }
     Ok(())
 }

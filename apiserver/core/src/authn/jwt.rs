@@ -41,12 +41,43 @@ pub(super) enum Mapping {
     Expression(Program),
 }
 
+/// Why a token's claims are rejected.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[doc(hidden)]
+pub enum ClaimsError {
+    #[error("the token is from another issuer")]
+    Issuer,
+    #[error("the token is for another audience")]
+    Audience,
+    #[error("the token has expired, or has no expiry")]
+    Expired,
+    #[error("the token is not valid yet")]
+    NotYetValid,
+    #[error("the email address is not verified")]
+    EmailUnverified,
+    #[error("claim {claim:?} is a distributed claim, which is not supported")]
+    Distributed { claim: String },
+    #[error("required claim {claim:?} is missing or has another value")]
+    Required { claim: String },
+    #[error("validation expression {expression:?} failed: {message}")]
+    RuleViolated { expression: String, message: String },
+    #[error("validation expression {expression:?}: {source}")]
+    RuleEvaluation { expression: String, source: xebec_cel::Error },
+    #[error("claim mapping: {0}")]
+    Mapping(#[source] xebec_cel::Error),
+    #[error("the user name or UID is missing, empty or not a string")]
+    NoIdentity,
+    #[error("expected a string or a list of strings")]
+    NotStrings,
+}
+
 impl JwtRules {
     /// Validates the claims at `now` (Unix seconds) and maps them.
     ///
     /// # Errors
     /// Why the token is rejected.
-    pub fn user(&self, claims: &Value, now: i64) -> Result<User, String> {
+    #[doc(hidden)]
+    pub fn authenticate(&self, claims: &Value, now: i64) -> Result<User, ClaimsError> {
         self.validate(claims, now as f64)?;
 
         let mut user = User { name: self.username.string(claims)?, ..User::default() };
@@ -72,24 +103,24 @@ impl JwtRules {
         Ok(user)
     }
 
-    fn validate(&self, claims: &Value, now: f64) -> Result<(), String> {
+    fn validate(&self, claims: &Value, now: f64) -> Result<(), ClaimsError> {
         if claims["iss"] != self.issuer.url.as_str() {
-            return Err("the token is from another issuer".into());
+            return Err(ClaimsError::Issuer);
         }
         if !strings(&claims["aud"])?.iter().any(|audience| self.issuer.audiences.contains(audience)) {
-            return Err("the token is for another audience".into());
+            return Err(ClaimsError::Audience);
         }
 
         if claims["exp"].as_f64().is_none_or(|expiry| expiry <= now) {
-            return Err("the token has expired, or has no expiry".into());
+            return Err(ClaimsError::Expired);
         }
         if claims.get("nbf").is_some_and(|nbf| nbf.as_f64().is_none_or(|nbf| nbf > now + NOT_BEFORE_LEEWAY_SECONDS)) {
-            return Err("the token is not valid yet".into());
+            return Err(ClaimsError::NotYetValid);
         }
 
         let is_email = matches!(&self.username, Mapping::Claim { claim, .. } if claim == "email");
         if is_email && claims.get("email_verified").is_some_and(|verified| verified != true) {
-            return Err("the email address is not verified".into());
+            return Err(ClaimsError::EmailUnverified);
         }
 
         // Ignoring groups that are stored elsewhere could bypass a rule that denies one of them.
@@ -97,68 +128,71 @@ impl JwtRules {
             && claims.get(claim).is_none()
             && claims["_claim_names"].get(claim).is_some()
         {
-            return Err(format!("claim {claim:?} is a distributed claim, which is not supported"));
+            return Err(ClaimsError::Distributed { claim: claim.clone() });
         }
 
         self.claim_rules.iter().try_for_each(|rule| match rule {
             ClaimRule::Equals { claim, value } if claims[claim] == value.as_str() => Ok(()),
-            ClaimRule::Equals { claim, .. } => Err(format!("required claim {claim:?} is missing or has another value")),
+            ClaimRule::Equals { claim, .. } => Err(ClaimsError::Required { claim: claim.clone() }),
             ClaimRule::Expression(rule) => rule.check("claims", claims),
         })
     }
 }
 
 impl Rule {
-    fn check(&self, variable: &str, value: &Value) -> Result<(), String> {
+    fn check(&self, variable: &str, value: &Value) -> Result<(), ClaimsError> {
         match self.program.evaluate_json(&[(variable, value)]) {
             Ok(Value::Bool(true)) => Ok(()),
-            Ok(_) => Err(format!("validation expression {:?} failed: {}", self.expression, self.message)),
-            Err(error) => Err(format!("validation expression {:?}: {error}", self.expression)),
+            Ok(_) => {
+                Err(ClaimsError::RuleViolated { expression: self.expression.clone(), message: self.message.clone() })
+            }
+            Err(source) => Err(ClaimsError::RuleEvaluation { expression: self.expression.clone(), source }),
         }
     }
 }
 
 impl Mapping {
-    fn value(&self, claims: &Value) -> Result<(&str, Value), String> {
+    fn value(&self, claims: &Value) -> Result<(&str, Value), ClaimsError> {
         match self {
             Self::Claim { claim, prefix } => Ok((prefix, claims[claim].clone())),
             Self::Expression(program) => Ok(("", evaluate(program, claims)?)),
         }
     }
 
-    fn string(&self, claims: &Value) -> Result<String, String> {
+    fn string(&self, claims: &Value) -> Result<String, ClaimsError> {
         match self.value(claims)? {
             (prefix, Value::String(value)) if !value.is_empty() => Ok(format!("{prefix}{value}")),
-            _ => Err("the user name or UID is missing, empty or not a string".into()),
+            _ => Err(ClaimsError::NoIdentity),
         }
     }
 
-    fn strings(&self, claims: &Value) -> Result<Vec<String>, String> {
+    fn strings(&self, claims: &Value) -> Result<Vec<String>, ClaimsError> {
         let (prefix, value) = self.value(claims)?;
         Ok(strings(&value)?.iter().map(|value| format!("{prefix}{value}")).collect())
     }
 }
 
-fn evaluate(program: &Program, claims: &Value) -> Result<Value, String> {
-    program.evaluate_json(&[("claims", claims)]).map_err(|error| format!("claim mapping: {error}"))
+fn evaluate(program: &Program, claims: &Value) -> Result<Value, ClaimsError> {
+    program.evaluate_json(&[("claims", claims)]).map_err(ClaimsError::Mapping)
 }
 
 /// Null, a string or a list of strings, without the empty ones.
-fn strings(value: &Value) -> Result<Vec<String>, String> {
+fn strings(value: &Value) -> Result<Vec<String>, ClaimsError> {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     let present = items.iter().filter(|item| !item.is_null() && *item != "");
     let strings: Option<_> = present.map(|item| item.as_str().map(str::to_owned)).collect();
-    strings.ok_or_else(|| "expected a string or a list of strings".into())
+    strings.ok_or(ClaimsError::NotStrings)
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::config::AuthenticationConfig;
     use super::*;
+    use crate::config_file::ConfigError;
 
     const ISSUER: &str = "https://issuer.example";
 
-    fn compile(overrides: Value) -> Result<JwtRules, String> {
+    fn compile(overrides: Value) -> Result<JwtRules, ConfigError> {
         let mut entry = json!({
             "issuer": {"url": ISSUER, "audiences": ["kube"]},
             "claimMappings": {"username": {"claim": "email", "prefix": ""}, "groups": {"claim": "g", "prefix": "o:"}},
@@ -166,7 +200,7 @@ mod tests {
         json_patch::merge(&mut entry, &overrides);
         let file =
             json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": [entry]});
-        Ok(AuthenticationConfig::parse(file, &["https://cluster".into()])?.jwt.remove(0))
+        Ok(AuthenticationConfig::from_document(file, &["https://cluster".into()])?.jwt.remove(0))
     }
 
     fn claims(overrides: Value) -> Value {
@@ -179,7 +213,7 @@ mod tests {
     #[test]
     fn standard_claims_are_enforced() {
         let rules = compile(json!({})).unwrap();
-        assert_eq!(rules.user(&claims(json!({})), 1000), Ok(User::new("a@b", &["o:dev"])));
+        assert_eq!(rules.authenticate(&claims(json!({})), 1000), Ok(User::new("a@b", &["o:dev"])));
         for (overrides, expected) in [
             (json!({"iss": "https://other"}), "issuer"),
             (json!({"aud": "x"}), "audience"),
@@ -191,7 +225,7 @@ mod tests {
             (json!({"g": [1]}), "list of strings"),
             (json!({"g": null, "_claim_names": {"g": "source"}}), "distributed"),
         ] {
-            let error = rules.user(&claims(overrides), 1000).unwrap_err();
+            let error = rules.authenticate(&claims(overrides), 1000).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
@@ -209,11 +243,11 @@ mod tests {
             "userValidationRules": [{"expression": "user.groups.all(g, !g.startsWith('system:'))", "message": "reserved"}],
         }))
         .unwrap();
-        let user = |overrides: Value| rules.user(&claims(overrides), 1000);
+        let user = |overrides: Value| rules.authenticate(&claims(overrides), 1000);
         assert_eq!(user(json!({"g": "a,b"})), Ok(User { uid: "7".into(), ..User::new("7:x", &["a", "b"]) }));
         assert_eq!(user(json!({"tenant": "t"})).unwrap().extra["a.example/tenant"], ["t"]);
-        assert!(user(json!({"exp": 4000})).unwrap_err().ends_with("too long"));
-        assert!(user(json!({"g": "system:masters"})).unwrap_err().ends_with("reserved"));
+        assert!(user(json!({"exp": 4000})).unwrap_err().to_string().ends_with("too long"));
+        assert!(user(json!({"g": "system:masters"})).unwrap_err().to_string().ends_with("reserved"));
     }
 
     #[test]
@@ -229,7 +263,7 @@ mod tests {
             (username("1"), "must evaluate to string"),
             (username("claims.email"), "email_verified"),
         ] {
-            let error = compile(overrides).unwrap_err();
+            let error = compile(overrides).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

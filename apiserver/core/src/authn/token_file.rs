@@ -8,15 +8,25 @@ use std::collections::HashMap;
 #[derive(Default)]
 pub struct TokenFile(HashMap<[u8; 32], User>);
 
+/// An invalid line, counted from 1. `problem` is a fixed text, so that it cannot quote a token.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {problem}")]
+#[doc(hidden)]
+pub struct TokenFileError {
+    line: usize,
+    problem: &'static str,
+}
+
 impl TokenFile {
     /// Parses the file.
     ///
     /// # Errors
     /// The number of the first invalid line and the reason, without its content.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    #[doc(hidden)]
+    pub fn from_csv(text: &str) -> Result<Self, TokenFileError> {
         let mut users = HashMap::new();
         for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
-            let invalid = |reason: &str| format!("line {}: {reason}", index + 1);
+            let invalid = |problem| TokenFileError { line: index + 1, problem };
             let fields = split_csv(line).ok_or_else(|| invalid("misplaced or unclosed quote"))?;
             let (token, name, uid, groups) = match &fields[..] {
                 [token, name, uid] => (token, name, uid, ""),
@@ -70,7 +80,7 @@ mod tests {
 
     #[test]
     fn tokens_map_to_users_with_groups() {
-        let file = TokenFile::parse("t1,ann,1\r\n\nt2,\"b\"\"o\",2,\"a,b\"\n").unwrap();
+        let file = TokenFile::from_csv("t1,ann,1\r\n\nt2,\"b\"\"o\",2,\"a,b\"\n").unwrap();
         assert_eq!(file.user("t1").unwrap().name, "ann");
         assert_eq!(file.user("t2"), Some(&User { uid: "2".into(), ..User::new("b\"o", &["a", "b"]) }));
         assert_eq!(file.user("t3"), None);
@@ -79,7 +89,7 @@ mod tests {
     #[test]
     fn invalid_lines_are_named_but_not_quoted() {
         for text in ["secret,a", "secret,a,1,g1,g2", "secret,a,1,\"g", ",a,1", "secret,a,1\nsecret,b,2"] {
-            let error = TokenFile::parse(text).err().unwrap();
+            let error = TokenFile::from_csv(text).err().unwrap().to_string();
             assert!(error.starts_with("line ") && !error.contains("secret"), "{error}");
         }
     }

@@ -2,7 +2,7 @@
 
 use super::Effect;
 use crate::cel::{Environment, Program, Type};
-use crate::config_file::{self, optional_duration};
+use crate::config_file::{self, ConfigError, optional_duration};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -48,19 +48,29 @@ pub struct WebhookConfig {
     match_conditions: Vec<Program>,
 }
 
+/// Why a match condition has no result. The webhook's failure policy then decides.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ConditionError {
+    #[error("match condition: the result is not a bool")]
+    NotBool,
+    #[error("match condition: {0}")]
+    Evaluation(#[source] xebec_cel::Error),
+}
+
 impl WebhookConfig {
     /// Whether the webhook is asked about this SubjectAccessReview `spec`. A false condition outweighs a failed one.
     ///
     /// # Errors
     /// A condition could not be evaluated.
-    pub fn matches(&self, spec: &Value) -> Result<bool, String> {
+    #[doc(hidden)]
+    pub fn applies_to(&self, spec: &Value) -> Result<bool, ConditionError> {
         let mut result = Ok(true);
         for condition in &self.match_conditions {
             match condition.evaluate_json(&[("request", spec)]) {
                 Ok(Value::Bool(true)) => {}
                 Ok(Value::Bool(false)) => return Ok(false),
-                Ok(_) => result = Err("match condition: the result is not a bool".to_owned()),
-                Err(error) => result = Err(format!("match condition: {error}")),
+                Ok(_) => result = Err(ConditionError::NotBool),
+                Err(error) => result = Err(ConditionError::Evaluation(error)),
             }
         }
         result
@@ -122,49 +132,57 @@ struct MatchCondition {
 ///
 /// # Errors
 /// A message for the operator.
-pub fn parse_config(document: Value) -> Result<Vec<AuthorizerConfig>, String> {
-    let file: File = config_file::decode(document, "AuthorizationConfiguration", &API_VERSIONS)?;
+pub fn authorizer_chain(document: Value) -> Result<Vec<AuthorizerConfig>, ConfigError> {
+    let file: File = config_file::decode_document(document, "AuthorizationConfiguration", &API_VERSIONS)?;
     if file.authorizers.is_empty() {
-        return Err("authorizers: at least one is required".into());
+        return Err(ConfigError::at("authorizers", "at least one is required"));
     }
 
     for (index, entry) in file.authorizers.iter().enumerate() {
         let repeats =
             |other: &Entry| other.name == entry.name || (other.r#type == entry.r#type && other.webhook.is_none());
         if entry.name.is_empty() || file.authorizers[..index].iter().any(repeats) {
-            return Err(format!("authorizers[{index}]: names must be unique, and only the type Webhook may repeat"));
+            return Err(ConfigError::at(
+                format!("authorizers[{index}]"),
+                "names must be unique, and only the type Webhook may repeat",
+            ));
         }
     }
 
     let compile = |(index, Entry { r#type, name, webhook })| {
         let authorizer = match (r#type.as_str(), webhook) {
             ("Webhook", Some(webhook)) => WebhookEntry::compile(webhook, &name).map(AuthorizerConfig::Webhook),
-            ("Webhook", None) | (_, Some(_)) => Err("the field webhook goes with the type Webhook".into()),
+            ("Webhook", None) | (_, Some(_)) => Err(ConfigError::new("the field webhook goes with the type Webhook")),
             ("Node", None) => Ok(AuthorizerConfig::Node),
             ("RBAC", None) => Ok(AuthorizerConfig::Rbac),
             ("AlwaysDeny", None) => Ok(AuthorizerConfig::AlwaysDeny),
-            ("AlwaysAllow", None) => Err("AlwaysAllow is not supported: authorization cannot be turned off".into()),
-            (other, None) => Err(format!("{other} is not supported; use Node, RBAC, Webhook or AlwaysDeny")),
+            ("AlwaysAllow", None) => {
+                Err(ConfigError::new("AlwaysAllow is not supported: authorization cannot be turned off"))
+            }
+            (other, None) => {
+                Err(ConfigError::new(format!("{other} is not supported; use Node, RBAC, Webhook or AlwaysDeny")))
+            }
         };
-        authorizer.map_err(|reason| format!("authorizers[{index}]: {reason}"))
+        authorizer.map_err(|error| error.below(&format!("authorizers[{index}]")))
     };
     file.authorizers.into_iter().enumerate().map(compile).collect()
 }
 
 impl WebhookEntry {
-    fn compile(self, name: &str) -> Result<WebhookConfig, String> {
+    fn compile(self, name: &str) -> Result<WebhookConfig, ConfigError> {
         let timeout = self.timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
-        let timeout = timeout.ok_or(format!("timeout is required, and at most {TIMEOUT_MAX:?}"))?;
+        let timeout = timeout
+            .ok_or_else(|| ConfigError::new(format!("timeout is required, and at most {}s", TIMEOUT_MAX.as_secs())))?;
         if !matches!(self.subject_access_review_version.as_str(), "v1" | "v1beta1") {
-            return Err("subjectAccessReviewVersion must be v1 or v1beta1".into());
+            return Err(ConfigError::new("subjectAccessReviewVersion must be v1 or v1beta1"));
         }
 
         let version = self.match_condition_subject_access_review_version;
         if version.map_or(!self.match_conditions.is_empty(), |version| version != "v1") {
-            return Err("matchConditionSubjectAccessReviewVersion must be v1".into());
+            return Err(ConfigError::new("matchConditionSubjectAccessReviewVersion must be v1"));
         }
         if self.match_conditions.len() > MATCH_CONDITIONS_MAX {
-            return Err(format!("at most {MATCH_CONDITIONS_MAX} matchConditions are allowed"));
+            return Err(ConfigError::new(format!("at most {MATCH_CONDITIONS_MAX} matchConditions are allowed")));
         }
 
         let environment = Environment::default().variable("request", review_spec_type());
@@ -189,7 +207,7 @@ impl WebhookEntry {
             },
             match_conditions: conditions
                 .collect::<Result<_, _>>()
-                .map_err(|error| format!("matchConditions: {error}"))?,
+                .map_err(|error| ConfigError::new(format!("matchConditions: {error}")))?,
         })
     }
 }
@@ -222,8 +240,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn parse(authorizers: Value) -> Result<Vec<AuthorizerConfig>, String> {
-        parse_config(
+    fn parse(authorizers: Value) -> Result<Vec<AuthorizerConfig>, ConfigError> {
+        authorizer_chain(
             json!({"apiVersion": API_VERSIONS[0], "kind": "AuthorizationConfiguration", "authorizers": authorizers}),
         )
     }
@@ -242,9 +260,9 @@ mod tests {
         let chain =
             parse(webhook(json!({"matchConditions": conditions.map(|one| json!({"expression": one}))}))).unwrap();
         let [AuthorizerConfig::Webhook(webhook)] = &chain[..] else { panic!("{chain:?}") };
-        assert_eq!(webhook.matches(&json!({"user": "ann", "resourceAttributes": {"namespace": "a"}})), Ok(true));
-        assert_eq!(webhook.matches(&json!({"user": "bob"})), Ok(false));
-        assert!(webhook.matches(&json!({"user": "ann"})).is_err());
+        assert_eq!(webhook.applies_to(&json!({"user": "ann", "resourceAttributes": {"namespace": "a"}})), Ok(true));
+        assert_eq!(webhook.applies_to(&json!({"user": "bob"})), Ok(false));
+        assert!(webhook.applies_to(&json!({"user": "ann"})).is_err());
     }
 
     #[test]
@@ -259,7 +277,7 @@ mod tests {
             (webhook(json!({"connectionInfo": {"type": "InClusterConfig"}})), "unsupported value"),
             (webhook(json!({"matchConditions": [{"expression": "request.name == ''"}]})), "compilation failed"),
         ] {
-            let error = parse(authorizers).unwrap_err();
+            let error = parse(authorizers).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use x509_parser::pem::Pem;
-use xebec_api::field::{Path, aggregate};
+use xebec_api::field::Path;
 use xebec_api::{GroupVersionKind, meta};
 
+use super::conversion_error::{CallError, ConversionError, ObjectError};
 use super::pruning::{self, Unknown, prune};
 use super::schema::Schema;
 use crate::limits;
@@ -90,88 +91,93 @@ impl ConversionReview<'_> {
     ///
     /// # Errors
     /// The webhook accepts no version of ConversionReview that this server speaks.
-    pub fn request(&self) -> Result<Value, String> {
-        let version = self.webhook.review_version.ok_or("no supported conversion review versions")?;
+    #[doc(hidden)]
+    pub fn request_body(&self) -> Result<Value, ConversionError> {
+        let version = self.webhook.review_version.ok_or(ConversionError::NoCommonVersion)?;
         Ok(json!({"apiVersion": format!("{REVIEW_GROUP}/{version}"), "kind": "ConversionReview",
             "request": {"uid": self.uid, "desiredAPIVersion": self.desired.api_version(), "objects": self.objects}}))
     }
 
     /// Upstream's message for a call that failed.
     pub fn failed(&self, why: &str) -> String {
-        self.message(&format!("failed: {why}"))
+        self.error(CallError::Failed(why.into())).to_string()
     }
 
     /// The converted objects, in order, with their original metadata but for labels and annotations.
     ///
     /// # Errors
     /// Upstream's message for a response that reports a failure or breaks the protocol.
-    pub fn converted(&self, mut review: Value) -> Result<Vec<Value>, String> {
-        self.check_envelope(&review).map_err(|why| self.failed(&why))?;
+    #[doc(hidden)]
+    pub fn read_response(&self, review: Value) -> Result<Vec<Value>, ConversionError> {
+        self.objects_of(review).map_err(|source| self.error(source))
+    }
+
+    fn objects_of(&self, mut review: Value) -> Result<Vec<Value>, CallError> {
+        self.check_envelope(&review)?;
         let mut converted = match meta::remove(&mut review, &["response", "convertedObjects"]) {
             Some(Value::Array(objects)) => objects,
             _ => Vec::new(),
         };
         if converted.len() != self.objects.len() {
-            return Err(self.message(&format!(
-                "returned {} objects, expected {}",
-                converted.len(),
-                self.objects.len()
-            )));
+            return Err(CallError::Count { expected: self.objects.len(), got: converted.len() });
         }
 
         for (index, (object, original)) in converted.iter_mut().zip(&self.objects).enumerate() {
-            let invalid =
-                |what: &str, why: String| self.message(&format!("returned invalid {what} at index {index}: {why}"));
-            self.check_identity(object, original).map_err(|why| invalid("object", why))?;
-            restore_metadata(object, original).map_err(|why| invalid("metadata in object", why))?;
+            let invalid = |source| CallError::Object { index, source };
+            self.check_identity(object, original).map_err(invalid)?;
+            restore_metadata(object, original).map_err(|source| CallError::Metadata { index, source })?;
             self.webhook.prune(object);
-            limits::check_object(object, Some(original)).map_err(|status| invalid("object", status.message))?;
+            limits::check_object(object, Some(original))
+                .map_err(|status| invalid(ObjectError::Limit(status.message)))?;
         }
         Ok(converted)
     }
 
-    fn message(&self, what: &str) -> String {
-        let source = self.objects.first().map_or("", meta::api_version);
-        format!("conversion webhook for {source}, Kind={} {what}", self.desired.kind)
+    fn error(&self, source: CallError) -> ConversionError {
+        let api_version = self.objects.first().map_or("", meta::api_version).to_owned();
+        ConversionError::Call { api_version, kind: self.desired.kind.clone(), source }
     }
 
-    fn check_envelope(&self, review: &Value) -> Result<(), String> {
+    fn check_envelope(&self, review: &Value) -> Result<(), CallError> {
         // Upstream checks neither the type nor the UID of a v1beta1 response.
         let is_strict = self.webhook.review_version == Some("v1");
         let expected = format!("{REVIEW_GROUP}/v1, Kind=ConversionReview");
         let got = format!("{}, Kind={}", meta::api_version(review), meta::kind(review));
         if is_strict && got != expected {
-            return Err(format!("expected webhook response of {expected}, got {got}"));
+            return Err(CallError::Kind { expected, got });
         }
 
-        let response = review.get("response").filter(|response| response.is_object()).ok_or("no response provided")?;
+        let response = review.get("response").filter(|response| response.is_object()).ok_or(CallError::NoResponse)?;
         let uid = meta::str_at(response, &["uid"]);
         if is_strict && uid != self.uid {
-            return Err(format!("expected response.uid={:?}, got {uid:?}", self.uid));
+            return Err(CallError::Uid { expected: self.uid.clone(), got: uid.into() });
         }
 
         match (meta::str_at(response, &["result", "status"]), meta::str_at(response, &["result", "message"])) {
             ("Success", _) => Ok(()),
-            (status, "") => Err(format!("response.result.status was '{status}', not 'Success'")),
-            (_, message) => Err(message.to_owned()),
+            (status, "") => Err(CallError::Status(status.into())),
+            (_, message) => Err(CallError::Failed(message.into())),
         }
     }
 
-    fn check_identity(&self, object: &Value, original: &Value) -> Result<(), String> {
+    fn check_identity(&self, object: &Value, original: &Value) -> Result<(), ObjectError> {
         let expected = self.desired.api_version();
         let received = meta::api_version(object);
         if received != expected {
-            return Err(format!("invalid groupVersion (expected {expected}, received {received})"));
+            return Err(ObjectError::GroupVersion { expected, received: received.into() });
         }
         if meta::kind(object) != meta::kind(original) {
-            return Err(format!("invalid kind (expected {}, received {})", meta::kind(original), meta::kind(object)));
+            return Err(ObjectError::Kind {
+                expected: meta::kind(original).into(),
+                received: meta::kind(object).into(),
+            });
         }
 
         for (field, what) in [("name", "name"), ("namespace", "namespace"), ("uid", "UID")] {
             let was = meta::str_at(original, &["metadata", field]);
             let is = meta::str_at(object, &["metadata", field]);
             if was != is {
-                return Err(format!("must have the same {what}: {was} != {is}"));
+                return Err(ObjectError::Identity { what, was: was.into(), is: is.into() });
             }
         }
         Ok(())
@@ -179,9 +185,9 @@ impl ConversionReview<'_> {
 }
 
 /// Replaces the converted object's metadata with the original's, but for labels and annotations.
-fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> {
+fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), ObjectError> {
     let Some(Value::Object(mut returned)) = meta::remove(object, &["metadata"]) else {
-        return Err("missing metadata in converted object".into());
+        return Err(ObjectError::NoMetadata);
     };
 
     object["metadata"] = original["metadata"].clone();
@@ -192,10 +198,10 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
                 continue;
             }
             Some(Value::Object(map)) => map,
-            Some(_) => return Err(format!("metadata.{field} must be an object in converted object")),
+            Some(_) => return Err(ObjectError::NotMap { field }),
         };
         if let Some((key, _)) = map.iter().find(|(_, value)| !value.is_string()) {
-            return Err(format!("metadata.{field}[{key}] must be a string in converted object"));
+            return Err(ObjectError::NotString { field, key: key.clone() });
         }
         if original["metadata"][field].as_object() == Some(&map) {
             continue;
@@ -205,7 +211,7 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
         let errors = if field == "labels" { validate_labels(&map, &path) } else { validate_annotations(&map, &path) };
         meta::metadata_mut(object).insert(field.into(), Value::Object(map));
         if !errors.is_empty() {
-            return Err(aggregate(&errors));
+            return Err(ObjectError::Fields(errors));
         }
     }
     Ok(())
@@ -232,7 +238,7 @@ mod tests {
         ConversionWebhook::of_crd(&crd, &[v1, schema(json!({"host": {"type": "string"}}))]).expect("a webhook")
     }
 
-    fn convert(review_versions: &[&str], change: impl FnOnce(&mut Value)) -> Result<Vec<Value>, String> {
+    fn convert(review_versions: &[&str], change: impl FnOnce(&mut Value)) -> Result<Vec<Value>, ConversionError> {
         let metadata = json!({"name": "w", "namespace": "n", "uid": "u", "generation": 3, "labels": {"a": "b"}});
         let original = json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": metadata, "hostPort": "h:1"});
         let converted = json!({"apiVersion": "e.com/v2", "kind": "Widget", "metadata": metadata, "host": "h"});
@@ -242,8 +248,8 @@ mod tests {
         let (webhook, desired) = (webhook(review_versions), GroupVersionKind::new("e.com", "v2", "Widget"));
         let review =
             ConversionReview { webhook: &webhook, uid: "r".into(), objects: vec![original], desired: &desired };
-        review.request()?;
-        review.converted(response)
+        review.request_body()?;
+        review.read_response(response)
     }
 
     #[test]
@@ -277,7 +283,8 @@ mod tests {
             (format!("{object}/metadata/labels"), json!({"a": 1}), "metadata.labels[a] must be a string"),
             (format!("{object}/metadata/labels"), json!({"a": "b c"}), "metadata.labels: Invalid value"),
         ] {
-            let error = convert(&["v1"], |response| *response.pointer_mut(&pointer).unwrap() = value).unwrap_err();
+            let error =
+                convert(&["v1"], |response| *response.pointer_mut(&pointer).unwrap() = value).unwrap_err().to_string();
             assert!(error.starts_with("conversion webhook for e.com/v1, Kind=Widget "), "{error}");
             assert!(error.contains(expected), "{pointer}: {error}");
         }
@@ -286,7 +293,7 @@ mod tests {
     #[test]
     fn the_review_version_decides_what_is_checked() {
         assert!(convert(&["v1beta1", "v1"], |response| response["response"]["uid"] = json!("x")).is_ok());
-        assert_eq!(convert(&["v9"], |_| {}), Err("no supported conversion review versions".into()));
+        assert_eq!(convert(&["v9"], |_| {}), Err(ConversionError::NoCommonVersion));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use xebec_api::codec::{Budget, StrictError};
+use xebec_api::codec::{self, Budget, StrictError};
 use xebec_api::field::{Error, ErrorType, Path};
 use xebec_api::internal::Release;
 use xebec_api::{GroupVersionKind, meta};
@@ -14,6 +14,15 @@ use super::conversion::ConversionWebhook;
 use super::pruning::{self, Unknown, prune};
 use super::schema::Schema;
 use super::{conform, lists, metadata, rules};
+
+/// Why a value is no object of its kind, in Go's words.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum DecodeError {
+    #[error("json: cannot unmarshal into Go value of type map[string]interface {{}}")]
+    NotObject,
+    #[error(transparent)]
+    Codec(#[from] codec::Error),
+}
 
 /// The paths of the scale subresource's fields in the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +97,8 @@ impl Kind {
     ///
     /// # Errors
     /// Returns Go's error message if a metadata field has the wrong type.
-    pub fn decode(&self, object: Value) -> Result<(Value, Vec<StrictError>), String> {
+    #[doc(hidden)]
+    pub fn decode_object(&self, object: Value) -> Result<(Value, Vec<StrictError>), DecodeError> {
         let (mut object, unknown) = self.decode_with_nulls(object)?;
         if !self.preserves_unknown {
             pruning::drop_nulls(&mut object, self.schema.as_deref());
@@ -96,9 +106,9 @@ impl Kind {
         Ok((object, unknown))
     }
 
-    fn decode_with_nulls(&self, mut object: Value) -> Result<(Value, Vec<StrictError>), String> {
+    fn decode_with_nulls(&self, mut object: Value) -> Result<(Value, Vec<StrictError>), DecodeError> {
         if !object.is_object() {
-            return Err("json: cannot unmarshal into Go value of type map[string]interface {}".into());
+            return Err(DecodeError::NotObject);
         }
 
         pruning::normalize_numbers(&mut object);
@@ -230,8 +240,8 @@ impl Kind {
 /// Decodes the result of a server-side apply. A null that was applied stays, for validation to reject.
 ///
 /// # Errors
-/// As [`Kind::decode`].
-pub fn decode_applied(kind: &Kind, object: Value) -> Result<Value, String> {
+/// As [`Kind::decode_object`].
+pub fn decode_applied(kind: &Kind, object: Value) -> Result<Value, DecodeError> {
     kind.decode_with_nulls(object).map(|(object, _)| object)
 }
 
@@ -324,7 +334,7 @@ mod tests {
     fn decoding_reports_unknown_fields() {
         let sent = json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "odd": 1}, "data": 1,
             "spec": {"size": 1, "template": {"kind": "Pod", "metadata": {"odd": 1}, "spec": {}}}});
-        let (object, unknown) = kind().decode(sent).expect("readable");
+        let (object, unknown) = kind().decode_object(sent).expect("readable");
         let shown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
         assert_eq!(
             shown,
@@ -335,7 +345,7 @@ mod tests {
             ]
         );
         assert_eq!(object["metadata"], json!({"name": "w"}));
-        assert!(kind().decode(json!({"metadata": {"labels": {"a": 1}}})).is_err());
+        assert!(kind().decode_object(json!({"metadata": {"labels": {"a": 1}}})).is_err());
     }
 
     #[test]

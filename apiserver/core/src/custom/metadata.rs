@@ -17,13 +17,13 @@ pub(super) fn coerce(
     at: &Path,
     unknown: &mut Vec<StrictError>,
     budget: &Budget<'_>,
-) -> Result<(), String> {
+) -> Result<(), codec::Error> {
     let Some(metadata) = object.get_mut("metadata").filter(|metadata| !metadata.is_null()) else { return Ok(()) };
 
     // The one kind that is nothing but metadata.
     let gvk = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
     let partial = Value::from_iter([("metadata", metadata.take())]);
-    let mut decoded = codec::decode_owned_within(&gvk, partial, budget).map_err(|error| error.to_string())?;
+    let mut decoded = codec::decode_owned_within(&gvk, partial, budget)?;
 
     let placed = |path: String| at.child(&path).as_str().to_owned();
     unknown.extend(decoded.strict.into_iter().take(ERRORS_MAX.saturating_sub(unknown.len())).map(
@@ -51,7 +51,7 @@ pub(super) fn coerce_embedded(
     at: &Path,
     unknown: &mut Vec<StrictError>,
     budget: &Budget<'_>,
-) -> Result<(), String> {
+) -> Result<(), codec::Error> {
     if !schema.has_embedded {
         return Ok(());
     }

@@ -2,12 +2,13 @@
 //! `staging/src/k8s.io/apiextensions-apiserver`).
 //!
 //! A CRD yields a [`Kind`] for each served version; a [`ResourceDescriptor`](crate::registry::ResourceDescriptor) holds it where
-//! built-in kinds have their strategy. An object is decoded ([`Kind::decode`]), defaulted and validated by its structural
+//! built-in kinds have their strategy. An object is decoded, defaulted and validated by its structural
 //! schema. [`naming`] decides which CRDs are served.
 
 mod columns;
 mod conform;
 mod conversion;
+pub(crate) mod conversion_error;
 mod cost;
 mod definition;
 mod json_path;

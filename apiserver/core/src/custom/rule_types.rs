@@ -84,6 +84,7 @@ mod tests {
             "a": {"type": "object", "properties": {"b": {"type": "string"}}},
             "list": {"type": "array", "items": {"type": "object", "properties": {"c": {"type": "integer"}}}},
             "map": {"type": "object", "additionalProperties": {"type": "string"}}}}));
+
         for good in [
             "self.a.b == 'x' && has(self.a.b)",
             "self.metadata.name == 'x'",
@@ -96,6 +97,7 @@ mod tests {
         ] {
             assert_eq!(problems(good, &schema, true, Cardinality::ONE), Vec::<String>::new(), "{good}");
         }
+
         for (bad, what) in [
             ("self.z == 1", "undefined field 'z'"),
             ("self.a.z == 1", "undefined field 'z'"),

@@ -27,6 +27,7 @@ fn v2_has_upstreams_paths_and_operations() {
     let Some(theirs) = swagger() else { return };
     let ours = v2_document(Release::OLDEST, &[]);
     let mut differences = Vec::new();
+
     let describe = |document: &Value, path: &str| -> BTreeSet<String> {
         let operations =
             document["paths"][path].as_object().into_iter().flatten().filter(|(method, _)| *method != "parameters");
@@ -45,6 +46,7 @@ fn v2_has_upstreams_paths_and_operations() {
     let paths = |document: &Value| {
         document["paths"].as_object().unwrap().keys().filter(|path| served(path)).cloned().collect::<BTreeSet<_>>()
     };
+
     // The oracle has lost some deprecated watch paths; all others must agree.
     for path in paths(&ours).union(&paths(&theirs)).filter(|path| !path.contains("/watch/")) {
         let (a, b) = (describe(&ours, path), describe(&theirs, path));
@@ -56,6 +58,7 @@ fn v2_has_upstreams_paths_and_operations() {
             ));
         }
     }
+
     assert!(differences.is_empty(), "{} paths differ:\n{}", differences.len(), differences.join("\n"));
 }
 
@@ -63,6 +66,7 @@ fn v2_has_upstreams_paths_and_operations() {
 fn v2_has_upstreams_schemas() {
     let Some(theirs) = swagger() else { return };
     let ours = v2_document(Release::OLDEST, &[]);
+
     let mut differences = Vec::new();
     for (name, schema) in ours["definitions"].as_object().unwrap() {
         let upstream = &theirs["definitions"][name];
@@ -99,6 +103,7 @@ fn v2_has_upstreams_schemas() {
             differences.push(format!("{name}: {keys:?}\n{}", detail.join("\n")));
         }
     }
+
     assert!(differences.is_empty(), "{} schemas differ:\n{}", differences.len(), differences.join("\n"));
 }
 
@@ -168,9 +173,11 @@ fn definitions_are_published_as_they_state_their_schemas() {
         "spec": {"group": "e.com", "scope": "Namespaced", "names": names, "versions": [version]},
         "status": {"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]}});
     let definitions = [definition];
+
     assert!(v3_paths(Release::OLDEST, [GroupVersion::new("e.com", "v1")]).contains(&"apis/e.com/v1".to_owned()));
     let v3 = v3_document(Release::OLDEST, "apis/e.com/v1", &definitions).unwrap();
     let v2 = v2_document(Release::OLDEST, &definitions);
+
     for document in [&v3, &v2] {
         let mut wanted = BTreeSet::new();
         references(document, &mut wanted);
@@ -181,6 +188,7 @@ fn definitions_are_published_as_they_state_their_schemas() {
         assert!(patch.is_object() && !patch.to_string().contains("strategic"));
         assert!(document["paths"]["/apis/e.com/v1/namespaces/{namespace}/widgets/{name}/status"].is_object());
     }
+
     let widget = &v3["components"]["schemas"]["com.e.v1.Widget"];
     assert_eq!(
         widget["x-kubernetes-group-version-kind"],
@@ -190,6 +198,7 @@ fn definitions_are_published_as_they_state_their_schemas() {
     assert!(widget["properties"]["metadata"].to_string().contains("ObjectMeta"));
     let port = json!({"x-kubernetes-int-or-string": true, "anyOf": [{"type": "integer"}, {"type": "string"}]});
     assert_eq!(widget["properties"]["spec"]["properties"]["port"], port);
+
     // Version 2 knows neither null nor unknown fields.
     let spec = &v2["definitions"]["com.e.v1.Widget"]["properties"]["spec"]["properties"];
     assert_eq!(

@@ -535,16 +535,19 @@ mod tests {
             sent: None,
             unowned: Unowned::default(),
         };
+
         let ctx = test_context(User::default());
         let config = |name: &str| {
             json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "labels": {name: "x"}},
                 "spec": {"map": [{"name": name, "v": 1}], "set": [name]}})
         };
         let writer = |manager| Writer { manager, subresource: "" };
+
         let one = apply(target, None, &config("one"), writer("one"), false, &ctx).expect("created");
         let both = apply(target, Some(&one), &config("two"), writer("two"), false, &ctx).expect("no conflict");
         assert_eq!(both["spec"]["set"], json!(["one", "two"]));
         assert_eq!(both["spec"]["map"], json!([{"name": "one", "v": 1}, {"name": "two", "v": 1}]));
+
         let owned = &both["metadata"]["managedFields"][1]["fieldsV1"];
         assert_eq!(owned["f:metadata"], json!({"f:labels": {"f:two": {}}}));
         assert!(owned["f:spec"]["f:map"].get("k:{\"name\":\"two\"}").is_some(), "{owned}");

@@ -310,6 +310,7 @@ mod tests {
     #[test]
     fn containers_merge_by_name() {
         let object = containers(json!([{"name": "a", "image": "1"}, {"name": "b", "image": "1"}]));
+
         assert_eq!(
             pod(object.clone(), containers(json!([{"name": "b", "image": "2"}]))),
             Ok(containers(json!([{"name": "a", "image": "1"}, {"name": "b", "image": "2"}])))
@@ -320,6 +321,7 @@ mod tests {
                 json!([{"name": "c", "image": "3"}, {"name": "a", "image": "1"}, {"name": "b", "image": "1"}])
             ))
         );
+
         assert_eq!(
             pod(object.clone(), containers(json!([{"name": "a", "$patch": "delete"}]))),
             Ok(containers(json!([{"name": "b", "image": "1"}])))
@@ -328,9 +330,11 @@ mod tests {
             pod(object.clone(), containers(json!([{"name": "z", "image": "9"}, {"$patch": "replace"}]))),
             Ok(containers(json!([{"name": "z", "image": "9"}])))
         );
+
         let twice = json!([{"name": "z", "image": "1"}, {"name": "z", "image": "2"}]);
         let replacement = json!([twice[0], twice[1], {"$patch": "replace"}]);
         assert_eq!(pod(object.clone(), containers(replacement)), Ok(containers(twice)));
+
         assert!(pod(object, containers(json!([{"image": "2"}]))).is_err());
     }
 

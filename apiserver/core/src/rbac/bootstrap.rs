@@ -8,6 +8,9 @@ use xebec_api::meta;
 
 use super::rule::Rule;
 
+#[allow(deprecated)]
+pub use crate::deprecated::objects;
+
 const CLUSTER_ROLES: &str = include_str!("policy/cluster-roles.txt");
 const CONTROLLER_ROLES: &str = include_str!("policy/controller-roles.txt");
 const NAMESPACED_ROLES: &str = include_str!("policy/namespaced.txt");
@@ -27,13 +30,8 @@ pub struct SwitchedRule {
     pub role: Value,
 }
 
-/// Every bootstrap object of the oldest release in the order of creation: ClusterRoles, ClusterRoleBindings, Roles,
-/// RoleBindings. Aggregated roles come with their rules filled in.
-pub fn objects() -> Vec<Value> {
-    objects_of(Release::OLDEST)
-}
-
-/// As [`objects`], in any release. The [`switched_rules`] are not among them.
+/// Every bootstrap object of a release in the order of creation: ClusterRoles, ClusterRoleBindings, Roles, RoleBindings.
+/// Aggregated roles come with their rules filled in. The [`switched_rules`] are not among them.
 #[doc(hidden)]
 pub fn objects_of(release: Release) -> Vec<Value> {
     let mut roles = cluster_roles(release);
@@ -328,7 +326,7 @@ mod tests {
                 assert!(!rule.resources.is_empty() || !rule.non_resource_urls.is_empty(), "{object}");
             }
         }
-        let roles = objects();
+        let roles = objects_of(Release::OLDEST);
         let find = |kind: &str, name: &str| {
             roles.iter().find(|o| meta::kind(o) == kind && meta::name(o) == name).expect("exists")
         };
@@ -346,6 +344,7 @@ mod tests {
         let controllers = User::new("system:kube-controller-manager", &["system:authenticated"]);
         let joining = User::new("system:bootstrap:abcdef", &["system:bootstrappers", "system:authenticated"]);
         let anonymous = User::new("system:anonymous", &["system:unauthenticated"]);
+
         for (user, line, allowed) in [
             (&scheduler, "create - pods/binding", true),
             (&scheduler, "patch - pods/status", true),

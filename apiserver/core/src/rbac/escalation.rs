@@ -4,7 +4,7 @@ use serde_json::Value;
 use xebec_api::meta;
 
 use super::attributes::Attributes;
-use super::index::{RbacIndex, authorize};
+use super::index::RbacIndex;
 use super::rule::Rule;
 use crate::context::{SYSTEM_MASTERS, User};
 
@@ -79,15 +79,6 @@ impl Escalation {
     /// The permission that allows the write nevertheless: `escalate` or `bind` on the role.
     pub fn overriding_permission<'a>(&'a self, user: &'a User) -> Attributes<'a> {
         Attributes::of_resource(user, self.verb, GROUP, self.resource, &self.namespace, &self.name)
-    }
-}
-
-/// Checks a create or update of a Role, ClusterRole, RoleBinding or ClusterRoleBinding, with RBAC as the only authorizer.
-/// The error is the text after `... is forbidden: `.
-pub fn escalation_check(index: &RbacIndex, user: &User, new: &Value, old: Option<&Value>) -> Result<(), String> {
-    match find_escalation(index, user, new, old) {
-        Some(found) if !authorize(index, &found.overriding_permission(user)).is_allowed() => Err(found.message),
-        _ => Ok(()),
     }
 }
 
@@ -170,10 +161,11 @@ fn confirm_held(user: &User, held: &[Rule], wanted: &[Rule]) -> Result<(), Strin
 
     covers(held, wanted).map_err(|missing| {
         let list: Vec<String> = missing.iter().take(LISTED_GRANTS_MAX).map(Rule::to_string).collect();
+        let groups: Vec<String> = user.groups.iter().map(|group| format!("{group:?}")).collect();
         format!(
-            "user {:?} (groups={:?}) is attempting to grant RBAC permissions not currently held:\n{}",
+            "user {:?} (groups=[{}]) is attempting to grant RBAC permissions not currently held:\n{}",
             user.name,
-            user.groups,
+            groups.join(" "),
             list.join("\n")
         )
     })
@@ -182,6 +174,7 @@ fn confirm_held(user: &User, held: &[Rule], wanted: &[Rule]) -> Result<(), Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rbac::authorize;
     use serde_json::json;
 
     /// An index in which the user `u` holds one rule.
@@ -193,10 +186,15 @@ mod tests {
         (index, User::new("u", &[]))
     }
 
+    fn create(index: &RbacIndex, user: &User, object: &Value) -> Result<(), String> {
+        find_escalation(index, user, object, None).map_or(Ok(()), |found| Err(found.message))
+    }
+
     #[test]
     fn any_change_but_the_garbage_collectors_is_checked() {
         let on_roles =
             |verb: &str| holding(json!({"apiGroups": [GROUP], "resources": ["clusterroles"], "verbs": [verb]}));
+
         let secrets = json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]);
         let strong = json!({"kind": "ClusterRole", "metadata": {"name": "x"}, "rules": secrets});
         let aggregated = json!({"kind": "ClusterRole", "metadata": {"name": "x"},
@@ -204,6 +202,7 @@ mod tests {
         let binding = json!({"kind": "ClusterRoleBinding", "metadata": {"name": "x"},
             "roleRef": {"kind": "ClusterRole", "name": "other"}});
         let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
+
         for (old, patch, needed) in [
             (&strong, label.clone(), "escalate"),
             (&strong, json!({"metadata": {"annotations": {"a": "b"}}}), "escalate"),
@@ -215,7 +214,10 @@ mod tests {
         ] {
             let mut new = old.clone();
             json_patch::merge(&mut new, &patch);
-            let passes = |(index, user): (RbacIndex, User)| escalation_check(&index, &user, &new, Some(old)).is_ok();
+            let passes = |(index, user): (RbacIndex, User)| {
+                find_escalation(&index, &user, &new, Some(old))
+                    .is_none_or(|found| authorize(&index, &found.overriding_permission(&user)).is_allowed())
+            };
             assert!(passes(on_roles(needed)), "{patch}");
             assert_eq!(passes(on_roles("update")), needed == "update", "{patch}");
         }
@@ -227,7 +229,7 @@ mod tests {
         let many: Vec<String> = (0..1000).map(|n| n.to_string()).collect();
         let role = json!({"kind": "Role", "metadata": {"name": "x", "namespace": "n"},
             "rules": [{"apiGroups": many, "resources": many, "verbs": many, "resourceNames": many}]});
-        assert!(escalation_check(&index, &user, &role, None).unwrap_err().contains("limit of 16 MiB"));
+        assert!(create(&index, &user, &role).unwrap_err().contains("limit of 16 MiB"));
     }
 
     #[test]
@@ -242,17 +244,17 @@ mod tests {
             json!({"kind": "Role", "metadata": {"name": "x", "namespace": "n"},
             "rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": verbs}]})
         };
-        assert_eq!(escalation_check(&index, &user, &role(json!(["get"])), None), Ok(()));
+        assert_eq!(create(&index, &user, &role(json!(["get"]))), Ok(()));
         assert_eq!(
-            escalation_check(&index, &user, &role(json!(["get", "delete"])), None),
+            create(&index, &user, &role(json!(["get", "delete"]))),
             Err("user \"u\" (groups=[\"g\"]) is attempting to grant RBAC permissions not currently held:\n\
                  {APIGroups:[\"\"], Resources:[\"pods\"], Verbs:[\"delete\"]}"
                 .into())
         );
         let binding = json!({"kind": "RoleBinding", "metadata": {"name": "x", "namespace": "n"},
             "roleRef": {"kind": "ClusterRole", "name": "r"}, "subjects": []});
-        assert_eq!(escalation_check(&index, &user, &binding, None), Ok(()));
-        assert!(escalation_check(&index, &User::new("v", &[]), &binding, None).is_err());
-        assert_eq!(escalation_check(&index, &User::new("v", &["system:masters"]), &binding, None), Ok(()));
+        assert_eq!(create(&index, &user, &binding), Ok(()));
+        assert!(create(&index, &User::new("v", &[]), &binding).is_err());
+        assert_eq!(create(&index, &User::new("v", &["system:masters"]), &binding), Ok(()));
     }
 }

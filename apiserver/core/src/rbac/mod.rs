@@ -10,8 +10,11 @@ mod rule;
 
 pub use attributes::{Attributes, Decision, forbidden_message};
 pub use election::holds_only_foreign_lock;
-pub use escalation::{Escalation, covers, escalation_check, find_escalation};
+pub use escalation::{Escalation, covers, find_escalation};
 pub use index::{RbacIndex, authorize};
 pub(crate) use node::needs_of as pod_references;
-pub use node::{NodeGraph, authorize_node, authorize_node_selecting};
+pub use node::{NodeGraph, authorize_node_selecting};
 pub use rule::Rule;
+
+#[allow(deprecated)]
+pub use crate::deprecated::{authorize_node, escalation_check};

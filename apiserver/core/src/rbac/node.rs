@@ -228,13 +228,8 @@ pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
 }
 
 /// Asks the node authorizer. Users that are no kubelet get no opinion, with no reason. `node_rules` are the static
-/// rules of the `system:node` role ([`super::bootstrap::node_rules`]).
-pub fn authorize_node(graph: &NodeGraph, node_rules: &[Rule], asked: &Attributes<'_>) -> Decision {
-    authorize_node_selecting(graph, node_rules, asked, &FieldSelector::default())
-}
-
-/// As [`authorize_node`], for a request with a field selector: a node lists what has its name in `spec.nodeName`
-/// (KEP-4601).
+/// rules of the `system:node` role ([`super::bootstrap::node_rules`]). A node may list only with a `selector` that has
+/// its name in `spec.nodeName` (KEP-4601).
 pub fn authorize_node_selecting(
     graph: &NodeGraph,
     node_rules: &[Rule],
@@ -424,7 +419,8 @@ mod tests {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
         let asked =
             Attributes { subresource, ..Attributes::of_resource(&user, verb, group, resource, namespace, name) };
-        authorize_node(&graph(), &super::super::bootstrap::node_rules(), &asked).is_allowed()
+        authorize_node_selecting(&graph(), &super::super::bootstrap::node_rules(), &asked, &FieldSelector::default())
+            .is_allowed()
     }
 
     #[test]

@@ -44,6 +44,7 @@ mod tests {
     #[test]
     fn an_api_service_is_local_or_names_a_service_and_one_way_to_trust_it() {
         let service = json!({"namespace": "n", "name": "s"});
+
         for (group, mut spec, expected) in [
             ("", json!({}), &[][..]),
             ("e.com", json!({"service": service, "caBundle": "eA=="}), &[]),

@@ -11,6 +11,7 @@ use super::hooks::hooks;
 use super::strategies::strategy_of;
 use super::strategy::{GenerationRule, StatusRule, Strategy};
 use crate::context::RequestContext;
+use crate::custom::kind::DecodeError;
 use crate::table::Printer;
 use crate::{custom, defaults, subresource};
 
@@ -64,21 +65,11 @@ impl ResourceDescriptor {
     ///
     /// # Errors
     /// Go's words for a value of the wrong type.
-    pub fn decode(&self, value: &Value) -> Result<Decoded, String> {
+    #[doc(hidden)]
+    pub fn decode_object(&self, value: Value) -> Result<Decoded, DecodeError> {
         match &self.custom {
-            Some(kind) => kind.decode(value.clone()).map(|(value, strict)| Decoded { value, strict }),
-            None => codec::decode_value(&self.gvk, value).map_err(|error| error.to_string()),
-        }
-    }
-
-    /// [`Self::decode`] without a copy of the value.
-    ///
-    /// # Errors
-    /// As [`Self::decode`].
-    pub fn decode_owned(&self, value: Value) -> Result<Decoded, String> {
-        match &self.custom {
-            Some(kind) => kind.decode(value).map(|(value, strict)| Decoded { value, strict }),
-            None => codec::decode_owned(&self.gvk, value).map_err(|error| error.to_string()),
+            Some(kind) => kind.decode_object(value).map(|(value, strict)| Decoded { value, strict }),
+            None => Ok(codec::decode_owned(&self.gvk, value)?),
         }
     }
 

@@ -55,7 +55,7 @@ impl Patch {
         crate::limits::check_object(&patched, Some(object)).map_err(|status| status.message)?;
 
         let decoded = match is_own_kind {
-            true => resource.decode(&patched)?,
+            true => resource.decode_object(patched.clone()).map_err(|error| error.to_string())?,
             false => codec::decode_value(kind, &patched).map_err(|error| error.to_string())?,
         };
         if let Some(error) = decoded.strict.first() {

@@ -162,6 +162,7 @@ mod tests {
     fn every_subresource_of_every_kind_changes_only_its_own_fields() {
         let mut checked = 0;
         let releases = Release::all().flat_map(|release| resources().iter().map(move |resource| (release, resource)));
+
         for (release, resource) in releases {
             let descriptor =
                 ResourceDescriptor::new(resource.gvk(), resource.plural, resource.namespaced, StatusRule::Subresource);
@@ -193,6 +194,7 @@ mod tests {
                 checked += 1;
             }
         }
+
         assert!(checked > 30, "{checked}");
     }
 }

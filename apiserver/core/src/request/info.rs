@@ -268,6 +268,7 @@ mod tests {
     fn a_url_must_fit_the_scope_of_its_resource() {
         const CLUSTER: bool = false;
         const NAMESPACED: bool = true;
+
         for (request, namespaced, code) in [
             ("GET /api/v1/nodes", CLUSTER, 200),
             ("GET /api/v1/watch/nodes/n", CLUSTER, 200),

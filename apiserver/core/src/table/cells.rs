@@ -371,6 +371,7 @@ mod tests {
     #[test]
     fn rows_read_as_upstream() {
         let m = json!({"name": "x", "creationTimestamp": "2026-11-21T01:59:30Z"});
+
         check(
             "apps",
             "Deployment",
@@ -378,6 +379,7 @@ mod tests {
                 "template": {"spec": {"containers": [{"name": "c", "image": "i"}]}}}, "status": {"readyReplicas": 2, "updatedReplicas": 3}}),
             &[json!("x"), json!("2/3"), json!(3), json!(0), json!("30s"), json!("c"), json!("i"), json!("a=b")],
         );
+
         check(
             "",
             "Service",
@@ -393,6 +395,7 @@ mod tests {
                 json!("a=b"),
             ],
         );
+
         check(
             "",
             "Node",
@@ -412,6 +415,7 @@ mod tests {
                 json!("<unknown>"),
             ],
         );
+
         check(
             "batch",
             "Job",
@@ -428,6 +432,7 @@ mod tests {
                 json!("<none>"),
             ],
         );
+
         check(
             "",
             "Endpoints",

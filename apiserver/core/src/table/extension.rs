@@ -158,6 +158,7 @@ mod tests {
             policy,
             &[json!("x"), json!(1), json!("v1/ConfigMap"), json!("5s")],
         );
+
         let binding = json!({"spec": {"policyName": "p", "paramRef": {"namespace": "a", "name": "b"}}});
         check(
             admission,
@@ -165,6 +166,7 @@ mod tests {
             binding,
             &[json!("x"), json!("p"), json!("a/b"), json!("5s")],
         );
+
         let schema = json!({"spec": {"priorityLevelConfiguration": {"name": "exempt"}, "matchingPrecedence": 2}});
         check(
             "flowcontrol.apiserver.k8s.io",
@@ -172,6 +174,7 @@ mod tests {
             schema,
             &[json!("x"), json!("exempt"), json!(2), json!(NONE), json!("5s"), json!("?")],
         );
+
         let claim = json!({"status": {"allocation": {}, "reservedFor": [{}]}});
         check("resource.k8s.io", "ResourceClaim", claim, &[json!("x"), json!("allocated,reserved"), json!("5s")]);
         check("resource.k8s.io", "ResourceClaim", json!({}), &[json!("x"), json!("pending"), json!("5s")]);

@@ -233,6 +233,7 @@ mod tests {
     fn pods_sum_up_as_upstream() {
         let spec = json!({"containers": [{"name": "c"}]});
         let running = json!({"name": "c", "ready": true, "state": {"running": {}}});
+
         check(json!({"spec": spec, "status": {"phase": "Pending"}}), "0/1", "Pending", "0");
         check(
             json!({"spec": spec, "status": {"phase": "Running", "containerStatuses": [running]}}),
@@ -240,6 +241,7 @@ mod tests {
             "Running",
             "0",
         );
+
         check(
             json!({"spec": spec, "status": {"phase": "Running", "containerStatuses": [{"name": "c", "restartCount": 3,
                 "state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": {"terminated": {"finishedAt": "2026-11-21T02:04:30Z"}}}]}}),
@@ -247,18 +249,21 @@ mod tests {
             "CrashLoopBackOff",
             "3 (30s ago)",
         );
+
         check(
             json!({"spec": spec, "status": {"phase": "Succeeded", "containerStatuses": [{"state": {"terminated": {"reason": "Completed"}}}]}}),
             "0/1",
             "Completed",
             "0",
         );
+
         check(
             json!({"metadata": {"deletionTimestamp": "t"}, "spec": spec, "status": {"phase": "Running", "containerStatuses": [running]}}),
             "1/1",
             "Terminating",
             "0",
         );
+
         check(
             json!({"spec": {"containers": [{"name": "c"}], "initContainers": [{"name": "i"}, {"name": "j"}]}, "status": {"phase": "Pending",
                 "initContainerStatuses": [{"name": "i", "state": {"terminated": {"exitCode": 0}}}, {"name": "j", "state": {"running": {}}}],
@@ -267,6 +272,7 @@ mod tests {
             "Init:1/2",
             "0",
         );
+
         check(json!({"spec": spec, "status": {"phase": "Failed", "reason": "Evicted"}}), "0/1", "Evicted", "0");
     }
 }

@@ -126,6 +126,7 @@ mod tests {
     fn a_webhook_needs_one_https_destination_and_a_known_review_version() {
         let service = json!({"namespace": "n", "name": "s", "path": "/convert/"});
         let url = ["c.webhookClientConfig.url"];
+
         for (config, versions, expected) in [
             (json!({"url": "https://e.com:8443/convert"}), json!(["v1"]), &[][..]),
             (json!({"service": service}), json!(["v2", "v1beta1"]), &[]),

@@ -372,6 +372,7 @@ mod tests {
     #[test]
     fn definitions_are_named_for_what_they_serve() {
         assert_eq!(fields(&definition()), Vec::<String>::new());
+
         for (pointer, value, expected) in [
             ("/spec/group", json!("com"), &["metadata.name", "spec.group"][..]),
             ("/spec/scope", json!("World"), &["spec.scope"]),
@@ -396,6 +397,7 @@ mod tests {
             *object.pointer_mut(pointer).expect("it is there") = value;
             assert_eq!(fields(&object), expected, "{pointer}");
         }
+
         // The missing name is reported by the metadata rules that all kinds share.
         assert_eq!(fields(&json!({"spec": {}})).len(), 7);
     }

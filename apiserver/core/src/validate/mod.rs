@@ -73,11 +73,12 @@ use xebec_api::meta;
 use xebec_api::schema::{Type, built_in_schema};
 
 use cursor::{Cursor, Report};
+use rules::RuleError;
 
 /// A rule in code.
 type Check = fn(&Cursor<'_>);
 
-fn named_check(name: &str) -> Result<Check, String> {
+fn named_check(name: &'static str) -> Result<Check, RuleError> {
     let modules = [
         admission_registration::CHECKS,
         autoscaler::CHECKS,
@@ -112,8 +113,8 @@ fn named_check(name: &str) -> Result<Check, String> {
     ];
     match modules.into_iter().flatten().filter(|(known, _)| *known == name).collect::<Vec<_>>()[..] {
         [(_, check)] => Ok(*check),
-        [] => Err(format!("unknown check {name}")),
-        _ => Err(format!("several checks are named {name}")),
+        [] => Err(RuleError::UnknownCheck(name)),
+        _ => Err(RuleError::AmbiguousCheck(name)),
     }
 }
 

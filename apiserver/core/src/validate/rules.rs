@@ -89,6 +89,36 @@ pub(super) fn rules_of(ty: &Type) -> Option<&'static TypeRules> {
     RULES.get(ty.name)
 }
 
+/// A mistake in one line of the rules.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum RuleError {
+    #[error("unknown type {0}")]
+    UnknownType(&'static str),
+    #[error("{owner} has no field {name}")]
+    UnknownField { owner: &'static str, name: &'static str },
+    #[error("unknown check {0}")]
+    UnknownCheck(&'static str),
+    #[error("several checks are named {0}")]
+    AmbiguousCheck(&'static str),
+    #[error("unknown feature gate {0}")]
+    UnknownGate(&'static str),
+    #[error("malformed argument of {0}")]
+    MalformedArgument(&'static str),
+    #[error("since={minor} is no served release after {previous}")]
+    Since { minor: &'static str, previous: Release },
+    #[error("a field without rules")]
+    NoRules,
+    #[error("the schema has no values for this enum")]
+    NoEnumValues,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {source}")]
+struct LineError {
+    line: usize,
+    source: RuleError,
+}
+
 /// `name=argument"message"`.
 struct Word {
     name: &'static str,
@@ -108,7 +138,7 @@ fn words(mut line: &'static str) -> Vec<Word> {
     words
 }
 
-fn parse(text: &'static str) -> Result<Rules, String> {
+fn parse(text: &'static str) -> Result<Rules, LineError> {
     let mut rules = Rules::new();
     let mut packages = Vec::new();
     let mut types = Vec::new();
@@ -121,19 +151,19 @@ fn parse(text: &'static str) -> Result<Rules, String> {
         } else {
             type_line(&mut rules, &packages, line).map(|named| types = named)
         };
-        result.map_err(|error| format!("line {}: {error}", index + 1))?;
+        result.map_err(|source| LineError { line: index + 1, source })?;
     }
     Ok(rules)
 }
 
-fn type_line(rules: &mut Rules, packages: &[&str], line: &'static str) -> Result<Vec<&'static Type>, String> {
+fn type_line(rules: &mut Rules, packages: &[&str], line: &'static str) -> Result<Vec<&'static Type>, RuleError> {
     let (names, directives) = line.split_once(' ').unwrap_or((line, ""));
     let mut types = Vec::new();
     for name in names.split(',') {
         let before = types.len();
         types.extend(packages.iter().filter_map(|package| built_in_schema().by_name(&format!("{package}.{name}"))));
         if types.len() == before {
-            return Err(format!("unknown type {name}"));
+            return Err(RuleError::UnknownType(name));
         }
     }
 
@@ -153,11 +183,11 @@ fn type_line(rules: &mut Rules, packages: &[&str], line: &'static str) -> Result
     Ok(types)
 }
 
-fn field_line(rules: &mut Rules, types: &[&'static Type], line: &'static str) -> Result<(), String> {
-    let (names, line) = line.split_once(' ').ok_or("a field without rules")?;
+fn field_line(rules: &mut Rules, types: &[&'static Type], line: &'static str) -> Result<(), RuleError> {
+    let (names, line) = line.split_once(' ').ok_or(RuleError::NoRules)?;
     for (ty, name) in types.iter().flat_map(|ty| names.split(',').map(move |name| (ty, name))) {
         let field = ty.fields.iter().find(|field| field.name == name);
-        let field = field.ok_or_else(|| format!("{} has no field {name}", ty.name))?;
+        let field = field.ok_or(RuleError::UnknownField { owner: ty.name, name })?;
         let rules = rules.entry(ty.name).or_default().fields.entry(name).or_default();
         match words(line).as_slice() {
             [first, rest @ ..] if first.name == "since" => add_later_rules(rules, field, first.argument, rest)?,
@@ -167,10 +197,15 @@ fn field_line(rules: &mut Rules, types: &[&'static Type], line: &'static str) ->
     Ok(())
 }
 
-fn add_later_rules(rules: &mut FieldRules, field: &Field, minor: &str, words: &[Word]) -> Result<(), String> {
+fn add_later_rules(
+    rules: &mut FieldRules,
+    field: &Field,
+    minor: &'static str,
+    words: &[Word],
+) -> Result<(), RuleError> {
     let previous = rules.later.last().map_or(Release::OLDEST, |(since, _)| *since);
     let since = minor.parse().ok().and_then(Release::of_minor).filter(|since| *since > previous);
-    let since = since.ok_or_else(|| format!("since={minor} is no served release after {previous}"))?;
+    let since = since.ok_or(RuleError::Since { minor, previous })?;
 
     let mut later = FieldRules::default();
     words.iter().try_for_each(|word| add_rule(&mut later, field, word))?;
@@ -178,9 +213,9 @@ fn add_later_rules(rules: &mut FieldRules, field: &Field, minor: &str, words: &[
     Ok(())
 }
 
-fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), String> {
+fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), RuleError> {
     let Word { name, argument, message } = *word;
-    let malformed = || format!("malformed argument of {name}");
+    let malformed = || RuleError::MalformedArgument(name);
     let number = |text: &str| text.parse::<i64>().map_err(|_| malformed());
     let length = || argument.parse::<usize>().map_err(|_| malformed());
     let bounds = |min: i64, max: i64, default: String| ValueRule::Bounds {
@@ -194,7 +229,7 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
         "always" => rules.always = true,
         "enum" if argument.is_empty() => {
             let values = field.named.and_then(|named| built_in_schema().enum_values(named));
-            let values = values.filter(|values| values.len() > 1).ok_or("the schema has no values for this enum")?;
+            let values = values.filter(|values| values.len() > 1).ok_or(RuleError::NoEnumValues)?;
             rules.values.push(ValueRule::Enum(values.to_vec()));
         }
         "enum" => rules.values.push(ValueRule::Enum(argument.split('|').collect())),
@@ -223,7 +258,7 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
         }
         "disabled" => rules.gate = Gate::Disabled,
         "gate" if Features::gates().any(|gate| gate == argument) => rules.gate = Gate::Named(argument),
-        "gate" => return Err(format!("unknown feature gate {argument}")),
+        "gate" => return Err(RuleError::UnknownGate(argument)),
         "flat" => rules.flat = true,
         "at" => rules.alias = Some(argument),
         "code" => rules.descent = Descent::Code,
@@ -272,7 +307,7 @@ mod tests {
 
     #[test]
     fn mistakes_in_the_rules_are_named() {
-        let error = |text| parse(text).err().unwrap();
+        let error = |text| parse(text).err().unwrap().to_string();
         assert_eq!(error("[core.v1]\nPodd"), "line 2: unknown type Podd");
         assert_eq!(error("[core.v1]\nPod\n  size min=0"), "line 3: core.v1.Pod has no field size");
         assert_eq!(error("[core.v1]\nSecret\n  type shiny"), "line 3: unknown check shiny");

@@ -260,6 +260,7 @@ mod tests {
     #[test]
     fn others_are_told_what_is_missing_where() {
         check(json!({}), &["s.type: Required value: must not be empty at the root"]);
+
         check(
             json!({"type": "array"}),
             &[
@@ -267,16 +268,19 @@ mod tests {
                 "s.type: Invalid value: \"array\": must be object at the root",
             ],
         );
+
         check(
             json!({"type": "object", "properties": {"a": {}}}),
             &["s.properties[a].type: Required value: must not be empty for specified object fields"],
         );
+
         check(
             json!({"type": "object", "properties": {"metadata": {"type": "object", "description": "x"}}}),
             &[
                 "s.properties[metadata]: Forbidden: must not specify anything other than name and generateName, but metadata is implicitly specified",
             ],
         );
+
         check(
             json!({"type": "object", "anyOf": [{"type": "object", "properties": {"a": {"maximum": 1}}}]}),
             &[

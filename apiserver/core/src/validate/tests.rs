@@ -81,7 +81,9 @@ fn what_a_pod_hands_to_files_and_the_kernel_is_validated() {
     let mount =
         |key: &str, value: &str| in_container(json!({"volumeMounts": [{"name": "v", "mountPath": "/v", key: value}]}));
     let file = |path: &str| json!({"volumes": [{"name": "f", "secret": {"secretName": "s", "items": [{"key": "k", "path": path}]}}]});
+
     assert_eq!(fields(create(pod(json!({"dnsConfig": {"searches": [".", "_a.b."]}})))), VALID);
+
     for (spec, field) in [
         (json!({"hostAliases": [{"ip": "192.0.2.1", "hostnames": ["a\nb"]}]}), "hostAliases[0].hostnames[0]"),
         (json!({"dnsConfig": {"searches": ["a\nb"]}}), "dnsConfig.searches[0]"),

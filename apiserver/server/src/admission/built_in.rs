@@ -30,8 +30,7 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
     let admitted = &attributes.request;
     let audience = with_snapshot(request, |snapshot| {
         request.app.settings.pod_security.validate(snapshot, attributes, object)?;
-        request.app.settings.plugins.validate(snapshot, admitted, object)?;
-        request.app.settings.plugins.validate_in_release(snapshot, attributes, object)?;
+        request.app.settings.plugins.run_validating(attributes.features, snapshot, admitted, object)?;
         Ok::<_, Status>(admission::unlisted_token_audience(snapshot, admitted, object))
     });
 

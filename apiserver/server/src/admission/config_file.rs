@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use xebec_apiserver_core::admission::PodSecurity;
-use xebec_apiserver_core::config_file::decode;
+use xebec_apiserver_core::config_file::{ConfigError, decode_document};
 
 const API_VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
 
@@ -37,26 +37,24 @@ pub fn read_pod_security(path: &Path) -> Result<PodSecurity, Error> {
     match ConfigFile::read(path)?.parse_with_repeated_keys(source)? {
         Source::Inline(plugin) => Ok(plugin),
         Source::File(relative) => ConfigFile::read(&path.with_file_name("").join(relative))?
-            .parse_with_repeated_keys(|document| PodSecurity::from_configuration(&document)),
+            .parse_with_repeated_keys(|document| PodSecurity::from_document(&document)),
     }
 }
 
-fn source(document: Value) -> Result<Source, String> {
-    let mut file: File = decode(document, "AdmissionConfiguration", &API_VERSIONS)?;
+fn source(document: Value) -> Result<Source, ConfigError> {
+    let mut file: File = decode_document(document, "AdmissionConfiguration", &API_VERSIONS)?;
     let is_unsupported = |(index, plugin): (usize, &Plugin)| index > 0 || plugin.name != "PodSecurity";
     if let Some(index) = file.plugins.iter().enumerate().position(is_unsupported) {
-        return Err(format!(
-            "plugins[{index}]: expected one entry, for PodSecurity; no other plugin can be configured"
+        return Err(ConfigError::at(
+            format!("plugins[{index}]"),
+            "expected one entry, for PodSecurity; no other plugin can be configured",
         ));
     }
 
     match file.plugins.pop() {
-        Some(Plugin { configuration: Some(inline), .. }) => {
-            PodSecurity::from_configuration(&inline).map(Source::Inline).map_err(|reason| {
-                let begins_with_key = reason.split_once(": ").is_some_and(|(start, _)| !start.contains(' '));
-                format!("plugins[0].configuration{}{reason}", if begins_with_key { "." } else { ": " })
-            })
-        }
+        Some(Plugin { configuration: Some(inline), .. }) => PodSecurity::from_document(&inline)
+            .map(Source::Inline)
+            .map_err(|error| error.below("plugins[0].configuration")),
         Some(Plugin { path: Some(path), .. }) => Ok(Source::File(path)),
         _ => Ok(Source::Inline(PodSecurity::default())),
     }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::{GroupVersionKind, GroupVersionResource, Status, codec, meta};
 use xebec_apiserver_core::admission::Target;
-use xebec_apiserver_core::internal::WriteRules;
+use xebec_apiserver_core::internal::{DecodeError, WriteRules};
 use xebec_apiserver_core::limits;
 
 /// A resource, and the kind that its subresource (or the resource itself) is exchanged as.
@@ -62,11 +62,11 @@ impl<'a> Equivalents<'a> {
         let served = self.resource(target);
         let is_own_kind = target.kind == served.descriptor.gvk;
         let decoded = if is_own_kind {
-            served.descriptor.decode(mutated)
+            served.descriptor.decode_object(mutated.clone())
         } else {
-            codec::decode_value(&target.kind, mutated).map_err(|error| error.to_string())
+            codec::decode_value(&target.kind, mutated).map_err(DecodeError::Codec)
         };
-        let mut object = decoded.map_err(|why| Status::internal_error(&why))?.value;
+        let mut object = decoded.map_err(|error| Status::internal_error(&error.to_string()))?.value;
 
         meta::set_gvk(&mut object, &target.kind);
         if is_own_kind {

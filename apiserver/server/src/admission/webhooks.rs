@@ -199,7 +199,8 @@ async fn call(
     let webhook = &prepared.webhook;
     let uid = uuid::Uuid::new_v4().to_string();
     let client = prepared.client.as_ref().map_err(|why| format!("could not get REST client: {why}"))?;
-    let review = webhook.review(attributes, seen_as, &uid, objects)?;
+    let review = webhook.request_body(attributes, seen_as, &uid, objects).map_err(|error| error.to_string())?;
     let response = client.post(&review, Duration::from_secs(webhook.timeout_seconds)).await;
-    webhook.verdict(attributes, &uid, &response.map_err(|error| format!("failed to call webhook: {error}"))?)
+    let response = response.map_err(|error| format!("failed to call webhook: {error}"))?;
+    webhook.read_response(attributes, &uid, &response).map_err(|error| error.to_string())
 }

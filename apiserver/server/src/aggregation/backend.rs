@@ -16,8 +16,9 @@ use std::sync::Arc;
 use tokio::sync::{Notify, Semaphore};
 use xebec_api::{GroupVersion, Status, meta};
 use xebec_apiserver_core::User;
+use xebec_apiserver_core::aggregation::availability;
 use xebec_apiserver_core::aggregation::registration::Priority;
-use xebec_apiserver_core::aggregation::{availability, identity_headers};
+use xebec_apiserver_core::internal::{HeaderError, auth_proxy_headers};
 
 /// Requests that wait for one server's response headers at once. They hold no seat of API Priority and Fairness, so that a slow
 /// server delays only its own API.
@@ -26,8 +27,8 @@ const IN_FLIGHT_MAX: usize = 200;
 /// Why a user cannot be named in request headers.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IdentityError {
-    #[error("{0}")]
-    User(String),
+    #[error(transparent)]
+    User(HeaderError),
     #[error("failed to set the header {name}: {reason}")]
     Header { name: String, reason: String },
 }
@@ -157,7 +158,7 @@ impl Backend {
 /// The request headers that name `user`.
 pub(super) fn identity(user: &User) -> Result<HeaderMap, IdentityError> {
     let mut headers = HeaderMap::new();
-    for (name, value) in identity_headers(user).map_err(IdentityError::User)? {
+    for (name, value) in auth_proxy_headers(user).map_err(IdentityError::User)? {
         let invalid =
             |error: &dyn std::fmt::Display| IdentityError::Header { name: name.clone(), reason: error.to_string() };
         let header = HeaderName::try_from(name.as_str()).map_err(|error| invalid(&error))?;

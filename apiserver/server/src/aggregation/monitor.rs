@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use xebec_api::{Status, meta, time};
 use xebec_apiserver_core::aggregation::availability::{Availability, check_service};
 use xebec_apiserver_core::aggregation::{discovery, openapi};
+use xebec_apiserver_core::internal::DocumentError;
 use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 
 /// Interval of checks while they pass.
@@ -56,8 +57,8 @@ enum FetchError {
     Status(u16),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error("{0}")]
-    Document(String),
+    #[error(transparent)]
+    Document(DocumentError),
     #[error(transparent)]
     Panic(#[from] tokio::task::JoinError),
 }
@@ -152,7 +153,7 @@ impl Monitor {
             Ok(()) => self.discovery_document().await,
             Err(unavailable) => Err(unavailable),
         };
-        let resources = document.as_ref().ok().map(|body| discovery::resources(&backend.served, body));
+        let resources = document.as_ref().ok().map(|body| discovery::parse_resources(&backend.served, body));
 
         let mut observed = backend.observed.lock();
         if document.is_ok() && !observed.is_available {
@@ -163,6 +164,7 @@ impl Monitor {
         match resources {
             Some(Ok(resources)) => observed.resources = Arc::new(resources),
             Some(Err(error)) => {
+                let error = error.to_string();
                 tracing::warn!(api = %backend.served, error, "failed to parse an aggregated server's discovery")
             }
             None => {}
@@ -246,7 +248,7 @@ impl Monitor {
         let new_etag = response.headers().get(ETAG).cloned();
         let share = move || -> Result<Option<Value>, FetchError> {
             let Some(document) = parse(&response)? else { return Ok(None) };
-            openapi::v2_share(&served, &document).map(Some).map_err(FetchError::Document)
+            openapi::extract_v2(&served, &document).map(Some).map_err(FetchError::Document)
         };
         let share = tokio::task::spawn_blocking(share).await??;
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::time::Duration;
-use xebec_apiserver_core::config_file::parse_duration;
+use xebec_apiserver_core::config_file::duration;
 
 /// Whether a request waits for its audit events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
@@ -56,9 +56,9 @@ pub struct AuditFlags {
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u32).range(1..), requires = "audit_webhook_config_file")]
     pub audit_webhook_batch_max_size: u32,
     /// Longest wait for a batch to fill before it is sent to the audit webhook, such as 5s.
-    #[arg(long, default_value = "30s", value_parser = parse_duration, requires = "audit_webhook_config_file")]
+    #[arg(long, default_value = "30s", value_parser = duration, requires = "audit_webhook_config_file")]
     pub audit_webhook_batch_max_wait: Duration,
     /// Pause before the first retry of a request to the audit webhook, such as 10s.
-    #[arg(long, default_value = "10s", value_parser = parse_duration, requires = "audit_webhook_config_file")]
+    #[arg(long, default_value = "10s", value_parser = duration, requires = "audit_webhook_config_file")]
     pub audit_webhook_initial_backoff: Duration,
 }

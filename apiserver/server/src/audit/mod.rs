@@ -39,7 +39,7 @@ impl Auditor {
     /// `None` without a policy.
     pub fn new(flags: &AuditFlags, egress: &Egress) -> Result<Option<Arc<Self>>, Error> {
         let Some(path) = &flags.audit_policy_file else { return Ok(None) };
-        let policy = ConfigFile::read(path)?.parse(Policy::parse)?;
+        let policy = ConfigFile::read(path)?.parse(Policy::from_document)?;
 
         let mut backends = Vec::new();
         if let Some(path) = &flags.audit_log_path {

@@ -257,8 +257,8 @@ impl Authenticator {
 }
 
 fn read_token_file(path: &Path) -> Result<TokenFile, Error> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
-    text.and_then(|text| TokenFile::parse(&text)).map_err(|reason| file_error(path, reason))
+    let text = std::fs::read_to_string(path).map_err(|error| file_error(path, error.to_string()))?;
+    TokenFile::from_csv(&text).map_err(|error| file_error(path, error.to_string()))
 }
 
 /// Compares secrets by their digests, so that the time taken says nothing about them.

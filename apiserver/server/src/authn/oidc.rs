@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use xebec_api::meta;
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::authn::config::Issuer;
-use xebec_apiserver_core::authn::jwt::JwtRules;
+use xebec_apiserver_core::authn::jwt::{ClaimsError, JwtRules};
 
 /// Least time between two fetches of an issuer's keys. Any client can cause one with a forged token.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(2);
@@ -41,8 +41,8 @@ pub(super) enum TokenError {
     Algorithm,
     #[error("no key of the issuer matches the signature")]
     Signature,
-    #[error("{0}")]
-    Claims(String),
+    #[error(transparent)]
+    Claims(ClaimsError),
 }
 
 /// The authenticator of one issuer.
@@ -73,7 +73,7 @@ impl Oidc {
         if !self.keys.verify(jws).await {
             return Err(TokenError::Signature);
         }
-        self.rules.user(&jws.claims, now).map_err(TokenError::Claims)
+        self.rules.authenticate(&jws.claims, now).map_err(TokenError::Claims)
     }
 }
 

@@ -135,7 +135,8 @@ impl Settings {
     }
 
     fn apply(&self, document: Value) -> Result<(), String> {
-        let config = AuthenticationConfig::parse(document, &self.service_account_issuers)?;
+        let config = AuthenticationConfig::from_document(document, &self.service_account_issuers)
+            .map_err(|error| error.to_string())?;
         if config.anonymous.is_some() && !self.anonymous_flag {
             return Err("anonymous cannot be combined with --anonymous-auth=false".into());
         }

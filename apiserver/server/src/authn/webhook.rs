@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use xebec_api::meta;
 use xebec_apiserver_core::User;
-use xebec_apiserver_core::config_file::parse_duration;
+use xebec_apiserver_core::config_file::duration;
 
 /// Time limit of one TokenReview, retries included.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ pub struct TokenWebhookFlags {
     #[arg(long, default_value = "v1beta1", value_parser = ["v1", "v1beta1"], requires = "authentication_token_webhook_config_file")]
     pub authentication_token_webhook_version: String,
     /// How long the token webhook's responses are cached, such as 30s or 2m.
-    #[arg(long, default_value = "2m", value_parser = parse_duration, requires = "authentication_token_webhook_config_file")]
+    #[arg(long, default_value = "2m", value_parser = duration, requires = "authentication_token_webhook_config_file")]
     pub authentication_token_webhook_cache_ttl: Duration,
 }
 

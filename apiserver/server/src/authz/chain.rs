@@ -6,8 +6,9 @@ use crate::kubeconfig_webhook::{KubeconfigWebhook, ReviewWebhook, WebhookError};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use xebec_apiserver_core::authz::{AccessRequest, AuthorizerConfig, Verdict, WebhookConfig, parse_config};
-use xebec_apiserver_core::config_file::parse_duration;
+use xebec_apiserver_core::authz::{AccessRequest, AuthorizerConfig, Verdict, WebhookConfig};
+use xebec_apiserver_core::config_file::duration;
+use xebec_apiserver_core::internal::{ConditionError, authorizer_chain};
 
 /// Flags of authorization. None of them turns it off.
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
@@ -25,10 +26,10 @@ pub struct AuthorizationFlags {
     #[arg(long, default_value = "v1beta1", value_parser = ["v1", "v1beta1"], requires = "authorization_webhook_config_file")]
     pub authorization_webhook_version: String,
     /// How long the authorization webhook's responses that allow are cached, such as 30s or 5m.
-    #[arg(long, default_value = "5m", value_parser = parse_duration, requires = "authorization_webhook_config_file")]
+    #[arg(long, default_value = "5m", value_parser = duration, requires = "authorization_webhook_config_file")]
     pub authorization_webhook_cache_authorized_ttl: Duration,
     /// How long the authorization webhook's other responses are cached, such as 30s or 5m.
-    #[arg(long, default_value = "30s", value_parser = parse_duration, requires = "authorization_webhook_config_file")]
+    #[arg(long, default_value = "30s", value_parser = duration, requires = "authorization_webhook_config_file")]
     pub authorization_webhook_cache_unauthorized_ttl: Duration,
 }
 
@@ -80,13 +81,13 @@ pub(super) fn build(document: Value, egress: &Egress) -> Result<Vec<Link>, Strin
             Ok(Link::Webhook(Box::new(Webhook { config, client })))
         }
     };
-    parse_config(document)?.into_iter().map(link).collect()
+    authorizer_chain(document).map_err(|error| error.to_string())?.into_iter().map(link).collect()
 }
 
 #[derive(Debug, thiserror::Error)]
 enum ReviewError {
-    #[error("{0}")]
-    MatchCondition(String),
+    #[error(transparent)]
+    MatchCondition(ConditionError),
     #[error(transparent)]
     Webhook(#[from] WebhookError),
 }
@@ -110,7 +111,7 @@ impl Webhook {
 
     async fn review(&self, mut spec: Value) -> Result<Verdict, ReviewError> {
         let config = &self.config;
-        if !config.matches(&spec).map_err(ReviewError::MatchCondition)? {
+        if !config.applies_to(&spec).map_err(ReviewError::MatchCondition)? {
             return Ok(Verdict::default());
         }
 

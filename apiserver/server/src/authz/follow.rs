@@ -161,9 +161,11 @@ mod tests {
                 "volumes": volumes, "resourceClaims": [{"resourceClaimName": "spec"}]},
             "status": {"resourceClaimStatuses": [{"resourceClaimName": "status"}],
                 "extendedResourceClaimStatus": {"resourceClaimName": "extended"}}});
+
         let stored = codec::encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap();
         let mut graph = NodeGraph::default();
         graph.apply_pod(&codec::decode_without(&stored, &POD_FIELDS_UNREAD).unwrap());
+
         for (resource, names) in [
             ("secrets", "c-all c-key i-all i-key e-all e-key volume projected csi rbd pull"),
             ("configmaps", "c-all c-key i-all i-key e-all e-key volume projected"),

@@ -162,6 +162,11 @@ impl Entry {
         self.known_protobuf().and_then(|bytes| decode(bytes).ok()).unwrap_or_else(|| self.value())
     }
 
+    /// At least the scalars of the object's first two levels.
+    pub fn outline(&self) -> Value {
+        self.partial_value(|bytes| codec::decode_outline(bytes, &[]))
+    }
+
     /// The size that it counts for. JSON counts twice, since a second encoding may join it.
     pub fn size_bytes(&self) -> usize {
         match &self.body {

@@ -2,8 +2,8 @@
 
 use super::recent_json::RECENT_JSON;
 use super::{Cache, Event, Snapshot, projection};
-use crate::batching::until_tick;
 use crate::store::{Store, StoreError, StoreEvent, StoreWatch, Timeouts, WatchItem, prefix_end};
+use crate::ticks::until_tick;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -29,6 +29,7 @@ async fn a_cache_shows_what_was_written_before_and_after_it_began() {
     put(&store, "/r/pods/a/x", "1").await;
     put(&store, "/r/pods/a/y", "1").await;
     put(&store, "/r/podsother", "1").await;
+
     let caches = Caches::new(Arc::clone(&store), stop.clone());
     let cache = caches.cache("/r/pods/", decode);
     let limit = Duration::from_secs(10);
@@ -38,14 +39,17 @@ async fn a_cache_shows_what_was_written_before_and_after_it_began() {
         let other = put(&store, "/r/other", "1").await;
         assert!(cache.wait(other, limit).await);
     }
+
     let (snapshot, revision, mut cursor) = cache.snapshot_and_cursor();
     assert_eq!(snapshot.keys().map(ToString::to_string).collect::<Vec<_>>(), ["a/x", "a/y"]);
+
     let last = put(&store, "/r/pods/a/x", "2").await;
     assert!(last > revision);
     let batch = cursor.next().await.expect("events");
     assert_eq!((batch.revision, batch.events.len()), (last, 1));
     assert_eq!(batch.events[0].previous.as_ref().map(|entry| entry.json()), Some("1".into()));
     assert!(cache.wait(last, limit).await);
+
     stop.cancel();
 }
 

@@ -40,7 +40,7 @@ pub enum ProviderError {
     Envelope(#[from] prost::DecodeError),
     #[error("unknown type of data encryption key")]
     UnknownKeyType,
-    #[error("KMS {field}: {bytes} bytes, expected {allowed:?}")]
+    #[error("KMS {field}: {bytes} bytes, expected {} to {}", .allowed.start(), .allowed.end())]
     Size { field: &'static str, bytes: usize, allowed: RangeInclusive<usize> },
     #[error("KMS {method} failed: {message}")]
     Rpc { method: &'static str, message: String },

@@ -118,7 +118,7 @@ impl Encryption {
         let file = ConfigFile::read(path)?;
         Ok(Self {
             layout: KeyLayout::new(etcd_prefix, registry),
-            providers: ArcSwap::from_pointee(Providers::new(file.parse(EncryptionConfig::parse)?)),
+            providers: ArcSwap::from_pointee(Providers::new(file.parse(EncryptionConfig::from_document)?)),
             reloadable: Mutex::new(reloads.then_some(file)),
         })
     }
@@ -142,7 +142,7 @@ impl Encryption {
 
     /// A configuration takes effect only once its KMS plugins are healthy.
     async fn reload(&self, document: serde_json::Value) -> Result<(), String> {
-        let providers = Providers::new(EncryptionConfig::parse(document)?);
+        let providers = Providers::new(EncryptionConfig::from_document(document).map_err(|error| error.to_string())?);
         providers.probe().await;
         providers.health().map_err(|error| error.to_string())?;
         self.providers.store(Arc::new(providers));

@@ -12,7 +12,7 @@ pub use traces::read_tracing_config;
 use crate::app::App;
 use crate::audit::RequestAudit;
 use crate::http::{InboundBody, Peer, Reply};
-use crate::{authn, batching, bulk, nonresource, router};
+use crate::{authn, bulk, nonresource, router, ticks};
 use http::Request;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +118,7 @@ async fn as_user(
         return Box::pin(nonresource::leadership(app, &user, request.method(), election, query)).await;
     }
 
-    waiting(recorder, batching::delay_renewal(info, &user)).await;
+    waiting(recorder, ticks::delay_renewal(info, &user)).await;
 
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
@@ -128,9 +128,8 @@ async fn as_user(
     }
     app.authorizer.check(&user, info, query, recorder).await?;
 
-    let is_deferred = batching::is_renewal(info, &user);
     let handler = std::pin::pin!(router::route(exchange, user, request));
-    let mut reply = batching::scope(is_deferred, app.fairness.execute(&seat, handler)).await?;
+    let mut reply = app.fairness.execute(&seat, handler).await?;
     seat.describe(reply.headers_mut());
     Ok(reply)
 }

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use std::net::SocketAddr;
 use std::path::Path;
 use xebec_api::Status;
-use xebec_apiserver_core::config_file::decode;
+use xebec_apiserver_core::config_file::decode_document;
 use xebec_apiserver_core::request::RequestInfo;
 use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 use xebec_traces::{Caller, Config, Exporter, Span, SpanContext, Tracer};
@@ -26,7 +26,8 @@ const TRUSTED_GROUPS: [&str; 2] = [SYSTEM_MASTERS, "system:monitoring"];
 pub fn read_tracing_config(path: &Path, address: SocketAddr) -> Result<(Tracer, Exporter), Error> {
     let instance = address.to_string();
     ConfigFile::read(path)?.parse(|document| {
-        let config: Config = decode(document, "TracingConfiguration", &API_VERSIONS)?;
+        let config: Config =
+            decode_document(document, "TracingConfiguration", &API_VERSIONS).map_err(|error| error.to_string())?;
         let resource = [("service.name", "apiserver"), ("service.instance.id", instance.as_str())];
         Tracer::new(&config, &resource).map_err(|error| error.to_string())
     })

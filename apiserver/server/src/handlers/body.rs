@@ -138,7 +138,7 @@ impl Payload {
         }
         expect_kind(&descriptor.gvk, meta::api_version(&value), kind)?;
 
-        let Decoded { mut value, strict } = descriptor.decode_owned(value).map_err(|error| refused(&error))?;
+        let Decoded { mut value, strict } = descriptor.decode_object(value).map_err(|error| refused(&error))?;
         found.extend(strict.iter().map(ToString::to_string));
 
         meta::set_gvk(&mut value, &descriptor.gvk);

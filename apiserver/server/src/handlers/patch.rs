@@ -39,7 +39,7 @@ impl Patch<'_> {
     fn decode(&self, result: Value, malformed: fn(&str) -> Status) -> Result<Decoded, Status> {
         let descriptor = &self.request.served.descriptor;
         if descriptor.custom.is_some() {
-            return descriptor.decode_owned(result).map_err(|error| malformed(&error));
+            return descriptor.decode_object(result).map_err(|error| malformed(&error.to_string()));
         }
         let decoder = |budget: &Budget<'_>| codec::decode_owned_within(&descriptor.gvk, result, budget);
         self.request.memory.decode(0, Budget::OBJECT, decoder)?.map_err(|error| malformed(&error.to_string()))
@@ -61,7 +61,7 @@ impl Patch<'_> {
         // The managed fields were just written, and need no decoding.
         let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);
         let mut new = match &descriptor.custom {
-            Some(kind) => decode_applied(kind, merged).map_err(Status::bad_request)?,
+            Some(kind) => decode_applied(kind, merged).map_err(|error| Status::bad_request(error.to_string()))?,
             None => self.decode(merged, |error| Status::bad_request(error))?.value,
         };
         if let Some(entries) = managed_fields {

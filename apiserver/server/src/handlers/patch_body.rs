@@ -107,7 +107,7 @@ fn applied(
         xebec_apiserver_core::internal::normalize_numbers(&mut value);
     }
     let decoded = if *gvk == descriptor.gvk && descriptor.custom.is_some() {
-        descriptor.decode(&value)
+        descriptor.decode_object(value.clone()).map_err(|error| error.to_string())
     } else {
         payload.decode(|budget| codec::decode_value_within(gvk, &value, budget))?.map_err(|error| error.to_string())
     };

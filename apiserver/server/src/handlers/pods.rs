@@ -111,7 +111,7 @@ async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result
     }
 
     match remove(request, &pod, options).await {
-        Err(status) if retries_on_conflict && status.code == 409 => Ok(false),
+        Err(status) if retries_on_conflict && status.reason == "Conflict" => Ok(false),
         removed => removed.map(|()| true),
     }
 }

@@ -4,7 +4,6 @@ use super::body::Payload;
 use super::{ResourceRequest, respond};
 use crate::admission::Admission;
 use crate::authn::{Audiences, Binding, Claims, ObjectName};
-use crate::cache::Entry;
 use crate::http::Reply;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -32,8 +31,18 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut token_request).await?;
 
     let objects = &request.app.objects;
-    let account = objects.live("", "serviceaccounts", namespace, name).await?;
-    let (account, _) = account.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
+    let mut binding = Binding {
+        namespace: namespace.to_owned(),
+        node: None,
+        pod: None,
+        secret: None,
+        warnafter: None,
+        serviceaccount: ObjectName { name: name.to_owned(), uid: String::new() },
+    };
+    // Side by side, so that both objects are read in one round trip.
+    let account = objects.get_outline(objects.served("", "serviceaccounts")?, namespace, name);
+    let (account, bound) = tokio::join!(account, bind(request, &token_request, name, &mut binding));
+    let account = account?.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
 
     let wanted = lifetime(&token_request)?;
     let seconds_max = request.app.authenticator.token_keys.seconds_max().await?;
@@ -46,15 +55,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         audiences.clone_from(&request.app.authenticator.audiences);
     }
 
-    let mut binding = Binding {
-        namespace: namespace.to_owned(),
-        node: None,
-        pod: None,
-        secret: None,
-        warnafter: None,
-        serviceaccount: ObjectName { name: name.to_owned(), uid: meta::uid(&account).to_owned() },
-    };
-    bind(request, &token_request, name, &mut binding).await?;
+    bound?;
+    meta::uid(&account).clone_into(&mut binding.serviceaccount.uid);
 
     let now = request.ctx.now.as_second();
 
@@ -142,8 +144,8 @@ async fn bind(
 
     let group_resource = GroupResource::new("", resource);
     let objects = &request.app.objects;
-    let found = objects.get_entry(objects.served("", resource)?, namespace, name).await?;
-    let found = found.as_deref().map(outline).ok_or_else(|| Status::not_found(&group_resource, name))?;
+    let found = objects.get_outline(objects.served("", resource)?, namespace, name).await?;
+    let found = found.ok_or_else(|| Status::not_found(&group_resource, name))?;
     if !uid.is_empty() && uid != meta::uid(&found) {
         let why = format!(
             "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
@@ -169,11 +171,6 @@ async fn bind(
     Ok(())
 }
 
-/// The scalars of an object's first two levels, which is all that a token names.
-fn outline(entry: &Entry) -> Value {
-    entry.partial_value(|bytes| xebec_api::codec::decode_outline(bytes, &[]))
-}
-
 async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<ObjectName>, Status> {
     let name = meta::str_at(pod, &["spec", "nodeName"]);
     if name.is_empty() {
@@ -182,7 +179,7 @@ async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<Object
 
     let objects = &request.app.objects;
     let node = match objects.cache(objects.served("", "nodes")?).get(name) {
-        Some(entry) => Some(outline(&entry)),
+        Some(entry) => Some(entry.outline()),
         None => objects.cached("", "nodes", "", name).await?,
     };
     Ok(Some(ObjectName {

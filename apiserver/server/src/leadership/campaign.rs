@@ -10,13 +10,14 @@ use super::fence::Holder;
 use super::renewals::Renewals;
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use crate::store_health::StoreHealth;
+use crate::ticks;
 use serde::Serialize;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,10 +25,10 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) const LEASE_SECONDS: i64 = 15;
 /// A candidate whose lease was not renewed for this long gives up, as upstream's does. On slow hardware it waits longer.
 const RENEW_DEADLINE_MIN: Duration = Duration::from_secs(10);
-/// Interval of `alive` lines. Clients of release 0.3 tolerate three missing ones.
-const ALIVE_INTERVAL: Duration = Duration::from_millis(400);
+/// Interval of `alive` lines. Clients of release 0.3 give up after 1.5 s without one.
+const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Age at which a waiting candidate's lease is renewed. A leader's is renewed at every tick: it has more to lose.
-const RENEW_AFTER: Duration = Duration::from_millis(600);
+const RENEW_AFTER: Duration = Duration::from_millis(750);
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 /// Pause before a candidate is told that the store is full. It would campaign again at once.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
@@ -126,21 +127,10 @@ struct Candidate<'a> {
     leads: AtomicBool,
 }
 
-/// The campaigns of a process tick together, so that the store confirms their renewals in one round.
-fn ticks() -> Interval {
-    static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let since = BEGINNING.elapsed().as_micros() % ALIVE_INTERVAL.as_micros();
-    let since = Duration::from_micros(u64::try_from(since).unwrap_or_default());
-    let mut ticks = tokio::time::interval_at(Instant::now() + (ALIVE_INTERVAL - since), ALIVE_INTERVAL);
-    // After a delay the ticks keep their phase.
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    ticks
-}
-
 impl Candidate<'_> {
     /// Renews the lease and sends heartbeats, until the client stops reading them or the renewals fail.
     async fn keep_alive(&self, mut renewals: Renewals, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
-        let mut ticks = ticks();
+        let mut ticks = ticks::interval(ALIVE_INTERVAL);
         loop {
             ticks.tick().await;
             let age = renewals.age()?;
@@ -193,7 +183,7 @@ impl Candidate<'_> {
             // A leader need not poll: its leadership ends with its lease, which the next renewal reports.
             let polls = !leads || watch.is_none();
             tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL), if polls => {}
+                () = tokio::time::sleep(ticks::until_tick(POLL_INTERVAL)), if polls => {}
                 is_open = next(&mut watch) => if !is_open {
                     watch = None;
                     tokio::time::sleep(ALIVE_INTERVAL).await;

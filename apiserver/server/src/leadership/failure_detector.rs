@@ -8,6 +8,7 @@
 use super::campaign::LEASE_SECONDS;
 use super::fence::Holder;
 use crate::store::{Store, StoreError, Timeouts};
+use crate::ticks::until_tick;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,6 +68,7 @@ where
         }
 
         let pause = silence.saturating_sub(age + AGE_RESOLUTION).clamp(AGE_POLL_MIN, AGE_POLL_MAX);
+        let pause = until_tick(pause).max(AGE_POLL_MIN);
         let slept = Instant::now();
         tokio::time::sleep(pause).await;
         // This process was stalled, and perhaps the leader's was too.
@@ -122,7 +124,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_leader_has_failed_only_after_the_store_has_answered_for_as_long() {
         assert_eq!(seconds_until_failed(60, 0).await, 62);
-        assert_eq!(seconds_until_failed(0, 9).await, 10, "the last failure was at 8 s");
+        assert!((10..=11).contains(&seconds_until_failed(0, 9).await), "the last failure was between 8 and 9 s");
     }
 
     #[tokio::test]

@@ -71,7 +71,7 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
 
     // Twice the silence after which a successor takes over.
     serving.cancel();
-    for _ in 0..10 {
+    for _ in 0..8 {
         assert_eq!(first.recv().await, Some(Line::Alive));
     }
 

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use xebec_api::internal::Release;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::rbac::bootstrap as policy;
+use xebec_apiserver_core::internal::bootstrap_policy;
 
 use super::bootstrap::{AUTO_UPDATE, RBAC};
 use super::update;
@@ -46,7 +47,8 @@ pub(super) async fn lend_while(app: Arc<App>, mut has_older_master: watch::Recei
 async fn set_lent(app: &Arc<App>, is_lent: bool) -> Result<(), Status> {
     let of_controller = |object: &Value| meta::str_at(object, &["roleRef", "name"]).starts_with(CONTROLLER_PREFIX);
 
-    for binding in policy::objects().into_iter().filter(of_controller) {
+    // Those masters know only the controllers of the oldest release.
+    for binding in bootstrap_policy(Release::OLDEST).into_iter().filter(of_controller) {
         let namespace = meta::namespace(&binding);
         let resource = if namespace.is_empty() { "clusterrolebindings" } else { "rolebindings" };
 

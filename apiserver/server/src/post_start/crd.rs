@@ -1,5 +1,11 @@
 //! The CRD controller: accepts names, establishes CRDs, and deletes a CRD's objects before the CRD itself. Every master runs
 //! it; a decision commits only if no CRD has changed since it was made.
+//!
+//! A CRD is pending until its names conflict with no other in its group, then established, and terminating once it has
+//! a deletion timestamp (apiextensions-apiserver's naming, establishing and finalizer controllers). Each terminating
+//! CRD has a task that deletes its objects and waits for their finalizers. The CRD's own finalizer is removed only by a
+//! transaction that finds no object left. A CRD that shares its key prefix with a built-in resource must delete no
+//! objects.
 
 use crate::app::App;
 use crate::cache::Snapshot;

@@ -48,12 +48,12 @@ pub async fn run_endpoint_reconciler(app: Arc<App>) {
     let (older_releases, seen) = watch::channel(None);
     let _lender = AbortOnDropHandle::new(tokio::spawn(controller_rights::lend_while(Arc::clone(&app), seen)));
     let mut rounds = 0u32;
-    let mut ticks = tokio::time::interval(RENEW_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = crate::ticks::interval(RENEW_INTERVAL);
 
     loop {
         tokio::select! {
             () = app.draining.cancelled() => break,
+            () = std::future::ready(()), if rounds == 0 => {}
             _ = ticks.tick() => {}
         }
 

@@ -1,7 +1,6 @@
 //! The last step of every write: one transaction of the store, with the leader's fence if the client carries one.
 
 use crate::app::App;
-use crate::batching;
 use crate::leadership::Fence;
 use crate::store::{Outcome, Timing, Txn};
 use xebec_api::Status;
@@ -23,8 +22,7 @@ pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Co
     let fence = if is_enabled(Failpoint::IgnoreFencingToken) { None } else { fence };
     txn.checks.extend(fence.map(Fence::check));
 
-    let timing = if batching::is_deferred() { Timing::NextTick } else { Timing::WithConcurrent };
-    let current = match app.objects.store.commit_at(&txn, timing).await? {
+    let current = match app.objects.store.commit_at(&txn, Timing::WithConcurrent).await? {
         Outcome::Committed(revision) => {
             let keys = txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes);
             for key in keys {

@@ -57,7 +57,7 @@ impl Charges {
         }
 
         let mut quotas = Vec::new();
-        for charged in quota::charge_with(&accounting, admitted, object, &found)? {
+        for charged in quota::charged_quotas(&accounting, admitted, object, &found)? {
             let of_it = |(name, ..): &&(String, String, i64)| name == meta::name(&charged);
             let Some((_, key, revision)) = revisions.iter().find(of_it) else { continue };
             quotas.push(Charged { key: key.clone(), revision: *revision, value: served.encode(&charged)? });

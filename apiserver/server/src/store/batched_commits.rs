@@ -1,12 +1,11 @@
 //! Transactions that are sent to one endpoint in one call (ADR 0114).
 //!
-//! [Deferred](crate::batching) ones gather until their tick. The others gather only while the runtime has more of them to compute,
+//! They gather only while the runtime has more of them to compute,
 //! never for a timer or for another call: on an idle server each goes at once, and a stalled call holds up no later one.
 
 use super::Timeouts;
 use super::attempt::{Attempt, send_alone, within_timeout};
 use super::client::MESSAGE_BYTES_MAX;
-use crate::batching;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -25,18 +24,11 @@ const BATCH_BYTES_MAX: usize = 500 * 1024;
 /// Turns of the runtime for which a batch may keep growing.
 const GATHERING_TURNS_MAX: usize = 8;
 
-/// What a transaction waits for.
-#[derive(Clone, Copy)]
-pub(super) enum Line {
-    Concurrent,
-    Deferred,
-}
-
 pub(super) struct BatchedCommits {
     channel: Channel,
     timeouts: Arc<Timeouts>,
-    /// By [`Line`]. At most one for each request in flight.
-    waiting: [Mutex<Vec<Waiter>>; 2],
+    /// At most one for each request in flight.
+    waiting: Mutex<Vec<Waiter>>,
     /// Set once the endpoint turns out to be etcd, or an earlier release.
     lacks_batches: AtomicBool,
 }
@@ -51,14 +43,14 @@ impl BatchedCommits {
         Arc::new(Self { channel, timeouts, waiting: Default::default(), lacks_batches: AtomicBool::new(false) })
     }
 
-    /// Sends the transaction with the others of its line, unless the caller is cancelled before.
-    pub(super) async fn attempt(self: &Arc<Self>, txn: TxnRequest, line: Line) -> Attempt {
+    /// Sends the transaction with the others that are ready, unless the caller is cancelled before.
+    pub(super) async fn attempt(self: &Arc<Self>, txn: TxnRequest) -> Attempt {
         let (result, received) = oneshot::channel();
         {
-            let mut waiting = self.waiting[line as usize].lock();
+            let mut waiting = self.waiting.lock();
             if waiting.is_empty() {
                 // A task of its own, so that the batch depends on no caller's turn or cancellation.
-                tokio::spawn(Arc::clone(self).gather_and_send(line));
+                tokio::spawn(Arc::clone(self).gather_and_send());
             }
             waiting.push(Waiter { txn, result });
         }
@@ -66,8 +58,8 @@ impl BatchedCommits {
         received.await.unwrap_or_else(|_| Attempt::Lost(Status::internal("a batch ended without a result")))
     }
 
-    async fn while_growing(&self, line: Line) {
-        let length = || self.waiting[line as usize].lock().len();
+    async fn while_growing(&self) {
+        let length = || self.waiting.lock().len();
         for _ in 0..GATHERING_TURNS_MAX {
             let before = length();
             tokio::task::yield_now().await;
@@ -77,13 +69,10 @@ impl BatchedCommits {
         }
     }
 
-    async fn gather_and_send(self: Arc<Self>, line: Line) {
-        match line {
-            Line::Concurrent => self.while_growing(line).await,
-            Line::Deferred => tokio::time::sleep(batching::until_tick(batching::COMMIT_TICK)).await,
-        }
+    async fn gather_and_send(self: Arc<Self>) {
+        self.while_growing().await;
 
-        let mut waiting = std::mem::take(&mut *self.waiting[line as usize].lock());
+        let mut waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.retain(|waiter| !waiter.result.is_closed());
 
         let batches = split(waiting, |waiter| waiter.txn.encoded_len());
@@ -259,12 +248,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_commit_that_is_cancelled_before_its_tick_is_not_sent() {
+    async fn a_commit_that_is_cancelled_before_its_call_is_not_sent() {
         let (_running, store) = RunningStore::start().await;
         store.epoch.current(&store).await.unwrap();
-        assert!(futures::FutureExt::now_or_never(store.commit_at(&create("/r/a"), Timing::NextTick)).is_none());
-        assert_eq!(store.batches[0].waiting[Line::Deferred as usize].lock().len(), 1);
+        assert!(futures::FutureExt::now_or_never(store.commit_at(&create("/r/a"), Timing::WithConcurrent)).is_none());
+        assert_eq!(store.batches[0].waiting.lock().len(), 1);
 
-        assert_eq!(revisions(&[store.commit_at(&create("/r/a"), Timing::NextTick).await]).len(), 1);
+        assert_eq!(revisions(&[store.commit_at(&create("/r/a"), Timing::WithConcurrent).await]).len(), 1);
     }
 }

@@ -1,10 +1,9 @@
 //! One linearizable read for the keys of many requests.
 //!
 //! A request may take the result of any read that begins after it has arrived. So while one read is in flight, all
-//! newcomers wait for the next one together. A [deferred](crate::batching) request starts none before the next tick.
+//! newcomers wait for the next one together.
 
 use super::{Kv, Store, StoreError};
-use crate::batching;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,17 +19,9 @@ type Waiter = oneshot::Sender<Result<Option<Kv>, StoreError>>;
 /// Point reads that share their round trips.
 pub struct BatchedReads {
     store: Arc<Store>,
-    next: Mutex<NextRead>,
+    /// The keys of the read that has not begun yet: at most a few for each request in flight.
+    next: Mutex<BTreeMap<String, Vec<Waiter>>>,
     in_flight: tokio::sync::Mutex<()>,
-}
-
-/// The read that has not begun yet.
-#[derive(Default)]
-struct NextRead {
-    /// At most a few for each request in flight.
-    keys: BTreeMap<String, Vec<Waiter>>,
-    /// Whether it begins without waiting for a tick.
-    is_urgent: bool,
 }
 
 impl BatchedReads {
@@ -61,26 +52,17 @@ impl BatchedReads {
         let (waiter, result) = oneshot::channel();
         let mut next = self.next.lock();
 
-        // Tasks of their own, so that a read depends on no caller's turn or cancellation.
-        if !batching::is_deferred() && !next.is_urgent {
-            next.is_urgent = true;
+        if next.is_empty() {
+            // A task of its own, so that a read depends on no caller's turn or cancellation.
             tokio::spawn(Arc::clone(self).read_next());
-        } else if next.keys.is_empty() {
-            tokio::spawn(Arc::clone(self).read_at_tick());
         }
-
-        next.keys.entry(key.to_owned()).or_default().push(waiter);
+        next.entry(key.to_owned()).or_default().push(waiter);
         result
-    }
-
-    async fn read_at_tick(self: Arc<Self>) {
-        tokio::time::sleep(batching::until_tick(batching::READ_TICK)).await;
-        self.read_next().await;
     }
 
     async fn read_next(self: Arc<Self>) {
         let _in_flight = self.in_flight.lock().await;
-        let mut waiting = Vec::from_iter(std::mem::take(&mut *self.next.lock()).keys);
+        let mut waiting = Vec::from_iter(std::mem::take(&mut *self.next.lock()));
         futures::future::join_all(waiting.chunks_mut(KEYS_MAX).map(|batch| self.read(batch))).await;
     }
 
@@ -127,22 +109,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deferred_read_waits_for_its_tick_or_goes_with_an_urgent_one() {
-        let (running, _) = RunningStore::start().await;
-        let store = Arc::new(crate::testing::client(vec![running.url.clone()]));
-        put(&store, "/r/a", "a").await;
-        let reads = BatchedReads::new(store);
-        assert_eq!(batching::scope(true, reads.get("/r/a")).await.unwrap().unwrap().value, "a");
-
-        let mut deferred = std::pin::pin!(batching::scope(true, reads.get("/r/a")));
-        assert!(futures::poll!(&mut deferred).is_pending());
-        assert!(!reads.next.lock().is_urgent);
-
-        assert!(reads.get("/r/b").await.unwrap().is_none());
-        assert!(futures::poll!(deferred).is_ready());
-    }
-
-    #[tokio::test]
     async fn a_caller_waits_for_the_read_in_flight_and_then_reads_anew() {
         let (running, _) = RunningStore::start().await;
         let store = Arc::new(crate::testing::client(vec![running.url.clone()]));
@@ -153,7 +119,7 @@ mod tests {
         let first = reads.join("/r/a");
         let second = reads.join("/r/a");
         put(&store, "/r/a", "new").await;
-        assert_eq!(reads.next.lock().keys["/r/a"].len(), 2, "they share the next read");
+        assert_eq!(reads.next.lock()["/r/a"].len(), 2, "they share the next read");
         drop(in_flight);
         for waiter in [first, second] {
             assert_eq!(waiter.await.unwrap().unwrap().unwrap().value, "new");

@@ -1,4 +1,11 @@
 //! The store's endpoints, reads, and failover.
+//!
+//! All requests go to one preferred endpoint. The first request that fails there moves the preference to the next one;
+//! others that fail at the same endpoint do not move it further, so that no healthy member is skipped.
+//!
+//! Reads are linearizable and safe to retry. They try the endpoints in turn until the request's deadline, with a short
+//! timeout in the first round and a pause after each round. An error that every member would return, such as a
+//! compacted revision, ends a read at once. Writes have stricter rules, in [`super::commit`].
 
 use super::attempt::within_timeout;
 use super::batched_commits::BatchedCommits;

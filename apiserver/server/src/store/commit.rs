@@ -1,7 +1,14 @@
 //! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
+//!
+//! An attempt is answered, untouched (certainly not applied) or lost (perhaps applied, now or later). An untouched one
+//! is retried at the next endpoint until the request's deadline. After a lost one, the transaction's [`RetryStrategy`]
+//! decides: give up; send it again, because its own compares fail once it has committed; or fence it with a new epoch
+//! and look for it in the history first.
+//!
+//! A transaction must never be applied twice, nor reported as failed if it may have committed. Where the outcome stays
+//! unknown, the error is [`StoreError::Ambiguous`].
 
 use super::attempt::{Attempt, send_alone};
-use super::batched_commits::Line;
 use super::client::{Kv, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
 use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
@@ -19,8 +26,6 @@ pub enum Timing {
     Now,
     /// With those of the requests that are being computed now.
     WithConcurrent,
-    /// With the others of the next [tick](crate::batching).
-    NextTick,
 }
 
 /// How often and until when one transaction is tried.
@@ -193,8 +198,7 @@ impl Store {
         let (index, channel) = self.channel();
         match timing {
             Timing::Now => (index, send_alone(&self.timeouts, channel, request).await),
-            Timing::WithConcurrent => (index, self.batches[index].attempt(request, Line::Concurrent).await),
-            Timing::NextTick => (index, self.batches[index].attempt(request, Line::Deferred).await),
+            Timing::WithConcurrent => (index, self.batches[index].attempt(request).await),
         }
     }
 

@@ -1,4 +1,12 @@
 //! Watches of the store.
+//!
+//! A watch is one stream to one member. It delivers events in revision order, and progress notifications between them,
+//! until its revision is compacted or the stream fails. It never reconnects: its owner lists again after a compaction,
+//! and opens a new watch after a failure. As upstream's, it requires a leader, so that a partitioned member closes the
+//! stream and does not leave it idle.
+//!
+//! [`StoreWatch::next`] is either receiving a response or decrypting one. Cancelling it in either state must lose no
+//! event.
 
 use super::StoreError;
 use super::client::{Kv, MESSAGE_BYTES_MAX, Store, prefix_end};

@@ -5,11 +5,11 @@
 
 use super::differences;
 use super::frame::{EventType, Frame, FrameEncoder};
-use crate::batching::until_tick;
 use crate::cache::{Cursor, Entry, Event};
 use crate::http::{Body, Throttle, coalesce, fallible_body, paced};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use crate::ticks::until_tick;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};

@@ -39,6 +39,7 @@ async fn defaults_that_come_later_are_read_and_those_that_were_stored_stay() {
 async fn what_became_invalid_may_stay_but_not_change() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+
     let list = |keyed: bool, item: Value| {
         let mut list = json!({"type": "array", "items": {"type": "object", "required": ["key"],
             "properties": {"key": {"type": "string"}, "field": item}}});
@@ -50,9 +51,11 @@ async fn what_became_invalid_may_stay_but_not_change() {
     };
     let schema = |item: &Value| json!({"type": "object", "properties": {"field": item, "keyed": list(true, item.clone()), "atomic": list(false, item.clone())}});
     establish(&api, &definition(&schema(&json!({"type": "string"})))).await;
+
     let items = json!([{"key": "x", "field": "foo"}]);
     let object = widget("a", &json!({"field": "foo", "keyed": items, "atomic": items}));
     assert_eq!(apply(&api, &format!("{WIDGETS}/a"), &object).await.0, StatusCode::CREATED);
+
     let strict = json!({"type": "string", "enum": ["bar"], "x-kubernetes-validations": [{"rule": "self != 'foo'", "message": "no foo"}]});
     let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec";
     let (code, changed) =
@@ -63,12 +66,15 @@ async fn what_became_invalid_may_stay_but_not_change() {
             == StatusCode::UNPROCESSABLE_ENTITY
     })
     .await;
+
     let one = format!("{WIDGETS}/a");
     let (code, labelled) = api.merge(&one, &json!({"metadata": {"labels": {"a": "b"}}})).await;
     assert_eq!(code, StatusCode::OK, "{labelled}");
+
     let more = json!([{"key": "x", "field": "foo"}, {"key": "y", "field": "bar"}]);
     let (code, grown) = api.merge(&one, &json!({"spec": {"keyed": more}})).await;
     assert_eq!(code, StatusCode::OK, "{grown}");
+
     // Items without keys cannot be told from new ones.
     let (code, refusal) = api.merge(&one, &json!({"spec": {"atomic": more}})).await;
     assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
@@ -80,9 +86,11 @@ async fn the_status_of_a_definition_is_written_by_others_and_kept_true() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     establish(&api, &definition(&json!({"type": "object"}))).await;
+
     let status = format!("{DEFINITION}/status");
     let (code, mut read) = api.get(&status).await;
     assert_eq!(code, StatusCode::OK);
+
     // Without a type, as upstream's own test has it.
     let conditions = read["status"]["conditions"].as_array_mut().expect("conditions");
     conditions.push(json!({"type": "", "status": "", "message": "updated"}));
@@ -91,9 +99,11 @@ async fn the_status_of_a_definition_is_written_by_others_and_kept_true() {
         object["status"]["conditions"].as_array().is_some_and(|all| all.iter().any(|one| one["message"] == message))
     };
     assert!(code == StatusCode::OK && said(&updated, "updated"), "{updated}");
+
     let operations = json!([{"op": "add", "path": "/status/conditions", "value": [{"message": "patched"}]}]);
     let (code, patched) = json_patch(&api, &status, &operations).await;
     assert!(code == StatusCode::OK && said(&patched, "patched"), "{patched}");
+
     eventually("it is established again", async || {
         condition(&api.get(DEFINITION).await.1, "Established")["status"] == "True"
     })

@@ -180,10 +180,12 @@ async fn an_applier_drops_a_field_that_it_stated_in_another_version() {
 async fn a_list_of_mixed_versions_takes_one_review_and_an_update_migrates_storage() {
     let world = World::new();
     let (api, mock) = set_up(&world).await;
+
     for name in ["a", "b"] {
         api.create(V1, &v1(name, &format!("{name}:80"))).await;
     }
     assert!(mock.take().is_empty(), "the storage version needs no conversion");
+
     api.merge(&format!("{DEFINITIONS}/widgets.example.com"), &json!({"spec": {"versions": versions("v2")}})).await;
     eventually("an update that changes nothing migrates the object", async || {
         api.merge(&format!("{V1}/b"), &json!({})).await;
@@ -192,17 +194,20 @@ async fn a_list_of_mixed_versions_takes_one_review_and_an_update_migrates_storag
     .await;
     api.create(V2, &v2("c", "c")).await;
     mock.take();
+
     assert_eq!(
         specs(&api.get(V1).await.1),
         [r#"{"hostPort":"a:80"}"#, r#"{"hostPort":"b:80"}"#, r#"{"hostPort":"c:80"}"#]
     );
     let [review] = &mock.take()[..] else { panic!("one review") };
     assert_eq!(review.body["request"]["objects"].as_array().map(Vec::len), Some(2));
+
     let selected = api.get(&format!("{V2}?fieldSelector=spec.host!%3Db&limit=1")).await.1;
     assert_eq!(specs(&selected), [r#"{"host":"a","port":"80"}"#]);
     let token = selected["metadata"]["continue"].as_str().expect("a token");
     let rest = api.get(&format!("{V2}?fieldSelector=spec.host!%3Db&continue={token}")).await.1;
     assert_eq!(specs(&rest), [r#"{"host":"c","port":"80"}"#]);
+
     api.delete(&format!("{V1}?fieldSelector=spec.hostPort%3Dc:80")).await;
     assert_eq!(specs(&api.get(V2).await.1).len(), 2);
 }
@@ -235,6 +240,7 @@ async fn watchers_share_one_review_and_select_by_converted_fields() {
 async fn a_failing_webhook_fails_the_request_and_nothing_is_skipped_or_stored() {
     let world = World::new();
     let (api, _mock) = set_up(&world).await;
+
     for (host, expected) in
         [("failure", "failed: not today"), ("rename", "must have the same name"), ("rubbish", "not JSON")]
     {
@@ -247,14 +253,17 @@ async fn a_failing_webhook_fails_the_request_and_nothing_is_skipped_or_stored() 
         );
         assert_eq!(world.stored(&format!("{KEYS}/a")).await, None);
     }
+
     let mut watch = api.lines(Method::GET, &format!("{V2}?watch=1")).await;
     api.create(V1, &v1("a", "failure:1")).await;
     api.create(V1, &v1("b", "h:1")).await;
     let event = watch.next().await.expect("an event");
     assert_eq!((&event["type"], &event["object"]["code"], watch.next().await), (&json!("ERROR"), &json!(500), None));
+
     for path in [V2.to_owned(), format!("{V2}/a"), format!("{V2}?fieldSelector=spec.host%3Dh")] {
         assert_eq!(api.get(&path).await.0, StatusCode::INTERNAL_SERVER_ERROR, "{path}");
     }
+
     assert_eq!(api.delete(&format!("{V1}/a")).await.0, StatusCode::OK);
     assert_eq!(specs(&api.get(V2).await.1).len(), 1, "a failure is not remembered");
 }

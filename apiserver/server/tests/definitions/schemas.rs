@@ -93,6 +93,7 @@ async fn definitions_that_cannot_be_served_are_refused() {
     let api = world.client(&world.server().await, Some("admin"));
     let sound = definition(&json!({"type": "object"}));
     let schema = "/spec/versions/0/schema/openAPIV3Schema";
+
     for (at, value, field) in [
         ("/metadata/name", json!("gadgets.example.com"), "metadata.name"),
         ("/spec/versions/0/storage", json!(false), "spec.versions"),
@@ -111,6 +112,7 @@ async fn definitions_that_cannot_be_served_are_refused() {
         let causes = refusal["details"]["causes"].as_array().expect("causes");
         assert!(causes.iter().any(|cause| cause["field"] == field), "{at}: {refusal}");
     }
+
     establish(&api, &sound).await;
     let path = format!("{DEFINITIONS}/widgets.example.com");
     let (code, refusal) = api.merge(&path, &json!({"spec": {"scope": "Cluster"}})).await;

@@ -102,12 +102,14 @@ async fn no_verb_or_patch_type_takes_a_pod_subresource_beyond_its_fields() {
     let world = World::new();
     let api = admin(&world).await;
     let before = api.create(&format!("{HERE}/pods"), &pod("p", "")).await;
+
     let mut changed = before.clone();
     changed["spec"]["serviceAccountName"] = json!("other");
     changed["spec"]["containers"][0]["image"] = json!("other");
     changed["metadata"] =
         json!({"name": "p", "ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "o", "uid": "u"}]});
     let operations = json!([{"op": "replace", "path": "/spec", "value": changed["spec"]}]);
+
     for subresource in ["status", "resize", "ephemeralcontainers"] {
         for (method, content_type, query, body) in [
             (Method::PUT, "application/json", "", &changed),

@@ -38,12 +38,14 @@ async fn each_limit_is_named_and_what_is_within_it_stays_usable() {
     let api = admin(&world).await;
     define_things(&api).await;
     api.create(THINGS, &thing("t", json!({"x": ["x".repeat(1000)], "a": {}}))).await;
+
     let patch = async |operations: Value| {
         api.call(Method::PATCH, &format!("{THINGS}/t"), JSON_PATCH, operations.to_string()).await
     };
     let doubling = vec![json!({"op": "copy", "from": "/spec/x", "path": "/spec/x/-"}); 40];
     let deepening = (0..12)
         .map(|n| json!({"op": "copy", "from": "/spec/a", "path": format!("/spec{}", "/a".repeat((1 << n) + 1))}));
+
     for ((code, status), expected, named) in [
         (patch(doubling.into()).await, 413, "3145728 copied bytes"),
         (patch(deepening.collect()).await, 413, "levels of nesting depth"),
@@ -54,6 +56,7 @@ async fn each_limit_is_named_and_what_is_within_it_stays_usable() {
         assert_eq!(code.as_u16(), expected, "{named}: {status}");
         assert!(status["message"].as_str().unwrap().contains(named), "{named}: {status}");
     }
+
     api.create(THINGS, &thing("deepest", nested(99))).await;
     assert_eq!(api.get(THINGS).await.1["items"][0]["spec"], nested(99));
     assert_eq!(api.delete(&format!("{THINGS}/deepest")).await.0, StatusCode::OK);

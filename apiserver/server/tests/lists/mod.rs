@@ -28,6 +28,7 @@ fn contents(list: &Value) -> Vec<(String, usize)> {
 async fn a_list_is_the_same_in_every_form_however_large() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+
     let mut expected = Vec::new();
     for sizes in [&[][..], &[1, 2], &[400_000, 3, 400_000, 400_000]] {
         for size in sizes {
@@ -53,10 +54,12 @@ async fn a_list_is_the_same_in_every_form_however_large() {
         let list: Value = serde_saphyr::from_str(std::str::from_utf8(&yaml).expect("text")).expect("YAML");
         assert_eq!(contents(&list), expected[..expected.len().min(2)]);
     }
+
     let packed = body(&api.with("accept-encoding", "gzip"), "application/json", MAPS).await;
     let mut unpacked = Vec::new();
     flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut unpacked).expect("gzip");
     assert_eq!(contents(&serde_json::from_slice(&unpacked).expect("JSON")), expected);
+
     let mut watch = api.lines(Method::GET, &format!("{MAPS}?watch=1")).await;
     for object in expected {
         assert_eq!(contents(&json!({"items": [watch.next().await.expect("an event")["object"]]})), [object]);
@@ -70,6 +73,7 @@ async fn an_expired_continue_token_is_answered_with_one_that_goes_on_at_the_pres
     for name in ["a", "b"] {
         api.create(MAPS, &map(name)).await;
     }
+
     let next =
         |page: &Value| format!("{MAPS}?limit=1&continue={}", page["metadata"]["continue"].as_str().expect("a token"));
     let (_, first) = api.get(&format!("{MAPS}?limit=1")).await;
@@ -77,15 +81,18 @@ async fn an_expired_continue_token_is_answered_with_one_that_goes_on_at_the_pres
     world
         .compact(created["metadata"]["resourceVersion"].as_str().expect("a version").parse().expect("a revision"))
         .await;
+
     let expired = api.with("accept", PROTOBUF).send(Method::GET, &next(&first), "", Bytes::new()).await;
     assert_eq!(expired.status(), StatusCode::GONE);
     let status = codec::decode_any(&expired.into_body().collect().await.expect("a body").to_bytes()).expect("a Status");
     assert_eq!(status["reason"], "Expired");
+
     let (_, second) = api.get(&next(&status)).await;
     assert_eq!(
         (&second["items"][0]["metadata"]["name"], &second["metadata"]["remainingItemCount"]),
         (&json!("b"), &json!(1))
     );
+
     let (_, third) = api.get(&next(&second)).await;
     assert_eq!(third["metadata"], json!({"resourceVersion": second["metadata"]["resourceVersion"]}));
 }

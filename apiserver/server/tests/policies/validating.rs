@@ -69,17 +69,21 @@ async fn a_policy_denies_or_warns_at_once_on_every_master() {
 async fn errors_follow_the_failure_policy_and_a_broken_policy_can_be_removed() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+
     let everything =
         json!({"resourceRules": [{"apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*"], "operations": ["*"]}]});
     let quadratic = "object.data.parts.split(',').all(x, object.data.parts.split(',').exists_one(y, x == y))";
     let policy = json!({"matchConstraints": everything, "validations": [{"expression": quadratic}]});
     bind(&api, policy, json!({"validationActions": ["Deny"]})).await;
+
     let parts = json!({"parts": (0..2000).map(|n| n.to_string()).collect::<Vec<_>>().join(",")});
     assert!(rejected(&api, MAPS, config_map("a", parts), 422).await.contains("actual cost limit exceeded"));
     assert!(rejected(&api, MAPS, config_map("a", json!({"b": ""})), 422).await.contains("no such key: parts"));
+
     change(&api, POLICIES, "p", json!({"failurePolicy": "Ignore"})).await;
     create(&api, MAPS, config_map("a", json!({"b": ""}))).await;
     rejected(&api, MAPS, config_map("b", json!({"parts": "1,1"})), 422).await;
+
     change(
         &api,
         POLICIES,
@@ -89,6 +93,7 @@ async fn errors_follow_the_failure_policy_and_a_broken_policy_can_be_removed() {
     .await;
     let message = rejected(&api, MAPS, config_map("b", json!({"parts": "1"})), 422).await;
     assert!(message.contains("'p' denied request: failed to configure policy: failed to find resource"), "{message}");
+
     assert_eq!(api.delete(&format!("{POLICIES}/p")).await.0, StatusCode::OK);
     create(&api, MAPS, config_map("b", json!({"parts": "1,1"}))).await;
 }

@@ -72,12 +72,14 @@ async fn a_write_responds_with_what_a_read_returns() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     world.with_account(&api).await;
+
     let spec = json!({"containers": [{"name": "c", "image": "i", "resources": {"limits": {"cpu": "0.5"}}}]});
     let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     let set = json!({"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": spec},
         "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]});
     let scaled =
         json!({"maxReplicas": 2, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}});
+
     for (path, spec) in [
         ("/api/v1/namespaces/default/pods", spec),
         ("/api/v1/namespaces/default/services", json!({"type": "NodePort", "ports": [{"port": 80}]})),

@@ -31,6 +31,7 @@ pub async fn upgrade(world: &World, url: &str, path: &str, protocol: &str) -> Re
 async fn links_and_redirects_lead_back_through_the_proxy() {
     let world = World::new();
     let api = admin(&world).await.with("accept", "text/html");
+
     let kubelet = Mock::start(&world, "system:node:n1", |received| {
         let response = Response::builder().header("content-type", "text/html; charset=utf-8");
         let response = if received.uri == "/old" { response.status(302).header("location", "/new") } else { response };
@@ -38,6 +39,7 @@ async fn links_and_redirects_lead_back_through_the_proxy() {
     })
     .await;
     node_with_service(&api.with("accept", "*/*"), kubelet.port).await;
+
     for backend in ["pods/https:p:8443", "services/https:hook:443"] {
         let root = format!("{HERE}/{backend}/proxy");
         assert_eq!(api.get(&format!("{root}/")).await.1, format!(r#"<a href="{root}/next">test</a>"#));

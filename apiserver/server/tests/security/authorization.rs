@@ -74,18 +74,23 @@ async fn a_webhook_before_rbac_can_deny_and_the_chain_is_reloaded() {
         let kind = "AuthorizationConfiguration";
         write(&world, "authz.yaml", json!({"apiVersion": version, "kind": kind, "authorizers": chain}))
     };
+
     let url = world.server_with(&[&format!("--authorization-config={}", configure("Deny"))]).await;
     let admin = world.client(&url, Some("admin"));
     let alice = world.client(&url, Some("alice"));
     grant(&admin, "", "secrets", "list").await;
+
     assert_eq!(alice.get("/api").await.0, StatusCode::OK);
     assert!(mock.take().is_empty(), "no request so far matches the condition");
+
     assert_eq!(alice.get(SECRETS).await.0, StatusCode::OK);
     assert_eq!([list_secrets(&alice, "denied").await, list_secrets(&alice, "failing").await], [403, 500]);
     assert_eq!(list_secrets(&admin, "denied").await, 200);
+
     let spec =
         json!({"user": "alice", "resourceAttributes": {"verb": "list", "resource": "secrets", "namespace": "denied"}});
     assert_eq!(review(&admin, spec).await, json!({"allowed": false, "denied": true, "reason": "frozen"}));
+
     configure("NoOpinion");
     eventually("RBAC decides where the webhook fails", async || list_secrets(&alice, "failing").await == 200).await;
 }

@@ -108,13 +108,16 @@ async fn the_configuration_file_maps_claims_limits_anonymous_paths_and_is_reload
         let kind = "AuthenticationConfiguration";
         write(&world, "authn.yaml", json!({"apiVersion": version, "kind": kind, "jwt": [jwt], "anonymous": anonymous}))
     };
+
     let flag = format!("--authentication-config={}", configure("claims.tenant + ':' + claims.sub"));
     let anonymous = world.client(&world.server_with(&[&flag]).await, None);
     assert_eq!(anonymous.get("/version").await.0, StatusCode::OK);
     assert_eq!(anonymous.get("/api").await.0, StatusCode::UNAUTHORIZED);
+
     let erin = bearer(&anonymous, &key.sign(&claims(&issuer)));
     let is_named = async |name: &str| whoami(&erin).await.is_ok_and(|user| user["username"] == name);
     eventually("the keys are fetched", async || is_named("a:erin").await).await;
+
     configure("claims.sub.upperAscii()");
     eventually("the file is reloaded", async || is_named("ERIN").await).await;
 }

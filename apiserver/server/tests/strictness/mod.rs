@@ -11,6 +11,7 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     assert_eq!(api.post(MAPS, &map("a")).await.0, StatusCode::CREATED);
+
     let post = MAPS.to_owned();
     let one = format!("{MAPS}/a");
     let json = r#"{"metadata": {"name": "b", "name": "c"}, "foo": 1}"#;
@@ -20,6 +21,7 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
     let applied = "apiVersion: v1\nkind: ConfigMap\ndata:\n  x: '1'\n  x: '2'\n";
     let again = |line: u32, key: &str| format!("line {line}: key {key:?} already set in map");
     let fields = |fields: [&str; 2]| fields.map(str::to_owned).to_vec();
+
     let cases = [
         (
             Method::POST,
@@ -76,6 +78,7 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
             vec![again(5, "x")],
         ),
     ];
+
     for (method, path, content_type, body, code, before, found) in cases {
         let strict = format!("{path}?fieldManager=me&force={}&fieldValidation=Strict", content_type.contains("apply"));
         let strict = strict.replace("&force=false", "");
@@ -98,11 +101,13 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
 async fn who_applies_a_scale_owns_the_replicas_until_another_takes_them() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"},
         "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": template}});
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
     assert_eq!(api.post(deployments, &deployment).await.0, StatusCode::CREATED);
+
     let apply = |manager: &str, replicas: i64| {
         let path = format!("{deployments}/d/scale?fieldManager={manager}");
         let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "spec": {"replicas": replicas}});
@@ -115,6 +120,7 @@ async fn who_applies_a_scale_owns_the_replicas_until_another_takes_them() {
         (scaled["manager"].clone(), scaled["operation"].clone(), scaled["fieldsV1"].clone())
     };
     let fields = json!({"f:spec": {"f:replicas": {}}});
+
     let (code, scale) = apply("one&force=true", 3).await;
     assert_eq!(
         (code, &scale["kind"], &scale["spec"]["replicas"]),
@@ -124,9 +130,11 @@ async fn who_applies_a_scale_owns_the_replicas_until_another_takes_them() {
     let (_, stored) = api.get(&format!("{deployments}/d")).await;
     assert_eq!(stored["spec"]["replicas"], 3);
     assert_eq!(owner(stored), (json!("one"), json!("Apply"), fields.clone()));
+
     let (code, status) = apply("two", 4).await;
     assert_eq!(code, StatusCode::CONFLICT, "{status}");
     assert!(status["message"].as_str().is_some_and(|message| message.contains(".spec.replicas")), "{status}");
+
     // Whoever scales in the old way takes them over without a word.
     let (code, scale) =
         api.merge(&format!("{deployments}/d/scale?fieldManager=three"), &json!({"spec": {"replicas": 5}})).await;

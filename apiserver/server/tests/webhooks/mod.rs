@@ -183,6 +183,7 @@ async fn a_webhook_for_another_version_gets_the_object_converted() {
 async fn a_broken_webhook_fails_by_its_policy_and_can_always_be_deleted() {
     let (_world, api, mock) = setup().await;
     let other_ca = xebec_pki::Authority::create("other").expect("a CA");
+
     for (path, why) in [
         ("/silent", "/silent?timeout=1s\": context deadline exceeded"),
         ("/rubbish", "the response is not JSON"),

@@ -336,18 +336,22 @@ mod tests {
         let fault =
             |time, phase| Fault { time: time * SECOND, id: 1, name: "kill".into(), phase, detail: String::new() };
         history.faults = vec![fault(12, FaultPhase::Begin), fault(13, FaultPhase::End)];
+
         let figures = Figures::of(&history);
         // Each was answered at once: nobody waited while nobody asked.
         assert_eq!(figures.write_gap, 1);
         // The silence from 15 on began in the fault's aftermath.
         assert_eq!(figures.faults[0].write_gap, 15 * SECOND);
+
         // Another fault at 16 is to blame for all but its first second.
         history.faults.extend([16, 17].map(|time| Fault { id: 2, ..fault(time, FaultPhase::Begin) }));
         assert_eq!(Figures::of(&history).faults[0].write_gap, 3 * SECOND);
+
         // One that asked at 20 gave up.
         let given_up = Action::Write { key: "x".into(), value: 2 };
         history.operations.push(unknown(1, 20 * SECOND, 25 * SECOND, given_up));
         assert_eq!(Figures::of(&history).write_gap, 10 * SECOND);
+
         // Another one is never answered.
         let given_up = Action::Write { key: "x".into(), value: 3 };
         history.operations.push(unknown(1, 31 * SECOND, 45 * SECOND, given_up));

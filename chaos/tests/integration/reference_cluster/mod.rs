@@ -24,6 +24,7 @@ type Step = fn(&Setting) -> anyhow::Result<()>;
 #[test]
 fn the_main_job_runs_end_to_end() {
     let setting = Setting::up().expect("the cluster comes up");
+
     let steps: [(&str, Step); 16] = [
         ("guestbook is applied and rolls out", applications::apply_and_roll_out),
         ("kubectl's verbs and tables", applications::kubectl_verbs),
@@ -42,6 +43,7 @@ fn the_main_job_runs_end_to_end() {
         ("a node gives up its network for another plugin's", addons::network_is_switched_off),
         ("a second start resumes the cluster with its data", failover::whole_cluster_restarts),
     ];
+
     for (title, step) in steps {
         eprintln!("--- {title}");
         let started = std::time::Instant::now();
@@ -51,5 +53,6 @@ fn the_main_job_runs_end_to_end() {
         }
         eprintln!("    done in {:.1} s", started.elapsed().as_secs_f64());
     }
+
     setting.down_leaves_nothing().expect("down leaves nothing behind");
 }

@@ -2,10 +2,33 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use xebec_cached_pod::CachedPod;
 
-pub use crate::internal::attach_detach::{Attached, Needed, attachment_name, is_managed, needs_volumes};
-use crate::{Action, internal::attach_detach as internal};
+pub use crate::internal::attach_detach::{Attached, attachment_name, is_managed};
+use crate::{Action, deprecated::conversion::cached, internal::attach_detach as internal};
+
+/// A volume that a pod on the node needs attached.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[derive(Clone, Debug)]
+pub struct Needed {
+    /// The pod that mounts the volume, and gets the Events.
+    pub pod: Arc<Pod>,
+    /// The volume that the pod's claim is bound to.
+    pub volume: Arc<PersistentVolume>,
+    /// Whether it has an attachment to another node.
+    pub is_attached_elsewhere: bool,
+}
+
+impl Needed {
+    fn complete(&self) -> internal::Needed {
+        internal::Needed {
+            pod: cached(&self.pod),
+            volume: self.volume.clone(),
+            is_attached_elsewhere: self.is_attached_elsewhere,
+        }
+    }
+}
 
 /// What is seen of one node.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
@@ -26,7 +49,7 @@ impl Observed {
         internal::Observed {
             name: self.name.clone(),
             node: self.node.clone(),
-            needed: self.needed.clone(),
+            needed: self.needed.iter().map(Needed::complete).collect(),
             attached: self.attached.clone(),
             last_seen,
         }
@@ -45,4 +68,11 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 #[must_use]
 pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Action> {
     internal::reconcile(&observed.complete(last_seen.cloned().map(Arc::new)))
+}
+
+/// Whether a pod runs or may yet run containers (upstream's `IsPodTerminated` for volumes, negated).
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn needs_volumes(pod: &Pod) -> bool {
+    internal::needs_volumes(&CachedPod::from(pod))
 }

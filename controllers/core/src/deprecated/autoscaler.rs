@@ -7,7 +7,7 @@ use k8s_openapi::api::{autoscaling::v2::HorizontalPodAutoscaler, core::v1::Pod};
 use serde_json::Value;
 
 pub use crate::internal::autoscaler::{Scale, ScaleHistory, Unavailable, Usage};
-use crate::{Action, Failure, internal::autoscaler as internal};
+use crate::{Action, Failure, deprecated::conversion::cached_all, internal::autoscaler as internal};
 
 /// Former name of [`ScaleHistory`].
 #[deprecated(note = "renamed to `ScaleHistory`")]
@@ -36,7 +36,7 @@ impl Observed {
         internal::Observed {
             autoscaler: self.autoscaler.clone(),
             scale: self.scale.clone(),
-            pods: self.pods.clone(),
+            pods: cached_all(&self.pods),
             usage: self.usage.clone(),
             past: self.past.clone(),
             now: self.now,

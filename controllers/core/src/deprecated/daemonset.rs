@@ -9,7 +9,7 @@ use k8s_openapi::api::{
 };
 
 pub use crate::internal::daemonset::Backoff;
-use crate::{Action, Failure, internal::daemonset as internal};
+use crate::{Action, Failure, deprecated::conversion::cached_all, internal::daemonset as internal};
 
 /// What is seen of one DaemonSet.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
@@ -33,7 +33,7 @@ impl Observed {
     fn complete(&self) -> internal::Observed {
         internal::Observed {
             set: self.set.clone(),
-            pods: self.pods.clone(),
+            pods: cached_all(&self.pods),
             nodes: self.nodes.clone(),
             revisions: self.revisions.clone(),
             failure: self.failure.clone(),

@@ -9,7 +9,7 @@ use k8s_openapi::api::{
 };
 
 pub use crate::internal::deployment::{DESIRED_REPLICAS, MAX_REPLICAS, REVISION, template_hash};
-use crate::{Action, Failure, internal::deployment as internal};
+use crate::{Action, Failure, deprecated::conversion::cached_all, internal::deployment as internal};
 
 /// What a Deployment's reconciliation sees.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
@@ -32,7 +32,7 @@ impl Observed {
         internal::Observed {
             deployment: self.deployment.clone(),
             replica_sets: self.replica_sets.clone(),
-            pods: self.pods.clone(),
+            pods: cached_all(&self.pods),
             failure: self.failure.clone(),
             now: self.now,
         }

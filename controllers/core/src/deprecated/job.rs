@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
+use xebec_cached_pod::CachedPod;
 
-pub use crate::internal::job::{Backoff, ended, is_tracked, release};
-use crate::{Action, Failure, internal::job as internal};
+pub use crate::internal::job::{Backoff, ended};
+use crate::{Action, Failure, deprecated::conversion::cached_all, internal::job as internal};
 
 /// What is seen of one Job.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
@@ -26,7 +27,7 @@ impl Observed {
     fn complete(&self) -> internal::Observed {
         internal::Observed {
             job: self.job.clone(),
-            pods: self.pods.clone(),
+            pods: cached_all(&self.pods),
             release: xebec_api::internal::Release::OLDEST,
             failure: self.failure.clone(),
             now: self.now,
@@ -46,4 +47,18 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 #[must_use]
 pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
     internal::reconcile(&observed.complete(), backoff)
+}
+
+/// Whether the pod has the finalizer that keeps it until its Job has counted it.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn is_tracked(pod: &Pod) -> bool {
+    internal::is_tracked(&CachedPod::from(pod))
+}
+
+/// Removes the finalizer from pods that no Job will count: they were orphaned or released, or their Job is gone.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn release<'p>(job: Option<&Job>, pods: impl IntoIterator<Item = &'p Arc<Pod>>) -> Vec<Action> {
+    internal::release(job, &cached_all(pods))
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 
 pub use crate::internal::namespace::Remaining;
-use crate::{Action, Failure, internal::namespace as internal};
+use crate::{Action, Failure, deprecated::conversion::cached_all, internal::namespace as internal};
 
 /// What is seen of a namespace that is being deleted.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
@@ -52,12 +52,12 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
 #[must_use]
 pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure> {
-    internal::overdue_pods(&observed.complete(None), cached)
+    internal::overdue_pods(&observed.complete(None), &cached_all(cached))
 }
 
 /// Deletes the Jobs ahead of their turn if only they keep the last pods.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
 #[must_use]
 pub fn release_job_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Action> {
-    internal::release_job_pods(&observed.complete(None), cached)
+    internal::release_job_pods(&observed.complete(None), &cached_all(cached))
 }

@@ -9,7 +9,11 @@ pub use crate::internal::node::{
     Eviction, EvictionLimiter, EvictionLimits, NOT_READY, UNREACHABLE, ZoneStates, is_being_evicted, is_ready, posted,
     readiness, reported_readiness, tolerates,
 };
-use crate::{Action, internal::node as internal};
+use crate::{
+    Action,
+    deprecated::conversion::{cached, cached_all, with_whole_conditions},
+    internal::node as internal,
+};
 
 /// What is seen of one node.
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
@@ -41,7 +45,7 @@ impl Observed {
             node: self.node.clone(),
             heard: self.heard,
             grace: self.grace,
-            pods: self.pods.clone(),
+            pods: cached_all(&self.pods),
             now: self.now,
             eviction,
         }
@@ -59,7 +63,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
 #[must_use]
 pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
-    internal::reconcile(&observed.complete(eviction))
+    with_whole_conditions(internal::reconcile(&observed.complete(eviction)), observed.pods.iter().map(AsRef::as_ref))
 }
 
 /// What is seen of a pod on a node with `NoExecute` taints.
@@ -77,7 +81,7 @@ pub struct EvictionObserved {
 
 impl EvictionObserved {
     fn complete(&self, timer: Option<Duration>) -> internal::EvictionObserved {
-        internal::EvictionObserved { pod: self.pod.clone(), taints: self.taints.clone(), now: self.now, timer }
+        internal::EvictionObserved { pod: cached(&self.pod), taints: self.taints.clone(), now: self.now, timer }
     }
 }
 
@@ -92,7 +96,7 @@ pub fn evict(observed: &EvictionObserved) -> Vec<Action> {
 #[deprecated(note = "internal to Xebec's controllers, which use a successor")]
 #[must_use]
 pub fn evict_with(observed: &EvictionObserved, timer: Option<Duration>) -> Vec<Action> {
-    internal::evict(&observed.complete(timer))
+    with_whole_conditions(internal::evict(&observed.complete(timer)), [&*observed.pod])
 }
 
 /// How long the pod may stay on its node; `None` for ever.

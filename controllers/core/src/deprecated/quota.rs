@@ -1,10 +1,12 @@
 //! Recalculates a ResourceQuota's usage.
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 use xebec_api::GroupResource;
+use xebec_cached_pod::CachedPod;
 
-pub use crate::internal::quota::{Found, Need, is_outdated, may_use_less, need};
+pub use crate::internal::quota::{Found, Need, is_outdated, need};
 use crate::{Action, internal::quota as internal};
 
 /// What is seen of one quota.
@@ -43,4 +45,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 #[must_use]
 pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<Action> {
     internal::reconcile(&observed.complete(unlisted.to_vec()))
+}
+
+/// Whether an update of a pod may free quota: it ends, leaves the `NotTerminating` scope, has been resized, or names its
+/// extended claim.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn may_use_less(old: &Pod, new: &Pod) -> bool {
+    internal::may_use_less(&CachedPod::from(old), &CachedPod::from(new))
 }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Taint;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, Taint};
 use serde_json::json;
 use xebec_api::GroupResource;
 
 use super::*;
 use crate::{
-    Failure,
+    Action, Failure, meta,
     testing::{parse, printed, written},
 };
 
@@ -76,4 +77,38 @@ fn a_cron_job_deletes_last_after_a_rejected_deletion() {
 
     assert!(matches!(cron_job::reconcile(&observed)[0], Action::Delete { .. }));
     assert!(matches!(cron_job::reconcile_after(&observed, Some(&failure))[0], Action::Create { .. }));
+}
+
+#[test]
+fn a_patch_of_conditions_has_the_whole_list() {
+    let gate = json!({ "type": "example.com/gate", "status": "Maybe", "lastProbeTime": "1970-01-01T00:00:01Z" });
+    let mark = json!({ "type": "DisruptionTarget", "status": "True", "reason": "R" });
+    let pod = parse(json!({ "status": { "conditions": [gate, mark] } }));
+
+    let actions = disruption::clear_stale_target(&pod, Timestamp::UNIX_EPOCH, NOW);
+
+    let cleared = json!({ "type": "DisruptionTarget", "status": "False", "lastTransitionTime": meta::wire_time(NOW) });
+    assert_eq!(written(&actions)["status"]["conditions"], json!([gate, cleared]));
+}
+
+#[test]
+fn the_callers_own_pods_are_ranked() {
+    let mut ranked = ["2", "1", "4", "5", "3"].map(|name| parse::<Pod>(json!({ "metadata": { "name": name } })));
+
+    pods::rank_for_deletion(&mut ranked, NOW, |pod| meta::name(pod).parse().unwrap());
+
+    assert_eq!(ranked.each_ref().map(|pod| meta::name(&**pod)), ["5", "4", "3", "2", "1"]);
+}
+
+#[test]
+fn an_endpoint_has_its_pods_node_and_hostname() {
+    let service = parse(json!({ "metadata": { "name": "s" }, "spec": { "selector": { "a": "b" } } }));
+    let spec = json!({ "nodeName": "n", "hostname": "h", "subdomain": "s" });
+    let pod = parse(json!({ "metadata": { "labels": { "a": "b" } }, "spec": spec, "status": { "podIP": "10.0.0.1" } }));
+    let observed = endpoint::Observed { service, pods: vec![pod], slices: Vec::new(), nodes: Default::default() };
+
+    let actions = endpoint::reconcile(&observed);
+
+    assert_eq!(written(&actions)["endpoints"][0]["nodeName"], "n");
+    assert_eq!(written(&actions)["endpoints"][0]["hostname"], "h");
 }

@@ -13,7 +13,7 @@
 use std::{sync::Arc, time::Duration};
 
 use k8s_openapi::api::{
-    core::v1::{AttachedVolume, Node, PersistentVolume, Pod},
+    core::v1::{AttachedVolume, Node, PersistentVolume},
     storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec},
 };
 use serde_json::json;
@@ -21,8 +21,9 @@ use xebec_api::typed::{
     csi,
     enums::{ConditionStatus, NodeConditionType},
 };
+use xebec_cached_pod::{CachedPod, ContainerState};
 
-use crate::{action::Action, meta, pods};
+use crate::{action::Action, meta};
 
 /// Time for which a node that is not ready may keep a volume that no pod needs there (upstream's `maxWaitForUnmountDuration`).
 const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);
@@ -32,7 +33,7 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 #[derive(Clone, Debug)]
 pub struct Needed {
     /// The pod that mounts the volume, and gets the Events.
-    pub pod: Arc<Pod>,
+    pub pod: Arc<CachedPod>,
     /// The volume that the pod's claim is bound to.
     pub volume: Arc<PersistentVolume>,
     /// Whether it has an attachment to another node.
@@ -73,14 +74,11 @@ pub fn is_managed(node: &Node) -> bool {
 
 /// Whether a pod runs or may yet run containers (upstream's `IsPodTerminated` for volumes, negated).
 #[must_use]
-pub fn needs_volumes(pod: &Pod) -> bool {
-    let lists = pod.status.iter().flat_map(|status| {
-        [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
-    });
-    let may_be_running = lists.flatten().flatten().any(|container| {
-        container.state.as_ref().is_none_or(|state| state.terminated.is_none() && state.waiting.is_none())
-    });
-    !pods::is_terminated(pod) && (may_be_running || !meta::is_deleting(pod))
+pub fn needs_volumes(pod: &CachedPod) -> bool {
+    let lists = [&pod.status.init_containers, &pod.status.containers, &pod.status.ephemeral_containers];
+    let mut states = lists.into_iter().flatten().map(|container| container.state);
+    let may_be_running = states.any(|state| matches!(state, ContainerState::Unreported | ContainerState::Running));
+    !pod.is_terminated() && (may_be_running || !meta::is_deleting(pod))
 }
 
 /// The name of the volume's attachment to a node, if it is a CSI volume.

@@ -15,16 +15,17 @@ mod rolling;
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::{Arc, LazyLock},
 };
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus},
-    core::v1::{Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration},
+    core::v1::{Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration},
 };
 use xebec_api::typed::enums::{PodPhase, TaintEffect};
+use xebec_cached_pod::CachedPod;
 
 pub use self::backoff::Backoff;
 use crate::{
@@ -32,10 +33,11 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
-    internal::node,
-    meta,
-    pods::{self, Availability},
-    selector,
+    internal::{
+        node,
+        pods::{self, Availability},
+    },
+    meta, selector,
     set_revision::{self, REVISION_LABEL},
 };
 
@@ -59,7 +61,7 @@ pub struct Observed {
     /// The DaemonSet to reconcile, as cached.
     pub set: Arc<DaemonSet>,
     /// Pods in its namespace that it controls, and orphans.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// Every node.
     pub nodes: Vec<Arc<Node>>,
     /// ControllerRevisions of its namespace that it controls or that have no controller.
@@ -75,7 +77,7 @@ struct Plan<'a> {
     spec: &'a DaemonSetSpec,
     backoff: &'a Backoff,
     /// Pods by node: the bound ones first, and of those the oldest.
-    by_node: BTreeMap<&'a str, Vec<&'a Pod>>,
+    by_node: BTreeMap<&'a str, Vec<&'a CachedPod>>,
     /// Hash of the present template.
     hash: &'a str,
     /// Hashes of the revisions that have another template and another generation.
@@ -87,7 +89,7 @@ struct Plan<'a> {
 struct Changes<'a> {
     /// The nodes that get a pod.
     creates: Vec<&'a str>,
-    deletes: Vec<&'a Pod>,
+    deletes: Vec<&'a CachedPod>,
     /// Events and requeues.
     notes: Vec<Action>,
 }
@@ -99,7 +101,7 @@ pub fn reconcile(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
     backoff.expire(&observed.set, observed.now);
     let actions = decide(observed, backoff);
 
-    for pod in observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Failed)) {
+    for pod in observed.pods.iter().filter(|pod| pod.status.phase == Some(PodPhase::Failed)) {
         if let Some(node) = node_of(pod)
             && actions.contains(&Action::delete(&**pod))
         {
@@ -159,30 +161,29 @@ fn decide(observed: &Observed, backoff: &Backoff) -> Vec<Action> {
     actions
 }
 
-fn by_node(owned: &[Arc<Pod>]) -> BTreeMap<&str, Vec<&Pod>> {
-    let mut by_node: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
+fn by_node(owned: &[Arc<CachedPod>]) -> BTreeMap<&str, Vec<&CachedPod>> {
+    let mut by_node: BTreeMap<&str, Vec<&CachedPod>> = BTreeMap::new();
     for pod in owned {
         // A deleted pod that has terminated uses nothing on its node, however long a finalizer keeps it.
-        let is_gone = pods::is_terminated(pod) && meta::is_deleting(&**pod);
+        let is_gone = pod.is_terminated() && meta::is_deleting(&**pod);
         if !is_gone && let Some(node) = node_of(pod) {
             by_node.entry(node).or_default().push(pod);
         }
     }
 
     for here in by_node.values_mut() {
-        here.sort_by_key(|&pod| (pods::node_name(pod).is_empty(), meta::created(pod), meta::name(pod)));
+        here.sort_by_key(|&pod| (!pod.is_bound(), meta::created(pod), meta::name(pod)));
     }
     by_node
 }
 
 /// The node a pod is on, or is meant for while it waits for the scheduler.
-fn node_of(pod: &Pod) -> Option<&str> {
-    let bound = pods::node_name(pod);
-    if !bound.is_empty() {
-        return Some(bound);
+fn node_of(pod: &CachedPod) -> Option<&str> {
+    if pod.is_bound() {
+        return Some(&pod.node_name);
     }
 
-    let affinity = pod.spec.as_ref()?.affinity.as_ref()?.node_affinity.as_ref()?;
+    let affinity = pod.spec.affinity.as_ref()?.node_affinity.as_ref()?;
     let required = affinity.required_during_scheduling_ignored_during_execution.as_ref()?;
     let mut fields = required.node_selector_terms.iter().flat_map(|term| term.match_fields.iter().flatten());
     fields.find(|field| field.operator == "In")?.values.as_ref()?.first().map(String::as_str)
@@ -215,15 +216,26 @@ fn wants(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     (selected && run, selected && stay)
 }
 
-fn daemon_tolerations(host_network: bool) -> Vec<Toleration> {
-    let tolerate = |(key, effect): (&str, &str)| Toleration {
-        key: Some(key.to_owned()),
-        operator: Some("Exists".to_owned()),
-        effect: Some(effect.to_owned()),
-        ..Toleration::default()
-    };
-    let network = host_network.then_some(("node.kubernetes.io/network-unavailable", "NoSchedule"));
-    TOLERATED.into_iter().chain(network).map(tolerate).collect()
+/// Whether an update of a node changes if the set's pod runs or stays there.
+#[must_use]
+pub fn changes_placement(set: &DaemonSet, old: &Node, new: &Node) -> bool {
+    set.spec.as_ref().is_some_and(|spec| wants(spec, old) != wants(spec, new))
+}
+
+fn daemon_tolerations(host_network: bool) -> &'static [Toleration] {
+    // Built once, since every reconcile needs them for every node.
+    static ALL: LazyLock<Vec<Toleration>> = LazyLock::new(|| {
+        let tolerate = |(key, effect): (&str, &str)| Toleration {
+            key: Some(key.to_owned()),
+            operator: Some("Exists".to_owned()),
+            effect: Some(effect.to_owned()),
+            ..Toleration::default()
+        };
+        let network = ("node.kubernetes.io/network-unavailable", "NoSchedule");
+        TOLERATED.into_iter().chain([network]).map(tolerate).collect()
+    });
+
+    &ALL[..TOLERATED.len() + usize::from(host_network)]
 }
 
 fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Action {
@@ -239,7 +251,7 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
     let tolerations = body.tolerations.get_or_insert_default();
     // A time limit in the template would still evict the pod.
     tolerations.retain(|given| !own.contains(&Toleration { toleration_seconds: None, ..given.clone() }));
-    tolerations.extend(own);
+    tolerations.extend_from_slice(own);
 
     let field = NodeSelectorRequirement {
         key: "metadata.name".to_owned(),
@@ -261,26 +273,26 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
 }
 
 impl<'a> Plan<'a> {
-    fn pods_on(&self, node: &str) -> &[&'a Pod] {
+    fn pods_on(&self, node: &str) -> &[&'a CachedPod] {
         self.by_node.get(node).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// The node's pods that are not being deleted.
-    fn staying_on(&self, node: &str) -> Vec<&'a Pod> {
+    fn staying_on(&self, node: &str) -> Vec<&'a CachedPod> {
         self.pods_on(node).iter().copied().filter(|pod| !meta::is_deleting(*pod)).collect()
     }
 
-    fn availability(&self, pod: &Pod) -> Availability {
+    fn availability(&self, pod: &CachedPod) -> Availability {
         pods::availability(pod, self.spec.min_ready_seconds.unwrap_or(0), self.observed.now)
     }
 
-    fn is_available(&self, pod: &Pod) -> bool {
+    fn is_available(&self, pod: &CachedPod) -> bool {
         self.availability(pod) == Availability::Available
     }
 
     /// Whether the pod has the present template. Its generation counts too, because a template's hash changes with the
     /// controller's version; but not against its revision, because older releases put another number into that label.
-    fn is_updated(&self, pod: &Pod) -> bool {
+    fn is_updated(&self, pod: &CachedPod) -> bool {
         let hash = meta::label(pod, REVISION_LABEL);
         let generation = meta::annotation(&*self.observed.set, TEMPLATE_GENERATION);
         let has_generation = generation.is_some() && meta::label(pod, GENERATION_LABEL) == generation;
@@ -295,9 +307,9 @@ impl<'a> Plan<'a> {
         }
 
         // Pods that are bound to a deleted node are left to the pod garbage collector.
-        let names: BTreeSet<&str> = self.observed.nodes.iter().map(|node| meta::name(&**node)).collect();
+        let names: HashSet<&str> = self.observed.nodes.iter().map(|node| meta::name(&**node)).collect();
         for node in self.by_node.keys().filter(|node| !names.contains(**node)) {
-            changes.deletes.extend(self.staying_on(node).into_iter().filter(|pod| pods::node_name(pod).is_empty()));
+            changes.deletes.extend(self.staying_on(node).into_iter().filter(|pod| !pod.is_bound()));
         }
         changes
     }
@@ -319,11 +331,11 @@ impl<'a> Plan<'a> {
         }
 
         // The first pod stays; while surging, the first updated one and the first of the others.
-        let mut old: Option<&'a Pod> = None;
-        let mut new: Option<&'a Pod> = None;
+        let mut old: Option<&'a CachedPod> = None;
+        let mut new: Option<&'a CachedPod> = None;
         for pod in staying {
             let kept = if surges && self.is_updated(pod) { &mut new } else { &mut old };
-            if pods::is_terminated(pod) {
+            if pod.is_terminated() {
                 self.remove_terminated(pod, name, changes);
             } else if kept.is_some() {
                 changes.deletes.push(pod);
@@ -339,9 +351,9 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn remove_terminated(&self, pod: &'a Pod, node: &str, changes: &mut Changes<'a>) {
+    fn remove_terminated(&self, pod: &'a CachedPod, node: &str, changes: &mut Changes<'a>) {
         let now = self.observed.now;
-        let has_failed = PodPhase::of(pod) == Some(PodPhase::Failed);
+        let has_failed = pod.status.phase == Some(PodPhase::Failed);
         if has_failed && let Some(after) = pods::stays_for(pod, now).max(self.backoff.remaining(node, pod, now)) {
             changes.notes.push(Action::Wake { after });
             return;

@@ -14,14 +14,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
+use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
 use xebec_api::typed::enums::NamespaceConditionType;
+use xebec_cached_pod::CachedPod;
 
 use crate::{
     Failure,
     action::Action,
     internal::job::{INDEX_FAILURES, is_tracked},
-    meta, pods,
+    meta,
     resource::Resource,
 };
 
@@ -117,10 +118,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 
 /// The failure to report when pods outlast their grace period although no finalizer holds them: their kubelet has not stopped them.
 #[must_use]
-pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure> {
-    let left = observed.remaining.iter().find(|left| left.resource == Resource::of::<Pod>())?;
-    let running = cached.iter().filter(|pod| !pods::is_terminated(pod));
-    let grace = running.filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds).max();
+pub fn overdue_pods(observed: &Observed, cached: &[Arc<CachedPod>]) -> Option<Failure> {
+    let left = observed.remaining.iter().find(|left| left.resource == Resource::of::<CachedPod>())?;
+    let running = cached.iter().filter(|pod| !pod.is_terminated());
+    let grace = running.filter_map(|pod| pod.spec.termination_grace_period_seconds).max();
     // Finished pods have no grace period, but are not overdue before they are deleted.
     let grace = grace.or((left.deleting == left.count).then_some(0))?;
     let due = meta::after_seconds(observed.namespace.metadata.deletion_timestamp.as_ref()?.0, grace);
@@ -133,12 +134,11 @@ pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure>
 /// Deletes the Jobs ahead of their turn if only they keep the last pods. With `backoffLimitPerIndex`, a failed pod keeps its
 /// finalizer until it is replaced, and a terminating namespace admits no replacement.
 #[must_use]
-pub fn release_job_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Action> {
+pub fn release_job_pods(observed: &Observed, cached: &[Arc<CachedPod>]) -> Option<Action> {
     let jobs = observed.remaining.iter().find(|left| left.resource == Resource::of::<Job>())?;
     let awaits_replacement =
-        |pod: &Pod| meta::is_deleting(pod) && is_tracked(pod) && meta::annotation(pod, INDEX_FAILURES).is_some();
-    let is_stuck =
-        cached.iter().all(|pod| pods::is_terminated(pod)) && cached.iter().any(|pod| awaits_replacement(pod));
+        |pod: &CachedPod| meta::is_deleting(pod) && is_tracked(pod) && meta::annotation(pod, INDEX_FAILURES).is_some();
+    let is_stuck = cached.iter().all(|pod| pod.is_terminated()) && cached.iter().any(|pod| awaits_replacement(pod));
 
     let namespace = meta::name(&*observed.namespace).to_owned();
     (is_stuck && jobs.deleting < jobs.count).then(|| Action::DeleteAll { resource: jobs.resource.clone(), namespace })
@@ -252,7 +252,7 @@ fn status(observed: &Observed, deletion_failure: Option<String>) -> NamespaceSta
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{Pod, Secret};
+    use k8s_openapi::api::core::v1::Secret;
     use serde_json::json;
 
     use super::*;
@@ -321,9 +321,9 @@ mod tests {
 
     #[test]
     fn pods_go_before_everything_else() {
-        let both = vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<Pod>(), 0)];
+        let both = vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<CachedPod>(), 0)];
         assert_eq!(settle(observed(both)), ["delete all pods in a", "wake after 15s"]);
-        let waiting = vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<Pod>(), 2)];
+        let waiting = vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<CachedPod>(), 2)];
         assert_eq!(settle(observed(waiting)), ["wake after 15s"]);
         let rest = vec![left(Resource::of::<Secret>(), 0)];
         assert_eq!(settle(observed(rest)), ["delete all secrets in a", "wake after 15s"]);
@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn the_status_says_whether_deleting_the_content_failed() {
-        let mut seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
+        let mut seen = observed(vec![left(Resource::of::<CachedPod>(), 2)]);
         let failure = Failure { reason: "FailedDelete", message: "denied".into() };
         for (failure, expected) in [(None, "False"), (Some(failure), "True")] {
             seen.failure = failure;
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn content_is_not_reported_while_pods_are_left() {
-        let seen = observed(vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<Pod>(), 2)]);
+        let seen = observed(vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<CachedPod>(), 2)]);
         assert!(status(&seen, None).conditions.unwrap().iter().all(|condition| condition.status == "False"));
     }
 
@@ -401,7 +401,7 @@ mod tests {
             (0, "Failed", None, true),
             (30, "Running", Some("example.com/hold"), false),
         ] {
-            let mut seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
+            let mut seen = observed(vec![left(Resource::of::<CachedPod>(), 2)]);
             seen.remaining[0].finalizers.extend(finalizer.map(|name: &str| (name.to_owned(), 1)));
             seen.now = meta::after_seconds("2026-01-01T00:00:00Z".parse().unwrap(), seconds);
             let pod = json!({ "spec": { "terminationGracePeriodSeconds": 30 }, "status": { "phase": phase } });

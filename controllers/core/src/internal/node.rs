@@ -8,22 +8,27 @@
 //! - `NoSchedule` taints follow the conditions at once. `NoExecute` taints are added only when `zones` permits, because
 //!   many nodes that fail together more likely mean a network fault.
 //! - A running eviction timer is kept, so that a node that alternates between the two taints does not restart it.
-//! - Taints and pod conditions are replaced as whole lists, so those patches carry the resourceVersion.
+//! - Patches of taints and of pod conditions carry the resourceVersion, so that they undo no write of a kubelet.
 
 mod zones;
 
 use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint, Toleration};
 use serde_json::{Value, json};
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType, PodConditionType};
 pub use xebec_api::typed::taint::tolerates;
+use xebec_cached_pod::CachedPod;
 
 pub use self::zones::{EvictionLimiter, EvictionLimits, ZoneStates};
 use crate::{
     action::{Action, Target},
-    meta, pods,
+    internal::{
+        pod_conditions::{with_disruption, with_fields},
+        pods,
+    },
+    meta,
 };
 
 /// Taint of a node that reports it is not ready.
@@ -65,7 +70,7 @@ pub struct Observed {
     /// What may happen to its `NoExecute` taint, by the state of its zone.
     pub eviction: Eviction,
     /// Pods bound to the node.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// The current time; the core reads no clock.
     pub now: Timestamp,
 }
@@ -263,18 +268,14 @@ fn taint(observed: &Observed) -> Option<Action> {
     })
 }
 
-fn mark_not_ready(pod: &Pod, now: Timestamp) -> Action {
-    let mut conditions: Vec<PodCondition> =
-        pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    for condition in conditions.iter_mut().filter(|condition| PodConditionType::Ready.is(&condition.type_)) {
-        condition.status = ConditionStatus::False.to_string();
-        condition.last_transition_time = Some(meta::wire_time(now));
-    }
+fn mark_not_ready(pod: &CachedPod, now: Timestamp) -> Action {
+    let fields = json!({ "status": ConditionStatus::False.as_str(), "lastTransitionTime": meta::wire_time(now) });
+    let conditions = with_fields(pod, PodConditionType::Ready, fields);
     patch_pod_status(pod, json!({ "conditions": conditions }))
 }
 
-/// Patches the status at the cached version. A merge patch replaces all conditions, and would undo another's write.
-pub(crate) fn patch_pod_status(pod: &Pod, status: Value) -> Action {
+/// Patches the status at the cached version, so that it cannot undo another's write.
+pub(crate) fn patch_pod_status(pod: &CachedPod, status: Value) -> Action {
     let metadata = json!({ "uid": pod.metadata.uid, "resourceVersion": pod.metadata.resource_version });
     let body = json!({ "metadata": metadata, "status": status });
     Action::Patch { target: Target::of(pod), subresource: Some("status"), body }
@@ -284,7 +285,7 @@ pub(crate) fn patch_pod_status(pod: &Pod, status: Value) -> Action {
 #[derive(Debug)]
 pub struct EvictionObserved {
     /// The pod to reconcile, as cached.
-    pub pod: Arc<Pod>,
+    pub pod: Arc<CachedPod>,
     /// The node's taints, each with the time at which this process first observed it. `timeAdded` may be from a skewed clock,
     /// and upstream's taint manager ignores it too.
     pub taints: Vec<(Taint, Timestamp)>,
@@ -310,8 +311,8 @@ pub fn evict(observed: &EvictionObserved) -> Vec<Action> {
     }
 
     // A kubelet would write its own reason again.
-    let target = PodConditionType::DisruptionTarget.find_true(pod);
-    let reason = target.and_then(|target| target.reason.as_deref());
+    let target = pod.true_condition(PodConditionType::DisruptionTarget);
+    let reason = target.map(|target| &*target.reason);
     let mut actions = Vec::new();
     if !matches!(reason, Some(EVICTION_REASON | "TerminationByKubelet")) {
         let message = "Taint manager: deleting due to NoExecute taint";
@@ -331,7 +332,7 @@ pub fn evict(observed: &EvictionObserved) -> Vec<Action> {
 #[must_use]
 pub fn time_to_eviction(observed: &EvictionObserved) -> Option<Duration> {
     let pod = &*observed.pod;
-    let tolerations: &[Toleration] = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
+    let tolerations: &[Toleration] = pod.spec.tolerations.as_deref().unwrap_or_default();
 
     let mut deadlines = Vec::new();
     for (taint, since) in observed.taints.iter().filter(|(taint, _)| taint.effect == NO_EXECUTE) {
@@ -349,34 +350,10 @@ pub fn time_to_eviction(observed: &EvictionObserved) -> Option<Duration> {
 }
 
 /// When the pod came to its node, rounded up: the API stores whole seconds.
-fn bound_at(pod: &Pod) -> Timestamp {
-    let scheduled =
-        PodConditionType::PodScheduled.find(pod).and_then(|scheduled| scheduled.last_transition_time.as_ref());
+fn bound_at(pod: &CachedPod) -> Timestamp {
+    let scheduled = pod.condition(PodConditionType::PodScheduled).and_then(|scheduled| scheduled.last_transition_time);
     let created = meta::created(pod);
-    meta::after_seconds(scheduled.map_or(created, |time| time.0.max(created)), 1)
-}
-
-/// The pod's conditions, with `DisruptionTarget` set.
-pub(crate) fn with_disruption(pod: &Pod, now: Timestamp, reason: &str, message: &str) -> Vec<PodCondition> {
-    let new = PodCondition {
-        type_: PodConditionType::DisruptionTarget.to_string(),
-        status: ConditionStatus::True.to_string(),
-        reason: Some(reason.to_owned()),
-        message: Some(message.to_owned()),
-        observed_generation: pod.metadata.generation,
-        last_transition_time: Some(meta::wire_time(now)),
-        last_probe_time: None,
-    };
-
-    let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    match conditions.iter_mut().find(|old| old.type_ == new.type_) {
-        Some(old) if old.status == new.status => {
-            *old = PodCondition { last_transition_time: old.last_transition_time.take(), ..new };
-        }
-        Some(old) => *old = new,
-        None => conditions.push(new),
-    }
-    conditions
+    meta::after_seconds(scheduled.map_or(created, |time| time.max(created)), 1)
 }
 
 #[cfg(test)]

@@ -3,44 +3,79 @@
 
 use k8s_openapi::{
     api::{
-        core::v1::{Namespace, Pod},
+        core::v1::Namespace,
         networking::v1::{NetworkPolicy, NetworkPolicyPeer},
     },
     apimachinery::pkg::util::intstr::IntOrString,
 };
 use xebec_api::typed::enums::PodConditionType;
+use xebec_cached_pod::CachedPod;
 
-use crate::{meta, pods, selector};
+use crate::{internal::pods, meta, selector};
 
-/// Whether an update can change how a ReplicaSet counts the pod.
+/// Whether an update can change how a ReplicaSet or a disruption budget counts the pod.
 #[must_use]
-pub fn affects_replicas(old: &Pod, new: &Pod) -> bool {
-    let ready_since = |pod| PodConditionType::Ready.find_true(pod).map(|ready| &ready.last_transition_time);
+pub fn affects_replicas(old: &CachedPod, new: &CachedPod) -> bool {
+    let ready_since =
+        |pod: &CachedPod| pod.true_condition(PodConditionType::Ready).map(|ready| ready.last_transition_time);
 
     old.metadata.uid != new.metadata.uid
         || old.metadata.labels != new.metadata.labels
         || old.metadata.owner_references != new.metadata.owner_references
         || meta::is_deleting(old) != meta::is_deleting(new)
-        || pods::is_terminated(old) != pods::is_terminated(new)
+        || old.is_terminated() != new.is_terminated()
         || ready_since(old) != ready_since(new)
+}
+
+/// Whether an update concerns the pod's StatefulSet, which also reads the phase, and why a pod has terminated.
+#[must_use]
+pub fn affects_stateful_set(old: &CachedPod, new: &CachedPod) -> bool {
+    old.status.phase != new.status.phase || new.is_terminated() || affects_replicas(old, new)
+}
+
+/// Whether an update concerns the pod's DaemonSet, which also reads the node that it has or is meant for.
+#[must_use]
+pub fn affects_daemon_set(old: &CachedPod, new: &CachedPod) -> bool {
+    old.node_name != new.node_name
+        || old.spec.affinity != new.spec.affinity
+        || new.is_terminated()
+        || affects_replicas(old, new)
+}
+
+/// Whether an update concerns the pod's Job. A failure policy may read any condition of a pod that is no longer active.
+#[must_use]
+pub fn affects_job(old: &CachedPod, new: &CachedPod) -> bool {
+    let restarts = |pod: &CachedPod| -> i64 {
+        let containers = pod.status.containers.iter().chain(&pod.status.init_containers);
+        containers.map(|container| i64::from(container.restart_count)).sum()
+    };
+
+    !pods::is_active(new)
+        || old.status.phase != new.status.phase
+        || old.metadata.finalizers != new.metadata.finalizers
+        || old.metadata.annotations != new.metadata.annotations
+        || restarts(old) != restarts(new)
+        || affects_replicas(old, new)
 }
 
 /// Whether an update can change the pod's entry among a Service's endpoints.
 #[must_use]
-pub fn affects_endpoints(old: &Pod, new: &Pod) -> bool {
-    let [before, after] = [old, new].map(|pod| pod.status.as_ref().map(|status| (&status.pod_ip, &status.pod_ips)));
-    before != after || pods::node_name(old) != pods::node_name(new) || affects_replicas(old, new)
+pub fn affects_endpoints(old: &CachedPod, new: &CachedPod) -> bool {
+    old.status.pod_ip != new.status.pod_ip
+        || old.status.pod_ips != new.status.pod_ips
+        || old.node_name != new.node_name
+        || affects_replicas(old, new)
 }
 
 /// Whether the pod has an address, without which it is no endpoint.
 #[must_use]
-pub fn has_address(pod: &Pod) -> bool {
-    pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some() || status.pod_ips.is_some())
+pub fn has_address(pod: &CachedPod) -> bool {
+    pod.status.pod_ip.is_some() || !pod.status.pod_ips.is_empty()
 }
 
 /// Whether a policy's resolved rules may have the addresses of a pod. `namespace` is the pod's, if it is cached.
 #[must_use]
-pub fn may_be_peer(policy: &NetworkPolicy, pod: &Pod, namespace: Option<&Namespace>) -> bool {
+pub fn may_be_peer(policy: &NetworkPolicy, pod: &CachedPod, namespace: Option<&Namespace>) -> bool {
     let Some(spec) = &policy.spec else { return false };
     let selects = |peer: &NetworkPolicyPeer| {
         let in_namespace = match &peer.namespace_selector {
@@ -68,7 +103,7 @@ mod tests {
 
     #[test]
     fn only_what_a_controller_reads_concerns_it() {
-        let old = parse::<Pod>(json!({ "status": {} }));
+        let old = parse::<CachedPod>(json!({ "status": {} }));
         for (new, of_replicas, of_endpoints) in [
             (
                 json!({ "status": { "phase": "Running", "conditions": [{ "type": "Ready", "status": "False" }] } }),
@@ -81,16 +116,31 @@ mod tests {
             (json!({ "status": {}, "metadata": { "labels": { "a": "b" } } }), true, true),
             (json!({ "status": {}, "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } }), true, true),
         ] {
-            let pod = parse::<Pod>(new.clone());
+            let pod = parse::<CachedPod>(new.clone());
             assert_eq!(affects_replicas(&old, &pod), of_replicas, "{new}");
             assert_eq!(affects_endpoints(&old, &pod), of_endpoints, "{new}");
         }
     }
 
     #[test]
+    fn stateful_sets_daemon_sets_and_jobs_each_read_more_than_a_replica_set() {
+        for (new, expected) in [
+            (json!({ "status": { "podIP": "10.0.0.1", "containerStatuses": [{}] } }), [false, false, false]),
+            (json!({ "status": { "phase": "Running" } }), [true, false, true]),
+            (json!({ "spec": { "nodeName": "n" } }), [false, true, false]),
+            (json!({ "status": { "containerStatuses": [{ "restartCount": 1 }] } }), [false, false, true]),
+            (json!({ "metadata": { "finalizers": ["a"] } }), [false, false, true]),
+        ] {
+            let pod = parse::<CachedPod>(new.clone());
+            let filters = [affects_stateful_set, affects_daemon_set, affects_job];
+            assert_eq!(filters.map(|affects| affects(&CachedPod::default(), &pod)), expected, "{new}");
+        }
+    }
+
+    #[test]
     fn a_policy_is_concerned_by_its_peers_and_by_named_ports() {
         let labelled = |value: &str| json!({ "matchLabels": { "k": value } });
-        let pod = parse::<Pod>(json!({ "metadata": { "namespace": "a", "labels": { "k": "pod" } } }));
+        let pod = parse::<CachedPod>(json!({ "metadata": { "namespace": "a", "labels": { "k": "pod" } } }));
         let namespace = parse::<Namespace>(json!({ "metadata": { "labels": { "k": "namespace" } } }));
 
         for (home, rule, expected) in [

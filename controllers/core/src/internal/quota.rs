@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::core::v1::{ContainerStatus, Pod, ResourceQuota, ResourceQuotaStatus},
+    api::core::v1::{ResourceQuota, ResourceQuotaStatus},
     apimachinery::pkg::api::resource::Quantity as WireQuantity,
 };
 use serde_json::{Map, Value, json};
@@ -21,10 +21,11 @@ use xebec_api::internal::Accounting;
 use xebec_api::pod_resources::{Amounts, add, amounts};
 use xebec_api::quota::{count_name, ends_using, limits};
 use xebec_api::{GroupResource, Quantity, quantity::Format};
+use xebec_cached_pod::{CachedPod, ContainerAllocation};
 
 use crate::{
     action::{Action, Target},
-    meta, pods,
+    meta,
     resource::Resource,
 };
 
@@ -93,15 +94,13 @@ pub fn is_outdated(quota: &ResourceQuota) -> bool {
 
 /// Whether an update of a pod may free quota: it ends, leaves the `NotTerminating` scope, has been resized, or names its extended claim.
 #[must_use]
-pub fn may_use_less(old: &Pod, new: &Pod) -> bool {
-    let deadline = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
-    let names_claim =
-        |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
-    let mut containers = container_statuses(old).zip(container_statuses(new));
+pub fn may_use_less(old: &CachedPod, new: &CachedPod) -> bool {
+    let names_claim = |pod: &CachedPod| pod.allocation.extended_resource_claim.is_some();
+    let mut containers = allocations(old).zip(allocations(new));
 
-    pods::is_terminated(old) != pods::is_terminated(new)
+    old.is_terminated() != new.is_terminated()
         || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
-        || deadline(old) != deadline(new)
+        || old.spec.active_deadline_seconds != new.spec.active_deadline_seconds
         || names_claim(old) != names_claim(new)
         || old.metadata.generation != new.metadata.generation
         || containers.any(|(old, new)| {
@@ -110,10 +109,8 @@ pub fn may_use_less(old: &Pod, new: &Pod) -> bool {
         })
 }
 
-fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
-    pod.status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses).flatten())
+fn allocations(pod: &CachedPod) -> impl Iterator<Item = &ContainerAllocation> {
+    pod.allocation.containers.iter().chain(&pod.allocation.init_containers)
 }
 
 impl Observed {
@@ -222,12 +219,14 @@ mod tests {
             unlisted: Vec::new(),
             classes: Vec::new(),
         };
+
         let actions = reconcile(&observed);
         let shown: Vec<_> = actions.iter().map(ToString::to_string).collect();
         assert_eq!(shown, ["update resourcequotas a/q status", "wake after 30s", "wake after 15s"]);
         let Action::Update { body, .. } = &actions[0] else { panic!("an update") };
         assert_eq!(body["status"]["used"], json!({ "pods": "2", "requests.cpu": "200m", "secrets": "3" }));
         assert_eq!(body["metadata"]["resourceVersion"], "7");
+
         observed.quota = body.clone();
         assert!(reconcile(&observed).iter().all(|action| matches!(action, Action::Wake { .. })));
     }
@@ -269,7 +268,9 @@ mod tests {
     fn a_deadline_or_a_resize_causes_a_recount() {
         let pod = |deadline: Option<i64>, cpu: &str| {
             let status = json!({ "containerStatuses": [{ "resources": { "requests": { "cpu": cpu } } }] });
-            crate::testing::parse::<Pod>(json!({ "spec": { "activeDeadlineSeconds": deadline }, "status": status }))
+            crate::testing::parse::<CachedPod>(
+                json!({ "spec": { "activeDeadlineSeconds": deadline }, "status": status }),
+            )
         };
         for (deadline, cpu, recounts) in [(None, "2", false), (Some(5), "2", true), (None, "1", true)] {
             assert_eq!(may_use_less(&pod(None, "2"), &pod(deadline, cpu)), recounts);

@@ -135,8 +135,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        internal::deployment::template_hash,
-        pods, set_revision,
+        internal::{deployment::template_hash, pods},
+        set_revision,
         testing::{parse, written},
     };
 

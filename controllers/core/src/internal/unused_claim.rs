@@ -9,16 +9,17 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
-    core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition, Pod},
+    core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition},
     rbac::v1::ClusterRole,
 };
 use xebec_api::typed::{
     enums::{ClaimPhase, ConditionStatus},
     volume::is_ephemeral_of,
 };
+use xebec_cached_pod::CachedPod;
 
 use super::attach_detach::needs_volumes;
-use crate::{Action, meta, protection};
+use crate::{Action, internal::protection, meta};
 
 /// The role that [`is_on`] reads.
 pub const ROLE: &str = "system:controller:pvc-protection-controller";
@@ -35,7 +36,7 @@ pub fn is_on(role: &ClusterRole) -> bool {
 
 /// Sets the condition if it is missing or wrong. `pods` are at least those of the namespace that name the claim.
 #[must_use]
-pub fn reconcile(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Option<Action> {
+pub fn reconcile(claim: &PersistentVolumeClaim, pods: &[Arc<CachedPod>], now: Timestamp) -> Option<Action> {
     // The status of a pending claim is the binder's.
     if meta::is_deleting(claim) || ClaimPhase::of(claim) != Some(ClaimPhase::Bound) {
         return None;
@@ -75,13 +76,13 @@ mod tests {
     use super::*;
     use crate::testing::{parse, written};
 
-    fn pod(phase: &str) -> Arc<Pod> {
+    fn pod(phase: &str) -> Arc<CachedPod> {
         let volumes = json!([{ "name": "v", "persistentVolumeClaim": { "claimName": "c" } }]);
         parse(json!({ "spec": { "volumes": volumes }, "status": { "phase": phase } }))
     }
 
     /// The claim that is written, if one is.
-    fn step(claim: &Value, pods: &[Arc<Pod>]) -> Option<Value> {
+    fn step(claim: &Value, pods: &[Arc<CachedPod>]) -> Option<Value> {
         let action = reconcile(&parse::<PersistentVolumeClaim>(claim.clone()), pods, Timestamp::UNIX_EPOCH)?;
         Some(written(&[action]).clone())
     }

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::LabelSelector};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, cache::Cached};
 use xebec_controllers_core::{
     Failure,
-    internal::{deployment, pod_changes::affects_replicas},
+    internal::{
+        deployment,
+        pod_changes::affects_replicas,
+        replicaset::{self, Replicating},
+    },
     meta::{self, Object},
-    replicaset::{self, Replicating},
     selector,
 };
 
@@ -95,13 +99,15 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.pods.on_change(move |change| {
-            let (Some(pod), None) = (&change.old, &change.new) else { return };
+            let (true, Some(pod), None) = (queue.is_open(), &change.old, &change.new) else { return };
             let (Some(set), Some(informers)) = (owner_key(&**pod, "ReplicaSet"), informers.upgrade()) else {
                 return;
             };
 
             let owner = informers.replica_sets.get(&set).and_then(|set| owner_key(&*set, "Deployment"));
-            if let Some(owner) = owner {
+            if let Some(owner) = owner
+                && informers.deployments.get(&owner).is_some_and(|found| deployment::waits_for_pods(&found))
+            {
                 queue.add(owner);
             }
         });
@@ -138,7 +144,7 @@ fn observe_pods<O: Replicating>(
 }
 
 /// Pods of the other ReplicaSets of the same Deployment.
-fn siblings(informers: &Informers, set: &k8s_openapi::api::apps::v1::ReplicaSet) -> Vec<Arc<Pod>> {
+fn siblings(informers: &Informers, set: &k8s_openapi::api::apps::v1::ReplicaSet) -> Vec<Arc<CachedPod>> {
     let Some(owner) = meta::controller_of(&set.metadata) else { return Vec::new() };
     let sets = informers.replica_sets.indexed(CONTROLLER, &owner.uid);
     let others = sets.iter().filter(|other| meta::uid(&***other) != meta::uid(set));
@@ -149,7 +155,7 @@ fn siblings(informers: &Informers, set: &k8s_openapi::api::apps::v1::ReplicaSet)
 pub(super) fn wake_by_pods<K: Cached + Object>(
     context: &Arc<Context>,
     queue: &WorkQueue,
-    matters: fn(&Pod, &Pod) -> bool,
+    matters: fn(&CachedPod, &CachedPod) -> bool,
     owners: fn(&Informers) -> &Arc<Informer<K>>,
     selector_of: fn(&K) -> Option<LabelSelector>,
 ) {

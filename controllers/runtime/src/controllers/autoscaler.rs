@@ -13,7 +13,7 @@ use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
     internal::autoscaler::{self, Scale},
-    meta, pods,
+    meta,
 };
 
 use super::synced;
@@ -63,14 +63,17 @@ async fn look(
 
     let selector = scale.as_ref().ok().and_then(|scale| scale.body["status"]["selector"].as_str());
     let selector = selector.and_then(|text| LabelSelector::parse(text).ok()).filter(|selector| !selector.is_empty());
-    let mut pods = context.informers.pods_with(&key.namespace, selector.as_ref().map(exact_labels).as_ref());
+    let mut pods = match &selector {
+        Some(selector) => context.informers.pods_with(&key.namespace, Some(&exact_labels(selector))),
+        None => Vec::new(),
+    };
     pods.retain(|pod| {
         let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
         selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()))
     });
 
     let nodes: BTreeSet<String> =
-        pods.iter().map(|pod| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty()).collect();
+        pods.iter().map(|pod| pod.node_name.clone()).filter(|node| !node.is_empty()).collect();
     let readings =
         stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
     let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;

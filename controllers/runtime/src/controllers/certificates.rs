@@ -29,7 +29,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::USER,
+    indexes::{SIGNER, USER},
 };
 
 /// The ClusterTrustBundle with the CA of the API servers, while that kind is stable. Its one key is the signer.
@@ -50,7 +50,9 @@ pub(crate) static TRUST_BUNDLE: Controller = Controller {
     decide: Decide::Cached(|context, _, _| {
         let bundles = &context.informers.trust_bundles;
         match &context.settings.root_ca {
-            Some(root_ca) if bundles.is_served() => trust_bundle::reconcile(root_ca, &bundles.objects.list()),
+            Some(root_ca) if bundles.is_served() => {
+                trust_bundle::reconcile(root_ca, &bundles.objects.indexed(SIGNER, trust_bundle::SIGNER))
+            }
             _ => Vec::new(),
         }
     }),
@@ -90,13 +92,16 @@ async fn sync(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
         now: Timestamp::now(),
     };
 
-    for subresource in csr::access_reviews(&observed) {
+    let reviews = csr::access_reviews(&observed);
+    for subresource in reviews {
         if may_create(executor, &observed.request.spec, subresource).await? {
             observed.allowed = Some(subresource);
             break;
         }
     }
-    if observed.node.is_some() && csr::is_pending(&observed.request) {
+
+    // A client certificate has no SANs, and its review alone decides: its renewal need not read all nodes and Services.
+    if reviews.is_empty() && observed.node.is_some() && csr::is_pending(&observed.request) {
         observed.reserved = reserved(context);
     }
 

@@ -13,7 +13,7 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
-    indexes::SERVICE,
+    indexes::{FEATURE, LOAD_BALANCED, SERVICE},
     work_queue::WorkQueue,
 };
 
@@ -47,7 +47,7 @@ pub(crate) static SERVICES: Controller = Controller {
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
         let Some(provider) = provider(context) else { return Vec::new() };
-        cloud::reconcile_services(&context.informers.services.list(), &provider)
+        cloud::reconcile_services(&context.informers.services.indexed(FEATURE, LOAD_BALANCED), &provider)
     }),
     concurrent: false,
 };
@@ -60,8 +60,13 @@ pub(crate) static NODE_LOAD_BALANCER: Controller = Controller {
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
         let all = &context.informers;
+        let services = all.services.indexed(FEATURE, LOAD_BALANCED);
+        if services.is_empty() {
+            return Vec::new();
+        }
+
         let slices_of = |service: &Service| all.slices.indexed(SERVICE, &ObjectKey::of(service).to_string());
-        node_load_balancer::reconcile(&all.services.list(), &all.nodes.list(), slices_of, Timestamp::now())
+        node_load_balancer::reconcile(&services, &all.nodes.list(), slices_of, Timestamp::now())
     }),
     concurrent: false,
 };
@@ -80,7 +85,7 @@ fn wake_node_load_balancer(context: &Arc<Context>, queue: &WorkQueue) {
 
     let queue = queue.clone();
     context.informers.nodes.on_change(move |change| {
-        if change.old.as_deref().and_then(Target::of) != change.new.as_deref().and_then(Target::of) {
+        if queue.is_open() && change.old.as_deref().and_then(Target::of) != change.new.as_deref().and_then(Target::of) {
             queue.add(ObjectKey::cluster(ALL));
         }
     });

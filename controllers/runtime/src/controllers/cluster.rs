@@ -2,9 +2,11 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::{core::v1::Pod, rbac::v1::ClusterRole};
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, Failure, Resource, cluster_role, internal::namespace, meta, service_account};
+use xebec_controllers_core::{
+    Action, Failure, Resource, cluster_role, internal::namespace, meta, selector, service_account,
+};
 
 use super::synced;
 use crate::{
@@ -13,6 +15,7 @@ use crate::{
     engine::{Controller, Decide},
     execute::Executor,
     garbage,
+    indexes::AGGREGATED,
 };
 
 /// Requeue delay for a namespace that was found empty with an outdated list of kinds.
@@ -130,14 +133,11 @@ pub(crate) static AGGREGATION: Controller = Controller {
     synced: synced!(cluster_roles),
     wake: |context, queue| {
         let informers = Arc::downgrade(&context.informers);
-        let queue = queue.clone();
-        context.informers.cluster_roles.on_change(move |_| {
-            let Some(informers) = informers.upgrade() else { return };
-            let all = informers.cluster_roles.list();
-            let aggregated = all.iter().filter(|role| role.aggregation_rule.is_some());
-            for role in aggregated {
-                queue.add(ObjectKey::of(&**role));
-            }
+        context.informers.cluster_roles.feed_with(queue, move |changed| {
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            let mut roles = informers.cluster_roles.indexed(AGGREGATED, AGGREGATED);
+            roles.retain(|role| role.metadata.name == changed.metadata.name || aggregates(role, changed));
+            roles.iter().map(|role| ObjectKey::of(&**role)).collect()
         });
     },
     keys: |context| context.informers.cluster_roles.keys(),
@@ -148,3 +148,8 @@ pub(crate) static AGGREGATION: Controller = Controller {
     }),
     concurrent: true,
 };
+
+fn aggregates(role: &ClusterRole, part: &ClusterRole) -> bool {
+    let mut selectors = role.aggregation_rule.iter().flat_map(|rule| rule.cluster_role_selectors.iter().flatten());
+    selectors.any(|wanted| selector::matches(wanted, part.metadata.labels.as_ref()))
+}

@@ -7,21 +7,19 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use http::Request;
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    core::v1::Pod,
-    resource::v1::{ResourceClaim, ResourceSlice},
-};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource,
     internal::{
         device_taint::{self, Eviction, STATUS_PERIOD},
         later_kinds::DeviceTaintRule,
+        resource_claim::reservations,
     },
     meta::{self, Object},
-    resource_claim::reservations,
 };
 
 use super::synced;
@@ -29,7 +27,7 @@ use crate::{
     context::{Context, DeviceTimer},
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{self, POOL, RESOURCE_CLAIM_USER},
+    indexes::{self, ANY_POOL, POOL, RESOURCE_CLAIM_USER, pool_of},
     informers::Informers,
     work_queue::WorkQueue,
 };
@@ -86,7 +84,7 @@ fn wake_rules(context: &Arc<Context>, queue: &WorkQueue) {
     let weak = Arc::downgrade(informers);
     let rules = queue.clone();
     informers.resource_claims.on_change(move |change| {
-        let Some(informers) = weak.upgrade() else { return };
+        let (true, Some(informers)) = (rules.is_open(), weak.upgrade()) else { return };
         for claim in change.old.iter().chain(&change.new) {
             wake_rules_of(&informers, &rules, claim);
         }
@@ -95,17 +93,16 @@ fn wake_rules(context: &Arc<Context>, queue: &WorkQueue) {
     let weak = Arc::downgrade(informers);
     let rules = queue.clone();
     informers.pods.on_change(move |change| {
-        let (Some(pod), Some(informers)) = (change.new.as_ref().or(change.old.as_ref()), weak.upgrade()) else {
-            return;
-        };
+        let (true, Some(informers)) = (rules.is_open(), weak.upgrade()) else { return };
+        let Some(pod) = change.new.as_ref().or(change.old.as_ref()) else { return };
         for claim in claims_of(&informers, pod) {
             wake_rules_of(&informers, &rules, &claim);
         }
     });
 }
 
-fn wake_rules_of(informers: &Informers, queue: &WorkQueue, claim: &ResourceClaim) {
-    for rule in informers.taint_rules.objects.list() {
+fn wake_rules_of(informers: &Informers, queue: &WorkQueue, claim: &Arc<ResourceClaim>) {
+    for rule in rules_of(informers, std::slice::from_ref(claim)) {
         if device_taint::selects_claim(&rule, claim) {
             queue.add_after(ObjectKey::of(&*rule), STATUS_PERIOD);
         }
@@ -121,15 +118,9 @@ fn holders(claims: &[Arc<ResourceClaim>]) -> Vec<ObjectKey> {
     claims.iter().flat_map(|claim| holders_of(claim)).collect()
 }
 
-fn claims_of(informers: &Informers, pod: &Pod) -> Vec<Arc<ResourceClaim>> {
+fn claims_of(informers: &Informers, pod: &CachedPod) -> Vec<Arc<ResourceClaim>> {
     let keys = reservations::claims_of(pod).into_iter().map(|name| ObjectKey::new(meta::namespace(pod), name));
     keys.filter_map(|key| informers.resource_claims.get(&key)).collect()
-}
-
-/// The [`POOL`] that a rule is limited to.
-fn pool_of(rule: &DeviceTaintRule) -> Option<String> {
-    let selector = rule.spec.device_selector.as_ref()?;
-    Some(indexes::pool_key(selector.driver.as_ref()?, selector.pool.as_ref()?))
 }
 
 fn selected_claims(informers: &Informers, rule: &DeviceTaintRule) -> Vec<Arc<ResourceClaim>> {
@@ -139,9 +130,19 @@ fn selected_claims(informers: &Informers, rule: &DeviceTaintRule) -> Vec<Arc<Res
     claims
 }
 
+fn allocated_pools(claims: &[Arc<ResourceClaim>]) -> BTreeSet<String> {
+    claims.iter().flat_map(|claim| indexes::by_allocated_pool(claim)).collect()
+}
+
 fn slices_of(informers: &Informers, claims: &[Arc<ResourceClaim>]) -> Vec<Arc<ResourceSlice>> {
-    let pools: BTreeSet<String> = claims.iter().flat_map(|claim| indexes::by_allocated_pool(claim)).collect();
-    pools.iter().flat_map(|pool| informers.resource_slices.indexed(POOL, pool)).collect()
+    allocated_pools(claims).iter().flat_map(|pool| informers.resource_slices.indexed(POOL, pool)).collect()
+}
+
+/// The rules that may select a device of these claims.
+fn rules_of(informers: &Informers, claims: &[Arc<ResourceClaim>]) -> Vec<Arc<DeviceTaintRule>> {
+    let mut pools = allocated_pools(claims);
+    pools.insert(ANY_POOL.to_owned());
+    pools.iter().flat_map(|pool| informers.taint_rules.objects.indexed(POOL, pool)).collect()
 }
 
 async fn reconcile(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
@@ -156,7 +157,8 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
 
     let claims = claims_of(informers, &pod);
     let slices = slices_of(informers, &claims);
-    let observed = device_taint::Observed { pod, claims, slices, rules: informers.taint_rules.objects.list() };
+    let rules = rules_of(informers, &claims);
+    let observed = device_taint::Observed { pod, claims, slices, rules };
     let pod = &*observed.pod;
     let Some(eviction) = device_taint::eviction(&observed) else {
         return Ok(timer.and_then(|_| device_taint::cancel(pod)).into_iter().collect());
@@ -188,7 +190,11 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
     Ok(device_taint::evict(pod, left, now))
 }
 
-async fn read_causes(executor: &Executor, pod: &Arc<Pod>, eviction: &Eviction) -> kube::Result<device_taint::Observed> {
+async fn read_causes(
+    executor: &Executor,
+    pod: &Arc<CachedPod>,
+    eviction: &Eviction,
+) -> kube::Result<device_taint::Observed> {
     let claims = read::<ResourceClaim>(executor, Some(meta::namespace(&**pod)), &eviction.claims).await?;
     let slices = read::<ResourceSlice>(executor, None, &eviction.slices).await?;
     let rules = read::<DeviceTaintRule>(executor, None, &eviction.rules).await?;

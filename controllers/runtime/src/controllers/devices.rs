@@ -3,15 +3,17 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use k8s_openapi::api::{core::v1::Pod, resource::v1::ResourceClaim};
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::{
     Api,
     api::{Patch, PatchParams},
 };
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    Action, meta,
-    resource_claim::{self, reservations},
+    Action,
+    internal::resource_claim::{self, reservations},
+    meta,
 };
 
 use super::synced;
@@ -81,11 +83,11 @@ async fn update_reservations(context: &Context, executor: &Executor, key: &Objec
     let mut done = BTreeSet::new();
     let mut is_cache_behind = false;
     for consumer in reservations::reserving_pods(&claim) {
-        let is_consumer = |pod: &Arc<Pod>| meta::uid(&**pod) == consumer.uid;
+        let is_consumer = |pod: &Arc<CachedPod>| meta::uid(&**pod) == consumer.uid;
         let mut pod = informers.pods.get(&ObjectKey::new(&key.namespace, &consumer.name)).filter(is_consumer);
         // The scheduler may have seen a pod that this cache has not, and a running pod must keep its devices.
         if pod.is_none() {
-            let pods = Api::<Pod>::namespaced(executor.client.clone(), &key.namespace);
+            let pods = Api::<CachedPod>::namespaced(executor.client.clone(), &key.namespace);
             pod = pods.get_opt(&consumer.name).await?.map(Arc::new).filter(is_consumer);
             is_cache_behind |= pod.is_some();
         }

@@ -7,14 +7,17 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use http::Request;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{Cache, ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action,
-    disruption::{self, Owner},
+    internal::{
+        disruption::{self, Owner},
+        pod_changes::affects_replicas,
+        replicaset::Replicating,
+    },
     meta,
-    replicaset::Replicating,
 };
 
 use super::synced;
@@ -38,7 +41,7 @@ pub(crate) static DISRUPTION: Controller = Controller {
     wake: |context, queue| {
         context.informers.budgets.feed(queue);
         let informers = Arc::downgrade(&context.informers);
-        context.informers.pods.feed_with(queue, move |pod| {
+        context.informers.pods.feed_if(queue, affects_replicas, move |pod| {
             let Some(informers) = informers.upgrade() else { return Vec::new() };
             let here = informers.budgets.namespace(meta::namespace(pod));
             here.iter().filter(|budget| disruption::selects(budget, pod)).map(|b| ObjectKey::of(&**b)).collect()
@@ -64,7 +67,8 @@ fn wake_by_workloads<K: Cached>(context: &Arc<Context>, queue: &WorkQueue, workl
                 .map(K::meta)
                 .map(|metadata| (&metadata.uid, metadata.generation, &metadata.owner_references))
         });
-        if old != new
+        if queue.is_open()
+            && old != new
             && let Some(informers) = informers.upgrade()
         {
             for budget in informers.budgets.namespace(&change.key.namespace) {
@@ -140,7 +144,7 @@ fn count<'a>(
 }
 
 /// A pod's controller: built-in workloads from the caches, others by their `scale` subresource.
-async fn owner(context: &Context, executor: &Executor, pod: &Pod) -> Result<Owner, kube::Error> {
+async fn owner(context: &Context, executor: &Executor, pod: &CachedPod) -> Result<Owner, kube::Error> {
     let Some(reference) = meta::controller_of(&pod.metadata) else { return Ok(Owner::None) };
     if let Some(owner) = workload(&context.informers, pod) {
         return Ok(owner);
@@ -170,7 +174,7 @@ async fn owner(context: &Context, executor: &Executor, pod: &Pod) -> Result<Owne
     }
 }
 
-fn workload(informers: &Informers, pod: &Pod) -> Option<Owner> {
+fn workload(informers: &Informers, pod: &CachedPod) -> Option<Owner> {
     fn scaled<O: Replicating>(owner: &O) -> Owner {
         Owner::Scaled { uid: meta::uid(owner).to_owned(), replicas: owner.replicas() }
     }

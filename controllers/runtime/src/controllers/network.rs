@@ -4,14 +4,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use kube::Api;
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    endpoint::{self, SERVICE_NAME},
-    internal::pod_changes,
-    meta, pods, selector, service_cidr,
+    internal::{
+        endpoint::{self, SERVICE_NAME},
+        pod_changes,
+    },
+    meta, selector, service_cidr,
 };
 
 use super::synced;
@@ -19,7 +22,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{self, LABEL, NODE},
+    indexes::{self, DELETING, FEATURE, LABEL, NODE, TOPOLOGY_AWARE},
     informers::Informers,
     work_queue::WorkQueue,
 };
@@ -46,13 +49,13 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
         // The pods of a deleted Node still say that they are ready.
         if service.spec.as_ref().is_none_or(|spec| spec.publish_not_ready_addresses != Some(true)) {
             let exists = |node: &str| informers.nodes.get(&ObjectKey::cluster(node)).is_some();
-            pods.retain(|pod| exists(pods::node_name(pod)));
+            pods.retain(|pod| exists(&pod.node_name));
         }
 
         let nodes = if endpoint::is_topology_aware(&service) {
             informers.nodes.list()
         } else {
-            pods.iter().filter_map(|pod| informers.nodes.get(&ObjectKey::cluster(pods::node_name(pod)))).collect()
+            pods.iter().filter_map(|pod| informers.nodes.get(&ObjectKey::cluster(&pod.node_name))).collect()
         };
         let nodes = nodes.into_iter().map(|node| (meta::name(&*node).to_owned(), node)).collect();
 
@@ -120,12 +123,12 @@ fn selector_of(service: &Service) -> Option<&BTreeMap<String, String>> {
     service.spec.as_ref()?.selector.as_ref().filter(|selector| !selector.is_empty())
 }
 
-fn selected(informers: &Informers, service: &Service) -> Vec<Arc<Pod>> {
+fn selected(informers: &Informers, service: &Service) -> Vec<Arc<CachedPod>> {
     selector_of(service).map(|wanted| informers.pods_with(meta::namespace(service), Some(wanted))).unwrap_or_default()
 }
 
 /// The Services that select a pod.
-fn services_of(informers: &Informers, pod: &Pod) -> Vec<ObjectKey> {
+fn services_of(informers: &Informers, pod: &CachedPod) -> Vec<ObjectKey> {
     let labels = pod.metadata.labels.as_ref();
     let candidates =
         indexes::label_keys(meta::namespace(pod), labels).flat_map(|key| informers.services.indexed(LABEL, &key));
@@ -166,9 +169,8 @@ fn wake_by_nodes(context: &Arc<Context>, queue: &WorkQueue) {
         // Until the nodes are synced the controller has not started, and its start enqueues every Service.
         if informers.nodes.is_synced() && old.and_then(endpoint::zone_capacity) != new.and_then(endpoint::zone_capacity)
         {
-            let aware = informers.services.list().into_iter().filter(|service| endpoint::is_topology_aware(service));
-            for service in aware {
-                queue.add(ObjectKey::of(&*service));
+            for service in informers.services.indexed_keys(FEATURE, TOPOLOGY_AWARE) {
+                queue.add(service);
             }
         }
     });
@@ -179,22 +181,31 @@ pub(crate) static SERVICE_CIDR: Controller = Controller {
     name: "service-cidr-controller",
     synced: synced!(service_cidrs, services),
     wake: |context, queue| {
-        // A deleted range may be released by a change of any other range, or of any Service.
+        // A deleted range may be released by a change of any other range, or of any Service's ClusterIPs.
         let informers = Arc::downgrade(&context.informers);
         let deleted = move || -> Vec<ObjectKey> {
-            let all = informers.upgrade().map(|informers| informers.service_cidrs.list()).unwrap_or_default();
-            all.iter().filter(|cidr| meta::is_deleting(&***cidr)).map(|cidr| ObjectKey::of(&**cidr)).collect()
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            informers.service_cidrs.indexed_keys(DELETING, DELETING)
         };
         let also_deleted = deleted.clone();
         context.informers.service_cidrs.feed(queue);
         context.informers.service_cidrs.feed_with(queue, move |_| deleted());
-        context.informers.services.feed_with(queue, move |_| also_deleted());
+        context.informers.services.feed_if(queue, changes_cluster_ips, move |_| also_deleted());
     },
     keys: |context| context.informers.service_cidrs.keys(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(cidr) = informers.service_cidrs.get(key) else { return Vec::new() };
+        // A live range only gets its finalizer.
+        if !meta::is_deleting(&*cidr) {
+            return service_cidr::reconcile(&cidr, &[], &[], Timestamp::now());
+        }
+
         service_cidr::reconcile(&cidr, &informers.service_cidrs.list(), &informers.services.list(), Timestamp::now())
     }),
     concurrent: true,
 };
+
+fn changes_cluster_ips(old: &Service, new: &Service) -> bool {
+    old.spec.as_ref().map(|spec| &spec.cluster_ips) != new.spec.as_ref().map(|spec| &spec.cluster_ips)
+}

@@ -6,19 +6,20 @@ use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use k8s_openapi::api::{
     coordination::v1::Lease,
-    core::v1::{Node, Pod},
+    core::v1::{Node, Taint},
 };
 use kube::{Api, api::ObjectMeta};
 use tokio::time::Instant;
 use xebec_api::typed::enums::ConditionStatus;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action,
     internal::{
         node::{self, Eviction, ZoneStates},
-        node_cidr,
+        node_cidr, pod_gc,
     },
-    meta, node_ttl, pod_gc, pods,
+    meta, node_ttl,
 };
 use xebec_failpoints::{Failpoint, is_enabled};
 
@@ -46,7 +47,7 @@ pub(crate) static LIFECYCLE: Controller = Controller {
         // is marked not ready again.
         let informers = Arc::downgrade(&context.informers);
         context.informers.pods.feed_with(queue, move |pod| {
-            let key = ObjectKey::cluster(pods::node_name(pod));
+            let key = ObjectKey::cluster(&pod.node_name);
             let lost = informers
                 .upgrade()
                 .and_then(|informers| informers.nodes.get(&key))
@@ -165,7 +166,7 @@ pub(crate) static EVICTION: Controller = Controller {
         context.informers.pods.on_change(move |change| {
             // A deleted pod is reconciled on any node, which drops its timer.
             let is_safe =
-                |pod: &Pod| nodes.get(&ObjectKey::cluster(pods::node_name(pod))).is_none_or(|node| !evicts(&node));
+                |pod: &CachedPod| nodes.get(&ObjectKey::cluster(&pod.node_name)).is_none_or(|node| !evicts(&node));
             if !pod_queue.is_open() || change.new.as_deref().is_some_and(is_safe) {
                 return;
             }
@@ -174,6 +175,7 @@ pub(crate) static EVICTION: Controller = Controller {
             if let (Some(old), Some(new)) = (&change.old, &change.new)
                 && meta::is_deleting(&**old)
                 && old.metadata.uid == new.metadata.uid
+                && old.node_name == new.node_name
                 && old.spec == new.spec
             {
                 return;
@@ -184,10 +186,11 @@ pub(crate) static EVICTION: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
-            let taints = |node: &Option<Arc<Node>>| node.as_ref().and_then(|node| node.spec.as_ref()?.taints.clone());
-            let (Some(informers), true) = (informers.upgrade(), taints(&change.old) != taints(&change.new)) else {
+            let (true, Some(informers)) = (queue.is_open(), informers.upgrade()) else { return };
+            if change.old.as_deref().and_then(taints) == change.new.as_deref().and_then(taints) {
                 return;
-            };
+            }
+
             for pod in informers.pods.indexed_keys(NODE, &change.key.name) {
                 queue.add(pod);
             }
@@ -201,6 +204,10 @@ pub(crate) static EVICTION: Controller = Controller {
     concurrent: true,
 };
 
+pub(super) fn taints(node: &Node) -> Option<&[Taint]> {
+    node.spec.as_ref()?.taints.as_deref()
+}
+
 fn evicts(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.effect == "NoExecute")
 }
@@ -213,7 +220,7 @@ fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
     let timer = recorded.map(|(_, deadline)| deadline.saturating_duration_since(instant));
 
     let now = Timestamp::now();
-    let taints = context.informers.taints(pods::node_name(&pod), now);
+    let taints = context.informers.taints(&pod.node_name, now);
     let observed = node::EvictionObserved { pod, taints, timer, now };
     if let Some(deadline) = node::time_to_eviction(&observed).and_then(|left| instant.checked_add(left)) {
         let uid = meta::uid(&*observed.pod).to_owned();
@@ -266,7 +273,7 @@ pub(crate) static POD_GC: Controller = Controller {
         let nodes = Arc::clone(&context.informers.nodes);
         context.informers.pods.on_change(move |change| {
             let lacks_node = |name: &str| !name.is_empty() && nodes.get(&ObjectKey::cluster(name)).is_none();
-            let may_be_garbage = |pod: &Pod| meta::is_deleting(pod) || lacks_node(pods::node_name(pod));
+            let may_be_garbage = |pod: &CachedPod| meta::is_deleting(pod) || lacks_node(&pod.node_name);
             if pod_queue.is_open() && change.new.as_deref().is_none_or(may_be_garbage) {
                 pod_queue.add(change.key.clone());
             }
@@ -306,7 +313,7 @@ fn collect_pod<'a>(
         let missing_since = context.term.lock().without_node.remove(key);
         let Some(pod) = informers.pods.get(key) else { return Ok(Vec::new()) };
 
-        let name = pods::node_name(&pod).to_owned();
+        let name = pod.node_name.clone();
         let home = if name.is_empty() {
             pod_gc::NodeState::None
         } else if let Some(node) = informers.nodes.get(&ObjectKey::cluster(&name)) {
@@ -328,7 +335,7 @@ fn collect_pod<'a>(
 }
 
 /// Records that a pod's Node is missing, and returns how much of its grace period is left.
-fn missing_node_grace(context: &Context, pod: &Pod, recorded: Option<(String, Instant)>) -> Option<Duration> {
+fn missing_node_grace(context: &Context, pod: &CachedPod, recorded: Option<(String, Instant)>) -> Option<Duration> {
     let uid = meta::uid(pod);
     let since = recorded.filter(|(recorded, _)| recorded == uid).map_or_else(Instant::now, |(_, since)| since);
     context.term.lock().without_node.insert(ObjectKey::of(pod), (uid.to_owned(), since));
@@ -345,7 +352,7 @@ pub(crate) static TTL: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
-            let Some(informers) = informers.upgrade() else { return };
+            let (true, Some(informers)) = (queue.is_open(), informers.upgrade()) else { return };
             let after = informers.nodes.len();
             let before = (after + usize::from(change.old.is_some())).saturating_sub(usize::from(change.new.is_some()));
             if node_ttl::crosses_boundary(before, after) {
@@ -371,11 +378,11 @@ pub(crate) static TERMINATED_PODS: Controller = Controller {
         context
             .informers
             .pods
-            .feed_with(queue, |pod| if pods::is_terminated(pod) { vec![ObjectKey::cluster(ALL)] } else { Vec::new() });
+            .feed_with(queue, |pod| if pod.is_terminated() { vec![ObjectKey::cluster(ALL)] } else { Vec::new() });
     },
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
-        // Reading a pod decodes it, and nearly always none is due.
+        // There may be thousands, and nearly always none is due.
         let threshold = context.settings.terminated_pods_max;
         if threshold == 0 || context.informers.pods.indexed_count(TERMINATED, TERMINATED) <= threshold {
             return Vec::new();

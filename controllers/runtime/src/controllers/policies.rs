@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::{
-    core::v1::{ConfigMap, Pod},
-    networking::v1::NetworkPolicy,
-};
-use xebec_api::typed::network_policy::addresses;
+use k8s_openapi::api::{core::v1::ConfigMap, networking::v1::NetworkPolicy};
+use xebec_api::typed::network_policy::NAMESPACE;
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     dns_service,
-    internal::pod_changes::{has_address, may_be_peer},
+    internal::{
+        network_policy::{self, Cluster, addresses},
+        pod_changes::{has_address, may_be_peer},
+    },
     meta,
-    network_policy::{self, Cluster},
 };
 
 use super::synced;
@@ -20,6 +20,7 @@ use crate::{
     engine::{Controller, Decide},
     indexes::POLICY,
     informers::Informers,
+    peer_index::{self, PEER},
 };
 
 fn dns_key() -> ObjectKey {
@@ -37,9 +38,21 @@ fn policies_that(informers: &Informers, condition: impl Fn(&NetworkPolicy) -> bo
     policies.iter().filter(|policy| condition(policy)).map(|policy| ObjectKey::of(&**policy)).collect()
 }
 
-/// The named ports of an egress rule are looked up in all namespaces.
+/// The keys of the policies whose resolved rules may have a pod's addresses.
+fn policies_of(informers: &Informers, pod: &CachedPod) -> Vec<ObjectKey> {
+    let policies = &informers.network_policies;
+    if policies.is_empty() || !has_address(pod) {
+        return Vec::new();
+    }
+
+    let namespace = informers.namespaces.get(&ObjectKey::cluster(meta::namespace(pod)));
+    let candidates = peer_index::values_for(pod).into_iter().flat_map(|value| policies.indexed(PEER, &value));
+    let selecting = candidates.filter(|policy| may_be_peer(policy, pod, namespace.as_deref()));
+    selecting.map(|policy| ObjectKey::of(&*policy)).collect()
+}
+
 fn reads_namespaces(policy: &NetworkPolicy) -> bool {
-    network_policy::selects_namespaces(policy) || policy.spec.as_ref().is_some_and(|spec| spec.egress.is_some())
+    network_policy::selects_namespaces(policy) || peer_index::has_named_egress_port(policy)
 }
 
 pub(crate) static NETWORK_POLICY: Controller = Controller {
@@ -51,8 +64,10 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         informers.resolved_policies.feed_with(queue, source);
 
         let weak = Arc::downgrade(informers);
-        informers.namespaces.feed_with(queue, move |_| {
-            weak.upgrade().map(|informers| policies_that(&informers, reads_namespaces)).unwrap_or_default()
+        informers.namespaces.feed_with(queue, move |namespace| {
+            let Some(informers) = weak.upgrade() else { return Vec::new() };
+            // Every policy waits for the namespace of the results.
+            policies_that(&informers, |policy| meta::name(namespace) == NAMESPACE || reads_namespaces(policy))
         });
 
         let weak = Arc::downgrade(informers);
@@ -64,15 +79,13 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
         });
 
         let weak = Arc::downgrade(informers);
-        let affects_peers = |old: &Pod, new: &Pod| {
+        let affects_peers = |old: &CachedPod, new: &CachedPod| {
             old.metadata.uid != new.metadata.uid
                 || old.metadata.labels != new.metadata.labels
                 || addresses(old) != addresses(new)
         };
         informers.pods.feed_if(queue, affects_peers, move |pod| {
-            let (true, Some(informers)) = (has_address(pod), weak.upgrade()) else { return Vec::new() };
-            let namespace = informers.namespaces.get(&ObjectKey::cluster(meta::namespace(pod)));
-            policies_that(&informers, |policy| may_be_peer(policy, pod, namespace.as_deref()))
+            weak.upgrade().map(|informers| policies_of(&informers, pod)).unwrap_or_default()
         });
     },
     keys: |context| {
@@ -88,18 +101,20 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         // Another API server than Xebec's has no namespace for the result.
-        if informers.namespaces.get(&ObjectKey::cluster(xebec_api::typed::network_policy::NAMESPACE)).is_none() {
+        if informers.namespaces.get(&ObjectKey::cluster(NAMESPACE)).is_none() {
             return Vec::new();
         }
 
+        let policy = informers.network_policies.get(key);
+        let needs_namespaces = policy.as_deref().is_some_and(reads_namespaces);
         let pods_with = |namespace: &str, labels: Option<&_>| informers.pods_with(namespace, labels);
         let cluster = Cluster {
-            namespaces: informers.namespaces.list(),
+            namespaces: if needs_namespaces { informers.namespaces.list() } else { Vec::new() },
             pods_with: &pods_with,
             dns: informers.services.get(&dns_key()),
         };
         let existing = informers.resolved_policies.indexed(POLICY, &key.to_string());
-        network_policy::reconcile(informers.network_policies.get(key).as_deref(), &existing, &cluster)
+        network_policy::reconcile(policy.as_deref(), &existing, &cluster)
     }),
     concurrent: true,
 };

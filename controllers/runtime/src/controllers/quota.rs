@@ -84,7 +84,7 @@ fn wake_by<K: Cached + Object>(
     let queue = queue.clone();
     kind(&context.informers).on_change(move |change| {
         let (Some(old), Some(new), Some(informers)) = (&change.old, &change.new, informers.upgrade()) else { return };
-        if matters(old, new) {
+        if queue.is_open() && matters(old, new) {
             wake_namespace(&informers, &queue, &change.key.namespace);
         }
     });

@@ -7,11 +7,11 @@ use xebec_api::internal::Release;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure,
-    internal::{cron_job, daemonset, job, node},
-    meta, statefulset,
+    internal::{cron_job, daemonset, job, pod_changes, statefulset},
+    meta,
 };
 
-use super::{apps::wake_by_pods, synced};
+use super::{apps::wake_by_pods, nodes::taints, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
@@ -30,7 +30,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
         wake_by_pods(
             context,
             queue,
-            |_, _| true,
+            pod_changes::affects_daemon_set,
             |informers| &informers.daemon_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
@@ -38,20 +38,17 @@ pub(crate) static DAEMON_SET: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
-            // A heartbeat changes nothing a DaemonSet looks at.
-            let relevant = |node: &Option<Arc<k8s_openapi::api::core::v1::Node>>| {
-                node.as_ref().map(|node| {
-                    let taints = node.spec.as_ref().and_then(|spec| spec.taints.clone());
-                    (node.metadata.labels.clone(), taints, node::is_ready(node))
-                })
-            };
-            if relevant(&change.old) == relevant(&change.new) {
+            let (true, Some(informers)) = (queue.is_open(), informers.upgrade()) else { return };
+            let update = change.old.as_deref().zip(change.new.as_deref());
+            if update.is_some_and(|(old, new)| old.metadata.labels == new.metadata.labels && taints(old) == taints(new))
+            {
                 return;
             }
 
-            let Some(informers) = informers.upgrade() else { return };
-            for key in informers.daemon_sets.keys() {
-                queue.add(key);
+            for set in informers.daemon_sets.list() {
+                if update.is_none_or(|(old, new)| daemonset::changes_placement(&set, old, new)) {
+                    queue.add(ObjectKey::of(&*set));
+                }
             }
         });
     },
@@ -91,7 +88,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
         wake_by_pods(
             context,
             queue,
-            |_, _| true,
+            pod_changes::affects_stateful_set,
             |informers| &informers.stateful_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
@@ -100,7 +97,9 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.claims.on_change(move |change| {
-            let (Some(old), Some(informers)) = (&change.old, informers.upgrade()) else { return };
+            let (true, Some(old), Some(informers)) = (queue.is_open(), &change.old, informers.upgrade()) else {
+                return;
+            };
             if change.new.as_ref().is_some_and(|new| {
                 new.metadata.uid == old.metadata.uid && new.metadata.owner_references == old.metadata.owner_references
             }) {
@@ -167,7 +166,7 @@ pub(crate) static JOB: Controller = Controller {
         wake_by_pods(
             context,
             queue,
-            |_, _| true,
+            pod_changes::affects_job,
             |informers| &informers.jobs,
             |job| job.spec.as_ref()?.selector.clone(),
         );
@@ -224,7 +223,9 @@ pub(crate) static JOB_TRACKING: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.jobs.on_change(move |change| {
-            let (Some(old), Some(informers)) = (&change.old, informers.upgrade()) else { return };
+            let (true, Some(old), Some(informers)) = (queue.is_open(), &change.old, informers.upgrade()) else {
+                return;
+            };
             if change.new.as_ref().is_none_or(|new| meta::uid(&**new) != meta::uid(&**old)) {
                 for pod in informers.pods.controlled_by(&**old) {
                     queue.add(ObjectKey::of(&*pod));

@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use tokio::time::Instant;
 use xebec_api::typed::csi::LOCAL_DRIVER;
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    internal::attach_detach::{self, Attached, Needed, Observed},
-    local_volume, meta, pods, protection, volume,
+    internal::{
+        attach_detach::{self, Attached, Needed, Observed},
+        protection,
+    },
+    local_volume, meta, volume,
 };
 
 use super::synced;
@@ -111,8 +115,8 @@ fn has_volumes(node: &Node) -> bool {
     node.status.as_ref().is_some_and(|status| status.volumes_in_use.is_some() || status.volumes_attached.is_some())
 }
 
-fn node_key(pod: &Pod) -> Vec<ObjectKey> {
-    Some(pods::node_name(pod)).filter(|name| !name.is_empty()).map(ObjectKey::cluster).into_iter().collect()
+fn node_key(pod: &CachedPod) -> Vec<ObjectKey> {
+    pod.is_bound().then_some(pod.node_name.as_str()).map(ObjectKey::cluster).into_iter().collect()
 }
 
 fn users_of(informers: &Informers, volume: &PersistentVolume) -> Vec<ObjectKey> {
@@ -121,7 +125,7 @@ fn users_of(informers: &Informers, volume: &PersistentVolume) -> Vec<ObjectKey> 
 }
 
 /// The volumes of a pod that need attaching.
-fn attachable(informers: &Informers, pod: &Pod) -> Vec<Arc<PersistentVolume>> {
+fn attachable(informers: &Informers, pod: &CachedPod) -> Vec<Arc<PersistentVolume>> {
     let volume = |name: String| {
         let claim = informers.claims.get(&ObjectKey::new(meta::namespace(pod), name))?;
         let found = informers.volumes.get(&ObjectKey::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))?;
@@ -245,8 +249,9 @@ fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
     }
 
     let claim = informers.claims.get(key)?;
-    if let Some(action) = local_volume::class_on_use(&claim, &informers.classes.list(), || informers.volumes.list()) {
-        let is_used = !informers.pods.indexed(CLAIM, &key.to_string()).is_empty();
+    let volumes = || super::volumes::candidates(informers, &claim);
+    if let Some(action) = local_volume::class_on_use(&claim, &informers.classes.list(), volumes) {
+        let is_used = informers.pods.indexed_count(CLAIM, &key.to_string()) > 0;
         return is_used.then(|| vec![action]);
     }
 

@@ -7,17 +7,20 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::Api;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, bootstrap_signer, legacy_token, meta, token};
+use xebec_controllers_core::{Action, bootstrap_signer, internal::legacy_token, meta, token};
 
 use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
+    indexes::ACCOUNT,
     work_queue::WorkQueue,
 };
 
 const SYSTEM_NAMESPACE: &str = "kube-system";
+/// A bootstrap token signs only if its Secret's name is this and its ID.
+const BOOTSTRAP_TOKEN_PREFIX: &str = "bootstrap-token-";
 
 fn is_legacy_token(secret: &Secret) -> bool {
     secret.type_.as_deref() == Some(token::SERVICE_ACCOUNT)
@@ -49,10 +52,7 @@ pub(crate) static TOKENS: Controller = Controller {
         let informers = Arc::downgrade(&context.informers);
         context.informers.accounts.feed_with(queue, move |account| {
             let Some(informers) = informers.upgrade() else { return Vec::new() };
-            let mut secrets = informers.secrets.namespace(meta::namespace(account));
-            secrets
-                .retain(|secret| is_legacy_token(secret) && token::account_name(secret) == Some(meta::name(account)));
-            secrets.iter().map(|secret| ObjectKey::of(&**secret)).collect()
+            informers.secrets.indexed_keys(ACCOUNT, &ObjectKey::of(account).to_string())
         });
     },
     keys: |context| context.informers.secrets.keys(),
@@ -121,16 +121,22 @@ pub(crate) static LEGACY_TOKEN_CLEANER: Controller = Controller {
         let Some(secret) = informers.secrets.get(key).filter(|secret| is_legacy_token(secret)) else {
             return Vec::new();
         };
-        legacy_token::reconcile(&legacy_token::Observed {
+        let mut observed = legacy_token::Observed {
             account: account_of(context, &secret),
             secret,
-            pods: informers.pods.namespace(&key.namespace),
+            pods: Vec::new(),
             tracking: informers
                 .token_tracking
                 .get(&ObjectKey::new(SYSTEM_NAMESPACE, legacy_token::TRACKING_CONFIG_MAP)),
             clean_up_period: context.settings.legacy_token_clean_up_period,
             now: Timestamp::now(),
-        })
+        };
+
+        // Pods can only prevent a write, so they are read only if one is due.
+        if legacy_token::reconcile(&observed).iter().any(|action| !matches!(action, Action::Wake { .. })) {
+            observed.pods = informers.pods.namespace(&key.namespace);
+        }
+        legacy_token::reconcile(&observed)
     }),
     concurrent: true,
 };
@@ -167,7 +173,8 @@ pub(crate) static BOOTSTRAP_SIGNER: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(config_map) = informers.cluster_info.get(key) else { return Vec::new() };
-        bootstrap_signer::reconcile(&config_map, &informers.secrets.namespace(SYSTEM_NAMESPACE), Timestamp::now())
+        let tokens = informers.secrets.name_prefix(SYSTEM_NAMESPACE, BOOTSTRAP_TOKEN_PREFIX);
+        bootstrap_signer::reconcile(&config_map, &tokens, Timestamp::now())
     }),
     concurrent: false,
 };

@@ -5,11 +5,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use xebec_api::typed::enums::VolumePhase;
+use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action, Resource, ephemeral_volume,
-    internal::{templates, unused_claim},
-    meta, protection,
+    Action, Resource,
+    internal::{ephemeral_volume, protection, templates, unused_claim},
+    meta,
     volume::{self, ClaimObserved, VolumeObserved},
 };
 use xebec_failpoints::control_loops::Bug;
@@ -120,7 +121,7 @@ pub(super) fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
 }
 
 /// The volume that a claim names; otherwise those that are free, or reserved for it.
-fn candidates(informers: &Informers, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
+pub(super) fn candidates(informers: &Informers, claim: &PersistentVolumeClaim) -> Vec<Arc<PersistentVolume>> {
     if let Some(name) = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref()).filter(|name| !name.is_empty()) {
         return informers.volumes.get(&ObjectKey::cluster(name)).into_iter().collect();
     }
@@ -163,13 +164,14 @@ async fn create_ephemeral_claims(context: &Context, executor: &Executor, key: &O
     }
 
     // The cache has no JSON of pods, and so lacks the unknown fields of their claim templates.
-    let path = Resource::of::<Pod>().path(Some(&key.namespace), Some(&key.name), None);
+    let path = Resource::of::<CachedPod>().path(Some(&key.namespace), Some(&key.name), None);
     let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
     let stored: serde_json::Value = match executor.client.request(request).await {
         Err(error) if failure::is_not_found(&error) => return Ok(Vec::new()),
         response => response?,
     };
-    Ok(templates::decode::<Pod>(&stored).map(|pod| ephemeral_volume::reconcile(&pod, &known)).unwrap_or_default())
+    let pod = templates::decode::<Pod>(&stored).as_ref().map(CachedPod::from);
+    Ok(pod.map(|pod| ephemeral_volume::reconcile(&pod, &known)).unwrap_or_default())
 }
 
 /// Claims that pods use.
@@ -201,7 +203,7 @@ async fn protect_claim(context: &Context, executor: &Executor, key: &ObjectKey) 
 
     // The volume's data may be deleted with the claim, and the cache may lack a pod that has just got its node.
     if action.is_some() && meta::is_deleting(&*claim) {
-        let api: kube::Api<Pod> = kube::Api::namespaced(executor.client.clone(), &key.namespace);
+        let api: kube::Api<CachedPod> = kube::Api::namespaced(executor.client.clone(), &key.namespace);
         let pods: Vec<_> = api.list(&ListParams::default()).await?.items.into_iter().map(Arc::new).collect();
         action = protection::keep_claim(&claim, &pods).or(Some(Action::Wake { after: POD_RECHECK }));
     }
@@ -242,8 +244,8 @@ pub(crate) static ATTRIBUTES_CLASS_PROTECTION: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(class) = informers.attributes_classes.get(key) else { return Vec::new() };
-        let is_used = !informers.claims.indexed(ATTRIBUTES_CLASS, &key.name).is_empty()
-            || !informers.volumes.indexed(ATTRIBUTES_CLASS, &key.name).is_empty();
+        let is_used = informers.claims.indexed_count(ATTRIBUTES_CLASS, &key.name) > 0
+            || informers.volumes.indexed_count(ATTRIBUTES_CLASS, &key.name) > 0;
         protection::keep_attributes_class(&class, is_used).into_iter().collect()
     }),
     concurrent: true,

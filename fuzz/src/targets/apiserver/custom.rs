@@ -94,7 +94,7 @@ fn define_and_create(schema: Value, spec: Value) -> Result<(), Rejection> {
     crd["spec"]["versions"] = Value::Array(vec![version]);
     let gvk = GroupVersionKind::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let crds = ResourceDescriptor::new(gvk, "customresourcedefinitions", false, StatusRule::Subresource);
-    let mut crd = create(&crds, crds.decode(&crd).map_err(Rejection)?.value)?;
+    let mut crd = create(&crds, crds.decode_object(crd).map_err(Rejection::of)?.value)?;
     crd["status"] = json!({"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]});
 
     let definition = Definition::parse(&crd);
@@ -102,7 +102,7 @@ fn define_and_create(schema: Value, spec: Value) -> Result<(), Rejection> {
     let widgets = ResourceDescriptor::custom(Arc::clone(kind));
     let mut widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "w"}});
     widget["spec"] = spec;
-    let stored = create(&widgets, widgets.decode(&widget).map_err(Rejection)?.value)?;
+    let stored = create(&widgets, widgets.decode_object(widget).map_err(Rejection::of)?.value)?;
     // Transition rules run on updates only.
     kind.validate(&stored, Some(&stored), "").first().map_or(Ok(()), |error| Err(Rejection::of(error)))
 }

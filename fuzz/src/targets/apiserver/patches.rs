@@ -113,12 +113,12 @@ fn patch(
     let Sample { descriptor, object } = sample(input);
     let document = json_part(input, 0)?;
 
-    let mut stored = create(descriptor, descriptor.decode(object).map_err(Rejection)?.value)?;
+    let mut stored = create(descriptor, descriptor.decode_object(object.clone()).map_err(Rejection::of)?.value)?;
     track_update(descriptor, &mut stored, None, writer("creator"), &context());
     meta::set_resource_version(&mut stored, 7);
 
     let patched = patch(&descriptor.gvk, &stored, &document).map_err(Rejection::of)?;
-    let mut new = descriptor.decode(&patched).map_err(Rejection)?.value;
+    let mut new = descriptor.decode_object(patched).map_err(Rejection::of)?.value;
     track_update(descriptor, &mut new, Some(&stored), writer("patcher"), &context());
     update(descriptor, new, &stored)
 }
@@ -127,11 +127,11 @@ fn patch(
 fn apply_twice(input: &Input) -> Result<(), Rejection> {
     let descriptor = &sample(input).descriptor;
     let first = apply(descriptor, None, &json_part(input, 0)?, writer("first"), false, &context())?;
-    let mut stored = create(descriptor, descriptor.decode(&first).map_err(Rejection)?.value)?;
+    let mut stored = create(descriptor, descriptor.decode_object(first).map_err(Rejection::of)?.value)?;
     meta::set_resource_version(&mut stored, 7);
     let force = input.parts.get(1).is_some_and(|part| part.kind % 2 == 0);
     let second = apply(descriptor, Some(&stored), &json_part(input, 1)?, writer("second"), force, &context())?;
-    update(descriptor, descriptor.decode(&second).map_err(Rejection)?.value, &stored)
+    update(descriptor, descriptor.decode_object(second).map_err(Rejection::of)?.value, &stored)
 }
 
 fn update(descriptor: &ResourceDescriptor, mut new: Value, stored: &Value) -> Result<(), Rejection> {

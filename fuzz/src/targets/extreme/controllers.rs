@@ -9,20 +9,20 @@ use std::{
 use k8s_openapi::api::{
     apps::v1::{Deployment, ReplicaSet},
     autoscaling::v2::HorizontalPodAutoscaler,
-    core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController, Service, Taint},
+    core::v1::{Node, PersistentVolume, PersistentVolumeClaim, ReplicationController, Service, Taint},
 };
 use serde_json::{Value, json};
 use xebec_api::GroupResource;
+use xebec_cached_pod::CachedPod;
 use xebec_controllers_core::{
-    Action, Failure, Resource, Target, bootstrap_signer, cloud_manager, cluster_role, disruption, endpoint,
-    ephemeral_volume, garbage,
+    Action, Failure, Resource, Target, bootstrap_signer, cloud_manager, cluster_role, garbage,
     internal::{
-        attach_detach, autoscaler, cron_job, csr, daemonset, deployment, job, namespace, node, node_cidr, quota,
-        templates, unused_claim,
+        attach_detach, autoscaler, cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, job,
+        legacy_token, namespace, network_policy, node, node_cidr, pod_gc, protection, quota,
+        replicaset::{self, Replicating},
+        resource_claim, statefulset, templates, unused_claim,
     },
-    legacy_token, local_volume, meta, network_policy, node_load_balancer, node_ttl, pod_gc, protection,
-    replicaset::{self, Replicating},
-    resource_claim, service_account, service_cidr, statefulset, token, volume,
+    local_volume, meta, node_load_balancer, node_ttl, service_account, service_cidr, token, volume,
 };
 
 use super::cluster::{Cluster, NOW};
@@ -38,7 +38,7 @@ pub(super) fn feed(cluster: &Cluster) {
     workloads(cluster, &[]);
 }
 
-fn workloads(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn workloads(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let observed = deployment::Observed {
         deployment: cluster.first(),
         replica_sets: cluster.all(),
@@ -116,10 +116,11 @@ fn with_adapter_metrics(cluster: &Cluster) -> Arc<HorizontalPodAutoscaler> {
 /// What an adapter reports for each of the autoscaler's metrics: `value`, for every pod.
 fn adapter_metrics(
     autoscaler: &HorizontalPodAutoscaler,
-    pods: &[Arc<Pod>],
+    pods: &[Arc<CachedPod>],
     value: f64,
 ) -> BTreeMap<usize, Result<Value, autoscaler::Unavailable>> {
-    let item = |pod: &Arc<Pod>| json!({"describedObject": {"name": meta::name(&**pod)}, "value": value.to_string()});
+    let item =
+        |pod: &Arc<CachedPod>| json!({"describedObject": {"name": meta::name(&**pod)}, "value": value.to_string()});
     let response = json!({"items": pods.iter().map(item).collect::<Vec<_>>()});
 
     let metrics = autoscaler.spec.iter().flat_map(|spec| spec.metrics.iter().flatten()).enumerate();
@@ -127,12 +128,12 @@ fn adapter_metrics(
     of_adapters.map(|(index, _)| (index, Ok(response.clone()))).collect()
 }
 
-fn replicas<O: Replicating<Scope: 'static>>(cluster: &Cluster, owner: Arc<O>, pods: &[Arc<Pod>]) {
+fn replicas<O: Replicating<Scope: 'static>>(cluster: &Cluster, owner: Arc<O>, pods: &[Arc<CachedPod>]) {
     let observed = replicaset::Observed { owner, pods: pods.to_vec(), related: Vec::new(), failure: None, now: NOW };
     cluster.check(O::KIND, || replicaset::reconcile(&observed));
 }
 
-fn scaling(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn scaling(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let workload = cluster.first::<Deployment>();
     let replicas = workload.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
     let own = cluster.first();
@@ -172,7 +173,7 @@ fn scaling(cluster: &Cluster, pods: &[Arc<Pod>]) {
     }
 }
 
-fn network(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn network(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let pool = ["10.9.0.0/16".parse().expect("a range")];
     for service in cluster.all::<Service>() {
         let nodes = cluster.all::<Node>().into_iter().map(|node| (meta::name(&*node).to_owned(), node)).collect();
@@ -197,12 +198,12 @@ fn network(cluster: &Cluster, pods: &[Arc<Pod>]) {
     resolve_policy(cluster, pods);
 }
 
-pub(super) fn resolve_policy(cluster: &Cluster, pods: &[Arc<Pod>]) -> Vec<Action> {
+pub(super) fn resolve_policy(cluster: &Cluster, pods: &[Arc<CachedPod>]) -> Vec<Action> {
     let peers = network_policy::Cluster { namespaces: cluster.all(), pods_with: &|_, _| pods.to_vec(), dns: None };
     cluster.check("network policy", || network_policy::reconcile(Some(&cluster.first()), &[], &peers))
 }
 
-fn nodes(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn nodes(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let range = "10.244.0.0/16".parse().expect("a range");
     let secondary = Some(("fd00::/48".parse().expect("a range"), 64));
     let mut released = node_cidr::Released::default();
@@ -235,7 +236,7 @@ fn nodes(cluster: &Cluster, pods: &[Arc<Pod>]) {
     }
 }
 
-fn storage(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn storage(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let claim = cluster.first::<PersistentVolumeClaim>();
     let volume = cluster.first::<PersistentVolume>();
     let node = cluster.first::<Node>();
@@ -266,7 +267,7 @@ fn storage(cluster: &Cluster, pods: &[Arc<Pod>]) {
     cluster.check("attach", || attach_detach::reconcile(&observed));
 }
 
-fn accounts(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn accounts(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let account = Some(cluster.first());
     let observed = service_account::Observed {
         namespace: cluster.first(),
@@ -305,7 +306,7 @@ fn accounts(cluster: &Cluster, pods: &[Arc<Pod>]) {
     cluster.check("certificate", || (csr::access_reviews(&observed), csr::reconcile(&observed)));
 }
 
-fn collection(cluster: &Cluster, pods: &[Arc<Pod>]) {
+fn collection(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let observed = namespace::Observed {
         namespace: cluster.first(),
         remaining: Vec::new(),
@@ -322,7 +323,7 @@ fn collection(cluster: &Cluster, pods: &[Arc<Pod>]) {
         cluster.check("pod GC", || pod_gc::reconcile(&observed));
         cluster.check("garbage", || {
             let uid = meta::uid(&**pod);
-            graph.upsert(garbage::Item::new(&Resource::of::<Pod>(), &pod.metadata).expect("it has a UID"));
+            graph.upsert(garbage::Item::new(&Resource::of::<CachedPod>(), &pod.metadata).expect("it has a UID"));
             let absent = graph.unknown_owners(uid).into_iter().map(|owner| owner.uid).collect();
             garbage::reconcile(&garbage::Observed { graph: &graph, uid, absent })
         });

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::{
-    core::v1::Pod,
-    resource::v1::{ResourceClaim, ResourceSlice},
-};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use serde_json::{from_value, json};
+use xebec_cached_pod::CachedPod;
 use xebec_controllers_core::internal::{device_taint, later_kinds::DeviceTaintRule};
 
 use super::cluster::{Cluster, NOW};
@@ -17,7 +15,7 @@ const DEVICES_PER_CLAIM_MAX: usize = 32;
 pub(super) fn feed(cluster: &Cluster) {
     let slice = cluster.first::<ResourceSlice>();
     let pod = json!({"metadata": {"uid": "p"}, "spec": {"nodeName": "n"}});
-    let pod: Arc<Pod> = from_value(pod).expect("a pod");
+    let pod: Arc<CachedPod> = from_value(pod).expect("a pod");
     let claim = claim_of(cluster, &slice);
     let rule = json!({"spec": {"deviceSelector": {}, "taint": {"key": "k", "effect": "None"}}});
     let rule: Arc<DeviceTaintRule> = from_value(rule).expect("a rule");

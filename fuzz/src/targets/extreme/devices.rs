@@ -5,8 +5,8 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use k8s_openapi::api::core::v1::{Node, Pod};
-use xebec_scheduler_core::{Decision, Profile, Snapshot};
+use k8s_openapi::api::core::v1::Node;
+use xebec_scheduler_core::{Decision, Profile, Snapshot, internal::CachedPod};
 
 use super::cluster::Cluster;
 
@@ -30,24 +30,25 @@ pub(super) fn feed(cluster: &Cluster) {
 /// The names of the claim's devices, or the IDs of its shares; `None` if the pod does not fit, or its claim is allocated already.
 fn allocate(cluster: &Cluster) -> Option<Vec<String>> {
     let snapshot = cluster.check("device inventory", || snapshot(cluster));
-    let pod = cluster.first::<Pod>();
+    let pod = cluster.first::<CachedPod>();
+    let pod = cluster.check("pending pod", || Profile::default().pending(&snapshot, &pod));
 
     // A search that does too much between two looks runs into the fuzzer's time limit for one input.
     let clock_reads = AtomicU32::new(0);
     let mut timed = snapshot.clone();
     timed.devices_mut().end_searches_when(move || clock_reads.fetch_add(1, Ordering::Relaxed) >= CLOCK_READS_MAX);
 
-    let filter = || Profile::default().schedule(&timed, &pod);
+    let filter = || Profile::default().decide(&timed, &pod);
     let node = match cluster.check_with_output("device filter", SEARCH_STEPS_MAX, filter) {
         Decision::Bind { node } => node,
         Decision::Unfit(unfit) => {
-            cluster.check("deallocation", || drop((unfit.to_string(), snapshot.claim_to_deallocate(&pod, &unfit))));
+            cluster.check("deallocation", || drop((unfit.to_string(), snapshot.blocking_claim(&pod, &unfit))));
             return None;
         }
     };
 
-    let steps = cluster.check_with_output("device allocation", SEARCH_STEPS_MAX, || snapshot.claim_steps(&pod, &node));
-    let step = steps.expect("a node that passed the filter has the devices").pop()?;
+    let plan = cluster.check_with_output("device allocation", SEARCH_STEPS_MAX, || snapshot.claim_plan(&pod, &node));
+    let step = plan.expect("a node that passed the filter has the devices").steps.pop()?;
     let results = step.allocation?.devices?.results?;
     Some(results.into_iter().map(|result| result.share_id.unwrap_or(result.device)).collect())
 }

@@ -56,7 +56,9 @@ impl ExistingNode {
             format!("another machine is the ready Node {name}"),
             format!("pass another --name, or if that machine is gone, run `kubectl delete node {name}`"),
         );
-        Err(refusal.with_evidence(vec![format!("asked the API for Node {name}: it is ready at {:?}", self.addresses)]))
+        let addresses: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
+        let place = if addresses.is_empty() { "an unknown address".to_owned() } else { addresses.join(", ") };
+        Err(refusal.with_evidence(vec![format!("asked the API for Node {name}: it is ready at {place}")]))
     }
 }
 

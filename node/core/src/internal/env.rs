@@ -406,6 +406,7 @@ mod tests {
             "spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 80}]},
         }))
         .unwrap();
+
         let found = environment(
             &pod,
             &container,
@@ -415,6 +416,7 @@ mod tests {
             &mut ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX),
         )
         .unwrap();
+
         let expected = [("P_k", "v"), ("A", "1"), ("B", "1-v-10.96.0.7"), ("N", "x"), ("M", "64"), ("S", "u")];
         let found: Vec<_> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(found[..6], expected);

@@ -141,20 +141,24 @@ fn init_containers_run_one_after_the_other_and_sidecars_gate_by_their_startup() 
         "containers": [{"name": "m", "image": "i"}],
     }));
     let boxes = [sandbox(0, true)];
+
     check(&pod, &boxes, &[], &["start i0"]);
     let mut found = vec![container("i", 0, 0, State::Running, 0)];
     check(&pod, &boxes, &found, &[]);
     found[0] = container("i", 0, 0, State::Exited, 3);
     check(&pod, &boxes, &found, &["start i1 again"]);
+
     found[0] = container("i", 0, 0, State::Exited, 0);
     check(&pod, &boxes, &found, &["start s0"]);
     found.push(container("s", 0, 0, State::Running, 0));
     check(&pod, &boxes, &found, &[]);
+
     let mut worker_state = WorkerState::default();
     worker_state.verdicts.insert(("s0".into(), Kind::Startup), true);
     check_knowing(&pod, &boxes, &found, &worker_state, &["start j0"]);
     found.push(container("j", 0, 0, State::Exited, 0));
     check_knowing(&pod, &boxes, &found, &worker_state, &["start m0"]);
+
     // Once a main container exists, init containers are over, and a dead sidecar comes back by itself.
     let later = [container("m", 0, 0, State::Running, 0), container("s", 0, 0, State::Exited, 1)];
     check(&pod, &boxes, &later, &["start s1 again"]);

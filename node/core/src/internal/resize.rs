@@ -215,11 +215,14 @@ mod tests {
                 "{cpu} {memory}"
             );
         };
+
         check("1", "1Gi", Step::Keep);
         check("2", "1Gi", Step::Update);
         check("2", "2Gi", Step::Restart);
+
         worker_state.resized.insert("1".into(), text(&spec("2", "1Gi", json!([]))));
         assert_eq!(step(&Pod::default(), &spec("2", "1Gi", json!([])), &made, &worker_state), Step::Keep);
+
         let unknown = Container { id: "2".into(), resources: String::new(), ..made };
         assert_eq!(step(&Pod::default(), &spec("2", "1Gi", json!([])), &unknown, &worker_state), Step::Keep);
     }

@@ -153,11 +153,13 @@ mod tests {
             pod("large", 0, "requests", "3"),
             pod("small", 0, "requests", "1"),
         ];
+
         let victims = |cores_left: i64| {
             let used = |pods: &[&Pod]| pods.iter().map(|pod| resources::pod_requests(pod)["cpu"]).sum::<i64>();
             let found = preemption_victims(&Pod::default(), &pods.each_ref(), |kept| used(kept) <= cores_left * 1000)?;
             Some(found.into_iter().map(pod::name).collect::<Vec<_>>().join(" "))
         };
+
         assert_eq!(victims(9).as_deref(), Some(""));
         assert_eq!(victims(8).as_deref(), Some("small"));
         assert_eq!(victims(6).as_deref(), Some("large"));

@@ -1,4 +1,12 @@
 //! Announces the addresses of the `metal` provider's load balancers.
+//!
+//! This node is a candidate for each address on one of its links, unless it is excluded by label, or the Service has
+//! `externalTrafficPolicy: Local` and no endpoint here. It is never one for a Node's own address. The election is in
+//! [`xebec_node_core::announcement`]; this loop gives it packets and the time.
+//!
+//! The holder announces the address and replies to ARP and NDP requests. The other candidates only listen, except while
+//! the holder's agent restarts: then they reply with the holder's MAC address, and probe its machine. A checkpoint lets
+//! an agent that returns soon resume what it held.
 
 mod link;
 

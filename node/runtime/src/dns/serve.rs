@@ -228,6 +228,7 @@ mod tests {
         records.set(&serde_json::from_value(service).unwrap(), []);
         let forwarder = Forwarder::new(vec![upstream.local_addr().unwrap()]);
         let responder = Responder { records: Arc::new(RwLock::new(records)), forwarder, ready: Box::new(|| true) };
+
         let ask = |kind| {
             let mut query = Message::query();
             query.add_query(Query::query(Name::from_ascii("db.a.svc.cluster.local.").unwrap(), kind));
@@ -235,6 +236,7 @@ mod tests {
         };
         assert!(matches!(ask(RecordType::CNAME), Reply::Now(_)));
         let Reply::Chase(response, target) = ask(RecordType::A) else { panic!("the target is not resolved") };
+
         let resolver = async {
             let mut buffer = [0; 512];
             let (length, client) = upstream.recv_from(&mut buffer).await.unwrap();
@@ -244,6 +246,7 @@ mod tests {
             upstream.send_to(&message.to_vec().unwrap(), client).await.unwrap();
         };
         let (response, ()) = tokio::join!(responder.chase(response, target, false, 512), resolver);
+
         let answers = Message::from_vec(&response.unwrap()).unwrap().answers;
         let answers: Vec<String> = answers.iter().map(|record| record.data.to_string()).collect();
         assert_eq!(answers, ["db.example.com.", "192.0.2.7"]);

@@ -54,7 +54,7 @@ impl Drivers {
     pub(crate) fn register(&self, info: &PluginInfo, registration: &Path, endpoint: PathBuf) -> io::Result<()> {
         let service = SERVICES.into_iter().find(|service| info.supported_versions.iter().any(|own| own == service));
         let service =
-            service.ok_or_else(|| io::Error::other(format!("a DRA driver must support one of {SERVICES:?}")))?;
+            service.ok_or_else(|| io::Error::other(format!("a DRA driver must support {}", SERVICES.join(" or "))))?;
         if let Some(problem) = xebec_api::name_rules::dns_subdomain(&info.name.to_lowercase()).first() {
             return Err(io::Error::other(format!("invalid driver name {:?}: {problem}", info.name)));
         }

@@ -260,6 +260,7 @@ mod tests {
             .route("/other-host", to(format!("http://localhost:{port}/a/down")))
             .route("/loop", to("/loop".into()));
         tokio::spawn(axum::serve(listener, routes).into_future());
+
         for (path, expected) in [
             ("absolute", Err("HTTP probe failed with statuscode: 500".to_owned())),
             ("/other-host", Ok(Some("Probe terminated redirects, Response body: ".to_owned()))),

@@ -1,4 +1,11 @@
 //! Removing unused images: after a time, and before they fill the disk.
+//!
+//! An image is kept if the runtime uses or pins it, if a pod that has not ended names it, or if it is the sandbox's or
+//! one of the importer's. All others are unused. A collection removes those beyond the maximum age, and then those that
+//! [`xebec_node_core::image_gc`] chooses for the disk's thresholds. Under disk pressure, the eviction loop removes all
+//! unused images, whatever their age.
+//!
+//! Ages are kept in memory, so they start again with the agent. A failed removal does not stop the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,12 @@
 //! The eviction loop: measures the node, sets its pressure conditions, and evicts one pod at a time.
+//!
+//! A pass measures, and then takes at most one step. For a disk shortage, it first removes the containers of ended pods
+//! and unused images, if they are on that file system, and evicts only if the next pass still finds a shortage. For
+//! memory or process IDs, it evicts at once. [`xebec_node_core::eviction`] chooses the shortage and the pod.
+//!
+//! One shortage must not evict two pods where one is enough. So the loop waits, for a bounded time, until the pod has
+//! stopped and, for a disk shortage, its space is free. After a step it measures again at once, otherwise after
+//! `PERIOD`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,4 +1,11 @@
 //! Probes: one task for each probe of a running container, which writes its results into the worker's state.
+//!
+//! A container has only its startup probe until that passes, and then its liveness and readiness probes. A terminating
+//! pod keeps only readiness. A task stores each new verdict and wakes the worker; it never stops a container itself.
+//!
+//! A failed startup or liveness verdict is final for that container ID, while readiness may change both ways. An
+//! attempt that the runtime could not run counts towards no threshold. After a restart of the agent, startup and
+//! readiness resume from the pod's status.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

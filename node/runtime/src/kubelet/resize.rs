@@ -1,4 +1,11 @@
 //! A pod's resources over time: granting resizes, and applying what is allocated to its cgroup and its containers.
+//!
+//! Resources are desired (the spec), allocated (granted and saved by the node) or applied (taken by the runtime), as in
+//! KEP-1287. The worker applies only allocated resources. A resize is granted whole, under admission's lock, or stays
+//! pending and is decided again when another pod's resources change. A terminating pod is granted none.
+//!
+//! The pod's cgroup grows before its containers and shrinks after them. A container's memory limit is not lowered to
+//! its usage or below. A failure to apply keeps the allocation, and shows in the pod's condition.
 
 use std::{collections::HashMap, io, sync::Arc};
 

@@ -166,6 +166,7 @@ mod tests {
         let pod = serde_json::from_value(pod).unwrap();
         let now = Timestamp::from_millisecond(99).unwrap();
         let stats = PodStats { pod, cgroup: usage(3_000), containers: vec![container], ..PodStats::default() };
+
         let text = resource(&usage(1_500), &[stats], now).text();
         for line in [
             "node_cpu_usage_seconds_total 1.5 99",

@@ -123,16 +123,19 @@ mod tests {
             let pod = pod.clone();
             async move { volumes.mount(&pod, &objects, &Tokens::new(), &DownwardValues::default()).await.unwrap() }
         };
+
         let mounts = mount(objects.clone()).await;
         let file = mounts["c"].path.join("k");
         assert_eq!(fs::read_to_string(&file).unwrap(), "1");
         assert!(mounts["c"].read_only && !mounts["e"].read_only);
         assert_eq!(mounts["h"].path, Path::new("/etc"));
+
         let before = fs::read_link(mounts["c"].path.join("..data")).unwrap();
         objects.config_maps.get_mut("m").unwrap().insert("k".into(), b"2".to_vec());
         mount(objects).await;
         assert_eq!(fs::read_to_string(&file).unwrap(), "2", "updates reach the mounted volume");
         assert_ne!(fs::read_link(mounts["c"].path.join("..data")).unwrap(), before);
+
         volumes.unmount(&pod).await.unwrap();
         assert!(!mounts["e"].path.exists());
     }

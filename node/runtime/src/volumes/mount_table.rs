@@ -90,3 +90,37 @@ pub(crate) fn remove_tree(dir: &Path) -> io::Result<()> {
     }
     super::removal::remove_dir_all(dir)
 }
+
+#[cfg(test)]
+mod tests {
+    use nix::mount::MsFlags;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_directory_stays_while_something_is_mounted_below_it() {
+        if !xebec_machine::skip::has_root("a bind mount") {
+            return;
+        }
+
+        let dir = tempfile::tempdir().unwrap();
+        let volume = dir.path().join("volume");
+        // The kernel's table escapes the space.
+        let pod = dir.path().join("a pod");
+        let target = pod.join("volumes/v");
+        fs::create_dir_all(volume.join("data")).unwrap();
+        fs::create_dir_all(&target).unwrap();
+
+        nix::mount::mount(Some(volume.as_path()), target.as_path(), None::<&str>, MsFlags::MS_BIND, None::<&str>)
+            .unwrap();
+        let while_mounted = remove_tree(&pod);
+        detach(&target).unwrap();
+
+        let error = while_mounted.unwrap_err().to_string();
+        assert_eq!(error, format!("{} is still mounted; unmount it", target.display()));
+
+        remove_tree(&pod).unwrap();
+        assert!(!pod.exists());
+        assert!(volume.join("data").exists());
+    }
+}

@@ -95,6 +95,7 @@ async fn a_running_pod_takes_new_resources_and_visitors() {
         });
         kubelet.update(PodUpdate { pod: Arc::new(serde_json::from_value(pod).unwrap()), gone: false });
     };
+
     // What the status says of a place in it.
     let told = |uid: &str, path: &str| {
         let pods = kubelet.pods();
@@ -103,22 +104,27 @@ async fn a_running_pod_takes_new_resources_and_visitors() {
         status.pointer(path).and_then(|value| value.as_str()).unwrap_or_default().to_owned()
     };
     let cpu = "/containerStatuses/0/resources/requests/cpu";
+
     send("100m", json!([]));
     wait("the pod runs", || told("u", cpu) == "100m").await;
     let id = told("u", "/containerStatuses/0/containerID");
+
     send("200m", json!([{"name": "debugger", "image": "any:1", "targetContainerName": "c"}]));
     wait("more processor", || told("u", cpu) == "200m").await;
     wait("a visitor", || !told("u", "/ephemeralContainerStatuses/0/state/running/startedAt").is_empty()).await;
     assert_eq!(told("u", "/containerStatuses/0/containerID"), id, "the container was not replaced");
+
     send("2", json!([]));
     wait("too much is refused", || told("u", "/conditions/0/reason") == "Infeasible").await;
     assert_eq!(told("u", cpu), "200m");
+
     let rival = json!({
         "metadata": {"name": "r", "namespace": "d", "uid": "r"},
         "spec": {"containers": [{"name": "c", "image": "any:1", "ports": [{"containerPort": 1, "hostPort": 8080}]}]},
     });
     kubelet.update(PodUpdate { pod: Arc::new(serde_json::from_value(rival).unwrap()), gone: false });
     wait("a taken port is refused", || told("r", "/reason") == "NodePorts").await;
+
     stop.cancel();
 }
 

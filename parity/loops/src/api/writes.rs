@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use xebec_api::{Status, internal::Features, meta};
+use xebec_api::{
+    Status,
+    internal::{Accounting, Features},
+    meta,
+};
 use xebec_apiserver_core::{
     RequestContext, User,
-    admission::{self, Operation, Request, quota},
+    admission::{self, Operation, Plugins, Request, quota},
     eviction::{self, Permit},
     internal::WriteRules,
     patch::{self, PatchType},
@@ -36,7 +40,7 @@ fn descriptor(kind: Kind) -> ResourceDescriptor {
 
 fn decode(descriptor: &ResourceDescriptor, features: Features, mut sent: Value) -> Result<Value, Status> {
     meta::set_gvk(&mut sent, &descriptor.gvk);
-    let decoded = descriptor.decode_owned(sent).map_err(Status::bad_request)?;
+    let decoded = descriptor.decode_object(sent).map_err(|error| Status::bad_request(error.to_string()))?;
     // A misspelt field in a scenario would otherwise test nothing.
     if !decoded.strict.is_empty() {
         return Err(Status::bad_request(format!("{:?}", decoded.strict)));
@@ -114,13 +118,13 @@ impl Writer<'_> {
 
     /// Validating admission, and the charge to the namespace's quotas.
     fn admit(&mut self, request: &Request<'_>, object: &Value) -> Result<(), Status> {
-        admission::validate(self.store, request, object)?;
+        Plugins::default().run_validating(self.store.features, self.store, request, object)?;
         if !quota::is_charged(request) {
             return Ok(());
         }
 
         let quotas = self.copies("ResourceQuota", request.namespace);
-        for charged in quota::charge(request, object, &quotas)? {
+        for charged in quota::charged_quotas(&Accounting::default(), request, object, &quotas)? {
             self.store.commit("admission", kind("ResourceQuota"), charged, false);
         }
         Ok(())

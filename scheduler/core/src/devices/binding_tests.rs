@@ -96,7 +96,7 @@ fn an_attempt_deallocates_a_claim_that_has_failed_or_timed_out() {
         match schedule(snapshot, &user_of("c")) {
             Decision::Bind { .. } => assert!(!is_deallocated),
             Decision::Unfit(unfit) => {
-                assert!(is_deallocated && snapshot.claim_to_deallocate(&user_of("c"), &unfit).is_some());
+                assert!(is_deallocated && snapshot.blocking_claim(&snapshot.pending(&user_of("c")), &unfit).is_some());
             }
         }
     }

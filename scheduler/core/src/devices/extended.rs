@@ -9,12 +9,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use k8s_openapi::{
     api::{
-        core::v1::{Container, ContainerExtendedResourceRequest, Pod, PodExtendedResourceClaimStatus, PodSpec},
+        core::v1::{Container, ContainerExtendedResourceRequest, PodExtendedResourceClaimStatus, PodSpec},
         resource::v1::{DeviceClaim, DeviceRequest, ExactDeviceRequest, ResourceClaim},
     },
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
 };
 use xebec_api::typed::enums::is_sidecar;
+use xebec_cached_pod::CachedPod;
 
 use super::{DeviceInventory, allocation::fingerprint, inventory::is_controlled_by};
 use crate::{PodInfo, Profile, Snapshot, quantity_units};
@@ -213,9 +214,9 @@ impl DeviceInventory {
     }
 
     /// The resources of a pod that a class provides, or may once the API server has been probed.
-    pub(crate) fn class_resources(&self, pod: &PodInfo) -> Vec<String> {
+    pub(crate) fn class_resources(&self, pod: &PodInfo) -> Box<[String]> {
         if self.extended_resources == ExtendedResources::Off {
-            return Vec::new();
+            return Box::default();
         }
 
         let wanted = pod.requests.scalar.iter().filter(|(_, amount)| **amount > 0).map(|(name, _)| name);
@@ -224,16 +225,17 @@ impl DeviceInventory {
 }
 
 impl Profile {
-    /// [`Snapshot::pending`], if this profile allocates devices.
-    pub(crate) fn pending(&self, snapshot: &Snapshot, pod: &Pod) -> PodInfo {
-        if self.allocates_devices() { snapshot.pending(pod) } else { PodInfo::new(pod) }
+    /// A pod as every step of one attempt against `snapshot` reads it.
+    #[doc(hidden)]
+    pub fn pending(&self, snapshot: &Snapshot, pod: &CachedPod) -> PodInfo {
+        if self.allocates_devices() { snapshot.pending(pod) } else { snapshot.pod_info(pod) }
     }
 }
 
 impl Snapshot {
     /// A pod that is to be scheduled, with the resources that it can get from classes.
-    pub(crate) fn pending(&self, pod: &Pod) -> PodInfo {
-        let mut pod = PodInfo::new(pod);
+    pub(crate) fn pending(&self, pod: &CachedPod) -> PodInfo {
+        let mut pod = self.pod_info(pod);
         if self.devices.extended_resources == ExtendedResources::On {
             pod.device_resources = self.devices.class_resources(&pod);
         }
@@ -242,13 +244,12 @@ impl Snapshot {
 
     /// `None` if the pod can be tried.
     #[doc(hidden)]
-    pub fn preparation(&self, pod: &Pod) -> Option<Preparation> {
-        if !pod.spec.as_ref().is_some_and(has_extended_resources) {
+    pub fn preparation(&self, pod: &PodInfo) -> Option<Preparation> {
+        if !has_extended_resources(&pod.spec) {
             return None;
         }
-        let has_status = pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
-        let mut pod = PodInfo::new(pod);
-        pod.device_resources = self.devices.class_resources(&pod);
+        let has_status = pod.allocation.extended_resource_claim.is_some();
+        let pod = PodInfo { device_resources: self.devices.class_resources(pod), ..pod.clone() };
 
         if !self.devices.is_synced {
             return (has_status || !pod.device_resources.is_empty()).then_some(Preparation::Wait);

@@ -1,5 +1,7 @@
-use k8s_openapi::api::core::v1::Pod;
+use std::sync::Arc;
+
 use serde_json::{Value, json};
+use xebec_cached_pod::CachedPod;
 
 use super::{
     ClaimPlan, ExtendedResources, Preparation,
@@ -32,14 +34,14 @@ fn container(name: &str, resource: &str, count: u32) -> Value {
     json!({"name": name, "resources": {"requests": {"cpu": "10m", resource: count.to_string()}}})
 }
 
-fn asking(resource: &str, count: u32) -> Pod {
+fn asking(resource: &str, count: u32) -> CachedPod {
     pod("p", json!({"spec": {"containers": [container("c", resource, count)]}}))
 }
 
 /// The chosen node and its writes, or the message.
-fn plan(snapshot: &Snapshot, pod: &Pod) -> Result<(String, ClaimPlan), String> {
+fn plan(snapshot: &Snapshot, pod: &CachedPod) -> Result<(String, ClaimPlan), String> {
     match schedule(snapshot, pod) {
-        Decision::Bind { node } => Ok((node.clone(), snapshot.claim_plan(pod, &node).unwrap())),
+        Decision::Bind { node } => Ok((node.clone(), snapshot.claim_plan(&snapshot.pending(pod), &node).unwrap())),
         Decision::Unfit(unfit) => Err(unfit.to_string()),
     }
 }
@@ -115,14 +117,14 @@ fn of_two_classes_with_one_name_the_newer_provides_it() {
 fn classes_provide_nothing_unless_the_api_server_keeps_the_pods_status() {
     let snapshot = &mut with_class(1);
     let pod = asking(IMPLICIT, 1);
-    assert_eq!(snapshot.preparation(&pod), None);
+    assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), None);
 
     snapshot.devices.set_extended_resources(ExtendedResources::Unknown);
-    assert!(matches!(snapshot.preparation(&pod), Some(Preparation::Probe(_))));
-    assert_eq!(snapshot.preparation(&asking("example.com/other", 1)), None);
+    assert!(matches!(snapshot.preparation(&snapshot.pending(&pod)), Some(Preparation::Probe(_))));
+    assert_eq!(snapshot.preparation(&snapshot.pending(&asking("example.com/other", 1))), None);
 
     snapshot.devices.set_extended_resources(ExtendedResources::Off);
-    assert_eq!(snapshot.preparation(&pod), None);
+    assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), None);
     assert_eq!(plan(snapshot, &pod).unwrap_err(), format!("0/3 nodes are available: 3 Insufficient {IMPLICIT}."));
 }
 
@@ -134,23 +136,23 @@ fn the_claim_and_the_status_of_an_earlier_attempt_are_removed_first() {
     let name = own.status.resource_claim_name.clone();
 
     snapshot.devices.set_claim("default", &name, Some(own.step.claim.clone()));
-    assert_eq!(snapshot.preparation(&pod), Some(Preparation::CleanUp(Some(own.step.claim))));
+    assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), Some(Preparation::CleanUp(Some(own.step.claim))));
 
     snapshot.devices.set_claim("default", &name, None);
-    pod.status.get_or_insert_default().extended_resource_claim_status = Some(own.status);
-    assert_eq!(snapshot.preparation(&pod), Some(Preparation::CleanUp(None)));
+    Arc::make_mut(&mut pod.allocation).extended_resource_claim = Some(own.status);
+    assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), Some(Preparation::CleanUp(None)));
 }
 
 #[test]
 fn a_change_of_devices_wakes_a_pod_only_if_a_class_provides_its_resource() {
     let snapshot = &mut cluster(1);
     snapshot.devices.set_extended_resources(ExtendedResources::On);
-    let hint = QueueingHint::of(&Profile::default(), snapshot, &asking(GPU, 1)).unwrap();
+    let hint = QueueingHint::of(&Profile::default(), Arc::new(snapshot.pending(&asking(GPU, 1)))).unwrap();
     assert!(!ClusterEvent::Devices(snapshot).may_help(&hint));
 
     add_class(snapshot, "gpu", "2027-01-01");
     assert!(ClusterEvent::Devices(snapshot).may_help(&hint));
-    assert!(QueueingHint::of(&Profile::default(), snapshot, &asking(GPU, 1)).is_none());
+    assert!(QueueingHint::of(&Profile::default(), Arc::new(snapshot.pending(&asking(GPU, 1)))).is_none());
 }
 
 #[test]
@@ -167,6 +169,9 @@ fn a_scored_extended_resource_counts_the_devices_of_its_class() {
             scored_resources: vec![(GPU.to_owned(), 1)],
             ..Profile::default()
         };
-        assert_eq!(profile.schedule(snapshot, &asking(GPU, 1)), Decision::Bind { node: node.to_owned() });
+        assert_eq!(
+            profile.decide(snapshot, &profile.pending(snapshot, &asking(GPU, 1))),
+            Decision::Bind { node: node.to_owned() }
+        );
     }
 }

@@ -1,9 +1,12 @@
 //! A pod's claims at each extension point: waiting, filtering, scoring, deallocation and binding.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use k8s_openapi::api::{
-    core::v1::{Pod, PodExtendedResourceClaimStatus},
+    core::v1::PodExtendedResourceClaimStatus,
     resource::v1::{AllocationResult, ResourceClaim, ResourceClaimConsumerReference},
 };
 
@@ -88,17 +91,25 @@ pub struct OwnClaim {
     pub status: PodExtendedResourceClaimStatus,
 }
 
+fn may_need_devices(pod: &PodInfo) -> bool {
+    let has_claims = pod.spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty());
+    has_claims || extended::has_extended_resources(&pod.spec)
+}
+
 fn claims_of<'a>(inventory: &'a DeviceInventory, pod: &PodInfo) -> Result<Vec<&'a Arc<ResourceClaim>>, ClaimProblem> {
     if !inventory.is_synced && !pod.device_resources.is_empty() {
         return Err(ClaimProblem::NotReady);
     }
+
+    let statuses = pod.allocation.resource_claims.iter();
+    let generated: BTreeMap<_, _> = statuses.map(|status| (&status.name, &status.resource_claim_name)).collect();
 
     let mut claims = Vec::new();
     let mut names = BTreeSet::new();
     for entry in pod.spec.resource_claims.iter().flatten() {
         let is_generated = entry.resource_claim_name.is_none();
         let name = if is_generated {
-            pod.generated_claims.get(&entry.name).ok_or(ClaimProblem::NotReady)?
+            *generated.get(&entry.name).ok_or(ClaimProblem::NotReady)?
         } else {
             &entry.resource_claim_name
         };
@@ -225,29 +236,21 @@ impl Snapshot {
         &mut self.devices
     }
 
-    /// `None` for a pod that needs no devices.
-    fn with_claims(&self, pod: &Pod) -> Option<PodInfo> {
-        let spec = pod.spec.as_ref()?;
-        let has_claims = spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty());
-        (has_claims || extended::has_extended_resources(spec)).then(|| self.pending(pod))
-    }
-
-    /// What the pod has to wait for before it is tried.
-    pub fn claim_problem(&self, pod: &Pod) -> Option<ClaimProblem> {
-        claims_of(&self.devices, &self.with_claims(pod)?).err()
+    /// Fails with what the pod has to wait for before it is tried.
+    #[doc(hidden)]
+    pub fn check_claims(&self, pod: &PodInfo) -> Result<(), ClaimProblem> {
+        if may_need_devices(pod) { claims_of(&self.devices, pod).map(drop) } else { Ok(()) }
     }
 
     /// The writes that give a pod its devices on `node`. `None` if it cannot have them there.
-    pub fn claim_steps(&self, pod: &Pod, node: &str) -> Option<Vec<ClaimStep>> {
-        self.claim_plan(pod, node).map(|plan| plan.steps)
-    }
-
-    /// As [`Self::claim_steps`], with the writes for extended resources.
     #[doc(hidden)]
-    pub fn claim_plan(&self, pod: &Pod, node: &str) -> Option<ClaimPlan> {
-        let Some(pod) = self.with_claims(pod) else { return Some(ClaimPlan::default()) };
+    pub fn claim_plan(&self, pod: &PodInfo, node: &str) -> Option<ClaimPlan> {
+        if !may_need_devices(pod) {
+            return Some(ClaimPlan::default());
+        }
+
         let node = self.node(node)?;
-        let claims = PodClaims { budget: Budget::of_repetition(), ..PodClaims::new(self, &pod).ok()? };
+        let claims = PodClaims { budget: Budget::of_repetition(), ..PodClaims::new(self, pod).ok()? };
         let picks = claims.allocate(node).ok()?;
 
         let step = |&claim: &&Arc<ResourceClaim>| ClaimStep {
@@ -257,21 +260,25 @@ impl Snapshot {
         Some(ClaimPlan {
             steps: claims.claims.iter().map(step).collect(),
             has_device_resources: !pod.device_resources.is_empty(),
-            own_claim: claims.own_claim(&pod, &picks, node),
+            own_claim: claims.own_claim(pod, &picks, node),
         })
     }
 
     /// A claim that no other pod uses, and whose devices keep this pod from a node on which it would fit.
-    pub fn claim_to_deallocate(&self, pod: &Pod, unfit: &Unfit) -> Option<Arc<ResourceClaim>> {
-        let pod = self.with_claims(pod)?;
+    #[doc(hidden)]
+    pub fn blocking_claim(&self, pod: &PodInfo, unfit: &Unfit) -> Option<Arc<ResourceClaim>> {
+        if !may_need_devices(pod) {
+            return None;
+        }
+
         let only_reason = [Reason::Claim(NOT_AVAILABLE.to_owned())];
         let refused = unfit.refused.iter().filter(|(_, reasons)| **reasons == only_reason);
         let nodes: Vec<_> = refused.filter_map(|(name, _)| self.node(name)).collect();
 
-        let mut unshared = claims_of(&self.devices, &pod)
+        let mut unshared = claims_of(&self.devices, pod)
             .ok()?
             .into_iter()
-            .filter(|claim| other_consumers(claim, &pod).next().is_none());
+            .filter(|claim| other_consumers(claim, pod).next().is_none());
         unshared.find(|claim| nodes.iter().any(|node| !is_available(&self.devices, claim, node))).cloned()
     }
 }

@@ -11,7 +11,7 @@ use k8s_openapi::api::{
     resource::v1::{Device, DeviceAttribute, ResourceSlice, ResourceSliceSpec},
 };
 
-use crate::{selector::term_accepts, snapshot::NodeInfo};
+use crate::{node::NodeInfo, selector::term_accepts};
 
 /// A driver's name and its pool's.
 type PoolId = (String, String);

@@ -13,7 +13,7 @@ use super::{
     steps::{Budget, Steps},
     taints,
 };
-use crate::snapshot::NodeInfo;
+use crate::node::NodeInfo;
 
 /// Comparisons of request names that cost one step.
 const NAMES_PER_STEP: usize = 8;

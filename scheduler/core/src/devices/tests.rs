@@ -1,11 +1,12 @@
 use std::sync::Arc;
 
-use k8s_openapi::api::{core::v1::Pod, resource::v1::ResourceClaim};
+use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use xebec_cached_pod::CachedPod;
 
 use crate::{
-    ClaimProblem, ClaimStep, Decision, Snapshot,
+    ClaimProblem, ClaimStep, Decision, PodInfo, Snapshot,
     tests::{pod, schedule, three},
 };
 
@@ -61,7 +62,7 @@ fn any(count: u64) -> Value {
     json!({"requests": [exactly("a", count, "index >= 0")]})
 }
 
-pub(super) fn user_of(claim: &str) -> Pod {
+pub(super) fn user_of(claim: &str) -> CachedPod {
     pod("p", json!({"spec": {"resourceClaims": [{"name": "gpu", "resourceClaimName": claim}]}}))
 }
 
@@ -69,7 +70,9 @@ pub(super) fn claim(snapshot: &mut Snapshot, name: &str, devices: Value) -> Resu
     let metadata = json!({"namespace": "default", "name": name, "uid": name, "resourceVersion": "1"});
     snapshot.devices.set_claim("default", name, parse(json!({"metadata": metadata, "spec": {"devices": devices}})));
     match schedule(snapshot, &user_of(name)) {
-        Decision::Bind { node } => Ok(snapshot.claim_steps(&user_of(name), &node).unwrap().remove(0)),
+        Decision::Bind { node } => {
+            Ok(snapshot.claim_plan(&snapshot.pending(&user_of(name)), &node).unwrap().steps.remove(0))
+        }
         Decision::Unfit(unfit) => Err(unfit.to_string()),
     }
 }
@@ -130,7 +133,10 @@ fn a_claim_that_cannot_work_says_why() {
         let message = outcome(&mut cluster(64), json!({"requests": requests}));
         assert!(message.contains(expected), "{message}");
     }
-    assert_eq!(cluster(1).claim_problem(&user_of("c")), Some(ClaimProblem::NotFound("c".to_owned())));
+    assert_eq!(
+        cluster(1).check_claims(&PodInfo::of(&user_of("c"))).err(),
+        Some(ClaimProblem::NotFound("c".to_owned()))
+    );
 }
 
 #[test]
@@ -138,14 +144,14 @@ fn a_device_is_taken_until_the_watch_shows_the_outcome_of_its_allocation() {
     let snapshot = &mut cluster(1);
     let step = claim(snapshot, "first", any(1)).unwrap();
     snapshot.devices.assume(&step.claim, step.allocation.clone());
-    assert_eq!(snapshot.claim_problem(&user_of("first")), Some(ClaimProblem::NotReady));
+    assert_eq!(snapshot.check_claims(&PodInfo::of(&user_of("first"))).err(), Some(ClaimProblem::NotReady));
 
     let with_finalizer = watch(snapshot, &step, "2", json!({}));
     snapshot.devices.superseded(&with_finalizer);
     assert_eq!(outcome(snapshot, any(1)), NONE_FREE);
 
     watch(snapshot, &step, "3", json!({"allocation": step.allocation}));
-    assert_eq!(snapshot.claim_problem(&user_of("first")), None);
+    assert_eq!(snapshot.check_claims(&PodInfo::of(&user_of("first"))).err(), None);
     assert_eq!(outcome(snapshot, any(0)), NONE_FREE);
     let admin = json!({"requests": [{"name": "a", "exactly": {"deviceClassName": "gpu", "adminAccess": true}}]});
     assert_eq!(outcome(snapshot, admin), "a=d0");
@@ -197,7 +203,7 @@ fn a_claim_on_a_lost_node_is_deallocated_unless_another_pod_uses_it() {
         let reserved = json!([{"resource": "pods", "name": consumer, "uid": consumer}]);
         watch(snapshot, &step, "2", json!({"allocation": step.allocation, "reservedFor": reserved}));
         let Decision::Unfit(unfit) = schedule(snapshot, &user_of("c")) else { panic!("the device is out of reach") };
-        assert_eq!(snapshot.claim_to_deallocate(&user_of("c"), &unfit).is_some(), is_deallocated);
+        assert_eq!(snapshot.blocking_claim(&snapshot.pending(&user_of("c")), &unfit).is_some(), is_deallocated);
     }
 }
 

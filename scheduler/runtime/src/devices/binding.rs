@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use xebec_cached_pod::CachedPod;
 use xebec_client::internal::with_causes;
 use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::{
@@ -31,7 +31,7 @@ impl Devices {
     /// Waits until the devices of these steps are ready. If one fails, the pod leaves its claims, and is scheduled again.
     pub(crate) async fn await_bindings(
         &self,
-        pod: &Pod,
+        pod: &CachedPod,
         node: &str,
         steps: &[ClaimStep],
         timeout: Duration,
@@ -76,7 +76,7 @@ impl Devices {
     }
 
     /// Nothing is assumed: the devices stay taken until the watch shows them free, and every write of the claim is conditional.
-    async fn leave(&self, pod: &Pod, step: &ClaimStep, has_failed: bool) -> kube::Result<()> {
+    async fn leave(&self, pod: &CachedPod, step: &ClaimStep, has_failed: bool) -> kube::Result<()> {
         let (claims, name) = self.api(&step.claim);
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
 

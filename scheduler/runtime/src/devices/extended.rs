@@ -19,6 +19,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use xebec_cached_pod::CachedPod;
 use xebec_client::internal::with_causes;
 use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::{
@@ -86,7 +87,11 @@ impl Devices {
 
     /// Returns the step that allocates the new claim, if the plan has one. The devices that were assumed for its placeholder pass to
     /// it, or are freed.
-    pub(super) async fn create_own_claim(&self, pod: &Pod, plan: &ClaimPlan) -> Result<Option<ClaimStep>, BindError> {
+    pub(super) async fn create_own_claim(
+        &self,
+        pod: &CachedPod,
+        plan: &ClaimPlan,
+    ) -> Result<Option<ClaimStep>, BindError> {
         let Some(own) = &plan.own_claim else {
             // The cache may not show yet the status of an attempt for another node.
             if plan.has_device_resources {
@@ -108,7 +113,7 @@ impl Devices {
         Ok(Some(step))
     }
 
-    async fn create(&self, pod: &Pod, own: &OwnClaim) -> Result<ResourceClaim, BindError> {
+    async fn create(&self, pod: &CachedPod, own: &OwnClaim) -> Result<ResourceClaim, BindError> {
         let written = self.write_claim_status(pod, Some(&own.status)).await.map_err(BindError::Claim)?;
         if !has_status(&written) {
             self.set_support(ExtendedResources::Unknown);
@@ -126,7 +131,7 @@ impl Devices {
     }
 
     /// Removes the status and the claim of an attempt that did not bind the pod.
-    pub(crate) async fn clean_up(&self, pod: &Pod, claim: Option<&ResourceClaim>) -> kube::Result<()> {
+    pub(crate) async fn clean_up(&self, pod: &CachedPod, claim: Option<&ResourceClaim>) -> kube::Result<()> {
         self.write_claim_status(pod, None).await?;
         let Some(claim) = claim else { return Ok(()) };
         let (claims, name) = self.api(claim);
@@ -143,7 +148,7 @@ impl Devices {
 
     async fn write_claim_status(
         &self,
-        pod: &Pod,
+        pod: &CachedPod,
         status: Option<&PodExtendedResourceClaimStatus>,
     ) -> kube::Result<Pod> {
         let patch = json!({

@@ -109,7 +109,8 @@ async fn list(members: &Members) -> Result<u64> {
     let request = RangeRequest { key: PREFIX.into(), range_end: PREFIX_END.into(), ..Default::default() };
     match kv.range_stream(request.clone()).await {
         Ok(stream) => {
-            let (mut stream, mut keys) = (stream.into_inner(), 0);
+            let mut stream = stream.into_inner();
+            let mut keys = 0;
             while let Some(chunk) = stream.message().await? {
                 keys += chunk.range_response.context("a chunk without a response")?.kvs.len() as u64;
             }

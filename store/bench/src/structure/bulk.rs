@@ -81,8 +81,12 @@ impl Bulk {
     pub async fn load(&self, members: &Members, through: &[usize]) -> Result<Loaded> {
         let mut random = fastrand::Rng::with_seed(self.keys);
         let pool: Bytes = (0..POOL_BYTES + self.value_bytes).map(|_| random.u8(..)).collect::<Vec<_>>().into();
-        let (started, next, puts) = (Instant::now(), Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+
+        let started = Instant::now();
+        let next = Arc::new(AtomicU64::new(0));
+        let puts = Arc::new(AtomicU64::new(0));
         let is_full = Arc::new(AtomicBool::new(false));
+
         let mut clients = Vec::new();
         for number in 0..CLIENTS {
             let member = *through.get(number % through.len().max(1)).context("loading needs a member")?;
@@ -93,7 +97,10 @@ impl Bulk {
                 pool: pool.clone(),
                 random: fastrand::Rng::with_seed(number as u64),
             };
-            let (next, puts, is_full) = (next.clone(), puts.clone(), is_full.clone());
+
+            let next = next.clone();
+            let puts = puts.clone();
+            let is_full = is_full.clone();
             clients.push(tokio::spawn(async move {
                 while !is_full.load(Ordering::Relaxed) {
                     let first = next.fetch_add(client.bulk.operations, Ordering::Relaxed);
@@ -109,10 +116,12 @@ impl Bulk {
                 anyhow::Ok(())
             }));
         }
+
         for ended in try_join_all(clients).await? {
             ended?;
         }
-        let (puts, is_full) = (puts.load(Ordering::Relaxed), is_full.load(Ordering::Relaxed));
+        let puts = puts.load(Ordering::Relaxed);
+        let is_full = is_full.load(Ordering::Relaxed);
         Ok(Loaded { puts, time: started.elapsed(), is_full })
     }
 }
@@ -143,6 +152,7 @@ impl Client {
             puts.push(RequestOp { request: Some(Request::RequestPut(put)) });
         }
         let request = TxnRequest { success: puts, ..Default::default() };
+
         for _ in 0..REFUSALS_MAX {
             let answer: Result<TxnResponse, Status> = self.line.call(Method::Txn, &request).await;
             match answer {

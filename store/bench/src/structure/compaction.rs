@@ -52,7 +52,8 @@ struct Turn {
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let members = side.start(MEMBERS).await?;
     let everywhere: Vec<usize> = (0..MEMBERS).collect();
-    let (compactions, revisions_each) = (sizes.compactions.get(), sizes.history_versions / OPERATIONS);
+    let compactions = sizes.compactions.get();
+    let revisions_each = sizes.history_versions / OPERATIONS;
     let puts = KEYS + compactions * revisions_each * OPERATIONS;
     let bulk = Bulk { puts, operations: OPERATIONS, ..Bulk::new("history/", KEYS, sizes.loaded_value_bytes) };
     bulk.load(&members, &everywhere).await?;
@@ -110,13 +111,16 @@ async fn wait_until_removed(members: &Members, versions: u64) -> Result<()> {
 fn judge(turns: &[Turn]) -> Findings {
     let millis = |time: Duration| time.as_secs_f64() * 1_000.0;
     let of_turns = |figure: &dyn Fn(&Turn) -> f64| turns.iter().map(figure).collect::<Vec<_>>();
+
     let mut found = Findings::default();
     found.add("Compact latency, median", "ms", median(of_turns(&|turn| millis(turn.answered))));
     found.add("write p50 without, median", "ms", median(of_turns(&|turn| millis(turn.without.p50))));
     found.add("write p50 with, median", "ms", median(of_turns(&|turn| millis(turn.with.p50))));
+
     let without = of_turns(&|turn| millis(turn.without.p99));
     found.add("write p99 without, median", "ms", median(without.clone()));
     found.add("write p99 with, median", "ms", median(of_turns(&|turn| millis(turn.with.p99))));
+
     let ratios = of_turns(&|turn| turn.with.p99.div_duration_f64(turn.without.p99));
     found.add("p99 with / without, median", "", median(ratios.clone()));
     found.add("p99 with / without, at most", "", most(ratios));
@@ -124,11 +128,13 @@ fn judge(turns: &[Turn]) -> Findings {
     if let Some(most) = throughout.reduce(f64::max) {
         found.add("p99 until all is removed / without, at most", "", most);
     }
+
     if turns.len() > 1 {
         // The host's own noise.
         let ratios = without.windows(2).map(|pair| pair[0].max(pair[1]) / pair[0].min(pair[1]));
         found.add("p99 of two windows without, larger / smaller, at most", "", most(ratios));
     }
+
     found.add("longest gap without", "ms", most(of_turns(&|turn| millis(turn.without.gap))));
     found.add("longest gap with", "ms", most(of_turns(&|turn| millis(turn.with.gap))));
     found.add("failed writes", "", turns.iter().map(|turn| turn.without.failed + turn.with.failed).sum::<u64>() as f64);

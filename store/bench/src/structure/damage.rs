@@ -46,17 +46,20 @@ pub async fn run(side: &Side<'_>) -> Result<Findings> {
     let mut found = Findings::default();
     let mut members = side.start(MEMBERS).await?;
     let victim = (members.leader().await? + 1) % MEMBERS;
+
     let put = PutRequest { key: KEY.into(), value: Bytes::from_static(VALUE), ..Default::default() };
     members.line(victim)?.call::<_, PutResponse>(Method::Put, &put).await?;
     // So that it is in the files that requests are answered from, and not in the log alone.
     Bulk::new("damage/", KEYS, VALUE_BYTES).load(&members, &[victim]).await?;
     MaintenanceClient::new(members.connect(victim)?).defragment(DefragmentRequest {}).await?;
+
     members.kill(victim)?;
     let altered = alter(&members.data_dir(victim))?;
     if altered == 0 {
         bail!("the value is not in the member's files");
     }
     found.add("places where the value was altered", "", altered as f64);
+
     members.start_one(victim)?;
     let served = served(&members, victim).await?;
     found.add("the member serves", "0 or 1", f64::from(u8::from(served.is_some())));
@@ -67,7 +70,8 @@ pub async fn run(side: &Side<'_>) -> Result<Findings> {
 
 /// The member's response to a serializable read of the key, if any.
 async fn served(members: &Members, number: usize) -> Result<Option<Bytes>> {
-    let (started, mut line) = (Instant::now(), members.line(number)?);
+    let started = Instant::now();
+    let mut line = members.line(number)?;
     let request = RangeRequest { key: KEY.into(), serializable: true, ..Default::default() };
     while started.elapsed() < SERVE_LIMIT {
         if let Ok(answer) = line.call::<_, RangeResponse>(Method::Range, &request).await
@@ -90,6 +94,7 @@ fn alter(dir: &Path) -> Result<usize> {
             places += if is_log { 0 } else { alter(&path)? };
             continue;
         }
+
         let bytes = fs::read(&path)?;
         let starts = bytes.windows(VALUE.len()).enumerate().filter(|(_, window)| *window == VALUE);
         let mut file = fs::OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;

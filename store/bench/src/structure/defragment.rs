@@ -84,7 +84,8 @@ async fn largest(members: &Members) -> Result<u64> {
 /// Waits until the file sizes are stable.
 async fn settle(members: &Members) -> Result<()> {
     let started = Instant::now();
-    let (mut size, mut since) = (largest(members).await?, Instant::now());
+    let mut size = largest(members).await?;
+    let mut since = Instant::now();
     while since.elapsed() < SETTLED && started.elapsed() < SETTLE_LIMIT {
         tokio::time::sleep(LOOK_PAUSE).await;
         let now = largest(members).await?;

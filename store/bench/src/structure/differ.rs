@@ -70,6 +70,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut members = side.start(MEMBERS).await?;
     let id = members.status(DIFFERING).await?.header.context(NO_HEADER)?.member_id;
     let parted_at = part(&mut members).await?;
+
     // Force a new term, since the last one may have had different leaders in the two histories.
     for number in OTHERS {
         members.start_one(number)?;
@@ -77,12 +78,14 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     for number in OTHERS {
         members.wait_until_writable(number).await?;
     }
+
     // Members are compared at new revisions.
     let steady = Steady::start(&members, &OTHERS, sizes.steady_rate)?;
     members.start_one(DIFFERING)?;
     let seen = watch(&members, id, parted_at).await?;
     steady.end().await?;
     seen.check()?;
+
     let flag = |is_so: bool| f64::from(u8::from(is_so));
     found.add("the member serves the differing value after its start", "0 or 1", flag(seen.has_served));
     if let Some(time) = seen.silent_after {
@@ -101,18 +104,22 @@ async fn part(members: &mut Members) -> Result<i64> {
     for number in EVERYBODY {
         fs::rename(members.data_dir(number), kept(members, number))?;
     }
+
     for _ in 0..ATTEMPTS {
         begin_again(members, &EVERYBODY)?;
         let differing = write(members, DIFFERING, DIFFERING_VALUE, PADDING).await.context("the differing value")?;
         stop(members)?;
+
         begin_again(members, &OTHERS)?;
         let common = write(members, OTHERS[0], COMMON_VALUE, PADDING * 2).await.context("the cluster's value")?;
         stop(members)?;
+
         if common.hides(&differing) {
             return Ok(differing.revision);
         }
         eprintln!("    retrying: Raft would distinguish {differing:?} from {common:?}");
     }
+
     bail!("failed to produce two histories that Raft cannot distinguish in {ATTEMPTS} attempts")
 }
 
@@ -213,9 +220,11 @@ impl Seen {
 
 /// Observes the member until it is detected and stops serving, or for [`LIMIT`].
 async fn watch(members: &Members, id: u64, parted_at: i64) -> Result<Seen> {
-    let (started, mut seen) = (Instant::now(), Seen::default());
+    let started = Instant::now();
+    let mut seen = Seen::default();
     let mut line = members.line(DIFFERING)?;
     let mut others = MaintenanceClient::new(members.connect(OTHERS[0])?);
+
     while started.elapsed() < LIMIT && (seen.serves() || !seen.is_named) {
         match read(&mut line).await {
             Some((value, _)) if value != DIFFERING_VALUE => {
@@ -230,6 +239,7 @@ async fn watch(members: &Members, id: u64, parted_at: i64) -> Result<Seen> {
             // It has not come up yet, or has not applied its log.
             None => {}
         }
+
         let alarms = others.alarm(AlarmRequest::default()).await?.into_inner().alarms;
         seen.is_named = alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt && alarm.member_id == id);
         tokio::time::sleep(LOOK_PAUSE).await;

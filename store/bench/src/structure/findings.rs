@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn a_figure_that_only_one_side_has_is_a_dash_on_the_other() {
-        let (mut ours, mut theirs) = (Findings::default(), Findings::default());
+        let mut ours = Findings::default();
+        let mut theirs = Findings::default();
         ours.millis("write p99", Duration::from_micros(12_345));
         ours.mib("resident", 300 << 20);
         theirs.millis("write p99", Duration::from_millis(2));

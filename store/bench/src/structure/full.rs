@@ -71,7 +71,8 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
 
 /// Whether a put succeeds within the limit.
 async fn is_writable_within(members: &Members, limit: Duration) -> Result<bool> {
-    let (started, mut line) = (Instant::now(), members.line(0)?);
+    let started = Instant::now();
+    let mut line = members.line(0)?;
     let put = PutRequest { key: "after".into(), value: Bytes::from_static(b"x"), ..Default::default() };
     while line.call::<_, PutResponse>(Method::Put, &put).await.is_err() {
         if started.elapsed() > limit {

@@ -109,16 +109,19 @@ async fn grant(members: &Members, leases: u64, due: Instant) -> Result<()> {
     let next = Arc::new(AtomicU64::new(1));
     let mut clients = Vec::new();
     for number in 0..CLIENTS {
-        let (mut line, next) = (members.line(number)?, next.clone());
+        let mut line = members.line(number)?;
+        let next = next.clone();
         clients.push(tokio::spawn(async move {
             loop {
                 let id = next.fetch_add(1, Ordering::Relaxed);
                 if id > leases {
                     return anyhow::Ok(());
                 }
+
                 let left = due.saturating_duration_since(Instant::now()).as_secs() as i64;
                 let request = LeaseGrantRequest { id: id as i64, ttl: left.max(TTL_SECONDS_MIN) };
                 line.call::<_, LeaseGrantResponse>(Method::LeaseGrant, &request).await.context("granting")?;
+
                 if id.is_multiple_of(LEASES_PER_KEY) {
                     let key = Bytes::from(format!("{PREFIX}{id:012}"));
                     let request = PutRequest { key, value: "x".into(), lease: id as i64, ..Default::default() };
@@ -127,6 +130,7 @@ async fn grant(members: &Members, leases: u64, due: Instant) -> Result<()> {
             }
         }));
     }
+
     for client in try_join_all(clients).await? {
         client?;
     }

@@ -59,7 +59,8 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     found.add("of the puts that fell due then, acknowledged", "%", percent(stalled.acknowledged, stalled.failed));
     steady.end().await?;
 
-    let (mut answered, mut stale) = (0, 0);
+    let mut answered = 0;
+    let mut stale = 0;
     for round in 0..PAUSES {
         let answers = read_from_paused_leader(&members, round).await?;
         answered += answers.len();
@@ -87,12 +88,15 @@ async fn read_from_paused_leader(members: &Members, round: usize) -> Result<Vec<
     for number in 0..MEMBERS {
         members.wait_until_writable(number).await?;
     }
+
     let leader = members.leader().await?;
     let mut readers = (0..READERS).map(|_| members.line(leader)).collect::<Result<Vec<Line>>>()?;
     // A stopped process cannot complete a handshake.
     try_join_all(readers.iter_mut().map(read)).await?;
+
     members.pause(leader)?;
     write_elsewhere(members, leader, round).await?;
+
     // Sent now, after the write was acknowledged: an older value is a stale one.
     let reads = join_all(readers.iter_mut().map(|line| timeout(ANSWER_LIMIT, read(line))));
     let resume = async {
@@ -101,6 +105,7 @@ async fn read_from_paused_leader(members: &Members, round: usize) -> Result<Vec<
     };
     let (answers, resumed) = tokio::join!(reads, resume);
     resumed?;
+
     // An error or a timeout is not a stale read.
     Ok(answers.into_iter().flatten().flatten().collect())
 }
@@ -113,7 +118,8 @@ async fn read(line: &mut Line) -> Result<Bytes> {
 
 /// Writes this round's value through a member that is not paused.
 async fn write_elsewhere(members: &Members, paused: usize, round: usize) -> Result<()> {
-    let (started, mut line) = (Instant::now(), members.line((paused + 1) % MEMBERS)?);
+    let started = Instant::now();
+    let mut line = members.line((paused + 1) % MEMBERS)?;
     let put = PutRequest { key: KEY.into(), value: value_of(round), ..Default::default() };
     while started.elapsed() < TAKEOVER_LIMIT {
         if let Ok(Ok(_)) = timeout(ANSWER_LIMIT, line.call::<_, PutResponse>(Method::Put, &put)).await {

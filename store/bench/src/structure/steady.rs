@@ -98,12 +98,15 @@ impl Steady {
         if through.is_empty() || rate == 0 {
             bail!("steady puts need a member and a rate");
         }
+
         let schedule = Schedule { started: Instant::now(), rate };
         let tickets = Arc::new(AtomicU64::new(0));
+
         let mut lines = Vec::new();
         for number in through.iter().cycle().take(through.len() * LINES_PER_MEMBER) {
             lines.push(members.line(*number)?);
         }
+
         let stop = CancellationToken::new();
         let (sender, receiver) = unbounded_channel();
         let writers = (0..WRITERS)
@@ -112,6 +115,7 @@ impl Steady {
                 tokio::spawn(write(session, schedule, tickets.clone(), sender.clone(), stop.clone()))
             })
             .collect();
+
         Ok(Self { schedule, stop, writers, receiver, seen: Vec::new() })
     }
 
@@ -131,7 +135,8 @@ impl Steady {
     /// # Errors
     /// If no put was scheduled.
     pub async fn window(&mut self, from: Instant, until: Instant) -> Result<Window> {
-        let (first, end) = (self.schedule.due_before(from), self.schedule.due_before(until));
+        let first = self.schedule.due_before(from);
+        let end = self.schedule.due_before(until);
         let limit = tokio::time::Instant::now() + DRAIN_LIMIT;
         while (self.seen.iter().filter(|written| written.ticket < end).count() as u64) < end {
             match timeout_at(limit, self.receiver.recv()).await {
@@ -179,10 +184,12 @@ async fn write(
             () = stop.cancelled() => return,
             () = sleep_until(due.into()) => {}
         }
+
         let is_acknowledged = matches!(timeout(ANSWER_LIMIT, session.put()).await, Ok(Ok(())));
         if !is_acknowledged {
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
+
         if written.send(Written { ticket, due, ended: Instant::now(), is_acknowledged }).is_err() {
             return;
         }
@@ -194,8 +201,10 @@ fn window(seen: &[Written], tickets: Range<u64>, from: Instant, until: Instant) 
     let mut due: Vec<&Written> =
         seen.iter().filter(|written| tickets.contains(&written.ticket) && written.is_acknowledged).collect();
     due.sort_unstable_by_key(|written| written.ticket);
+
     let second = |written: &Written| written.due.saturating_duration_since(from).as_secs();
-    let (mut latency, mut p99s) = (histogram()?, histogram()?);
+    let mut latency = histogram()?;
+    let mut p99s = histogram()?;
     for written in due.chunk_by(|one, next| second(one) == second(next)) {
         let mut in_second = histogram()?;
         for written in written {
@@ -204,11 +213,13 @@ fn window(seen: &[Written], tickets: Range<u64>, from: Instant, until: Instant) 
         p99s.saturating_record(in_second.value_at_quantile(0.99));
         latency.add(in_second)?;
     }
+
     let mut answers: Vec<Instant> =
         seen.iter().filter(|written| written.is_acknowledged).map(|written| written.ended.clamp(from, until)).collect();
     answers.extend([from, until]);
     answers.sort_unstable();
     let gap = answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
+
     let micros = |quantile| Duration::from_micros(latency.value_at_quantile(quantile));
     Ok(Window {
         acknowledged: latency.len(),
@@ -245,6 +256,7 @@ mod tests {
         let started = Instant::now();
         let schedule = Schedule { started, rate: 1_000 };
         let at = |millis| started + Duration::from_millis(millis);
+
         // Nothing is answered from 100 to 300 ms; one put is lost.
         let seen: Vec<Written> = (0..1_000)
             .map(|ticket| {
@@ -253,13 +265,16 @@ mod tests {
                 Written { ticket, due, ended, is_acknowledged: ticket != 700 }
             })
             .collect();
-        let (from, until) = (at(0), at(1_000));
+        let from = at(0);
+        let until = at(1_000);
         assert_eq!(schedule.due_before(until), 1_000);
+
         let judged = window(&seen, schedule.due_before(from)..1_000, from, until).unwrap();
         assert_eq!((judged.acknowledged, judged.failed), (999, 1));
         assert!(judged.p50 < Duration::from_millis(1), "{judged:?}");
         assert!(judged.p99 > Duration::from_millis(185), "{judged:?}");
         assert!((Duration::from_millis(199)..Duration::from_millis(203)).contains(&judged.gap), "{judged:?}");
+
         let before = window(&seen, 0..100, from, at(100)).unwrap();
         assert!(before.longest < Duration::from_millis(1) && before.failed == 0, "{before:?}");
     }

@@ -167,6 +167,7 @@ pub(crate) fn evaluate(state: &AuthState, command: &AuthCommand) -> Result<Vec<A
             return Ok(expired.map(|(hash, _)| AuthChange::TokenRemoved(*hash)).collect());
         }
     };
+
     if !changes.is_empty() {
         changes.push(AuthChange::Status { enabled: state.is_enabled(), revision: state.revision() + 1 });
     }
@@ -282,6 +283,7 @@ fn authenticate(
     if state.user(user).is_none_or(|user| user.password.is_none()) {
         return Err(AuthError::AuthFailed);
     }
+
     let mut changes = Vec::new();
     if state.token_count() >= TOKENS_MAX
         && let Some((first, _)) = state.tokens().min_by_key(|(hash, token)| (token.deadline, **hash))

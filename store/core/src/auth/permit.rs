@@ -23,6 +23,7 @@ pub(crate) fn permit_command(view: &dyn ReadView, caller: Option<&Caller>, comma
     if !view.auth().is_enabled() || (caller.is_none() && is_own(command)) {
         return Ok(Ok(()));
     }
+
     let anonymous = Caller::anonymous();
     let caller = caller.unwrap_or(&anonymous);
     match command {

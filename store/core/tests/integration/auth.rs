@@ -128,6 +128,7 @@ fn errors_match_etcd() {
     let delete_role = |name: &str| AuthCommand::RoleDelete { name: name.into() };
     let password =
         |name: &str| AuthCommand::UserChangePassword { name: name.into(), password: PasswordHash(bytes("h")) };
+
     let table = [
         (user_add(""), AuthError::UserEmpty),
         (user_add("ann"), AuthError::UserAlreadyExists),
@@ -152,6 +153,7 @@ fn errors_match_etcd() {
         (take("a/", "a1"), AuthError::PermissionNotGranted),
         (take("a/", ""), AuthError::PermissionNotGranted),
     ];
+
     for (command, refusal) in table {
         let mut store = store();
         let revision = store.auth().revision();
@@ -174,11 +176,13 @@ fn every_change_of_users_and_roles_moves_the_revision_by_one() {
         AuthCommand::RoleDelete { name: "app".into() },
         AuthCommand::UserDelete { name: "bob".into() },
     ];
+
     for command in commands {
         let revision = store.auth().revision();
         change(&mut store, command.clone()).unwrap();
         assert_eq!(store.auth().revision(), revision + 1, "{command:?}");
     }
+
     // A role that a user has already is granted without effect.
     change(&mut store, grant("ann", "root")).unwrap();
     let revision = store.auth().revision();
@@ -196,12 +200,14 @@ fn permissions_cover_what_their_ranges_cover_together() {
         ("p7", "p9", PermissionKind::Write),
         ("x", "\0", PermissionKind::Write),
     ];
+
     all(&mut store, [user_add("root"), grant("root", "root"), user_add("ann"), role_add("r1"), role_add("r2")]);
     for (at, (key, end, kind)) in granted.into_iter().enumerate() {
         // The ranges of two roles are merged.
         change(&mut store, allow(["r1", "r2"][at % 2], kind, key, end)).unwrap();
     }
     all(&mut store, [grant("ann", "r1"), grant("ann", "r2"), AuthCommand::Enable]);
+
     type Row = (&'static str, &'static str, bool, bool);
     let table: [Row; 14] = [
         ("one", "", true, false),
@@ -219,11 +225,13 @@ fn permissions_cover_what_their_ranges_cover_together() {
         ("w", "\0", false, false),
         ("\0", "\0", false, false),
     ];
+
     let ann = caller(&store, "ann");
     for (key, end, reads, writes) in table {
         let may = |access| store.auth().permit_keys(&ann, &range(key, end), access).is_ok();
         assert_eq!((may(Access::Read), may(Access::Write)), (reads, writes), "{key:?} {end:?}");
     }
+
     let root = caller(&store, "root");
     assert!(store.auth().permit_keys(&root, &range("\0", "\0"), Access::Write).is_ok());
 }
@@ -260,6 +268,7 @@ fn txn_needs_permission_for_both_branches() {
     };
     let seen = Op::Put(Put { prev_kv: true, ..put("a/1") });
     let nested = |op: Op| Op::Txn(Txn { failure: vec![op], ..Txn::default() });
+
     let table = [
         (vec![], vec![Op::Put(put("a/1"))], vec![read("b/1")], true),
         (vec![compare("b/1")], vec![], vec![], true),
@@ -273,6 +282,7 @@ fn txn_needs_permission_for_both_branches() {
         (vec![], vec![nested(Op::Put(put("a/1")))], vec![], true),
         (vec![], vec![nested(Op::Put(put("b/1")))], vec![], false),
     ];
+
     for (compares, success, failure, permitted) in table {
         let mut store = store();
         let txn = Txn { compares, success, failure };
@@ -316,6 +326,7 @@ fn command_without_a_caller_is_anonymous_unless_internal() {
     for command in own {
         assert!(run(&mut store, command.clone()).is_ok(), "{command:?}");
     }
+
     let clients = [
         Command::Put(put("a/1")),
         Command::DeleteRange(DeleteRange { range: range("a/1", ""), prev_kv: false }),
@@ -328,6 +339,7 @@ fn command_without_a_caller_is_anonymous_unless_internal() {
         let refused = run(&mut store, command.clone());
         assert_eq!(refused, Err(RequestError::Auth(AuthError::UserEmpty)), "{command:?}");
     }
+
     // No server sends a nested wrapper.
     let inner =
         Command::Authorized(Authorized { caller: caller(&store, "root"), command: Box::new(Command::Put(put("x"))) });
@@ -349,7 +361,8 @@ fn compaction_and_changes_of_users_are_for_admins() {
 #[test]
 fn revocation_applies_to_all_later_log_entries() {
     let store = store();
-    let (root, ann) = (caller(&store, "root"), caller(&store, "ann"));
+    let root = caller(&store, "root");
+    let ann = caller(&store, "ann");
     let write = Command::Put(put("a/1")).by(ann);
     let commands = [write.clone(), Command::Auth(revoke("ann", "app")).by(root), write];
     // One entry, one commit: the third command sees what the second did.
@@ -422,8 +435,10 @@ fn tokens_live_while_they_are_renewed() {
         let command = authenticate(&store, "ann", token, 5_000);
         run(&mut store, command).unwrap();
     }
+
     let renew = |now| AuthCommand::RenewToken { token: TokenHash([2; 32]), ttl_millis: 1_000, now: ClusterTime(now) };
     let expire = |now| AuthCommand::ExpireTokens { now: ClusterTime(now) };
+
     run(&mut store, Command::Auth(renew(5_400))).unwrap();
     // A late renewal from an earlier leader does not move the deadline back.
     run(&mut store, Command::Auth(renew(5_100))).unwrap();
@@ -432,8 +447,10 @@ fn tokens_live_while_they_are_renewed() {
         (store.auth().has_expired_tokens(ClusterTime(5_999)), store.auth().has_expired_tokens(ClusterTime(6_000))),
         (false, true)
     );
+
     run(&mut store, Command::Auth(expire(6_000))).unwrap();
     assert_eq!((tokens(&store), store.cluster_time()), (vec![(2, 6_400)], ClusterTime(6_000)));
+
     run(&mut store, Command::Auth(expire(6_400))).unwrap();
     // An expired token stays expired.
     run(&mut store, Command::Auth(renew(6_401))).unwrap();

@@ -44,6 +44,7 @@ impl Model {
         let next = self.revision().next();
         let mut state = before.clone();
         self.changed.set(false);
+
         let accepted = match command {
             Command::Put(put) => self.put(&mut state, put, next),
             Command::DeleteRange(delete) => {
@@ -66,6 +67,7 @@ impl Model {
             }
             _ => unreachable!("not generated"),
         };
+
         if accepted && self.changed.get() {
             self.states.push(state);
         }
@@ -86,6 +88,7 @@ impl Model {
         if !put.lease.is_none() && !self.leases.contains(&put.lease) {
             return false;
         }
+
         let mut kv = old.unwrap_or(KeyValue { key: put.key.clone(), create_revision: revision, ..KeyValue::default() });
         kv.mod_revision = revision;
         kv.version += 1;
@@ -95,6 +98,7 @@ impl Model {
         if !put.ignore_lease {
             kv.lease = put.lease;
         }
+
         state.insert(put.key.clone(), kv);
         self.changed.set(true);
         true
@@ -109,12 +113,14 @@ impl Model {
                 (CompareTarget::Value(value), CompareOperator::NotEqual) => kv.value != *value,
                 other => unreachable!("not generated: {other:?}"),
             };
+
             if found.is_empty() {
                 !matches!(compare.target, CompareTarget::Value(_)) && check(&KeyValue::default())
             } else {
                 found.into_iter().all(check)
             }
         });
+
         let ops = if holds { &txn.success } else { &txn.failure };
         ops.iter().all(|op| match op {
             Op::Put(put) => self.put(state, put, revision),
@@ -139,7 +145,8 @@ fn range() -> impl Strategy<Value = KeyRange> {
 
 fn put() -> impl Strategy<Value = Put> {
     (key(), "[xy]?", 0i64..4, any::<bool>(), 0u8..8).prop_map(|(key, value, lease, prev_kv, ignore)| {
-        let (ignore_value, ignore_lease) = (ignore == 0, ignore == 1);
+        let ignore_value = ignore == 0;
+        let ignore_lease = ignore == 1;
         Put {
             key,
             value: if ignore_value { Bytes::new() } else { Bytes::from(value) },
@@ -218,12 +225,14 @@ proptest! {
     fn apply_agrees_with_the_model(commands in prop::collection::vec(command(), 1..30), probe in range()) {
         let mut store = MemoryStore::default();
         let mut model = Model::new();
+
         for command in &commands {
             let before = model.now().clone();
             let applied = apply(&store, command).unwrap();
             prop_assert_eq!(applied.result.is_ok(), model.run(command), "{:?} {:?}", command, &applied.result);
             store.commit(&applied);
             prop_assert_eq!(store.current_revision(), model.revision());
+
             // Events say exactly how the state changed.
             let mut replayed = before.clone();
             let deletions = applied.events.iter().filter(|event| event.kind == EventKind::Delete).count();
@@ -238,10 +247,12 @@ proptest! {
                 };
             }
             prop_assert_eq!(&replayed, model.now());
+
             if let Ok(response) = &applied.result && !matches!(response, Response::LeaseRevoke(_)) {
                 prop_assert_eq!(deleted_in(response), i64::try_from(deletions).unwrap());
             }
         }
+
         for revision in 1..=model.revision().0 {
             let request = Range { revision: Revision(revision), ..Range::new(probe.clone()) };
             let found = evaluate_range(&store, &request).unwrap().unwrap();

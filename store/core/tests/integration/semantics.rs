@@ -116,6 +116,7 @@ fn put_flags_keep_value_or_lease_and_return_prev_kv() {
 fn compares_follow_etcd_on_present_missing_and_ranged_keys() {
     use CompareOperator::{Equal, Greater, Less, NotEqual};
     let store = filled(&[("a", "1"), ("b", "1"), ("b", "2")]);
+
     let table = [
         (compare(key("a"), Equal, CompareTarget::Value(bytes("1"))), true),
         (compare(key("a"), Less, CompareTarget::Value(bytes("2"))), true),
@@ -132,6 +133,7 @@ fn compares_follow_etcd_on_present_missing_and_ranged_keys() {
         (compare(span("x", "z"), NotEqual, CompareTarget::Value(bytes("1"))), false),
         (compare(span("x", "\0"), Equal, CompareTarget::Version(0)), true),
     ];
+
     for (compare, expected) in table {
         let txn = Txn { compares: vec![compare.clone()], ..Txn::default() };
         let read = evaluate_read_only_txn(&store, &txn, &mut |_| ControlFlow::Continue(())).unwrap();
@@ -143,6 +145,7 @@ fn compares_follow_etcd_on_present_missing_and_ranged_keys() {
 #[test]
 fn a_transaction_takes_one_revision_and_later_operations_see_earlier_writes() {
     let mut store = filled(&[("a", "1"), ("b", "1")]);
+
     let all = Range::new(span("a", "z"));
     let past = Range { revision: Revision(3), ..all.clone() };
     let nested = Txn {
@@ -163,10 +166,12 @@ fn a_transaction_takes_one_revision_and_later_operations_see_earlier_writes() {
         ],
         failure: vec![],
     };
+
     let applied = run(&mut store, Command::Txn(txn));
     assert_eq!(applied.revision, Revision(4));
     let response = txn_response(&applied);
     assert_eq!(response.revision, Revision(4));
+
     let [
         OpResponse::Range(before),
         OpResponse::Put(_),
@@ -183,6 +188,7 @@ fn a_transaction_takes_one_revision_and_later_operations_see_earlier_writes() {
     assert_eq!((nested.succeeded, nested.revision), (true, Revision(0)));
     assert_eq!((keys(after), after.revision, after.count), (vec!["c", "d"], Revision(4), 2));
     assert_eq!(keys(past), vec!["a", "b"]);
+
     let order: Vec<_> = applied.events.iter().map(|event| event.kv.key.clone()).collect();
     assert_eq!(order, vec![bytes("c"), bytes("a"), bytes("b"), bytes("d")]);
 }
@@ -212,6 +218,7 @@ fn ranges_limit_sort_count_and_filter_as_etcd() {
     // Revisions: c 2, a 3, b 4, a again 5.
     let store = filled(&[("c", "1"), ("a", "2"), ("b", "3"), ("a", "0")]);
     let base = Range::new(span("a", "z"));
+
     let table: Vec<(Range, Vec<&str>, bool)> = vec![
         (base.clone(), vec!["a", "b", "c"], false),
         (Range { limit: 2, ..base.clone() }, vec!["a", "b"], true),
@@ -239,14 +246,18 @@ fn ranges_limit_sort_count_and_filter_as_etcd() {
         (Range { min_create_revision: Revision(3), ..base.clone() }, vec!["a", "b"], false),
         (Range { max_create_revision: Revision(3), ..base.clone() }, vec!["a", "c"], false),
     ];
+
     for (request, expected, more) in table {
         let response = range(&store, &request).unwrap();
         assert_eq!((keys(&response), response.more, response.count), (expected, more, 3), "{request:?}");
     }
+
     let counted = range(&store, &Range { count_only: true, limit: 1, ..base.clone() }).unwrap();
     assert_eq!((counted.count, counted.kvs.len(), counted.more), (3, 0, false));
+
     let names = range(&store, &Range { keys_only: true, ..base.clone() }).unwrap();
     assert!(names.kvs.iter().all(|kv| kv.value.is_empty() && kv.mod_revision.0 > 0));
+
     let past = range(&store, &Range { revision: Revision(3), ..base.clone() }).unwrap();
     assert_eq!((keys(&past), past.revision), (vec!["a", "c"], Revision(5)));
     assert_eq!(range(&store, &Range { revision: Revision(6), ..base }).unwrap_err(), RequestError::FutureRevision);
@@ -319,6 +330,7 @@ fn a_checkpoint_moves_deadlines_forward_only() {
 #[test]
 fn alarms_reject_growth_or_all_changes() {
     let mut store = filled(&[("a", "1")]);
+
     run(&mut store, Command::AlarmActivate(Alarm { member: 1, kind: AlarmKind::NoSpace }));
     let with_put = Txn { failure: vec![Op::Put(put("a", ""))], ..Txn::default() };
     let without_put = Txn { success: vec![Op::DeleteRange(delete(key("x")))], ..Txn::default() };
@@ -326,6 +338,7 @@ fn alarms_reject_growth_or_all_changes() {
     assert_eq!(run(&mut store, Command::Txn(with_put)).result, Err(RequestError::NoSpace));
     assert!(run(&mut store, Command::Txn(without_put.clone())).result.is_ok());
     assert!(run(&mut store, Command::DeleteRange(delete(key("a")))).result.is_ok());
+
     run(&mut store, Command::AlarmActivate(Alarm { member: 2, kind: AlarmKind::Corrupt }));
     let revoke = LeaseRevoke { ids: vec![LeaseId(1)] };
     for change in [
@@ -336,6 +349,7 @@ fn alarms_reject_growth_or_all_changes() {
     ] {
         assert_eq!(run(&mut store, change.clone()).result, Err(RequestError::Corrupt), "{change:?}");
     }
+
     run(&mut store, Command::AlarmDeactivate(Alarm { member: 2, kind: AlarmKind::Corrupt }));
     run(&mut store, Command::AlarmDeactivate(Alarm { member: 1, kind: AlarmKind::NoSpace }));
     assert!(run(&mut store, Command::Put(put("a", "2"))).result.is_ok());
@@ -370,6 +384,7 @@ fn validation_matches_etcd() {
     let del = |range: KeyRange| Op::DeleteRange(delete(range));
     let names: Vec<String> = (0..129).map(|index| format!("k{index}")).collect();
     let many = |count: usize| names.iter().take(count).map(|name| Op::Put(put(name, ""))).collect::<Vec<_>>();
+
     let table: Vec<(Txn, Result<(), RequestError>)> = vec![
         (then(puts(&["a", "b"])), Ok(())),
         (then(puts(&["a", "a"])), Err(RequestError::DuplicateKey)),
@@ -402,9 +417,11 @@ fn validation_matches_etcd() {
         (then(vec![either(many(127), vec![])]), Ok(())),
         (then(vec![either(many(128), vec![])]), Err(RequestError::TooManyOps)),
     ];
+
     for (txn, expected) in table {
         assert_eq!(validate::txn(&txn, validate::TXN_OPS_MAX_DEFAULT), expected, "{txn:?}");
     }
+
     let provided = Put { ignore_value: true, ..put("a", "1") };
     assert_eq!(validate::put(&provided), Err(RequestError::ValueProvided));
     let provided = Put { ignore_lease: true, lease: LeaseId(1), ..put("a", "1") };

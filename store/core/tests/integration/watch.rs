@@ -106,17 +106,20 @@ fn compaction_cancels_a_watch_unless_its_events_are_in_memory() {
         log.append_events(Revision(revision), puts(revision, &["a"]));
     }
     assert_eq!(log.first_revision(), Revision(5));
+
     let step = WatchCursor::new(spec(3), Revision(6)).poll(&log, Revision(4), LARGE);
     assert_eq!(step, WatchStep::Compacted { compact_revision: Revision(4) });
     let step = WatchCursor::new(spec(4), Revision(6)).poll(&log, Revision(4), LARGE);
     assert_eq!(step, WatchStep::CatchUp { from: Revision(4), to: Revision(4) });
     let step = WatchCursor::new(spec(5), Revision(6)).poll(&log, Revision(6), LARGE);
     assert_eq!(step, WatchStep::Compacted { compact_revision: Revision(6) }, "a new watch is refused");
+
     let mut lowest = WatchCursor::new(WatchSpec { prev_kv: true, ..spec(5) }, Revision(6));
     let step = lowest.poll(&log, Revision(5), LARGE);
     assert_eq!(step, WatchStep::CatchUp { from: Revision(5), to: Revision(5) }, "memory has what compaction took");
     assert_eq!(lowest.catch_up(&[], Revision(5)), None);
     assert!(matches!(lowest.poll(&log, Revision(5), LARGE), WatchStep::Deliver(_)));
+
     let mut begun = WatchCursor::new(spec(5), Revision(6));
     assert!(matches!(begun.poll(&log, Revision(4), 1), WatchStep::Deliver(_)));
     log.append_events(Revision(7), puts(7, &["a"]));
@@ -167,6 +170,7 @@ proptest! {
         let mut cursor = WatchCursor::new(WatchSpec { no_delete, ..spec(start) }, Revision(1));
         let mut delivered: Vec<Delivery> = Vec::new();
         let mut synced = Revision(0);
+
         // In the end everything is read, so that nothing can stay behind unnoticed.
         let finish = std::iter::repeat_n(Action::PollAndReadDisk(100), 500);
         for action in actions.into_iter().chain(finish) {
@@ -203,6 +207,7 @@ proptest! {
                 }
             }
         }
+
         let first = if start <= 0 { 2 } else { start };
         let expected: Vec<(i64, Bytes)> = disk
             .iter()
@@ -217,9 +222,11 @@ proptest! {
             .map(|event| (event.kv.mod_revision.0, event.kv.key.clone()))
             .collect();
         prop_assert_eq!(seen, expected);
+
         if log.current_revision().0 >= start {
             prop_assert_eq!(synced, log.current_revision());
         }
+
         for pair in delivered.windows(2) {
             let [before, after] = pair else { unreachable!() };
             prop_assert!(!before.events.is_empty());

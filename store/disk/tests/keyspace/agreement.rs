@@ -27,6 +27,7 @@ fn agrees(keyspace: &Keyspace, model: &MemoryStore, probe: &KeyRange) -> Result<
     prop_assert_eq!(view.current_revision(), model.current_revision());
     prop_assert_eq!(view.compacted_revision(), model.compacted_revision());
     prop_assert_eq!(everything(view.as_ref()), everything(model));
+
     let oldest = model.compacted_revision().0.max(1);
     for revision in (oldest..=model.current_revision().0).map(Revision) {
         let expected = read(model, probe, revision);
@@ -36,6 +37,7 @@ fn agrees(keyspace: &Keyspace, model: &MemoryStore, probe: &KeyRange) -> Result<
             prop_assert_eq!(view.get(&kv.key, revision).unwrap(), Some(kv));
         }
     }
+
     if oldest > 1 {
         let read = keyspace.events(Revision(oldest - 1), model.current_revision(), probe, usize::MAX).unwrap();
         prop_assert_eq!(read, CatchUp::Compacted { compact_revision: Revision(oldest) });
@@ -50,9 +52,11 @@ fn events_agree(
     probe: &KeyRange,
     bytes_max: usize,
 ) -> Result<(), TestCaseError> {
-    let (first, last) = (Revision(model.compacted_revision().0.max(2)), model.current_revision());
+    let first = Revision(model.compacted_revision().0.max(2));
+    let last = model.current_revision();
     let mut from = first;
     let mut found = Vec::new();
+
     while from <= last {
         let read = keyspace.events(from, last, probe, bytes_max).unwrap();
         let CatchUp::Events { events, through } = read else {
@@ -62,6 +66,7 @@ fn events_agree(
         found.extend(events.into_iter().map(|entry| (entry.revision, entry.events.to_vec())));
         from = through.next();
     }
+
     prop_assert_eq!(found, model.events(first, last, probe));
     Ok(())
 }
@@ -77,6 +82,7 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let mut keyspace = open(dir.path());
         let mut model = MemoryStore::default();
+
         for action in actions {
             match action {
                 Action::Commit(commands) => {
@@ -90,7 +96,7 @@ proptest! {
                     keyspace.make_durable().unwrap();
                 }
                 Action::CompactStep => {
-                    keyspace.compact_step().unwrap();
+                    keyspace.compact_step_pausing(|| {}).unwrap();
                 }
                 Action::Reopen => {
                     drop(keyspace);
@@ -99,16 +105,20 @@ proptest! {
             }
             agrees(&keyspace, &model, &probe)?;
         }
+
         events_agree(&keyspace, &model, &probe, bytes_max)?;
         let hash = keyspace.hash_kv(Revision(0)).unwrap();
+
         drop(keyspace);
         verify(dir.path()).unwrap();
         keyspace = open(dir.path());
-        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+
+        while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         keyspace.reclaim();
         agrees(&keyspace, &model, &probe)?;
         events_agree(&keyspace, &model, &probe, bytes_max)?;
         prop_assert_eq!(keyspace.hash_kv(Revision(0)).unwrap(), hash, "removing old versions changes no hash");
+
         drop(keyspace);
         let verified = verify(dir.path()).unwrap();
         prop_assert_eq!(verified.keys, read(&model, &KeyRange::all(), model.current_revision()).len() as u64);

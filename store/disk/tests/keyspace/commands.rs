@@ -71,14 +71,19 @@ pub fn everything(view: &dyn ReadView) -> String {
     for revision in view.compacted_revision().0.max(1)..=view.current_revision().0 {
         text.push_str(&format!("{revision}: {:?}\n", read(view, &KeyRange::all(), Revision(revision))));
     }
+
     let leases = view.leases().unwrap();
     for lease in &leases {
         text.push_str(&format!("{lease:?}: {:?}\n", view.lease_keys(lease.id).unwrap()));
     }
+
     let records = view.cluster_records("").unwrap();
     text.push_str(&format!("{:?} {:?} {records:?}\n", view.alarms(), view.cluster_time()));
+
     let auth = view.auth();
-    let (users, roles, tokens) = (auth.users(), auth.roles(), auth.tokens());
+    let users = auth.users();
+    let roles = auth.roles();
+    let tokens = auth.tokens();
     text.push_str(&format!(
         "{} {} {:?} {:?} {:?}\n",
         auth.is_enabled(),
@@ -134,6 +139,7 @@ pub fn command() -> impl Strategy<Value = Command> {
         deletion().prop_map(Op::DeleteRange),
         range().prop_map(|range| Op::Range(Range::new(range))),
     ];
+
     prop_oneof![
         6 => any_put().prop_map(Command::Put),
         2 => deletion().prop_map(Command::DeleteRange),

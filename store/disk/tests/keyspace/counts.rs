@@ -47,11 +47,13 @@ proptest! {
         let keyspace = open(dir.path());
         let all: Vec<Op> = (0..KEYS).map(|number| Op::Put(put(number))).collect();
         commit(&keyspace, &[Command::Txn(Txn { success: all, ..Txn::default() })]);
+
         for (changes, start, back) in rounds {
             commit(&keyspace, &changes);
             let view = keyspace.view();
             let now = view.current_revision();
             let past = Revision((now.0 - back).max(2));
+
             // The whole range, the next page, a far one, and the past.
             for (range, at) in [(from(0), now), (from(500), now), (from(start), now), (from(start), past), (from(0), past)] {
                 let mut counted = 0;

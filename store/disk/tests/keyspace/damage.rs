@@ -179,7 +179,8 @@ fn a_flipped_byte_in_a_tables_footer_is_named_with_its_offset() {
 fn unverified_corruption_is_reported_by_every_read_that_hits_it() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
-    let (damaged, last) = (KEYS / 2, ROUNDS - 1);
+    let damaged = KEYS / 2;
+    let last = ROUNDS - 1;
     let value = text(last, damaged);
     // New tables are not compressed.
     let place = |table: &PathBuf| {
@@ -223,9 +224,11 @@ fn unread_corruption_is_found_by_background_verification() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
     assert!(open(dir.path()).unverified().is_none(), "everything was read at the start");
+
     // Which tables are damaged; each is read in several parts.
     let read_through = |keyspace: &Keyspace| {
-        let (mut unverified, mut found) = (keyspace.unverified().unwrap(), Vec::new());
+        let mut unverified = keyspace.unverified().unwrap();
+        let mut found = Vec::new();
         loop {
             match unverified.read_on(READ_BYTES) {
                 Ok(true) => {}
@@ -235,12 +238,15 @@ fn unread_corruption_is_found_by_background_verification() {
             }
         }
     };
+
     let keyspace = Keyspace::open(dir.path(), large()).unwrap();
     assert_eq!((read_through(&keyspace), keyspace.damage()), (Vec::new(), None));
     drop(keyspace);
+
     // The largest has values in its middle, which nobody needs to open it.
     let table = tables(dir.path()).into_iter().max_by_key(|table| size(table)).unwrap();
     flip(&table, size(&table) / 2);
+
     let keyspace = Keyspace::open(dir.path(), large()).unwrap();
     assert_eq!(keyspace.damage(), None);
     assert_eq!(read_through(&keyspace), std::slice::from_ref(&table));
@@ -302,21 +308,25 @@ fn keyspace_behind_its_durable_position_is_rejected() {
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1")]);
     drop(keyspace);
+
     // An older database under a newer marker.
     let old = dir.path().join("old");
     fs::create_dir(&old).unwrap();
     for path in files(dir.path(), |_| true) {
         fs::copy(&path, old.join(path.file_name().unwrap())).unwrap();
     }
+
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "2")]);
     keyspace.make_durable().unwrap();
     drop(keyspace);
+
     let newer = manifest(dir.path());
     fs::remove_dir_all(dir.path().join("db-1")).unwrap();
     fs::rename(&old, dir.path().join("db-1")).unwrap();
     let (file, _, reason) = refused(dir.path());
     assert!(file.ends_with("CURRENT"), "{} {reason}", file.display());
+
     // Even if the manifest's name gave nothing away, the log index does.
     fs::rename(manifest(dir.path()), &newer).unwrap();
     fs::write(dir.path().join("db-1/CURRENT"), format!("{}\n", newer.file_name().unwrap().to_str().unwrap())).unwrap();
@@ -333,17 +343,21 @@ fn corruption_in_a_table_without_a_recorded_checksum_is_named() {
     let keyspace = Keyspace::open(dir.path(), still()).unwrap();
     let commands: Vec<_> = (0..200).map(|index| put(&format!("key{index}"), &"v".repeat(40))).collect();
     commit(&keyspace, &commands);
+
     // Flushes without recording checksums.
     keyspace.checkpoint(&dir.path().join("checkpoint")).unwrap();
     let marker = fs::read(dir.path().join("KEYSPACE")).unwrap();
     let is_known = |name: &str| marker.windows(name.len()).any(|window| window == name.as_bytes());
+
     fs::create_dir(crashed.path().join("db-1")).unwrap();
     fs::write(crashed.path().join("KEYSPACE"), &marker).unwrap();
     for path in files(dir.path(), |name| name != "LOCK" && !name.starts_with("LOG")) {
         fs::copy(&path, crashed.path().join("db-1").join(path.file_name().unwrap())).unwrap();
     }
+
     let new = files(crashed.path(), |name| name.ends_with(".sst") && !is_known(name));
     assert!(new.len() > 1, "{new:?}");
+
     for table in new {
         let bytes = fs::read(&table).unwrap();
         let properties_at = properties_at(&bytes);

@@ -21,7 +21,8 @@ fn everything(keyspace: &Keyspace) -> RangeHashes {
 /// The whole state in ranges of a few records.
 fn in_pieces(keyspace: &Keyspace) -> Vec<HashRange> {
     let view = keyspace.view();
-    let (mut ranges, mut from) = (Vec::new(), ScanCursor::default());
+    let mut ranges = Vec::new();
+    let mut from = ScanCursor::default();
     loop {
         let hash_range = view.hash_range(from, 300, || {}).unwrap();
         ranges.push(hash_range.clone());
@@ -41,15 +42,18 @@ proptest! {
         steps in prop::collection::vec(any::<bool>(), 60),
     ) {
         let dirs = tempfile::tempdir().unwrap();
-        let (together, apart) = (open(&dirs.path().join("together")), open(&dirs.path().join("apart")));
+        let together = open(&dirs.path().join("together"));
+        let apart = open(&dirs.path().join("apart"));
         let copy = open(&dirs.path().join("copy"));
+
         for commands in commands.chunks(portion) {
             commit(&together, commands);
         }
+
         for (number, (command, cleans)) in commands.iter().zip(steps).enumerate() {
             commit(&apart, std::slice::from_ref(command));
             if cleans {
-                apart.compact_step().unwrap();
+                apart.compact_step_pausing(|| {}).unwrap();
             }
             if number == commands.len() / 2 {
                 let files = dirs.path().join("checkpoint");
@@ -59,13 +63,15 @@ proptest! {
                 commit(&copy, std::slice::from_ref(command));
             }
         }
+
         let expected = everything(&together);
         prop_assert_eq!(&everything(&apart), &expected);
         prop_assert_eq!(&everything(&copy), &expected);
         for hash_range in in_pieces(&together) {
             prop_assert_eq!(sums(&apart, &hash_range), sums(&together, &hash_range));
         }
-        while together.compact_step().unwrap() != CompactionStep::Done {}
+
+        while together.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         prop_assert_eq!(everything(&together), expected, "removing old versions changes nothing");
     }
 }
@@ -76,6 +82,7 @@ fn fill(keyspace: &Keyspace) {
     let secret = Permission { kind: PermissionKind::Read, key: bytes("secret"), range_end: Bytes::new() };
     let lease = |id| Command::LeaseGrant(LeaseGrant { id: LeaseId(id), ttl_seconds: 600, now: ClusterTime(1) });
     let leased = Put { key: bytes("leased"), lease: LeaseId(7), ..Put::default() };
+
     let mut commands = vec![
         auth(AuthCommand::RoleAdd { name: "reader".into() }),
         auth(AuthCommand::RoleGrantPermission { role: "reader".into(), permission: Some(secret) }),
@@ -92,6 +99,7 @@ fn fill(keyspace: &Keyspace) {
         compact(6),
     ];
     commands.extend((0..20).map(|number| put(&format!("key{}", number % 4), &format!("value{number}"))));
+
     for command in &commands {
         assert!(commit(keyspace, std::slice::from_ref(command))[0].result.is_ok(), "{command:?}");
     }
@@ -99,14 +107,16 @@ fn fill(keyspace: &Keyspace) {
 
 /// Modifies the first record containing `text` in a column family, bypassing the keyspace.
 pub fn tamper(dir: &Path, column: &str, text: &str, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
-    let (database, options) = (dir.join("db-1"), rocksdb::Options::default());
+    let database = dir.join("db-1");
+    let options = rocksdb::Options::default();
     let columns = rocksdb::DB::list_cf(&options, &database).unwrap();
     let db = rocksdb::DB::open_cf(&options, &database, &columns).unwrap();
     let column = db.cf_handle(column).unwrap();
     let has_text = |bytes: &[u8]| text.is_empty() || bytes.windows(text.len()).any(|window| window == text.as_bytes());
     let mut records = db.iterator_cf(column, rocksdb::IteratorMode::Start).map(Result::unwrap);
     let (key, value) = records.find(|(key, value)| has_text(key) || has_text(value)).unwrap();
-    let (mut new_key, mut new_value) = (key.to_vec(), value.to_vec());
+    let mut new_key = key.to_vec();
+    let mut new_value = value.to_vec();
     change(&mut new_key, &mut new_value);
     db.delete_cf(column, &key).unwrap();
     db.put_cf(column, new_key, new_value).unwrap();
@@ -138,18 +148,22 @@ fn any_change_is_named_and_lies_in_one_range() {
         ("meta", "auth/role", |_, value| replace(value, b"secret", b"public"), "users and roles"),
         ("meta", "record/", |_, value| replace(value, b"3.7", b"3.6"), "cluster records"),
     ];
+
     for (column, text, change, named) in changes {
         let dirs = tempfile::tempdir().unwrap();
-        let (sound, dir) = (open(&dirs.path().join("sound")), dirs.path().join("changed"));
+        let sound = open(&dirs.path().join("sound"));
+        let dir = dirs.path().join("changed");
         fill(&sound);
         let changed = open(&dir);
         fill(&changed);
         assert_eq!(everything(&changed), everything(&sound));
+
         drop(changed);
         verify(&dir).unwrap();
         tamper(&dir, column, text, change);
         let changed = open(&dir);
         assert_eq!(everything(&changed).differing(&everything(&sound)), [named]);
+
         let pieces = in_pieces(&sound);
         let differs = |hash_range: &&HashRange| sums(&changed, hash_range) != sums(&sound, hash_range);
         assert!(pieces.len() > 5, "{pieces:?}");
@@ -160,7 +174,8 @@ fn any_change_is_named_and_lies_in_one_range() {
 #[test]
 fn command_that_reads_a_corrupt_value_changes_the_digest() {
     let dirs = tempfile::tempdir().unwrap();
-    let (sound, dir) = (open(&dirs.path().join("sound")), dirs.path().join("changed"));
+    let sound = open(&dirs.path().join("sound"));
+    let dir = dirs.path().join("changed");
     fill(&sound);
     let changed = open(&dir);
     fill(&changed);
@@ -234,7 +249,7 @@ fn versions_awaiting_removal_are_not_hashed() {
     commit(&keyspace, &vec![put("key", &"x".repeat(300)); 31]);
     commit(&keyspace, &[compact(31)]);
     let before = in_pieces(&keyspace);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.removed_versions(), 29);
     assert_eq!(before, in_pieces(&keyspace));
 }

@@ -55,6 +55,7 @@ fn what_was_committed_is_there_after_a_close() {
 fn users_and_tokens_survive_a_close_and_travel_with_checkpoints() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
+
     let root = || Caller { user: "root".into(), auth_revision: 1 };
     let change = |command| Command::Auth(command).by(root());
     let password = Some(PasswordHash(bytes("hash")));
@@ -70,14 +71,17 @@ fn users_and_tokens_survive_a_close_and_travel_with_checkpoints() {
             now: ClusterTime(5),
         }),
     ];
+
     for applied in commit(&keyspace, &commands) {
         applied.result.unwrap();
     }
     let before = everything(keyspace.view().as_ref());
+
     drop(keyspace);
     let keyspace = open(dir.path());
     assert_eq!(everything(keyspace.view().as_ref()), before);
     assert_eq!(keyspace.view().auth().token(&TokenHash([7; 32])).unwrap().user, "root");
+
     let taken = tempfile::tempdir().unwrap();
     let taken = taken.path().join("checkpoint");
     let checkpoint = keyspace.checkpoint(&taken).unwrap();
@@ -85,6 +89,7 @@ fn users_and_tokens_survive_a_close_and_travel_with_checkpoints() {
     let other = open(other_dir.path());
     other.install_checkpoint(&taken, &checkpoint).unwrap();
     assert_eq!(everything(other.view().as_ref()), before);
+
     // And what is refused here is refused there.
     assert!(commit(&other, &[put("a", "1")])[0].result.is_err());
 }
@@ -141,7 +146,7 @@ fn view_is_immutable_and_does_not_block_writers() {
     let view = keyspace.view();
     let before = everything(view.as_ref());
     commit(&keyspace, &[put("a", "2"), delete("b"), compact(5)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.removed_versions(), 2, "the first of each key; the deletion stays");
     keyspace.reclaim();
     assert_eq!(everything(view.as_ref()), before);
@@ -152,6 +157,7 @@ fn view_is_immutable_and_does_not_block_writers() {
 fn compaction_comes_in_bounded_steps_survives_a_reopen_and_returns_space() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
+
     let large = "x".repeat(2_000);
     let rounds = 5;
     let per_round = COMPACTION_STEP_EVENTS_MAX;
@@ -162,24 +168,30 @@ fn compaction_comes_in_bounded_steps_survives_a_reopen_and_returns_space() {
         commit(&keyspace, &commands);
         keyspace.make_durable().unwrap();
     }
+
     let last = keyspace.view().current_revision();
     commit(&keyspace, &[compact(last.0)]);
     let before = keyspace.sizes().unwrap();
-    let CompactionStep::More { removed, .. } = keyspace.compact_step().unwrap() else { panic!("more is left") };
+
+    let CompactionStep::More { removed, .. } = keyspace.compact_step_pausing(|| {}).unwrap() else {
+        panic!("more is left")
+    };
     assert!(removed <= COMPACTION_STEP_EVENTS_MAX);
+
     drop(keyspace);
     let keyspace = open(dir.path());
     let mut steps = 1;
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {
         steps += 1;
     }
     assert!(steps >= rounds, "{steps}");
+
     keyspace.reclaim();
     keyspace.make_durable().unwrap();
     let after = keyspace.sizes().unwrap();
     assert!(after.live_bytes < before.live_bytes, "{before:?} {after:?}");
     assert_eq!(read(keyspace.view().as_ref(), &KeyRange::all(), last).len(), per_round);
-    assert_eq!(keyspace.compact_step().unwrap(), CompactionStep::Done);
+    assert_eq!(keyspace.compact_step_pausing(|| {}).unwrap(), CompactionStep::Done);
 }
 
 #[test]
@@ -187,7 +199,8 @@ fn a_watch_may_start_at_the_compacted_revision_and_sees_its_tombstone() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1"), delete("a"), put("a", "2"), compact(3)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
+
     let CatchUp::Events { events, through } =
         keyspace.events(Revision(3), Revision(4), &KeyRange::all(), 1 << 20).unwrap()
     else {
@@ -195,6 +208,7 @@ fn a_watch_may_start_at_the_compacted_revision_and_sees_its_tombstone() {
     };
     assert_eq!((events.len(), through), (2, Revision(4)));
     assert_eq!(events[0].events[0].prev_kv, None, "compaction took it");
+
     let spec = WatchSpec {
         range: KeyRange::all(),
         start_revision: Revision(3),
@@ -263,6 +277,7 @@ fn corrupt_checkpoint_is_rejected_with_the_file_named() {
     let from = dir.path().join("checkpoint");
     let target = open(&dir.path().join("target"));
     commit(&target, &[put("z", "kept")]);
+
     let table = checkpoint.files.iter().position(|file| file.name.ends_with(".sst")).unwrap();
     // The receiver has verified the tables.
     let manifest = checkpoint.files.iter().position(|file| file.name.starts_with("MANIFEST-")).unwrap();
@@ -277,6 +292,7 @@ fn corrupt_checkpoint_is_rejected_with_the_file_named() {
             checkpoint.files.remove(table);
         }),
     ];
+
     for damage in damages {
         let mut damaged = checkpoint.clone();
         damage(&mut damaged);
@@ -284,6 +300,7 @@ fn corrupt_checkpoint_is_rejected_with_the_file_named() {
         assert!(matches!(error, DiskError::Corrupt { .. }), "{error}");
         assert_eq!(value(&target, "z"), Some(bytes("kept")));
     }
+
     target.install_checkpoint(&from, &checkpoint).unwrap();
     assert_eq!(value(&target, "a"), Some(bytes("2")));
 }
@@ -315,7 +332,7 @@ fn what_was_hashed_before_a_compaction_keeps_its_hash() {
     commit(&keyspace, &[put("a", "1"), put("a", "2"), delete("a"), put("b", "1")]);
     let before = keyspace.hash_kv(Revision(4)).unwrap();
     commit(&keyspace, &[compact(4)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.hash_kv(Revision(4)).unwrap(), before);
     // A new hash omits compacted versions and reports the compact revision.
     let after = keyspace.hash_kv(Revision(0)).unwrap();

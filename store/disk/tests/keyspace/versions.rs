@@ -40,7 +40,8 @@ fn fill(keyspace: &Keyspace) -> Vec<Write> {
 
 /// The versions expected from these writes.
 fn kept(writes: &[Write], compacted: Revision) -> Vec<Version> {
-    let (mut versions, mut ends) = (Vec::new(), HashMap::new());
+    let mut versions = Vec::new();
+    let mut ends = HashMap::new();
     // Backwards, so that it is known what ended a version.
     for write in writes.iter().rev() {
         let (version, is_kept) = match write {
@@ -58,10 +59,12 @@ fn kept(writes: &[Write], compacted: Revision) -> Vec<Version> {
             }
             _ => continue,
         };
+
         if is_kept {
             versions.push(version);
         }
     }
+
     versions.reverse();
     versions
 }
@@ -105,7 +108,7 @@ fn history_does_not_depend_on_gc_progress() {
     let expected = kept(&writes, compacted);
     loop {
         assert_same(&visited(&keyspace.view(), usize::MAX), &expected);
-        if keyspace.compact_step().unwrap() == CompactionStep::Done {
+        if keyspace.compact_step_pausing(|| {}).unwrap() == CompactionStep::Done {
             return;
         }
     }
@@ -118,7 +121,9 @@ fn commits_and_compactions_proceed_while_a_step_pauses() {
     let mut writes = fill(&keyspace);
     let mut compacted = Revision(keyspace.view().current_revision().0 / 2);
     commit(&keyspace, &[compact(compacted.0)]);
-    let (mut steps, mut pauses) = (0, 0);
+
+    let mut steps = 0;
+    let mut pauses = 0;
     let mut write_meanwhile = || {
         pauses += 1;
         let mut commands = vec![change(COMMANDS + pauses)];
@@ -128,9 +133,11 @@ fn commits_and_compactions_proceed_while_a_step_pauses() {
         }
         writes.extend(commit(&keyspace, &commands).into_iter().flat_map(|applied| applied.writes));
     };
+
     while keyspace.compact_step_pausing(&mut write_meanwhile).unwrap() != CompactionStep::Done {
         steps += 1;
     }
+
     assert!(steps > 10 && pauses > 10 * steps, "{pauses} pauses in {steps} steps");
     assert!(keyspace.is_clean());
     assert_same(&visited(&keyspace.view(), usize::MAX), &kept(&writes, compacted));
@@ -144,7 +151,7 @@ fn view_history_is_unaffected_by_later_changes() {
     let view = keyspace.view();
     let delete = Command::DeleteRange(DeleteRange { range: KeyRange::all(), prev_kv: false });
     commit(&keyspace, &[put("key1", "later"), delete, compact(view.current_revision().0 + 2)]);
-    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
     keyspace.reclaim();
     assert_same(&visited(&view, usize::MAX), &expected);
 }
@@ -165,6 +172,7 @@ fn every_revision_of_a_recreated_key_is_readable_until_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     live_often(&keyspace);
+
     let view = keyspace.view();
     let last = view.current_revision();
     let mut versions = visited(&view, usize::MAX).into_iter().peekable();
@@ -180,14 +188,17 @@ fn every_revision_of_a_recreated_key_is_readable_until_compacted() {
         }
         expected.insert(at, truth.clone());
     }
+
     for compacted in [0, 50, 131, 300] {
         if compacted > 0 {
             commit(&keyspace, &[compact(compacted)]);
-            while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+            while keyspace.compact_step_pausing(|| {}).unwrap() != CompactionStep::Done {}
         }
+
         let view = keyspace.view();
         for at in (compacted.max(1)..=last.0).map(Revision) {
             assert_eq!(view.get(b"hot", at).unwrap(), expected[&at], "at {at}, compacted {compacted}");
+
             let range = KeyRange::Span { start: bytes("hot"), end: bytes("hou") };
             let mut found = None;
             view.scan(&range, at, &mut |kv| {

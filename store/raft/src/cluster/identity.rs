@@ -209,15 +209,19 @@ mod tests {
     fn identity_files_are_compatible_with_earlier_builds_in_both_directions() {
         /// The metadata of earlier builds.
         type Earlier = (Identity, u64, Stage, BTreeMap<MemberId, u64>, Vec<Vec<String>>);
+
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join(FILE_NAME);
         let metadata =
             MemberMetadata { is_force_spent: true, ..MemberMetadata::new(Identity { member: 1, cluster: 2 }) };
+
         metadata.write(dir.path()).unwrap();
         assert_eq!(MemberMetadata::read(dir.path()).unwrap(), Some(metadata.clone()));
+
         let todays = fs::read(&path).unwrap();
         let earlier: Earlier = wire::decode(&todays[..todays.len() - 4]).unwrap();
         assert_eq!((earlier.0, earlier.1), (metadata.identity, metadata.incarnation));
+
         let mut bytes = wire::encode(&earlier).unwrap();
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         assert_eq!(bytes.len() + 1, todays.len());

@@ -76,18 +76,22 @@ impl ClusterMembers {
             Some(bytes) => wire::decode(&bytes).map_err(|error| failed(&error))?,
             None => StoredMembership::default(),
         };
+
         let records = |prefix| view.cluster_records(prefix).map_err(|error| failed(&error));
         let id_of =
             |name: &str, prefix| name.strip_prefix(prefix).and_then(|hex| MemberId::from_str_radix(hex, 16).ok());
+
         let mut attributes = BTreeMap::new();
         for (name, value) in records(ATTRIBUTES)? {
             let known: Attributes = wire::decode(&value).map_err(|error| failed(&error))?;
             attributes.extend(id_of(&name, ATTRIBUTES).map(|id| (id, known)));
         }
+
         let incarnations = records(INCARNATION)?.into_iter().filter_map(|(name, value)| {
             let number = u64::from_be_bytes(value.as_ref().try_into().ok()?);
             Some((id_of(&name, INCARNATION)?, number))
         });
+
         let named = |prefix| {
             let names = records(prefix)?.into_iter().filter_map(|(name, _)| id_of(&name, prefix));
             Ok::<BTreeSet<MemberId>, ClusterMembersError>(names.collect())

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     time::Duration,
 };
 
@@ -119,6 +120,21 @@ pub(crate) enum Step {
     TransferLeadership(MemberId),
 }
 
+impl fmt::Display for Step {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Append(membership) => {
+                let members: Vec<String> =
+                    membership.nodes().map(|(id, node)| format!("{id:x} ({})", node.peer_urls.join(","))).collect();
+                let voters: Vec<String> = membership.voter_ids().map(|id| format!("{id:x}")).collect();
+                write!(formatter, "set members to {} with voters {}", members.join(", "), voters.join(", "))
+            }
+            Self::SetNode(id, node) => write!(formatter, "update member {id:x} ({})", node.peer_urls.join(",")),
+            Self::TransferLeadership(id) => write!(formatter, "transfer leadership to {id:x}"),
+        }
+    }
+}
+
 impl LeaderView<'_> {
     /// Decides a client's request; `fresh_id` is for a new member.
     pub fn plan(&self, change: &MembershipChange, fresh_id: MemberId) -> Result<(MemberId, Step), MembershipRefusal> {
@@ -195,14 +211,17 @@ impl LeaderView<'_> {
                 return Err(MembershipRefusal::Unhealthy);
             }
         }
+
         if self.cluster_members.member(id).is_some() || self.cluster_members.is_removed(id) {
             return Err(MembershipRefusal::MemberExists);
         }
         self.check_unclaimed(id, peer_urls)?;
+
         let learners = self.cluster_members.members().iter().filter(|member| member.is_learner).count();
         if is_learner && learners >= self.limits.learners_max {
             return Err(MembershipRefusal::TooManyLearners);
         }
+
         let peer_urls = sorted(peer_urls);
         let mut nodes = self.nodes();
         nodes.insert(id, MemberNode { name: String::new(), peer_urls, is_voter_to_be: !is_learner });
@@ -231,7 +250,8 @@ impl LeaderView<'_> {
         if id == self.leader {
             return self.successor().map(Step::TransferLeadership).ok_or(MembershipRefusal::Unhealthy);
         }
-        let (mut voters, mut nodes) = (self.voters(), self.nodes());
+        let mut voters = self.voters();
+        let mut nodes = self.nodes();
         voters.remove(&id);
         nodes.remove(&id);
         self.membership(voters, nodes)

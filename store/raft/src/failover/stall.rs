@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use crate::{
     membership::{leader_transfer::transfer_leadership, reconfigurator::Reconfigurator},
@@ -54,14 +54,14 @@ pub(crate) struct StallMonitor {
 impl StallMonitor {
     /// Monitors log writes and keyspace commits.
     pub async fn yield_when_stalled(self) {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_stalled = false;
-        let (mut leads, mut transferred_at) = (false, None::<Instant>);
-        let (mut may_campaign, mut led_at) = (true, Instant::now());
+        let mut leads = false;
+        let mut transferred_at = None::<Instant>;
+        let mut may_campaign = true;
+        let mut led_at = Instant::now();
         let mut syncs = (0, 0.0);
         loop {
-            ticks.tick().await;
+            self.node.timer().grid.tick(POLL_INTERVAL).await;
             syncs = self.record_syncs(syncs);
 
             // A new leader also waits out the hold-off before it transfers. An operation that is slow on every member,
@@ -72,7 +72,13 @@ impl StallMonitor {
             let was_stalled = std::mem::replace(&mut is_stalled, self.is_stalled());
             if is_stalled != was_stalled {
                 if is_stalled {
-                    tracing::error!(waits = ?self.waits(), "disk stalled or full; this member will not lead");
+                    let waits = self.waits();
+                    tracing::error!(
+                        log_wait_millis = waits.log.as_millis() as u64,
+                        commit_wait_millis = waits.commit.as_millis() as u64,
+                        space_wait_millis = waits.space.as_millis() as u64,
+                        "disk stalled or full; this member will not lead"
+                    );
                 } else {
                     tracing::info!("disk recovered; this member may lead again");
                 }
@@ -279,6 +285,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let member = lone_member(dir.path(), ELECTION_MILLIS, StorageEnv::default()).await;
         until("it leads", || member.leads()).await;
+
         let (hanging, released) = mpsc::channel::<()>();
         let (ticks, looking) = oneshot::channel();
         let feed = member.feed().clone();
@@ -290,20 +297,24 @@ mod tests {
             });
         });
         looking.await.unwrap();
+
         let writer = member.clone();
         let write = tokio::spawn(async move { writer.0.node.raft().client_write(Batch(Arc::default())).await });
         until("it takes long", || member.0.stall.waits().commit > POLL_INTERVAL).await;
         assert!(!write.is_finished());
+
         drop(hanging);
         looker.join().unwrap();
         until("it has ended", || member.0.stall.waits().commit.is_zero()).await;
         assert!(write.await.unwrap().is_ok());
+
         member.stop().await;
     }
 
     #[test]
     fn a_commit_may_take_as_long_as_the_request_timeout() {
-        let (bound, long) = (Duration::from_secs(2), Duration::from_secs(3));
+        let bound = Duration::from_secs(2);
+        let long = Duration::from_secs(3);
         assert!(Waits { log: long, ..Waits::default() }.are_too_long(bound));
         assert!(Waits { space: long, ..Waits::default() }.are_too_long(bound));
         assert!(!Waits { commit: long, ..Waits::default() }.are_too_long(bound));
@@ -313,7 +324,8 @@ mod tests {
     /// The log writer has its own thread, so the member keeps running.
     #[tokio::test]
     async fn a_member_is_unfit_to_lead_while_its_log_fsync_hangs() {
-        let (dir, files) = (tempfile::tempdir().unwrap(), HangingFiles::default());
+        let dir = tempfile::tempdir().unwrap();
+        let files = HangingFiles::default();
         let storage_env = StorageEnv { log_files: Arc::new(files.clone()), ..StorageEnv::default() };
         let member = lone_member(dir.path(), ELECTION_MILLIS, storage_env).await;
         until("it leads", || member.leads()).await;

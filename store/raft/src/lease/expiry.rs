@@ -9,7 +9,7 @@ use crate::{blocking::blocking, lease::service::LeaseService, state::lessor::Rev
 
 /// Interval of expiry checks while leases exist. Must be below `CLOCK_STEP_MILLIS_MAX`, to keep the cluster clock
 /// advancing.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(200);
 
 /// How often a checkpoint is considered.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
@@ -32,15 +32,20 @@ const REFUSED_REST: Duration = Duration::from_secs(3);
 /// Revokes expired leases and replicates deadlines, while this member leads. Sleeps while there is nothing to do.
 pub(crate) async fn run(leases: LeaseService) {
     let lessor = leases.node.lessor();
-    let mut pause = TICK;
+    let mut backlog_pause = None;
     let mut resting_until = Instant::now();
     let mut checkpoint_at = Instant::now() + CHECKPOINT_PERIOD;
+
     loop {
         if lessor.is_idle() {
             lessor.changed.notified().await;
             continue;
         }
-        time::sleep(pause).await;
+        match backlog_pause.take() {
+            Some(pause) => time::sleep(pause).await,
+            None => leases.node.timer().grid.tick(TICK).await,
+        }
+
         let begun = Instant::now();
         // Read the term before the table. If a new term starts in between, the proposal is rejected and the leases are
         // retried.
@@ -48,19 +53,21 @@ pub(crate) async fn run(leases: LeaseService) {
         // Access the table during a backoff too, to advance the clock.
         let expired = lessor.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
         let Some(expired) = expired else {
-            pause = TICK;
             continue;
         };
+
         let is_full = expired.len() == EXPIRY_BATCH_LEASES_MAX;
         let (revocation, are_left) = match expired.is_empty() {
             true => (Revocation::Done, false),
             false => revoke(&leases, term, expired).await,
         };
+
         if revocation == Revocation::Refused {
             resting_until = begun + REFUSED_REST;
         }
         let more = (is_full || are_left) && revocation == Revocation::Done;
-        pause = if more { (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK) } else { TICK };
+        backlog_pause = more.then(|| (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK));
+
         if begun >= checkpoint_at {
             checkpoint_at = begun + CHECKPOINT_PERIOD;
             if let Some((now, Some(deadlines))) = lessor.with(|table, now| (now, table.checkpoint(now)))
@@ -74,7 +81,8 @@ pub(crate) async fn run(leases: LeaseService) {
 
 /// Revokes as many of these leases as fit in one command; also returns whether any remain.
 async fn revoke(leases: &LeaseService, term: Option<u64>, mut ids: Vec<LeaseId>) -> (Revocation, bool) {
-    let (keyspace, expired) = (leases.node.keyspace().clone(), ids.clone());
+    let keyspace = leases.node.keyspace().clone();
+    let expired = ids.clone();
     let count = blocking(move || revocation_len(&*keyspace.view(), &expired)).await;
     // A read error here is reported when the revocation is applied.
     let left = if let Ok(Ok(count)) = count { ids.split_off(count) } else { Vec::new() };

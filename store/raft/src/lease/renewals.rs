@@ -50,6 +50,7 @@ async fn renew(leases: &LeaseService, ids: Vec<LeaseId>) -> Result<Vec<Renewed>,
                 let term = leases.node.term_of_vote();
                 let request = LeaseRenewRequest { ids: ids.iter().map(|id| id.0).collect(), term };
                 let answer = leases.node.ask(leader, request).await?;
+
                 if leases.node.term_of_vote() != term {
                     return Err(Status::aborted("the term changed while the leases were renewed"));
                 }

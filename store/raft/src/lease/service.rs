@@ -1,4 +1,9 @@
 //! Lease operations: served from the lessor on the leader, forwarded to it by followers.
+//!
+//! A new leader loads the lessor after it has applied everything that earlier leaders committed. Renewals and TTL
+//! requests need confirmed leadership. A renewal changes only memory, unless its deadline runs too far ahead of the
+//! replicated one: then it waits for a checkpoint entry. Expiries and checkpoints are proposed only in the lessor's
+//! term and never forwarded, because a deposed leader has missed later renewals.
 
 use std::time::Duration;
 
@@ -73,6 +78,7 @@ impl LeaseService {
             (answers, now)
         });
         let (answers, now) = answers.ok_or(RequestFailure::NotLeader)?;
+
         let mut checkpoints: Vec<LeaseDeadline> = Vec::new();
         let renewed: Vec<Renewed> = answers
             .into_iter()
@@ -85,9 +91,11 @@ impl LeaseService {
                 }
             })
             .collect();
+
         if !checkpoints.is_empty() {
             self.propose_checkpoint(now, checkpoints).await?;
         }
+
         self.node.counts().leases_renewed.add(renewed.iter().flatten().count() as u64);
         Ok(renewed)
     }
@@ -132,11 +140,13 @@ impl LeaseService {
     pub async fn follow_leases(self) {
         let mut metrics = self.node.raft().server_metrics();
         let mut served_term = None;
+
         loop {
             let (leads, term) = {
                 let now = metrics.borrow_watched();
                 (now.state == ServerState::Leader, now.vote.leader_id.term)
             };
+
             if !leads {
                 served_term = None;
                 self.node.lessor().demote();
@@ -149,11 +159,13 @@ impl LeaseService {
                         Err(error) => tracing::error!(error, "failed to load leases"),
                     }
                 }
+
                 if served_term != Some(term) {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
                 }
             }
+
             if metrics.changed().await.is_err() {
                 return;
             }

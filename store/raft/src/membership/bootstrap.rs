@@ -111,12 +111,14 @@ pub(crate) async fn find_cluster(
         urls.sort();
         urls
     };
+
     let own = initial.get(name).map(|urls| sorted(urls)).unwrap_or_default();
     let others: Vec<&Vec<String>> = initial.iter().filter(|(other, _)| *other != name).map(|(_, urls)| urls).collect();
     let answers = join_all(others.iter().map(|urls| async {
         let mut client = dial(dialer, urls)?;
         within(ANSWER_TIMEOUT, client.members(MembersRequest {})).await
     }));
+
     let mut reasons = Vec::new();
     for answer in answers.await {
         match answer {
@@ -124,6 +126,7 @@ pub(crate) async fn find_cluster(
             Err(reason) => reasons.push(reason),
         }
     }
+
     let reasons = if reasons.is_empty() { "no peer URLs given".to_owned() } else { reasons.join("; ") };
     Err(StartError::Config(format!("cannot fetch cluster info from peer urls: {reasons}")))
 }
@@ -135,18 +138,23 @@ fn find_own_member(
 ) -> Result<Joined, StartError> {
     let refused = |reason: String| StartError::Config(format!("error validating peerURLs: {reason}"));
     if cluster.members.len() != flags.len() {
-        let (there, here) = (cluster.members.len(), flags.len());
+        let there = cluster.members.len();
+        let here = flags.len();
         return Err(refused(format!("member count is unequal: the cluster has {there}, --initial-cluster {here}")));
     }
+
     for member in &cluster.members {
         if !flags.remove(&member.peer_urls) {
-            let (id, urls) = (member.id, member.peer_urls.join(","));
+            let id = member.id;
+            let urls = member.peer_urls.join(",");
             return Err(refused(format!("PeerURLs: no match found for existing member ({id:x}, {urls})")));
         }
     }
+
     let member = cluster.members.iter().find(|member| member.peer_urls == own);
     let member =
         member.ok_or_else(|| refused(format!("unmatched member while checking PeerURLs ({})", own.join(","))))?;
+
     let node = |member: &MemberEntry| MemberNode {
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),
@@ -182,6 +190,7 @@ fn decide(
         .iter()
         .filter(|(id, answer)| answer.cluster == metadata.identity.cluster && answer.member == *id)
         .collect();
+
     if answers.iter().any(|(_, answer)| answer.is_removed) {
         return Decision::Refuse(REMOVED.to_owned());
     }
@@ -189,10 +198,12 @@ fn decide(
     if answers.iter().any(|(_, answer)| is_known_otherwise(answer.known_incarnation)) {
         return Decision::Refuse(already_bootstrapped(metadata.identity.member));
     }
+
     let established = answers.iter().find(|(_, answer)| answer.takes_part && answer.known_incarnation == 0);
     if let Some((id, _)) = established {
         return Decision::Enroll(*id);
     }
+
     let all = peers + 1;
     let here = answers.len() + 1;
     if here == all || (!is_in_grace && here > all / 2) {
@@ -222,9 +233,11 @@ impl Bootstrap {
         if self.metadata_file.takes_part() {
             return Ok(());
         }
+
         let first = BTreeMap::clone(&self.first_members);
         let others = first.iter().filter(|(id, _)| **id != self.node.id());
         let peers: Vec<Peer> = others.map(|(id, node)| (*id, node.peer_urls.clone())).collect();
+
         let began_at = Instant::now();
         let mut logged_at = began_at;
         loop {
@@ -241,6 +254,7 @@ impl Bootstrap {
                 }
                 decision => decision,
             };
+
             match decision {
                 Decision::Begin(witnesses) => return self.begin(witnesses, first).await,
                 Decision::Refuse(reason) => return Err(StartError::Config(reason)),
@@ -249,6 +263,7 @@ impl Bootstrap {
                 }
                 Decision::Enroll(_) | Decision::Wait => {}
             }
+
             if logged_at.elapsed() > LOG_INTERVAL {
                 logged_at = Instant::now();
                 let responded = answers.len();
@@ -262,8 +277,12 @@ impl Bootstrap {
         let answers = join_all(peers.iter().map(|(id, urls)| async move {
             match handshake(self.node.dialer(), urls, metadata).await {
                 Ok(answer) if answer.cluster != metadata.identity.cluster => {
-                    let (theirs, ours) = (answer.cluster, metadata.identity.cluster);
-                    tracing::warn!(?urls, "cluster ID mismatch: peer has {theirs:x}, this member has {ours:x}");
+                    let theirs = answer.cluster;
+                    let ours = metadata.identity.cluster;
+                    tracing::warn!(
+                        urls = urls.join(","),
+                        "cluster ID mismatch: peer has {theirs:x}, this member has {ours:x}"
+                    );
                     None
                 }
                 Ok(answer) => Some((*id, answer)),
@@ -297,6 +316,7 @@ impl Bootstrap {
         let Some((_, urls)) = peers.iter().find(|(id, _)| *id == by) else {
             return Ok(false);
         };
+
         let answer = async {
             let mut client = dial(self.node.dialer(), urls)?;
             let request = EnrollRequest {
@@ -306,6 +326,7 @@ impl Bootstrap {
             };
             within(REGISTER_TIMEOUT, client.enroll(request)).await
         };
+
         match answer.await {
             Ok(answer) if answer.incarnation == metadata.incarnation => Ok(true),
             Ok(_) => Err(StartError::Config(already_bootstrapped(self.node.id()))),
@@ -368,11 +389,13 @@ impl Bootstrap {
                 tracing::debug!(%error, "failed to publish member attributes; retrying");
                 continue;
             }
+
             let cluster_members = self.node.cluster_members();
             if cluster_members.member(self.node.id()).is_none() {
                 tokio::time::sleep(PUBLISH_PAUSE).await;
                 continue;
             }
+
             let commands = self.known_incarnations(&cluster_members).chain(members::attributes_command(
                 &cluster_members,
                 self.node.id(),
@@ -383,6 +406,7 @@ impl Bootstrap {
             if commands.is_empty() {
                 return;
             }
+
             for command in commands {
                 if let Err(error) = self.proposer.propose(command).await {
                     tracing::debug!(%error, "failed to publish member attributes; retrying");

@@ -48,9 +48,11 @@ pub(crate) async fn apply_flag(
             remove_other_members(machine, metadata.identity.member).await?;
         }
     }
+
     if metadata.is_force_spent == is_given {
         return Ok(metadata);
     }
+
     // Persist exactly here: after forcing, so that an interrupted attempt is repeated, and before Raft starts and
     // members can be added.
     let metadata = MemberMetadata { is_force_spent: is_given, ..metadata };
@@ -67,6 +69,7 @@ async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), St
             "failed to force a new cluster: member {own:x} is not in the stored membership"
         )));
     };
+
     let node = MemberNode { is_voter_to_be: false, ..node.clone() };
     let alone =
         Membership::new(vec![[own].into()], [(own, node)].into_iter().collect::<std::collections::BTreeMap<_, _>>())
@@ -74,6 +77,7 @@ async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), St
     if *membership.membership() == alone {
         return Ok(());
     }
+
     let vote: Option<Vote> =
         machine.log.vote().map(|bytes| wire::decode(&bytes)).transpose().map_err(|e| failed(&e))?;
     let applied = machine.keyspace.view().position();
@@ -85,20 +89,24 @@ async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), St
         let marker = wire::encode(&log_id(applied)).map_err(|error| failed(&error))?;
         machine.log.purge(applied.index, marker)?;
     }
+
+    // A new term, so that the forced entry follows everything this member has stored or voted for.
     let known = last_term(machine)?.max(applied.map_or(0, |applied| applied.term));
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(known) + 1;
     let vote = Vote { leader_id: LeaderId { term, voted_for: own }, committed: false };
     let (done, voted) = flushed();
     machine.log.save_vote(wire::encode(&vote).map_err(|error| failed(&error))?, done)?;
     voted.await.map_err(|error| failed(&error))?;
+
     let index = machine.log.last_index().map_or(0, |last| last + 1);
     let at = LogId { leader_id: term.into(), index };
     let (done, appended) = flushed();
     machine.log.append(vec![StoredEntry(Entry { log_id: at, payload: EntryPayload::Membership(alone) })], done)?;
     appended.await.map_err(|error| failed(&error))?;
+
     let left: Vec<String> =
         membership.membership().nodes().filter(|(id, _)| **id != own).map(|(id, _)| format!("{id:x}")).collect();
-    tracing::warn!(?left, term, index, "forced a new cluster with this member as the only one");
+    tracing::warn!(removed = left.join(","), term, index, "forced a new cluster with this member as the only one");
     Ok(())
 }
 

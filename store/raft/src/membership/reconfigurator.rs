@@ -1,4 +1,9 @@
 //! Membership changes. Any member accepts them, and the leader applies them one at a time.
+//!
+//! The leader takes the lock, confirms its leadership, plans a step with the pure rules in `cluster::reconfiguration`,
+//! and takes it. An append is conditional on the membership it was planned from; if another change is in the way, the
+//! step is planned again. A request is sent again only if it certainly had no effect. A leader that is to be removed
+//! transfers leadership first. A member added as a voter stays a Raft learner until it has caught up.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -55,6 +60,7 @@ impl Reconfigurator {
         let begun = Instant::now();
         let deadline = begun + REQUEST_TIMEOUT;
         let mut leaders = self.node.leaders();
+
         loop {
             let leader = *leaders.borrow_and_update();
             let answer = match leader {
@@ -62,11 +68,13 @@ impl Reconfigurator {
                 Some(leader) => self.change_membership_at(leader, &change, deadline).await,
                 None => Err(RequestFailure::NotLeader),
             };
+
             match answer {
                 Err(RequestFailure::NotLeader) if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),
                 Err(RequestFailure::NotLeader) => pause(&mut leaders, leader, deadline).await,
                 Ok(Ok(id)) if change == MembershipChange::Remove(self.node.id()) => return Ok(Ok(id)),
                 Ok(outcome) => {
+                    // Catch up, so that the local member list shows the change.
                     self.reads.linearizable().await?;
                     return Ok(outcome);
                 }
@@ -110,12 +118,14 @@ impl Reconfigurator {
     async fn decide_and_change(&self, change: &MembershipChange) -> Result<MembershipOutcome, RequestFailure> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let _turn = self.reconfiguring.lock().await;
+
         loop {
             // Decide on the latest committed membership. The append is conditional on it being unchanged.
             self.reads.confirm_leadership().await.map_err(|failure| match failure {
                 RequestFailure::NoLeader => RequestFailure::NotLeader,
                 failure => failure,
             })?;
+
             let cluster_members = self.node.cluster_members();
             let fresh_id = fresh_id(&cluster_members, change);
             let plan = self.leader_view(&cluster_members).plan(change, fresh_id);
@@ -123,6 +133,7 @@ impl Reconfigurator {
                 Ok(plan) => plan,
                 Err(refusal) => return Ok(Err(refusal)),
             };
+
             match self.take_step(&cluster_members, step).await? {
                 Taken::Done => return Ok(Ok(id)),
                 Taken::NotReady if Instant::now() >= deadline => return Err(RequestFailure::Timeout),
@@ -135,7 +146,8 @@ impl Reconfigurator {
         let unchanged =
             [Precondition::LastMembershipLogId { last_membership_log_id: *cluster_members.membership.log_id() }];
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        tracing::info!(?step, "changing membership");
+
+        tracing::info!(step = step.to_string(), "changing membership");
         let written = match step {
             Step::TransferLeadership(target) => {
                 transfer_leadership(&self.node, target).await?;
@@ -150,6 +162,7 @@ impl Reconfigurator {
                 timeout_at(deadline, self.node.raft().change_membership(nodes, true)).await
             }
         };
+
         match written {
             Err(_) => Err(RequestFailure::Timeout),
             Ok(Ok(_)) => Ok(Taken::Done),
@@ -169,15 +182,18 @@ impl Reconfigurator {
         let active_within = self.node.election_timeout() * ACTIVE_ELECTION_TIMEOUTS;
         let metrics = self.node.raft().metrics();
         let metrics = metrics.borrow_watched();
+
         let answered = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| {
             use openraft::Instant as _;
             (*at).filter(|at| at.into_inner().elapsed() < active_within).map(|_| *id)
         });
         let active: BTreeSet<_> = answered.chain([self.node.id()]).collect();
+
         let is_steady = |id: &MemberId| {
             *id == self.node.id() || self.node.traffic().with(*id).in_contact_for() >= self.limits.contact_min
         };
         let matched = metrics.replication.iter().flatten().map(|(id, at)| (*id, at.map_or(0, |at| at.index)));
+
         LeaderView {
             cluster_members,
             leader: self.node.id(),
@@ -191,22 +207,23 @@ impl Reconfigurator {
 
     /// Promotes pending voters that have caught up, while this member is the leader.
     pub async fn settle_voters(self) {
-        let mut ticks = tokio::time::interval(SETTLE_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
+            self.node.timer().grid.tick(SETTLE_INTERVAL).await;
             let is_ready = |cluster_members: &ClusterMembers| self.leader_view(cluster_members).settle().is_some();
             if !self.node.leads() || !is_ready(&self.node.cluster_members()) {
                 continue;
             }
+
             let _turn = self.reconfiguring.lock().await;
             if self.reads.confirm_leadership().await.is_err() {
                 continue;
             }
+
             let cluster_members = self.node.cluster_members();
             let Some((id, step)) = self.leader_view(&cluster_members).settle() else {
                 continue;
             };
+
             match self.take_step(&cluster_members, step).await {
                 Ok(Taken::Done) => {
                     tracing::info!(member = format!("{id:x}"), "new member caught up and became a voter")
@@ -229,6 +246,7 @@ impl Reconfigurator {
         if !self.node.leads() {
             return Err(RequestFailure::NotLeader);
         }
+
         let cluster_members = self.node.cluster_members();
         if !cluster_members.is_raft_voter(target) {
             return Err(RequestFailure::UnknownMember(target));
@@ -236,10 +254,12 @@ impl Reconfigurator {
         if target == self.node.id() {
             return Ok(());
         }
+
         let _turn = limited(REQUEST_TIMEOUT, self.reconfiguring.lock()).await?;
         if !self.leader_view(&cluster_members).active.contains(&target) {
             return Err(RequestFailure::Timeout);
         }
+
         transfer_leadership(&self.node, target).await?;
         let mut leaders = self.node.leaders();
         match limited(REQUEST_TIMEOUT, leaders.wait_for(|leader| *leader == Some(target))).await? {

@@ -71,16 +71,15 @@ impl RemovalMonitor {
 
     /// Asks the peers in turn whether this member was removed, while it is leaderless or not a voter.
     pub async fn ask_about_removal(self) {
-        let mut ticks = tokio::time::interval(ASK_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut turn = 0;
         loop {
-            ticks.tick().await;
+            self.node.timer().grid.tick(ASK_INTERVAL).await;
             let cluster_members = self.node.cluster_members();
             let votes = cluster_members.is_raft_voter(self.node.id());
             if (votes && self.node.leaders().borrow().is_some()) || !self.metadata_file.takes_part() {
                 continue;
             }
+
             let metadata = self.metadata_file.metadata();
             let others = cluster_members.members().iter().filter(|member| member.id != self.node.id());
             let mut others: Vec<Vec<String>> = others.map(|member| member.peer_urls.clone()).collect();
@@ -91,6 +90,7 @@ impl RemovalMonitor {
             if others.is_empty() {
                 continue;
             }
+
             turn += 1;
             let urls = &others[turn % others.len()];
             match handshake(self.node.dialer(), urls, &metadata).await {

@@ -35,7 +35,9 @@ pub struct Counts {
 impl Counts {
     /// Counts a committed batch, updating each counter once for the whole batch.
     pub(crate) fn note(&self, applied: &[Applied], took: Duration) {
-        let (mut put_bytes, mut granted, mut revoked) = (0, 0, 0);
+        let mut put_bytes = 0;
+        let mut granted = 0;
+        let mut revoked = 0;
         for applied in applied {
             match &applied.result {
                 Ok(Response::LeaseGrant(_)) => granted += 1,

@@ -64,6 +64,7 @@ mod tests {
         ] {
             promotions.note(&outcome);
         }
+
         assert_eq!(promotions.succeeded.get(), 1);
         let expected = [
             ("etcdserver: can only promote a learner member which is in sync with leader", 2),

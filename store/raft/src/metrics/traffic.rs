@@ -186,25 +186,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_contact_lasts_until_heartbeats_are_missed_in_a_row() {
-        let (traffic, second) = (Traffic::default(), Duration::from_secs(1));
+        let traffic = Traffic::default();
+        let second = Duration::from_secs(1);
         tokio::time::advance(second).await;
         let peer = traffic.with(7);
         assert_eq!(peer.in_contact_for(), second, "nothing is known against it");
+
         for _ in 0..MISSED_MAX {
             // One response resets the missed count.
             (1..MISSED_MAX).for_each(|_| assert!(!peer.heartbeat_failed()));
             assert!(!peer.heartbeat_answered(Duration::ZERO));
         }
         assert_eq!(peer.in_contact_for(), second);
+
         let ended: Vec<bool> = (0..=MISSED_MAX).map(|_| peer.heartbeat_failed()).collect();
         assert_eq!(ended, [false, false, true, false], "told once");
         assert_eq!((peer.is_in_contact(), peer.contacts_ended()), (false, 1));
         tokio::time::advance(second).await;
         assert_eq!(peer.in_contact_for(), Duration::ZERO);
+
         peer.heartbeat_answered(Duration::ZERO);
         tokio::time::advance(second).await;
         peer.heartbeat_answered(Duration::ZERO);
         assert_eq!(peer.in_contact_for(), second, "from the first answer on");
+
         assert_eq!((0..MISSED_MAX).filter(|_| peer.heartbeat_failed()).count(), 1);
         peer.begin();
         assert!(peer.is_in_contact() && !peer.heartbeat_failed(), "another leadership");

@@ -200,7 +200,7 @@ mod tests {
 
     /// Lets one tick pass, and returns the time.
     async fn later(contact: &LeaderContact) -> RunningTime {
-        advance(contact.timer.tick()).await;
+        advance(contact.timer.tick() - Instant::now()).await;
         contact.timer.now()
     }
 

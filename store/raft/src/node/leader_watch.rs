@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use openraft::{async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics};
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use crate::{
     node::{leader_contact::SILENT_ELECTION_TIMEOUTS, raft_node::RaftNode},
@@ -31,13 +31,13 @@ pub(crate) async fn follow_leadership(node: RaftNode) {
             return;
         }
 
-        let until_next_tick = node.timer().tick();
+        let next_tick = node.timer().tick();
         was_extended = log_extension(&node, was_extended);
         let leader = reachable_leader(&node, &server.borrow_watched());
         publish(&node, leader);
 
         // Silence causes no metrics change, so poll as well.
-        is_over = matches!(timeout(until_next_tick, server.changed()).await, Ok(Err(_)));
+        is_over = matches!(timeout_at(next_tick, server.changed()).await, Ok(Err(_)));
     }
 }
 
@@ -77,8 +77,8 @@ fn publish(node: &RaftNode, leader: Option<MemberId>) {
         let changed = std::mem::replace(current, leader) != leader;
         if changed {
             node.leader_contact().note_leader(leader, node.id());
-            let leader = leader.map(|id| format!("{id:x}"));
-            tracing::info!(member = format!("{:x}", node.id()), ?leader, "leader changed");
+            let leader = leader.map_or_else(|| "none".to_owned(), |id| format!("{id:x}"));
+            tracing::info!(member = format!("{:x}", node.id()), leader, "leader changed");
         }
         changed
     });

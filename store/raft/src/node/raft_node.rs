@@ -240,6 +240,7 @@ impl RaftNode {
     {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut leaders = self.leaders();
+
         loop {
             let leader = *leaders.borrow_and_update();
             let answer = match leader {
@@ -256,6 +257,7 @@ impl RaftNode {
                 },
                 None => None,
             };
+
             match answer {
                 Some(answer) => return Ok(answer),
                 None if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),
@@ -273,7 +275,8 @@ impl RaftNode {
         if !matches!(failure, RequestFailure::Timeout) {
             return failure;
         }
-        let (waited, leader) = (begun.elapsed(), *self.leaders().borrow());
+        let waited = begun.elapsed();
+        let leader = *self.leaders().borrow();
         let others = self.traffic().all().into_iter();
         let steady = others.filter(|(_, counts)| counts.in_contact_for() >= waited).map(|(id, _)| id);
         TimeoutContext {

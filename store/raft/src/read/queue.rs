@@ -82,7 +82,8 @@ impl Readers {
         }
         state.waiting += 1;
         state.collecting.push(reply);
-        let (is_first, has_others) = (state.collecting.len() == 1, state.waiting > 1);
+        let is_first = state.collecting.len() == 1;
+        let has_others = state.waiting > 1;
         drop(state);
         Ok(is_first.then(|| BatchGuard { readers: self, has_others }))
     }
@@ -129,12 +130,15 @@ mod tests {
         assert!((&mut alone).now_or_never().is_none());
         let round = readers.next_round().now_or_never().unwrap();
         assert_eq!(round.len(), 1);
+
         // The first reader's round is still in flight.
         let mut others = Box::pin(join_all((0..9).map(|_| readers.index())));
         assert!((&mut others).now_or_never().is_none());
         assert!(readers.next_round().now_or_never().is_none(), "they gather");
+
         readers.answer(round, &Ok(3));
         assert_eq!(alone.await.unwrap(), 3);
+
         let answering = async {
             let round = readers.next_round().await;
             assert_eq!(round.len(), 9);
@@ -148,8 +152,9 @@ mod tests {
     #[tokio::test]
     async fn a_batch_survives_its_first_reader_and_fails_on_close() {
         let readers = Arc::new(Readers::default());
-        let (mut first, mut second, mut third) =
-            (Box::pin(readers.index()), Box::pin(readers.index()), Box::pin(readers.index()));
+        let mut first = Box::pin(readers.index());
+        let mut second = Box::pin(readers.index());
+        let mut third = Box::pin(readers.index());
         assert!((&mut first).now_or_never().is_none());
         assert!((&mut second).now_or_never().is_none());
         assert!((&mut third).now_or_never().is_none());

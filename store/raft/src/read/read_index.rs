@@ -129,18 +129,21 @@ impl ReadIndex {
     async fn confirmed_index(&self) -> Option<u64> {
         let Unconfirmed { term, index, voters } = self.unconfirmed()?;
         let mut acknowledged = BTreeSet::from([self.node.id()]);
+
         let all_voters: BTreeSet<MemberId> = voters.iter().flatten().copied().collect();
         let is_in_contact =
             |voter: &MemberId| *voter == self.node.id() || self.node.traffic().with(*voter).is_in_contact();
         let connected: BTreeSet<MemberId> = all_voters.iter().copied().filter(is_in_contact).collect();
         // Skip inactive peers as long as the others form a quorum.
         let asked = if is_quorum(&voters, &connected) { connected } else { all_voters };
+
         let ask = |voter: MemberId| {
             let node = self.node.clone();
             async move { (voter, node.ask(voter, TermRequest {}).await) }
         };
         let mut answers: FuturesUnordered<_> =
             asked.into_iter().filter(|voter| *voter != self.node.id()).map(ask).collect();
+
         while !is_quorum(&voters, &acknowledged) {
             match answers.next().await? {
                 (voter, Ok(answer)) if answer.term <= term => drop(acknowledged.insert(voter)),
@@ -148,6 +151,7 @@ impl ReadIndex {
                 (_, Err(_)) => {}
             }
         }
+
         if !answers.is_empty() {
             tokio::spawn(timeout(LEFTOVER_MAX, answers.for_each(|_| ready(()))));
         }
@@ -176,6 +180,7 @@ async fn read_index(reads: &ReadIndex, deadline: Instant) -> Result<u64, Request
     if let Some(index) = stale_index(reads) {
         return Ok(index);
     }
+
     let mut leaders = reads.node.leaders();
     loop {
         let leader = *leaders.borrow_and_update();
@@ -196,6 +201,7 @@ async fn read_index(reads: &ReadIndex, deadline: Instant) -> Result<u64, Request
             }
             None => None,
         };
+
         match index {
             Some(index) => return Ok(index),
             None if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),

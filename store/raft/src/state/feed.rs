@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
-use xebec_store_core::{EventLog, EventLogOptions, Revision};
+use xebec_store_core::{EventLog, EventLogOptions, Revision, WatchCursor};
+
+use super::parked_watchers::ParkedWatchers;
 
 /// Up to this many watchers are woken directly. More are woken by a task: see [`Feed::fan_out`].
 const INLINE_WAKEUPS_MAX: usize = 4;
@@ -17,6 +19,7 @@ pub struct Feed {
     newest: AtomicI64,
     /// The revision that watchers were last notified of.
     revision: watch::Sender<Revision>,
+    parked: ParkedWatchers,
     /// Wakes the fan-out task.
     news: Notify,
     applied: watch::Sender<u64>,
@@ -28,6 +31,7 @@ impl Feed {
             events: RwLock::new(EventLog::new(options, revision)),
             newest: AtomicI64::new(revision.0),
             revision: watch::Sender::new(revision),
+            parked: ParkedWatchers::default(),
             news: Notify::new(),
             applied: watch::Sender::new(applied),
         }
@@ -48,6 +52,12 @@ impl Feed {
         self.revision.subscribe()
     }
 
+    /// Waits until a watcher may have events, and advances it over the revisions that it has none in. Cancel-safe.
+    #[doc(hidden)]
+    pub async fn wait_for_events(&self, cursor: &mut WatchCursor) {
+        self.parked.wait(cursor, &self.events).await;
+    }
+
     /// The fan-out task. It runs on the watchers' runtime, so that Raft's thread wakes one task there instead of all.
     pub(crate) async fn fan_out(&self) {
         loop {
@@ -57,6 +67,7 @@ impl Feed {
     }
 
     fn notify_watchers(&self) {
+        self.parked.wake_concerned(&self.events);
         self.revision.send_if_modified(|told| {
             // Read under the lock, so that an older revision cannot overwrite a newer one.
             let newest = Revision(self.newest.load(Ordering::Acquire));
@@ -72,6 +83,7 @@ impl Feed {
 
     pub(crate) fn publish(&self, revision: Revision, applied: u64) {
         if self.newest.swap(revision.0, Ordering::AcqRel) != revision.0 {
+            // Parked streams keep their receivers, so they count too.
             if self.revision.receiver_count() <= INLINE_WAKEUPS_MAX {
                 self.notify_watchers();
             } else {

@@ -1,4 +1,9 @@
 //! The lessor: the leader's in-memory lease deadlines.
+//!
+//! In `Following` there is no lease table. A new leader is `Opening` while it loads the table from a view and buffers
+//! the lease writes applied meanwhile. It replays them and becomes `Leading`, the only state that serves callers and
+//! advances the cluster clock. Losing leadership drops the table. Deadlines continue from the replicated state, so a
+//! leader change does not restart a TTL.
 
 use std::{mem, sync::Arc};
 
@@ -124,6 +129,7 @@ impl Lessor {
                 State::Opening { term: opening, missed } if *opening == term => missed,
                 _ => return Err(format!("leadership of term {term} was lost")),
             };
+
             if missed.len() <= LAST_WRITES_MAX {
                 missed.iter().for_each(|write| table.follow(write, now));
                 // No lease could be renewed since the view was taken, so the cluster clock did not advance.
@@ -132,6 +138,7 @@ impl Lessor {
                 self.changed.notify_one();
                 return Ok(());
             }
+
             // Replay a large buffer outside the lock. Replaying is faster than applying, so this converges.
             let missed = mem::take(missed);
             drop(state);
@@ -207,6 +214,7 @@ impl Lessor {
                 Revocation::Unknown
             }
         };
+
         if revocation != Revocation::Done {
             self.with(|table, _| table.expiry_failed(ids));
         }
@@ -260,7 +268,8 @@ mod tests {
         // More than can be replayed under the lock.
         let many = (10..10 + 2 * LAST_WRITES_MAX as i64).map(|id| Write::LeaseSet(lease(id, 60)));
         lessor.observe(&[applied(many.collect())]);
-        let (gone, back) = (Write::LeaseRemove(LeaseId(1)), Write::LeaseSet(lease(1, 90)));
+        let gone = Write::LeaseRemove(LeaseId(1));
+        let back = Write::LeaseSet(lease(1, 90));
         lessor.observe(&[applied(vec![gone, back]), applied(vec![Write::LeaseRemove(LeaseId(10))])]);
         assert_eq!((lessor.now(), lessor.term(), lessor.is_idle()), (None, None, true), "nobody leads here yet");
         lessor.catch_up(3, NOW, LeaseTable::promoted(NOW, [lease(1, 60), lease(2, 60)])).unwrap();

@@ -1,4 +1,10 @@
 //! openraft's state machine: applies entries to the keyspace and publishes the results.
+//!
+//! Consecutive entries and their applied position are written in one keyspace commit. Only then are watchers, the
+//! lessor, readers and proposers notified. A membership or the start of a consistency check ends its commit, so that
+//! members agree however they batch. A small commit that needs no disk read runs on Raft's thread; any other runs on a
+//! blocking thread, and waits for space if the disk is full. Building a snapshot only flushes the keyspace: checkpoint
+//! files are created when a follower needs them.
 
 use std::{
     io,
@@ -105,7 +111,8 @@ impl Machine {
             return None;
         }
         let last = entries.last()?;
-        let (view, started) = (self.keyspace.view(), Instant::now());
+        let view = self.keyspace.view();
+        let started = Instant::now();
         let mut applied = apply_all(&view.cache_only(), entries.iter().flat_map(commands)).ok()?;
         drop(view);
         self.write(started, &applied, |applied| self.keyspace.commit_at_once(position(&last.log_id), applied)).ok()?;
@@ -120,13 +127,17 @@ impl Machine {
         let Some(last) = entries.last() else {
             return Ok(Vec::new());
         };
-        let (view, started) = (self.keyspace.view(), Instant::now());
+
+        let view = self.keyspace.view();
+        let started = Instant::now();
         let mut applied = apply_all(&*view, entries.iter().flat_map(commands)).map_err(io::Error::other)?;
         let revision = applied.last().map_or(view.current_revision(), |applied| applied.revision);
         drop(view);
+
         let membership = self.membership(last, revision, &mut applied)?;
         let write = |applied: &[Applied]| self.keyspace.commit(position(&last.log_id), membership.as_deref(), applied);
         self.write(started, &applied, write).map_err(disk_error)?;
+
         if chooses_comparison(last) {
             self.keyspace.mark();
         }
@@ -134,6 +145,7 @@ impl Machine {
             self.publish_cluster_members()?;
         }
         self.publish(last, &mut applied);
+
         Ok(if wanted { outcomes(entries, applied) } else { Vec::new() })
     }
 
@@ -306,6 +318,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let mut count = 0;
             let mut bytes = 0;
             more = false;
+
             while let Some(item) = entries.next().await {
                 let (entry, responder) = item?;
                 count += commands(&entry).count();
@@ -318,9 +331,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     break;
                 }
             }
+
             let machine = self.0.clone();
             let wanted = responders.iter().any(Option::is_some);
             machine.note_growth(chunk.len() as u64, bytes);
+
             let is_short = count <= AT_ONCE_COMMANDS_MAX && bytes <= AT_ONCE_BYTES_MAX;
             let at_once = || machine.timed(|| machine.commit_at_once(&chunk, wanted));
             let outcomes = match is_short.then(at_once).flatten() {
@@ -328,18 +343,21 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 None => {
                     let chunk = Arc::new(chunk);
                     let attempt = || {
-                        let (machine, chunk) = (machine.clone(), chunk.clone());
+                        let machine = machine.clone();
+                        let chunk = chunk.clone();
                         async move { blocking(move || machine.timed(|| machine.commit(&chunk, wanted))).await? }
                     };
                     machine.space_waiters.wait_for_space(attempt).await?
                 }
             };
+
             for (responder, outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(outcomes);
                 }
             }
         }
+
         Ok(())
     }
 
@@ -351,6 +369,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let Some(files) = snapshot.0 else {
             return Err(io::Error::other("the snapshot has no files"));
         };
+
         // Record the floor first: after a crash before the purge, the log may lack entries that the snapshot covers.
         let (tx, rx) = oneshot::channel();
         let floor = meta.last_log_id.map_or(0, |id| id.index);
@@ -360,8 +379,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         })?;
         rx.await.map_err(io::Error::other)??;
+
         let attempt = || {
-            let (machine, files) = (self.0.clone(), files.clone());
+            let machine = self.0.clone();
+            let files = files.clone();
             async move { blocking(move || machine.install(&files)).await? }
         };
         let _installing = self.0.counts.snapshots_installing.hold();

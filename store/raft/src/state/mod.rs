@@ -3,4 +3,5 @@
 pub(crate) mod feed;
 pub(crate) mod lessor;
 pub(crate) mod machine;
+mod parked_watchers;
 pub(crate) mod snapshot;

@@ -1,4 +1,9 @@
 //! Snapshots between members: a keyspace checkpoint, streamed as files.
+//!
+//! The sender streams a manifest and then each file in order, in chunks that are paced so as not to delay log fsyncs.
+//! The receiver waits for enough disk space and writes to a temporary directory. It checks each chunk's offset and
+//! checksum, and each file's name, size and checksum. Only a complete, synced snapshot is returned for installation. A
+//! failed transfer is not resumed: its directory is removed.
 
 use std::{
     fs::{self, File},
@@ -118,6 +123,7 @@ pub(crate) fn send(
         meta: wire::encode(meta)?.into(),
         checkpoint: wire::encode(&files.checkpoint)?.into(),
     };
+
     let (tx, rx) = mpsc::channel(CHUNKS_AHEAD_MAX);
     tokio::spawn(async move {
         let first = SnapshotPart { part: Some(Part::Manifest(manifest)) };
@@ -129,6 +135,7 @@ pub(crate) fn send(
             tracing::warn!(%error, "failed to send a snapshot");
         }
     });
+
     Ok(ReceiverStream::new(rx))
 }
 
@@ -139,11 +146,13 @@ async fn send_files(
 ) -> Result<(), SnapshotError> {
     let mut pace = interval(CHUNK_PAUSE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     for (number, file) in files.iter().enumerate() {
         let path = dir.join(&file.name);
         let opening = path.clone();
         let source = blocking(move || File::open(opening)).await.map_err(interrupted)?;
         let mut source = source.map_err(io_error(&path))?;
+
         let mut offset = 0;
         while offset < file.size_bytes {
             pace.tick().await;
@@ -154,6 +163,7 @@ async fn send_files(
             });
             let data;
             (source, data) = read.await.map_err(interrupted)?.map_err(io_error(&path))?;
+
             let chunk =
                 SnapshotChunk { file: number as u32, offset, crc32c: crc32c::crc32c(&data), data: Bytes::from(data) };
             offset += length as u64;
@@ -165,6 +175,7 @@ async fn send_files(
             }
         }
     }
+
     Ok(())
 }
 
@@ -181,9 +192,11 @@ pub(crate) async fn receive(
     let vote = wire::decode(&manifest.vote)?;
     let meta = wire::decode(&manifest.meta)?;
     let checkpoint: Checkpoint = wire::decode(&manifest.checkpoint)?;
+
     // Starting without enough space would take what the log and the keyspace still have.
     let bytes = checkpoint.files.iter().fold(0, |bytes: u64, file| bytes.saturating_add(file.size_bytes));
     await_free_space(&dir, bytes, space_wait_max).await.map_err(io_error(&dir))?;
+
     let mut writer = FileWriter::new(dir, checkpoint.files.clone())?;
     while let Some(part) = parts.try_next().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
@@ -191,6 +204,7 @@ pub(crate) async fn receive(
         };
         writer = blocking(move || writer.write(&chunk).map(|()| writer)).await.map_err(interrupted)??;
     }
+
     let dir = blocking(move || writer.finish()).await.map_err(interrupted)??;
     let snapshot = SnapshotData(Some(Arc::new(SnapshotFiles { dir, checkpoint })));
     Ok((vote, openraft::Snapshot { meta, snapshot }))
@@ -250,6 +264,7 @@ impl FileWriter {
                 }
                 file.sync_all().map_err(io_error(&self.dir.0))?;
             }
+
             let Some(next) = self.files.get(self.position) else {
                 return Ok(());
             };
@@ -260,6 +275,7 @@ impl FileWriter {
             self.offset = 0;
             self.sum = 0;
         }
+
         Ok(())
     }
 
@@ -268,6 +284,7 @@ impl FileWriter {
         if position >= self.files.len() {
             return Err(SnapshotError::Protocol(format!("there is no file {position}")));
         }
+
         self.advance(position)?;
         let name = &self.files[position].name;
         match &mut self.current {
@@ -275,6 +292,7 @@ impl FileWriter {
                 if crc32c::crc32c(&chunk.data) != chunk.crc32c {
                     return Err(SnapshotError::Protocol(format!("{name}: offset {}: wrong checksum", chunk.offset)));
                 }
+
                 let begun = self.offset / WRITING_BYTES_MAX;
                 self.offset += chunk.data.len() as u64;
                 let waits = self.offset / WRITING_BYTES_MAX > begun;
@@ -351,6 +369,7 @@ mod tests {
             (&[chunk(2, 0, b"x")], "there is no file 2"),
             (&[chunk(0, 0, b"first"), chunk(1, 0, b"sec")], "b.sst is truncated"),
         ];
+
         for (chunks, reason) in damaged {
             let dir = tempfile::TempDir::new().unwrap();
             let mut writer = writer(dir.path());
@@ -362,6 +381,7 @@ mod tests {
                 }
                 None => writer.finish().unwrap_err(),
             };
+
             assert_eq!(refused.to_string(), reason);
             assert!(!dir.path().join("incoming").exists(), "{reason}");
         }

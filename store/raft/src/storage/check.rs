@@ -41,10 +41,12 @@ pub fn check_data(data_dir: &Path) -> CheckReport {
         report.problems.push(format!("{}: not a member's data directory", dir.display()));
         return report;
     }
+
     match check_identity(&dir.join("identity")) {
         Ok(()) => report.sound.push("identity: ok".to_owned()),
         Err(problem) => report.problems.push(problem),
     }
+
     let log = check_log(&dir.join("log"));
     let keyspace = xebec_store_disk::verify(&dir.join("keyspace"));
     match &log {
@@ -54,6 +56,7 @@ pub fn check_data(data_dir: &Path) -> CheckReport {
         Ok(LogFacts { first, .. }) => report.sound.push(format!("log: ok, no entries before {first}")),
         Err(problem) => report.problems.push(format!("log: {problem}")),
     }
+
     match &keyspace {
         Ok(Verified { revision, compacted, keys, versions, .. }) => report.sound.push(format!(
             "keyspace: ok, revision {revision}, compacted {compacted}, {keys} keys, {versions} versions"
@@ -63,12 +66,14 @@ pub fn check_data(data_dir: &Path) -> CheckReport {
             report.problems.push(format!("keyspace: {error}{cause}"));
         }
     }
+
     if let (Ok(log), Ok(keyspace)) = (&log, &keyspace) {
         match agree(log, keyspace) {
             Ok(agreement) => report.sound.push(agreement),
             Err(problem) => report.problems.push(format!("{}: {problem}", dir.display())),
         }
     }
+
     report
 }
 
@@ -108,6 +113,7 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
     if !dir.is_dir() {
         return Err(format!("{}: the directory is missing", dir.display()));
     }
+
     let text = |error: xebec_store_log::LogError| error.to_string();
     let log: Log<StoredEntry> = Log::open_in(Arc::new(ReadOnlyFiles), LogOptions::new(dir)).map_err(text)?;
     let facts = LogFacts {
@@ -116,6 +122,7 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
         floor: log.floor(),
         has_vote: log.vote().is_some(),
     };
+
     let mut next = facts.first;
     while facts.last.is_some_and(|last| next <= last) {
         let end = facts.last.unwrap_or(next) + 1;
@@ -125,6 +132,7 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
         }
         next += entries.len() as u64;
     }
+
     Ok(facts)
 }
 

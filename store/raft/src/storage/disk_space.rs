@@ -122,6 +122,7 @@ impl SpaceWaiters {
         let mut waiter: Option<Waiter<'_>> = None;
         let mut reminded: Option<Instant> = None;
         let mut space_since: Option<Instant> = None;
+
         loop {
             let error = match attempt().await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => error,
@@ -132,11 +133,13 @@ impl SpaceWaiters {
                     return outcome;
                 }
             };
+
             waiter.get_or_insert_with(|| Waiter::new(self));
             if reminded.is_none_or(|at| at.elapsed() > REMINDER) {
                 tracing::error!(error = &error as &dyn Error, "disk full; keyspace writes are waiting for free space");
                 reminded = Some(Instant::now());
             }
+
             let has_room = self.room.make().unwrap_or_else(|error| {
                 tracing::error!(%error, "failed to release reserved disk space");
                 false
@@ -146,6 +149,7 @@ impl SpaceWaiters {
                 self.is_stuck.store(true, Ordering::Release);
                 return Err(io::Error::other(error));
             }
+
             tokio::select! {
                 () = sleep(RETRY_PAUSE) => {}
                 () = self.stop.cancelled() => return Err(error),

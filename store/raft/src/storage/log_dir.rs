@@ -47,6 +47,7 @@ pub(crate) fn link_log(member_dir: &Path, target: &Path) -> Result<(), StartErro
         let path = path.to_owned();
         move |error: std::io::Error| failed(&path, &error.to_string())
     };
+
     match fs::read_link(&link) {
         Ok(found) if found == target && target.is_dir() => return Ok(()),
         Ok(found) if found == target && !has_no_member(member_dir) => return Err(gone(target)),
@@ -60,6 +61,7 @@ pub(crate) fn link_log(member_dir: &Path, target: &Path) -> Result<(), StartErro
         Err(_) if holds_anything(&link) => return Err(moves(&link, target)),
         Err(_) => fs::remove_dir(&link).map_err(io(&link))?,
     }
+
     make_dirs(member_dir).map_err(io(member_dir))?;
     make_dirs(target).map_err(io(target))?;
     std::os::unix::fs::symlink(target, &link).map_err(io(&link))?;
@@ -96,7 +98,8 @@ pub(crate) fn holds_anything(dir: &Path) -> bool {
 
 fn moves(from: &Path, to: &Path) -> StartError {
     let above = to.parent().unwrap_or(to).display();
-    let (from, to) = (from.display(), to.display());
+    let from = from.display();
+    let to = to.display();
     StartError::Config(format!(
         "--wal-dir: this member's log is in {from}. Move it while the member is stopped: mkdir -p {above} && mv -T {from} {to}"
     ))
@@ -122,20 +125,27 @@ mod tests {
     #[test]
     fn a_separate_log_is_linked_and_reported_when_its_disk_is_missing() {
         let dir = tempfile::TempDir::new().unwrap();
-        let (data, disk, other) = (dir.path().join("data"), dir.path().join("disk"), dir.path().join("other"));
+        let data = dir.path().join("data");
+        let disk = dir.path().join("disk");
+        let other = dir.path().join("other");
         begin(&data);
+
         place_log(&data, &disk).unwrap();
         place_log(&data, &disk).unwrap();
         assert!(!holds_anything(&data.join("member/log")));
+
         fs::write(data.join("member/log/state"), "x").unwrap();
         assert!(disk.join("log/state").exists());
         assert!(text(place_log(&data, &other)).contains("mv "), "it is not left behind");
+
         fs::rename(&disk, &other).unwrap();
         assert!(text(place_log(&data, &disk)).contains("mounted"), "no new one is begun");
         assert!(text(find_log(&data.join("member"))).contains("mounted"), "nor if the flag is left out");
+
         let empty = dir.path().join("empty");
         fs::create_dir_all(empty.join("log")).unwrap();
         assert!(text(place_log(&data, &empty)).contains("mv "), "nor in a directory where it was not moved");
+
         place_log(&data, &other).unwrap();
         find_log(&data.join("member")).unwrap();
         assert!(data.join("member/log/state").exists());
@@ -144,7 +154,8 @@ mod tests {
     #[test]
     fn a_dangling_link_is_replaced_only_if_no_member_was_ever_started() {
         let dir = tempfile::TempDir::new().unwrap();
-        let (data, disk) = (dir.path().join("data"), dir.path().join("disk"));
+        let data = dir.path().join("data");
+        let disk = dir.path().join("disk");
         place_log(&data, &disk).unwrap();
         fs::remove_dir_all(&disk).unwrap();
         place_log(&data, &disk).unwrap();
@@ -157,7 +168,8 @@ mod tests {
     #[test]
     fn an_existing_log_must_be_moved_by_the_operator() {
         let dir = tempfile::TempDir::new().unwrap();
-        let (data, disk) = (dir.path().join("data"), dir.path().join("disk"));
+        let data = dir.path().join("data");
+        let disk = dir.path().join("disk");
         let log = data.join("member/log");
         fs::create_dir_all(&log).unwrap();
         fs::write(log.join("state"), "x").unwrap();

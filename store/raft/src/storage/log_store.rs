@@ -1,4 +1,8 @@
 //! openraft's log storage on top of `xebec-store-log`.
+//!
+//! An append returns once it is queued, and its callback tells openraft when it is durable. It waits while the queue is
+//! full. Saving a vote and truncating return only when they are on disk. Purging and saving the commit index do not
+//! wait for the disk. Ranges of entries are read inline if they are cached, and otherwise on a blocking thread.
 
 use std::{
     fmt::Debug,

@@ -49,7 +49,8 @@ mod tests {
     #[test]
     fn member_directories_are_restricted_and_the_data_dir_is_left_alone() {
         let dir = tempfile::TempDir::new().unwrap();
-        let (data_dir, member) = (dir.path().join("data"), dir.path().join("data/member"));
+        let data_dir = dir.path().join("data");
+        let member = dir.path().join("data/member");
         restrict_permissions(&data_dir);
         assert!(!data_dir.exists());
         // The log was moved to a disk of its own.

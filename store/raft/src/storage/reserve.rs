@@ -133,16 +133,19 @@ impl Reserve {
         if !self.path.parent().is_some_and(Path::is_dir) {
             return Ok(());
         }
+
         let disk = self.measure()?;
         let needed_bytes = Self::floor_bytes(disk.total_bytes);
         if disk.free_bytes >= needed_bytes {
             return Ok(());
         }
+
         tracing::warn!(free_bytes = disk.free_bytes, needed_bytes, "starting on a full disk; releasing reserved space");
         self.give_up()?;
         if self.measure()?.free_bytes >= needed_bytes {
             return Ok(());
         }
+
         match disk.start_reserved_bytes / 2 {
             half if half >= START_RESERVE_BYTES_MIN => {
                 fs::OpenOptions::new().write(true).open(&self.start_path)?.set_len(half)

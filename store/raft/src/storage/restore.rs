@@ -110,6 +110,7 @@ impl RestoredDataDir {
         self.require_empty(&unfinished)?;
         let log_dir = self.separate_log_dir()?;
         let identity = self.identity()?;
+
         make_dirs(&unfinished).map_err(io(&unfinished))?;
         self.populate(&unfinished, log_dir.as_deref(), identity, fill).inspect_err(|_| {
             if let Err(error) = discard(&unfinished) {
@@ -117,12 +118,14 @@ impl RestoredDataDir {
                 tracing::warn!(dir = %unfinished.display(), %error, "failed to remove an incomplete data directory");
             }
         })?;
+
         let member = member_dir(&self.data_dir);
         let sync = || File::open(&self.data_dir).and_then(|dir| dir.sync_all()).map_err(io(&self.data_dir));
         if self.takes_over && member.exists() {
             fs::rename(&member, self.data_dir.join(ETCDS_MEMBER_DIR_MOVING)).map_err(io(&member))?;
             sync()?;
         }
+
         fs::rename(&unfinished, &member).map_err(io(&member))?;
         sync()?;
         Ok(identity)
@@ -140,16 +143,19 @@ impl RestoredDataDir {
         let keyspace = Keyspace::open(&unfinished.join("keyspace"), options).map_err(RestoreError::from)?;
         let mut loader = Loader::new(keyspace);
         let RestoreRevisions { revision, compacted, cleaned } = fill(&mut loader)?;
+
         let log_id = LogId { leader_id: FIRST_TERM.into(), index: FIRST_INDEX };
         let membership =
             wire::encode(&StoredMembership::new(Some(log_id), self.membership())).map_err(RestoreError::from)?;
         loader
             .finish(&Loaded { position: position(&log_id), membership: &membership, revision, compacted, cleaned })
             .map_err(RestoreError::from)?;
+
         if let Some(log_dir) = log_dir {
             link_log(unfinished, log_dir).map_err(RestoreError::from)?;
         }
         create_log(&unfinished.join(LOG_DIR), &log_id)?;
+
         // Restored data counts as persistent state, so the member skips bootstrap.
         let metadata = MemberMetadata { stage: Stage::Active, ..MemberMetadata::new(identity) };
         Ok(metadata.write(unfinished).map_err(RestoreError::from)?)
@@ -252,15 +258,18 @@ mod tests {
             wal_dir: Some(dir.path().join("disk")),
             takes_over: false,
         };
+
         let create = || {
             let revisions = RestoreRevisions { revision: Revision(1), compacted: Revision(0), cleaned: Revision(0) };
             restored.create::<RestoreError>(|_| Ok(revisions))
         };
         create().unwrap();
+
         // Killed before the last step.
         fs::rename(restored.data_dir.join("member"), restored.data_dir.join(UNFINISHED)).unwrap();
         create().unwrap();
         assert!(matches!(create(), Err(RestoreError::NotEmpty(path)) if path == restored.data_dir));
+
         fs::remove_dir_all(&restored.data_dir).unwrap();
         assert!(matches!(create(), Err(RestoreError::NotEmpty(path)) if path.ends_with("disk/log")), "another's log");
     }
@@ -276,13 +285,16 @@ mod tests {
             wal_dir: None,
             takes_over: true,
         };
+
         let [member, moving] = ["member", ETCDS_MEMBER_DIR_MOVING].map(|name| dir.path().join(name));
         fs::create_dir(&member).unwrap();
         fs::write(member.join("etcds"), "everything").unwrap();
+
         let failed = restored.create(|_| Err(RestoreError::UnknownMember("failed".to_owned())));
         assert!(matches!(failed, Err(RestoreError::UnknownMember(_))));
         assert_eq!(fs::read(member.join("etcds")).unwrap(), b"everything", "etcd goes on");
         assert!(!dir.path().join(UNFINISHED).exists(), "nothing stays of what is in vain");
+
         let revisions = RestoreRevisions { revision: Revision(1), compacted: Revision(0), cleaned: Revision(0) };
         restored.create::<RestoreError>(|_| Ok(revisions)).unwrap();
         assert_eq!(fs::read(moving.join("etcds")).unwrap(), b"everything");

@@ -28,11 +28,14 @@ impl RunningClock {
         self.at_last_tick + now.saturating_duration_since(self.last_tick).min(self.interval)
     }
 
-    /// Records that the process runs, and returns how late this tick is. The next one is due after `interval`.
-    pub fn tick(&mut self, now: Instant, interval: Duration) -> Duration {
-        let lateness = now.saturating_duration_since(self.last_tick + self.interval);
+    /// How late a tick at `now` is.
+    pub fn lateness(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.last_tick + self.interval)
+    }
+
+    /// Records that the process runs. The next tick is due after `interval`.
+    pub fn tick(&mut self, now: Instant, interval: Duration) {
         *self = Self { last_tick: now, at_last_tick: self.read(now), interval };
-        lateness
     }
 }
 
@@ -46,11 +49,13 @@ mod tests {
     fn a_stall_counts_as_one_interval_even_before_the_next_tick() {
         let start = Instant::now();
         let mut clock = RunningClock::new(start, INTERVAL);
-        assert_eq!(clock.tick(start + INTERVAL, INTERVAL), Duration::ZERO);
+        assert_eq!(clock.lateness(start + INTERVAL), Duration::ZERO);
+        clock.tick(start + INTERVAL, INTERVAL);
 
         let resumed = start + INTERVAL * 100;
         assert_eq!(clock.read(resumed), INTERVAL * 2);
-        assert_eq!(clock.tick(resumed, INTERVAL), INTERVAL * 98);
+        assert_eq!(clock.lateness(resumed), INTERVAL * 98);
+        clock.tick(resumed, INTERVAL);
         assert_eq!(clock.read(resumed + INTERVAL / 5), INTERVAL * 2 + INTERVAL / 5);
     }
 }

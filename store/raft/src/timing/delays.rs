@@ -35,6 +35,11 @@ impl RecurringDelay {
         delays.into_iter().nth_back(RECURRENCES_MIN - 1).unwrap_or_default()
     }
 
+    /// Whether the window had no delay at all, when it was last looked at.
+    pub fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
     fn forget_old_events(&mut self, now: Instant) {
         while self.events.front().is_some_and(|(seen, _)| now - *seen > WINDOW) {
             self.events.pop_front();

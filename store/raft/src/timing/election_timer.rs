@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::{
     clock::{RunningClock, RunningTime},
     delays::RecurringDelay,
+    poll_grid::PollGrid,
 };
 
 /// The ceiling, unless the floor is above half of it. After so long a silence, a failover still ends within a client's 10 s.
@@ -31,6 +32,9 @@ const VOTE_SAVES_AWAITED: u32 = 3;
 const VOTE_SAVE_MAX: Duration = Duration::from_secs(5);
 /// Checks of the leader's liveness in one election timeout.
 const TICKS_PER_TIMEOUT: u32 = 16;
+/// The same while nothing has been late. Of a stall, up to one tick counts as running time: with a heartbeat's interval, that is still
+/// under half a timeout.
+const PUNCTUAL_TICKS_PER_TIMEOUT: u32 = 4;
 
 /// The longest election timeout of a member whose `--election-timeout` is `floor`.
 pub fn election_timeout_max(floor: Duration) -> Duration {
@@ -41,6 +45,7 @@ pub fn election_timeout_max(floor: Duration) -> Duration {
 pub(crate) struct ElectionTimer {
     floor: Duration,
     heartbeat_interval: Duration,
+    pub grid: PollGrid,
     state: Mutex<State>,
 }
 
@@ -65,7 +70,7 @@ impl ElectionTimer {
             announced: floor,
             vote_saved: None,
         };
-        Self { floor, heartbeat_interval, state: Mutex::new(state) }
+        Self { floor, heartbeat_interval, grid: PollGrid::new(), state: Mutex::new(state) }
     }
 
     pub fn floor(&self) -> Duration {
@@ -91,19 +96,22 @@ impl ElectionTimer {
         self.state.lock().clock.read(Instant::now())
     }
 
-    /// Advances the clock and updates the timeout. Returns the time until the next tick is due.
-    pub fn tick(&self) -> Duration {
+    /// Advances the clock and updates the timeout. Returns when the next tick is due.
+    pub fn tick(&self) -> Instant {
         let now = Instant::now();
-        let interval = self.timeout() / TICKS_PER_TIMEOUT;
-
-        // Timers fire up to a millisecond late even on an idle machine, which must not slow the clock.
-        let lateness = self.state.lock().clock.tick(now, interval + self.tolerance() / 4);
+        let lateness = self.state.lock().clock.lateness(now);
         self.record_delay(lateness);
 
         let mut state = self.state.lock();
         let excess = state.delay.get(now).saturating_sub(self.tolerance());
         state.measured = (self.floor + excess * DELAY_FACTOR).min(self.ceiling());
-        interval
+
+        let is_punctual = state.delay.is_empty() && state.announced == self.floor;
+        let ticks = if is_punctual { PUNCTUAL_TICKS_PER_TIMEOUT } else { TICKS_PER_TIMEOUT };
+        let due = self.grid.next(now, state.measured.max(state.announced) / ticks);
+        // Timers fire up to a millisecond late even on an idle machine, which must not slow the clock.
+        state.clock.tick(now, due - now + self.tolerance() / 4);
+        due
     }
 
     /// Records a heartbeat's round trip, or the time between two heartbeats.
@@ -161,7 +169,7 @@ mod tests {
         let end = Instant::now() + time;
         while Instant::now() < end {
             timer.record_heartbeat(round_trip);
-            advance(timer.tick()).await;
+            advance(timer.tick() - Instant::now()).await;
         }
     }
 
@@ -191,6 +199,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn ticks_are_rare_until_one_is_late() {
+        let timer = ElectionTimer::new(FLOOR, HEARTBEAT);
+        assert_eq!(timer.tick() - Instant::now(), FLOOR / PUNCTUAL_TICKS_PER_TIMEOUT);
+
+        advance(FLOOR).await;
+        assert_eq!(timer.tick() - Instant::now(), FLOOR / TICKS_PER_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_slowly_saved_vote_extends_the_wait_until_a_leader_is_heard() {
         let timer = ElectionTimer::new(FLOOR, HEARTBEAT);
         let before = timer.now();
@@ -198,7 +215,7 @@ mod tests {
         timer.record_vote_saved(Duration::from_secs(1));
         assert_eq!(timer.time_left(before, 1), Duration::from_secs(3) + FLOOR);
 
-        advance(timer.tick()).await;
+        advance(timer.tick() - Instant::now()).await;
         assert_eq!(timer.time_left(timer.now(), 1), FLOOR);
     }
 

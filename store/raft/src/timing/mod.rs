@@ -3,6 +3,7 @@
 mod clock;
 mod delays;
 mod election_timer;
+mod poll_grid;
 mod recent;
 
 pub(crate) use clock::RunningTime;

@@ -1,4 +1,10 @@
 //! A channel to one peer, and the headers that both ends set and check on every RPC.
+//!
+//! The caller names the cluster, the receiver, itself and, if it knows it, the receiver's incarnation. The receiver
+//! checks, in order: the cluster and member IDs, the incarnation, that the caller was not removed, and that its own
+//! bootstrap has finished. Every rejection is `FAILED_PRECONDITION` and precedes the handler, so the request had no
+//! effect. A receiver with another incarnation has lost its data directory and exits. A caller that learns of its own
+//! removal exits too.
 
 use std::{
     pin::Pin,
@@ -105,7 +111,8 @@ impl Service<http::Request<Body>> for PeerChannel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let (from, exit_signal) = (self.from, self.exit_signal.clone());
+        let from = self.from;
+        let exit_signal = self.exit_signal.clone();
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = response.await?;
@@ -141,11 +148,13 @@ impl Interceptor for CheckHeaders {
                 return Err(Status::failed_precondition(format!("{key} is not {own:x}")));
             }
         }
+
         if id_in(request.metadata(), INCARNATION_KEY).is_some_and(|known| known != self.metadata_file.incarnation()) {
             let reason = already_bootstrapped(self.member);
             self.exit_signal.note(&reason);
             return Err(Status::failed_precondition(reason));
         }
+
         let from = id_in(request.metadata(), FROM_KEY).unwrap_or(0);
         if self.members_watch.borrow().is_removed(from) {
             let mut status = Status::failed_precondition(REMOVED);
@@ -154,6 +163,7 @@ impl Interceptor for CheckHeaders {
             }
             return Err(status);
         }
+
         if !self.metadata_file.takes_part() {
             return Err(Status::failed_precondition("this member has not finished bootstrapping"));
         }

@@ -166,6 +166,7 @@ async fn read_responses(
         // No request was processed. Keep the status, so that the caller can tell whether the connection failed.
         Err(status) => return status,
     };
+
     loop {
         match answers.message().await {
             Ok(Some(Answer { number, about })) => {
@@ -176,6 +177,7 @@ async fn read_responses(
                     }
                     Pending::Closed(_) => None,
                 };
+
                 if let Some(reply) = reply {
                     send_reply(reply, about.ok_or_else(|| Status::internal("empty peer response")));
                 }
@@ -219,10 +221,12 @@ impl RpcStreams {
                 }
             }
         };
+
         // Fails only if the stream closed, and then the reply carries the reason.
         if questions.send(Question { number, about: Some(about) }).await.is_err() {
             tracing::trace!("peer request sent on a closed RPC stream");
         }
+
         match answer.await.unwrap_or_else(|_| Err(Status::unavailable("the RPC stream to the peer was dropped")))? {
             answer::About::Refusal(refusal) => Err(Status::new(Code::from_i32(refusal.code), refusal.message)),
             answer => {
@@ -262,10 +266,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
         assert!(matches!(member.propose(Command::Compact { revision: Revision(99) }).await, Ok(Err(_))));
+
         let is_cut = Arc::new(AtomicBool::new(true));
-        let (routes, cut) = (PeerService::routes(&member), is_cut.clone());
+        let routes = PeerService::routes(&member);
+        let cut = is_cut.clone();
         let transport = service_fn(move |request: http::Request<Body>| {
-            let (routes, is_cut) = (routes.clone(), cut.load(Ordering::Relaxed));
+            let routes = routes.clone();
+            let is_cut = cut.load(Ordering::Relaxed);
             async move {
                 if is_cut {
                     return Err(TransportError(Box::new(ConnectError("refused".into()))));
@@ -273,6 +280,7 @@ mod tests {
                 Ok(routes.oneshot(request).await.unwrap_or_else(|never| match never {}))
             }
         });
+
         let dialer: Dialer = Arc::new(move |_: &[String]| Ok(BoxCloneSyncService::new(transport.clone())));
         let identity = Identity { member: 7, cluster: member.cluster_id() };
         let peers = Peers::new(
@@ -282,15 +290,20 @@ mod tests {
             member.0.node.members_watch(),
             member.0.removal.exit_signal.clone(),
         );
-        let (to, node) = (member.id(), MemberNode::default());
+
+        let to = member.id();
+        let node = MemberNode::default();
         assert!(was_not_sent(&peers.ask(to, &node, TermRequest {}).await.unwrap_err()));
+
         is_cut.store(false, Ordering::Relaxed);
         let (term, read) =
             tokio::join!(peers.ask(to, &node, TermRequest {}), peers.ask(to, &node, ReadIndexRequest::default()));
         assert_eq!(term.unwrap().term, member.0.node.term_of_vote());
         assert_eq!(read.unwrap().index, *member.feed().applied().borrow());
+
         let too_many = ProposeRequest { format: 0, commands: vec![Bytes::new(); BATCH_COMMANDS_MAX + 1] };
         assert_eq!(peers.ask(to, &node, too_many).await.unwrap_err().code(), Code::InvalidArgument);
+
         member.stop().await;
     }
 }

@@ -1,4 +1,9 @@
 //! Channels to the other members.
+//!
+//! There is one transport per peer and purpose, so that a heartbeat never waits behind entries or a snapshot. It is
+//! created at first use, on Raft's runtime, and replaced when the peer's URLs change. The applied membership's URLs
+//! take precedence over the caller's, which may be outdated. Each new client gets its headers from the current member
+//! list.
 
 use std::{
     collections::HashMap,
@@ -66,8 +71,10 @@ impl Peers {
         exit_signal: Arc<ExitSignal>,
     ) -> Self {
         let Identity { member: own, cluster } = identity;
-        let (channels, traffic) = (Mutex::new(HashMap::new()), Traffic::default());
+        let channels = Mutex::new(HashMap::new());
+        let traffic = Traffic::default();
         let streams = RpcStreams::default();
+
         Self {
             cluster,
             own,

@@ -1,4 +1,9 @@
 //! Submits batches of commands as log entries, locally or through the leader.
+//!
+//! Each batch from the queue becomes one entry, submitted by its own task. A batch that was certainly not proposed is
+//! retried until its deadline. Any other failure is final: the entry may still commit, and a retry would apply it
+//! twice. After a leader change, a pending batch gives up its in-flight slot, and a forwarded one waits only briefly
+//! for the former leader. As in etcd, batches are rejected while too many committed entries are unapplied.
 
 use std::{pin::pin, sync::Arc};
 
@@ -88,7 +93,8 @@ impl Drop for Closing {
 }
 
 async fn submit(node: RaftNode, mut pending: ProposalBatch) {
-    let (deadline, commands) = (pending.deadline(), pending.take_commands());
+    let deadline = pending.deadline();
+    let commands = pending.take_commands();
     if node.unapplied_entries() > UNAPPLIED_ENTRIES_MAX {
         return pending.answer(Err(RequestFailure::TooManyRequests));
     }
@@ -114,6 +120,7 @@ async fn submit_commands(
 ) -> Result<Vec<Outcome>, RequestFailure> {
     let commands: Arc<[Command]> = commands.into();
     let mut leaders = node.leaders();
+
     loop {
         let leader = *leaders.borrow_and_update();
         let result = match leader {
@@ -121,6 +128,7 @@ async fn submit_commands(
             Some(leader) => propose_at(node, leader, &commands, deadline).await,
             None => Err(Failure::Untouched(RequestFailure::NoLeader)),
         };
+
         match result {
             Ok(outcomes) => return Ok(outcomes),
             Err(Failure::Final(failure)) => return Err(failure),
@@ -135,6 +143,7 @@ async fn propose_here(node: &RaftNode, commands: &Arc<[Command]>, deadline: Inst
     if is_enabled(Failpoint::AcknowledgeBeforeQuorum) {
         return answer_early(node, batch).await;
     }
+
     match timeout_at(deadline, node.raft().client_write(batch)).await {
         Ok(Ok(response)) => Ok(response.data.0),
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
@@ -195,6 +204,7 @@ async fn watched<T>(
             tokio::time::sleep(node.timer().floor().mul_f64(CHANGED_GRACE_TIMEOUTS) + node.sync_time()).await;
         }
     };
+
     tokio::select! {
         result = timeout_at(deadline, call) => match result {
             Ok(Ok(response)) => Ok(response),
@@ -257,9 +267,11 @@ mod tests {
     async fn nothing_is_proposed_while_too_many_entries_wait_to_be_applied() {
         let dir = tempfile::tempdir().unwrap();
         let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
+
         // Rejected, but only at apply time.
         let propose = || member.propose(Command::Compact { revision: Revision(99) });
         assert!(matches!(propose().await, Ok(Err(_))));
+
         let entries = (0..=UNAPPLIED_ENTRIES_MAX).map(|_| member.0.node.raft().client_write(Batch(Arc::default())));
         assert!(join_all(entries).await.iter().all(Result::is_ok));
         let (revision, last) = (*member.feed().revisions().borrow(), *member.feed().applied().borrow());
@@ -267,11 +279,14 @@ mod tests {
             metrics.local_committed.is_some_and(|committed| committed.index >= last)
         };
         member.0.node.raft().wait(Some(REQUEST_TIMEOUT)).metrics(is_known, "the last commit").await.unwrap();
+
         // Simulate that much apply lag.
         member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX - 1);
         assert!(matches!(propose().await, Err(RequestFailure::TooManyRequests)));
+
         member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX);
         assert!(matches!(propose().await, Ok(Err(_))));
+
         member.stop().await;
     }
 }

@@ -83,7 +83,8 @@ impl State {
 
     /// Takes as many groups as fit into an entry, at least one.
     fn take(&mut self) -> (Vec<Command>, Vec<Group>) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let fitting = self.groups.iter().take_while(|group| {
             count += group.reply.count();
             bytes += group.bytes;
@@ -116,6 +117,7 @@ impl Proposals {
         let count = commands.as_ref().len();
         debug_assert_eq!(count, reply.count());
         let bytes = commands.as_ref().iter().map(wire::weight_bytes).sum();
+
         let mut state = self.state.lock();
         if state.is_closed {
             return Err(RequestFailure::Stopped);
@@ -123,6 +125,7 @@ impl Proposals {
         if state.commands.len() + count > WAITING_MAX {
             return Err(RequestFailure::TooManyRequests);
         }
+
         state.commands.extend(commands);
         state.groups.push_back(Group { bytes, deadline, reply });
         if state.may_propose() {
@@ -262,18 +265,23 @@ mod tests {
         let _waiting = push(&proposals, 3);
         let first = proposals.next().await;
         assert_eq!((first.commands.len(), proposals.is_busy()), (3, false));
+
         let _waiting = push(&proposals, 2);
         assert!(proposals.next().now_or_never().is_none());
         assert!(proposals.is_busy());
+
         let _waiting = push(&proposals, 2);
         let second = proposals.next().now_or_never().unwrap();
         assert_eq!(second.commands.len(), 4);
+
         let _waiting = push(&proposals, 100);
         assert!(proposals.next().now_or_never().is_none());
+
         // With the first entry done, the rest is enough for a second in-flight entry.
         first.answer(Err(RequestFailure::Timeout));
         let mut third = proposals.next().now_or_never().unwrap();
         assert_eq!(third.commands.len(), 100);
+
         let _waiting = push(&proposals, 1);
         assert!(proposals.next().now_or_never().is_none());
         third.release_slot();
@@ -284,7 +292,8 @@ mod tests {
     #[tokio::test]
     async fn commands_queued_together_are_answered_together() {
         let proposals = Arc::new(Proposals::default());
-        let (large, small) = (push(&proposals, BATCH_COMMANDS_MAX), push(&proposals, 1));
+        let large = push(&proposals, BATCH_COMMANDS_MAX);
+        let small = push(&proposals, 1);
         let pending = proposals.next().await;
         assert_eq!(pending.commands.len(), BATCH_COMMANDS_MAX);
         pending.answer(Ok(Vec::new()));

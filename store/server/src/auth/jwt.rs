@@ -49,7 +49,8 @@ impl Jwt {
                 .map(Some)
                 .map_err(|error| Error::Flag(format!("--auth-token: {}: {error}", path.display()))),
         };
-        let (public, private) = (read(&options.public_key)?, read(&options.private_key)?);
+        let public = read(&options.public_key)?;
+        let private = read(&options.private_key)?;
         let signer = Signer::new(&options.sign_method, public.as_deref(), private.as_deref());
         let signer = signer.map_err(|reason| Error::Flag(format!("--auth-token: {reason}")))?;
         Ok(Self { signer, ttl: options.ttl })

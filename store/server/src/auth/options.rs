@@ -33,6 +33,7 @@ impl AuthOptions {
         let invalid = |reason: &str| Error::Flag(format!("--auth-token: {reason}"));
         let mut parts = text.split(',');
         let kind = parts.next().unwrap_or_default();
+
         let mut options = BTreeMap::new();
         for part in parts {
             let (name, value) = part.split_once('=').ok_or_else(|| invalid(&format!("{part} is not name=value")))?;
@@ -40,21 +41,24 @@ impl AuthOptions {
                 return Err(invalid(&format!("duplicate option {name}")));
             }
         }
+
         match kind {
             "simple" => Ok(Self::Simple),
             "" => Ok(Self::None),
             "jwt" => {
                 let mut take = |name: &str| options.remove(name).filter(|value| !value.is_empty());
                 let sign_method = take("sign-method").ok_or_else(|| invalid("jwt needs a sign-method"))?.to_owned();
-                let (public_key, private_key) =
-                    (take("pub-key").map(PathBuf::from), take("priv-key").map(PathBuf::from));
+                let public_key = take("pub-key").map(PathBuf::from);
+                let private_key = take("priv-key").map(PathBuf::from);
                 let ttl = take("ttl")
                     .map(|ttl| xebec_duration::parse(ttl).map_err(|_| invalid(&format!("invalid duration {ttl}"))));
                 let ttl = ttl.transpose()?.unwrap_or(JWT_TTL_DEFAULT);
+
                 if !options.is_empty() {
                     let names: Vec<&str> = options.into_keys().collect();
                     tracing::warn!(?names, "--auth-token: unknown options");
                 }
+
                 Ok(Self::Jwt(JwtOptions { sign_method, public_key, private_key, ttl }))
             }
             _ => Err(invalid(&format!("unknown token type {kind}; use simple or jwt"))),

@@ -144,7 +144,8 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
         // No permission is required; only an invalid token is rejected.
         let (view, _, header) = self.look(&request).await?;
-        let (enabled, auth_revision) = (view.auth().is_enabled(), view.auth().revision());
+        let enabled = view.auth().is_enabled();
+        let auth_revision = view.auth().revision();
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
     }
 

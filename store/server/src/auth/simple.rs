@@ -9,14 +9,14 @@ use std::{collections::HashMap, time::Duration};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha256};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tonic::Status;
 use xebec_store_core::{
     ClusterTime, Command, ReadView,
     auth::{AuthCommand, TokenHash},
 };
 use xebec_store_disk::View;
-use xebec_store_raft::Member;
+use xebec_store_raft::{Member, internal::poll_tick};
 
 use super::options::TOKEN_TTL_SECONDS_DEFAULT;
 use crate::context::Context;
@@ -29,6 +29,8 @@ const RENEWALS_PER_LIFE: u32 = 16;
 /// Interval of the leader's scan for expired tokens. Must be below `CLOCK_STEP_MILLIS_MAX`, to keep the cluster clock
 /// advancing.
 const EXPIRY_TICK: Duration = Duration::from_millis(500);
+/// The same while there is no token.
+const IDLE_TICK: Duration = Duration::from_secs(1);
 
 /// Issues, resolves and renews simple tokens on this member.
 #[derive(Debug)]
@@ -125,12 +127,14 @@ fn random_word() -> Result<String, Status> {
 
 /// Removes expired tokens while this member is the leader. Runs until the member stops.
 pub(crate) async fn expire_tokens(member: Member) {
+    let has_tokens = || member.keyspace().view().auth().token_count() > 0;
     loop {
         tokio::select! {
-            () = sleep(EXPIRY_TICK) => {}
+            () = poll_tick(&member, if has_tokens() { EXPIRY_TICK } else { IDLE_TICK }) => {}
             () = member.stopped().cancelled() => return,
         }
-        if member.keyspace().view().auth().token_count() == 0 {
+
+        if !has_tokens() {
             continue;
         }
         let Some(now) = member.cluster_now() else {
@@ -139,6 +143,7 @@ pub(crate) async fn expire_tokens(member: Member) {
         if !member.keyspace().view().auth().has_expired_tokens(now) {
             continue;
         }
+
         // The leader stamps the time, which is later than `now`.
         if let Err(error) = member.propose(Command::Auth(AuthCommand::ExpireTokens { now })).await {
             tracing::debug!(%error, "failed to remove expired auth tokens; retrying");
@@ -152,7 +157,8 @@ mod tests {
 
     #[test]
     fn tokens_are_long_and_unique() {
-        let (one, other) = (random_word().unwrap(), random_word().unwrap());
+        let one = random_word().unwrap();
+        let other = random_word().unwrap();
         assert_eq!(one.len(), TOKEN_LETTERS);
         assert!(one.bytes().all(|byte| byte.is_ascii_alphabetic()));
         assert_ne!(one, other);

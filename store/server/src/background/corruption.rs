@@ -17,10 +17,10 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
 use xebec_store_disk::{DiskError, Scrub, View};
-use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, periodic_yield};
+use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, internal::poll_tick, periodic_yield};
 
 use crate::context::Context;
 use comparison::{Choice, Comparison, Published, Reading, Verdict, compare_digests, compare_readings};
@@ -35,7 +35,7 @@ const HASH_RANGE_BYTES: u64 = 4 * 1024 * 1024;
 /// How long hashing yields to other threads. All members hash at the same time, so every quorum is affected.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(100);
 /// Interval of publishing and comparing, which all members must finish before the next round. Costs a few reads.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PREFIX: &str = "digest/member/";
 
 /// The error message for a failed full scan.
@@ -56,41 +56,53 @@ pub(crate) fn run(context: Context, pass_interval: Duration) -> impl Future<Outp
 }
 
 async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
-    let mut looks = interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut was_raised = was_corrupt_before_start(&context, own, &mut looks).await;
+    let mut was_raised = was_corrupt_before_start(&context, own).await;
     if was_raised {
         mark_corrupt(
             &context,
             "this member's data was found corrupt before the restart, and its CORRUPT alarm is still active",
         );
     }
-    let (mut last_pass, mut last_choice, mut last_offer) = (Instant::now(), Instant::now(), None);
+
+    let mut last_pass = Instant::now();
+    let mut last_choice = Instant::now();
+    let mut last_offer = None;
     let mut passed_over = 0;
     let mut checker = ConsistencyChecker::default();
+
     loop {
-        looks.tick().await;
+        poll_tick(&context.member, POLL_INTERVAL).await;
+
         if context.health.is_corrupt() {
             // The marked view is no longer compared, and would only pin old data on disk.
             drop(context.member.keyspace().take_marked());
             // Raise the alarm only once. After the operator disarms it, a restart makes this member serve again.
             was_raised = was_raised || is_raised(&context, own) || raise(&context, own).await;
-            if last_offer.is_none_or(|at: Instant| at.elapsed() >= CHOICE_INTERVAL) {
+
+            if last_offer.is_none_or(|at| is_due(at, CHOICE_INTERVAL)) {
                 step_down(&context).await;
                 last_offer = Some(Instant::now());
             }
             continue;
         }
-        if !pass_interval.is_zero() && last_pass.elapsed() >= pass_interval {
+
+        if !pass_interval.is_zero() && is_due(last_pass, pass_interval) {
             pass(&context).await;
             last_pass = Instant::now();
         }
-        if last_choice.elapsed() >= CHOICE_INTERVAL {
+
+        if is_due(last_choice, CHOICE_INTERVAL) {
             passed_over = choose(&context, passed_over).await;
             last_choice = Instant::now();
         }
+
         checker.look(&context).await;
     }
+}
+
+/// Whether this poll is the nearest to the end of the interval, or a later one.
+pub(super) fn is_due(last: Instant, interval: Duration) -> bool {
+    last.elapsed() + POLL_INTERVAL / 2 >= interval
 }
 
 async fn pass(context: &Context) {
@@ -258,10 +270,10 @@ fn is_raised(context: &Context, own: Alarm) -> bool {
 }
 
 /// Whether this member's alarm was active before the start. A restart does not fix corruption.
-async fn was_corrupt_before_start(context: &Context, own: Alarm, looks: &mut Interval) -> bool {
+async fn was_corrupt_before_start(context: &Context, own: Alarm) -> bool {
     // The latest committed entries, which may raise or disarm the alarm, may not be applied yet.
     while context.member.linearizable().await.is_err() {
-        looks.tick().await;
+        poll_tick(&context.member, POLL_INTERVAL).await;
     }
     let was_corrupt_before_start = is_raised(context, own);
     context.health.suspect.store(was_corrupt_before_start, Ordering::Relaxed);

@@ -10,13 +10,13 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use xebec_store_raft::blocking;
+use xebec_store_raft::{blocking, internal::poll_tick};
 
 use super::corruption;
 use crate::context::Context;
 
 /// Interval of polling for detected corruption.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a leader with a corrupt disk retries the leader transfer.
 const OFFER_INTERVAL: Duration = Duration::from_secs(5);
 /// Rate of background verification: a GiB per minute, which leaves the disk free for fsyncs.
@@ -32,17 +32,16 @@ pub(super) async fn run(context: Context) {
 
 /// Logs corruption once, and transfers leadership.
 async fn watch(context: &Context) {
-    let mut looks = interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut told, mut last_offer) = (None::<Arc<str>>, None::<Instant>);
+    let mut told = None::<Arc<str>>;
+    let mut last_offer = None::<Instant>;
     loop {
-        looks.tick().await;
+        poll_tick(&context.member, POLL_INTERVAL).await;
         let damage = context.member.keyspace().damage();
         if damage != told {
             tell(damage.as_deref());
             told = damage;
         }
-        if told.is_some() && last_offer.is_none_or(|at| at.elapsed() >= OFFER_INTERVAL) {
+        if told.is_some() && last_offer.is_none_or(|at| corruption::is_due(at, OFFER_INTERVAL)) {
             corruption::step_down(context).await;
             last_offer = Some(Instant::now());
         }
@@ -65,8 +64,10 @@ fn tell(damage: Option<&str>) {
 async fn read_through(context: &Context) {
     let keyspace = context.member.keyspace().clone();
     let Ok(Some(mut unverified)) = blocking(move || keyspace.unverified()).await else { return };
+
     let mut reads = interval(READ_INTERVAL);
     reads.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         reads.tick().await;
         let reading = blocking(move || {
@@ -76,6 +77,7 @@ async fn read_through(context: &Context) {
         // Fails only when the member shuts down.
         let Ok((rest, read)) = reading.await else { return };
         unverified = rest;
+
         match read {
             Ok(true) => {}
             Ok(false) => {

@@ -106,11 +106,15 @@ impl Health {
 /// Starts the background tasks. They stop with the member.
 pub(crate) fn spawn(context: &Context, flags: &Flags) {
     let stopped = context.member.stopped().clone();
-    let (for_space, for_compaction, for_corruption) = (context.clone(), context.clone(), context.clone());
-    let (for_damage, for_lists) = (context.clone(), context.clone());
+    let for_space = context.clone();
+    let for_compaction = context.clone();
+    let for_corruption = context.clone();
+    let for_damage = context.clone();
+    let for_lists = context.clone();
     let data_dir = flags.data_dir();
     let upkeep = flags.upkeep.clone();
     let checker = corruption::run(for_corruption, upkeep.corrupt_check_time);
+
     tokio::spawn(async move {
         tokio::select! {
             () = stopped.cancelled() => {}
@@ -155,7 +159,8 @@ pub(crate) fn reclaim(context: &Context) {
     if context.health.reclaiming.swap(true, Ordering::AcqRel) {
         return;
     }
-    let (keyspace, health) = (context.member.keyspace().clone(), context.health.clone());
+    let keyspace = context.member.keyspace().clone();
+    let health = context.health.clone();
     tokio::task::spawn_blocking(move || {
         keyspace.reclaim();
         tracing::info!("reclaimed disk space");

@@ -57,7 +57,8 @@ fn decide(shortage: &ClusterSpace) -> Order {
 }
 
 fn look(context: &Context) -> ClusterSpace {
-    let (member, cluster_members) = (&context.member, context.member.cluster_members());
+    let member = &context.member;
+    let cluster_members = context.member.cluster_members();
     let alarms = member.keyspace().view().alarms();
     let raised = alarms.iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace).map(|alarm| alarm.member);
     ClusterSpace {
@@ -86,6 +87,7 @@ impl NoSpaceMonitor {
             self.leads_since = None;
             return;
         }
+
         let leads_since = *self.leads_since.get_or_insert_with(Instant::now);
         let alarm = |member| Alarm { member, kind: AlarmKind::NoSpace };
         match decide(&look(context)) {

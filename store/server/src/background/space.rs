@@ -5,15 +5,18 @@
 
 use std::{io, path::PathBuf, sync::atomic::Ordering, time::Duration};
 
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
-use xebec_store_raft::{DiskSpace, Reserve, blocking, low_disk_space_command};
+use xebec_store_raft::{DiskSpace, Reserve, blocking, internal::poll_tick, low_disk_space_command};
 
 use super::nospace::NoSpaceMonitor;
 use crate::context::Context;
 
 /// Interval of disk measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The same while no member lacks space, and this one has far more than it could write in that time.
+const AMPLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const AMPLE_BYTES_MIN: u64 = 2 << 30;
 /// Polls between reclaims while the alarm is active (10 s). A RocksDB compaction that lacked space may fit by now, and
 /// the reclaim is free if there is nothing to compact.
 const LOOKS_PER_RECLAIM: u32 = 50;
@@ -76,6 +79,7 @@ fn decide(facts: &Facts) -> Step {
     let Facts { disk, is_told, is_just_told, is_raised, is_own, is_just_raised, is_within_quota } = *facts;
     let margin = margin_bytes(&disk);
     let reserve = Reserve::size_bytes(disk.total_bytes);
+
     // First, because the other actions need a quorum.
     if disk.free_bytes < margin / 2 && disk.reserved_bytes > 0 {
         return Step::GiveUpReserve;
@@ -83,6 +87,7 @@ fn decide(facts: &Facts) -> Step {
     if disk.free_bytes < margin && !is_told {
         return Step::TellShort;
     }
+
     let plenty = margin / 100 * MARGIN_CLEAR_PERCENT;
     let lacking = reserve.saturating_sub(disk.reserved_bytes);
     let has_room = disk.free_bytes >= plenty + lacking;
@@ -95,10 +100,12 @@ fn decide(facts: &Facts) -> Step {
     if is_raised && is_own && !is_just_raised && !is_told && is_within_quota {
         return Step::Clear;
     }
+
     let lacking_to_start = reserve.saturating_sub(disk.start_reserved_bytes);
     if has_room && lacking_to_start > 0 && disk.free_bytes >= plenty + lacking_to_start {
         return Step::TakeStartReserve;
     }
+
     Step::Rest
 }
 
@@ -131,8 +138,11 @@ pub(super) async fn propose(context: &Context, command: Command) -> bool {
 pub(super) async fn run(context: Context, data_dir: PathBuf) {
     let own = Alarm { member: context.member.id(), kind: AlarmKind::NoSpace };
     let reclaimed = context.member.keyspace().view().compacted_revision();
-    let (reserve, nospace_monitor) = (Reserve::of(&data_dir), NoSpaceMonitor::default());
-    let (told, told_short_at, raised_at) = (None, None, None);
+    let reserve = Reserve::of(&data_dir);
+    let nospace_monitor = NoSpaceMonitor::default();
+    let told = None;
+    let told_short_at = None;
+    let raised_at = None;
     let space = Space { reserve, own, told, told_short_at, raised_at, count: 0, reclaimed, context: context.clone() };
     tokio::join!(find_old_alarm(&context, own), space.watch(nospace_monitor));
 }
@@ -165,13 +175,18 @@ struct Space {
 
 impl Space {
     async fn watch(mut self, mut nospace_monitor: NoSpaceMonitor) {
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
             self.look().await;
             nospace_monitor.look(&self.context).await;
+            poll_tick(&self.context.member, self.poll_interval()).await;
         }
+    }
+
+    fn poll_interval(&self) -> Duration {
+        let is_ample = self.context.health.available_bytes().is_some_and(|bytes| bytes >= AMPLE_BYTES_MIN)
+            && self.raised_at.is_none()
+            && self.context.member.cluster_members().voters_low_on_space().next().is_none();
+        if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }
     }
 
     async fn look(&mut self) {
@@ -183,12 +198,16 @@ impl Space {
                 return;
             }
         };
-        let (member, health) = (&self.context.member, &self.context.health);
+
+        let member = &self.context.member;
+        let health = &self.context.health;
         let spare_bytes = (disk.free_bytes + disk.reserved_bytes) / DELETION_SPARE_PART;
         health.spare_bytes.store(spare_bytes, Ordering::Relaxed);
         health.available_bytes.store(disk.free_bytes.saturating_sub(margin_bytes(&disk)), Ordering::Relaxed);
+
         let is_raised = member.keyspace().view().alarms().contains(&self.own);
         self.raised_at = is_raised.then(|| self.raised_at.unwrap_or_else(Instant::now));
+
         // A large value may be rejected while small ones fit. Require less usage, or the alarm would flap.
         let is_less = member.keyspace().view().live_bytes() < health.full_at_bytes.load(Ordering::Relaxed);
         let facts = Facts {
@@ -200,6 +219,7 @@ impl Space {
             is_just_raised: self.raised_at.is_some_and(|at| at.elapsed() < ALARM_MIN),
             is_within_quota: is_less && is_within_quota(&self.context),
         };
+
         self.reclaim(&facts);
         if let Err(error) = self.act(decide(&facts), &disk).await {
             tracing::warn!(%error, "failed to update the disk reserve");
@@ -226,7 +246,8 @@ impl Space {
     }
 
     async fn act(&mut self, step: Step, disk: &DiskSpace) -> io::Result<()> {
-        let (free_bytes, reserve) = (disk.free_bytes, self.reserve.clone());
+        let free_bytes = disk.free_bytes;
+        let reserve = self.reserve.clone();
         match step {
             Step::Rest => Ok(()),
             Step::GiveUpReserve => blocking(move || reserve.give_up()).await?,

@@ -63,15 +63,18 @@ impl Election for ElectionService {
         let lease = caller.session(request.lease).await?;
         let prefix = candidacy::prefix(&request.name);
         let key = candidacy::key(&prefix, lease);
+
         let txn = TxnRequest {
             compare: vec![caller::created_at(&key, 0)],
             success: vec![caller::put(&key, &request.value, lease)],
             failure: vec![caller::get(RangeRequest { key: key.clone(), ..RangeRequest::default() })],
         };
         let entered = caller.txn(txn).await?;
+
         let mut revision = entered.header.as_ref().map_or(0, |header| header.revision);
         let known = caller::first_read(entered.responses.first()).filter(|_| !entered.succeeded).cloned();
         revision = known.as_ref().map_or(revision, |kv| kv.create_revision);
+
         let waiting = Candidacy { caller: caller.clone(), prefix, key: key.clone(), revision }.waiting();
         let won = async {
             if known.is_some_and(|kv| kv.value != request.value) {
@@ -82,11 +85,13 @@ impl Election for ElectionService {
                 None => Ok(()),
             }
         };
+
         if let Err(status) = won.await {
             waiting.failed().await;
             return Err(status);
         }
         drop(waiting.done());
+
         let leader = LeaderKey { name: request.name, key, rev: revision, lease };
         Ok(Response::new(CampaignResponse { header: entered.header, leader: Some(leader) }))
     }
@@ -163,6 +168,7 @@ impl Observer {
     async fn find(&self) -> Result<Option<(mvccpb::KeyValue, i64)>, Status> {
         let read = self.caller.range(candidacy::oldest(&self.prefix)).await?;
         let mut header = read.header.unwrap_or_default();
+
         let kv = match read.kvs.into_iter().next() {
             Some(kv) => kv,
             None => {
@@ -177,6 +183,7 @@ impl Observer {
                 }
             }
         };
+
         let seen = header.revision;
         let leader = LeaderResponse { header: Some(header), kv: Some(kv.clone()) };
         Ok(self.leaders.send(Ok(leader)).await.is_ok().then_some((kv, seen)))

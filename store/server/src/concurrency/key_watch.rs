@@ -35,6 +35,7 @@ impl KeyWatch {
         loop {
             self.revisions.mark_unchanged();
             let compacted = self.context.member.keyspace().view().compacted_revision();
+
             let feed = self.context.member.feed();
             match feed.with_events(|events| self.cursor.poll(events, compacted, DELIVERY_BYTES_MAX)) {
                 WatchStep::Deliver(delivery) => return Ok(delivery),

@@ -22,6 +22,7 @@ impl Lock for LockService {
         let lease = caller.session(request.lease).await?;
         let prefix = candidacy::prefix(&request.name);
         let key = candidacy::key(&prefix, lease);
+
         let oldest = || caller::get(candidacy::oldest(&prefix));
         let txn = TxnRequest {
             compare: vec![caller::created_at(&key, 0)],
@@ -29,15 +30,18 @@ impl Lock for LockService {
             failure: vec![caller::get(RangeRequest { key: key.clone(), ..RangeRequest::default() }), oldest()],
         };
         let entered = caller.txn(txn).await?;
+
         let mut revision = entered.header.as_ref().map_or(0, |header| header.revision);
         if !entered.succeeded {
             // The session is already queued, or holds the lock.
             revision = caller::first_read(entered.responses.first()).map_or(revision, |kv| kv.create_revision);
         }
+
         let owner = caller::first_read(entered.responses.get(1));
         if owner.is_none_or(|owner| owner.create_revision == revision) {
             return Ok(Response::new(LockResponse { header: entered.header, key }));
         }
+
         wait(Candidacy { caller, prefix, key, revision }).await.map(Response::new)
     }
 
@@ -61,6 +65,7 @@ async fn wait(candidacy: Candidacy) -> Result<LockResponse, Status> {
         },
         None => Err(Status::internal("etcdserver: internal error")),
     };
+
     match held {
         Ok(held) => {
             let candidacy = waiting.done();

@@ -14,7 +14,8 @@ const SERVICES: [(&str, &str); 2] = [("etcd-server-ssl", "https"), ("etcd-server
 /// If DNS lists no members, or not this one.
 pub(super) async fn first_members(domain: &str, service_name: Option<&str>, flags: &Flags) -> Result<String, Error> {
     let urls = peer_urls(domain, service_name).await?;
-    let (name, advertised) = (flags.name.clone(), flags.initial_advertise_peer_urls.clone());
+    let name = flags.name.clone();
+    let advertised = flags.initial_advertise_peer_urls.clone();
     // Comparing URLs resolves names with the blocking system resolver.
     let named = tokio::task::spawn_blocking(move || {
         cluster(&urls, &name, |url| advertised.iter().any(|own| is_same_place(url, own)))
@@ -25,7 +26,9 @@ pub(super) async fn first_members(domain: &str, service_name: Option<&str>, flag
 async fn peer_urls(domain: &str, service_name: Option<&str>) -> Result<Vec<String>, Error> {
     let suffix = service_name.map(|name| format!("-{name}")).unwrap_or_default();
     let resolver = resolver().map_err(|error| Error::Discovery(format!("failed to create a DNS resolver: {error}")))?;
-    let (mut urls, mut failures) = (Vec::new(), Vec::new());
+
+    let mut urls = Vec::new();
+    let mut failures = Vec::new();
     for (service, scheme) in SERVICES {
         let name = format!("_{service}{suffix}._tcp.{}.", domain.trim_end_matches('.'));
         match resolver.lookup(name.as_str(), RecordType::SRV).await {
@@ -39,6 +42,7 @@ async fn peer_urls(domain: &str, service_name: Option<&str>) -> Result<Vec<Strin
             Err(error) => failures.push(format!("{name}: {error}")),
         }
     }
+
     match urls.is_empty() {
         true => Err(Error::Discovery(format!("--discovery-srv: no members found in DNS: {}", failures.join("; ")))),
         false => Ok(urls),

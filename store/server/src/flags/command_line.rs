@@ -37,7 +37,8 @@ pub(crate) struct Line<'c> {
 impl<'c> Line<'c> {
     /// Parses the arguments after the command name against the command's flags.
     pub fn new(command: &'c Command, words: impl IntoIterator<Item = OsString>) -> Self {
-        let (mut flags, mut others) = (Vec::new(), Vec::new());
+        let mut flags = Vec::new();
+        let mut others = Vec::new();
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
             if word == "--" {
@@ -45,10 +46,12 @@ impl<'c> Line<'c> {
                 others.extend(words);
                 break;
             }
+
             let Some((arg, value)) = split(&word).and_then(|(name, value)| Some((find(command, name)?, value))) else {
                 others.push(unknown(command, word));
                 continue;
             };
+
             let value = match value {
                 Some(value) => Some(value.to_owned()),
                 None if is_switch(arg) => Some("true".into()),
@@ -60,6 +63,7 @@ impl<'c> Line<'c> {
                 None => others.extend(arg.get_long().map(|long| OsString::from(format!("--{long}")))),
             }
         }
+
         Self { command, flags, others }
     }
 
@@ -152,9 +156,11 @@ fn flag(arg: &Arg, value: &OsStr) -> Option<OsString> {
         }
         (None, _) => value.to_owned(),
     };
+
     if value.is_empty() && !EMPTY_COUNTS.contains(&long) {
         return None;
     }
+
     let mut word = OsString::from(format!("--{long}="));
     word.push(value);
     Some(word)

@@ -134,7 +134,9 @@ pub(crate) fn check(flags: &Flags) -> Result<(), String> {
     const ELECTION_MILLIS_MAX: u64 = 50_000;
     /// An election timeout has at least this many heartbeats.
     const HEARTBEATS_MIN: u64 = 5;
-    let (heartbeat, election) = (flags.heartbeat_interval, flags.election_timeout);
+
+    let heartbeat = flags.heartbeat_interval;
+    let election = flags.election_timeout;
     if heartbeat == 0 || election == 0 {
         return Err("--heartbeat-interval and --election-timeout must be >0 (milliseconds)".to_owned());
     }
@@ -148,11 +150,13 @@ pub(crate) fn check(flags: &Flags) -> Result<(), String> {
             "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MILLIS_MAX}ms"
         ));
     }
+
     // With the default, clients that sync endpoints would be sent to their own localhost (etcd
     // `server/embed/config.go`, `ErrUnsetAdvertiseClientURLsFlag`).
     if flags.advertise_client_urls.is_empty() {
         return Err("--advertise-client-urls is required when --listen-client-urls is set explicitly".to_owned());
     }
+
     flags.feature_gates.explain();
     flags.elsewhere.check()
 }
@@ -190,6 +194,7 @@ peer-transport-security:
   allowed-cn: [m1, m2]
 ";
         let flags = parse(text).unwrap();
+
         assert_eq!((flags.name.as_str(), flags.listen_client_urls.len(), flags.election_timeout), ("m1", 2, 1000));
         assert_eq!(flags.connections.grpc_keepalive_interval, Duration::from_secs(7_200));
         assert_eq!(flags.watch_progress_notify_interval, Duration::from_secs(5));

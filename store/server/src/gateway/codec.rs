@@ -65,12 +65,14 @@ impl Frames {
             if let Some(message) = self.take()? {
                 return Ok(Some(message));
             }
+
             if let Some(status) = &self.status {
                 return match status.code() {
                     tonic::Code::Ok => Ok(None),
                     _ => Err(Failure(status.clone())),
                 };
             }
+
             match self.body.frame().await {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => self.buffered.extend_from_slice(&data),

@@ -44,7 +44,8 @@ impl Failure {
 
     /// The last line of a stream.
     pub fn line(&self) -> String {
-        let (code, http) = (self.0.code(), http_code(self.0.code()));
+        let code = self.0.code();
+        let http = http_code(self.0.code());
         let error = json!({
             "code": code as i32,
             "grpc_code": code as i32,

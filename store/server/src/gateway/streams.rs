@@ -35,15 +35,18 @@ impl Values {
             if let Some(message) = self.take()? {
                 return Ok(Some(message));
             }
+
             if self.is_over {
                 return match self.buffered.iter().all(u8::is_ascii_whitespace) {
                     true => Ok(None),
                     false => Err(Failure(Status::invalid_argument("unexpected EOF"))),
                 };
             }
+
             if self.buffered.len() > self.bytes_max {
                 return Err(Failure(crate::status::request_too_large()));
             }
+
             match self.body.frame().await {
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
@@ -99,7 +102,8 @@ pub(super) async fn stream(
 ) -> Result<Response, Failure> {
     let (head, body) = request.into_parts();
     let body = if is_client_streaming {
-        let (bytes_max, kind) = (gateway.json_bytes_max, method.input());
+        let bytes_max = gateway.json_bytes_max;
+        let kind = method.input();
         let mut values = Values { body, buffered: BytesMut::new(), bytes_max, kind, is_over: false };
         match values.next().await? {
             Some(first) => requests(codec::frame(&first)?, values),
@@ -108,7 +112,9 @@ pub(super) async fn stream(
     } else {
         Body::from(codec::frame(&gateway.read_message(method, body).await?)?)
     };
+
     let mut frames = gateway.call(method, &head.headers, body).await?;
+
     // As in grpc-gateway, headers wait for the first message, so that an earlier error gets its own HTTP status.
     match frames.next().await {
         Ok(first) => Ok(respond(lines(first, frames))),
@@ -132,6 +138,7 @@ fn line(message: &DynamicMessage) -> Result<Bytes, Failure> {
 fn lines(first: Option<DynamicMessage>, frames: Frames) -> Body {
     let is_open = first.is_some();
     let first = stream::iter(first).map(|message| line(&message).unwrap_or_else(|failure| failure.line().into()));
+
     let rest = stream::unfold((frames, is_open), |(mut frames, is_open)| async move {
         if !is_open {
             return None;
@@ -146,6 +153,7 @@ fn lines(first: Option<DynamicMessage>, frames: Frames) -> Body {
             Err(failure) => (failure.line().into(), (frames, false)),
         })
     });
+
     let frames = first.chain(rest).map(|text| Ok::<_, std::convert::Infallible>(Frame::data(text)));
     Body::new(StreamBody::new(frames))
 }

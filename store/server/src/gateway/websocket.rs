@@ -66,16 +66,20 @@ pub(super) fn open(gateway: &Arc<Gateway>, method: MethodDescriptor, mut request
         Ok(response) => response,
         Err(error) => return Failure(Status::invalid_argument(error.to_string())).into_response(),
     };
+
     let Ok(slot) = gateway.websockets.clone().try_acquire_owned() else {
         tracing::warn!(open = WEBSOCKETS_MAX, "WebSocket rejected: too many are open");
         return Failure(Status::resource_exhausted("too many WebSockets are open")).into_response();
     };
+
     let headers = request.headers_mut();
     if let Some(token) = token(headers) {
         response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
         headers.insert(header::AUTHORIZATION, token);
     }
-    let (upgrade, gateway) = (hyper::upgrade::on(&mut request), gateway.clone());
+
+    let upgrade = hyper::upgrade::on(&mut request);
+    let gateway = gateway.clone();
     let (head, _) = request.into_parts();
     tokio::spawn(async move {
         match upgrade.await {
@@ -84,6 +88,7 @@ pub(super) fn open(gateway: &Arc<Gateway>, method: MethodDescriptor, mut request
         }
         drop(slot);
     });
+
     response
 }
 
@@ -97,15 +102,18 @@ where
     let config = config.max_message_size(bytes_max).max_frame_size(bytes_max);
     let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await;
     let (mut to_client, mut from_client) = socket.split();
+
     let (requests, messages) = mpsc::channel(1);
     let lines = ReceiverStream::new(messages)
         .flat_map(|message: Bytes| stream::iter([message, Bytes::from_static(b"\n")]).map(Ok::<_, Infallible>));
     let request = Request::from_parts(head, Body::from_stream(lines));
+
     let code = tokio::select! {
         code = tell(&mut to_client, gateway.answer(method, request)) => code,
         code = hear(&mut from_client, requests, method.is_client_streaming()) => code,
         () = gateway.stopped.cancelled() => Some(CloseCode::Away),
     };
+
     let Some(code) = code else {
         // The reply to the client's close frame may still be unsent.
         let mut socket = to_client.reunite(from_client).expect("these are the halves of one socket");
@@ -114,6 +122,7 @@ where
         }
         return;
     };
+
     let closing = async {
         to_client.send(Message::Close(Some(CloseFrame { code, reason: Utf8Bytes::default() }))).await?;
         // Closing with unread data can reset the connection and discard the last messages sent.
@@ -144,6 +153,7 @@ async fn hear(
             // The client disconnected, or sent a close frame that the read already answered.
             Ok(None) | Err(_) => return None,
         };
+
         if !message.is_text() && !message.is_binary() {
             continue;
         }
@@ -175,6 +185,7 @@ async fn tell(
     let lines = stream::once(answer).flat_map(|response| response.into_body().into_data_stream());
     let mut lines = pin!(lines);
     let mut pings = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
+
     loop {
         let message = tokio::select! {
             line = lines.next() => match line {
@@ -188,6 +199,7 @@ async fn tell(
             },
             _ = pings.tick() => Message::Ping(Bytes::new()),
         };
+
         match timeout(SILENCE_MAX, client.send(message)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

@@ -83,6 +83,7 @@ impl Calls {
             let name = service.full_name();
             !OTHER_PACKAGES.iter().any(|package| name.starts_with(package))
         });
+
         let methods = methods.flat_map(|service| service.methods().collect::<Vec<_>>()).map(|method| {
             let service = method.parent_service().full_name().to_owned();
             let path = format!("/{service}/{}", method.name());
@@ -106,6 +107,7 @@ impl Calls {
             };
             (path, Arc::new(counted))
         });
+
         let readonly_txns = Requests::readonly_txns();
         Self { methods: methods.collect(), readonly_txns, versions: ClientVersions::default() }
     }
@@ -122,6 +124,7 @@ impl Calls {
                 exposition.sample("grpc_server_handled_total", &labels, handled.get());
             }
         }
+
         let mut each = |name: &str, help: &str, count: fn(&Method) -> u64| {
             exposition.family(name, "counter", help);
             for method in self.methods.values() {
@@ -134,6 +137,7 @@ impl Calls {
         each("grpc_server_msg_received_total", help, Method::received);
         let help = "Total number of gRPC stream messages sent by the server.";
         each("grpc_server_msg_sent_total", help, Method::sent);
+
         if with_durations {
             let help = "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.";
             exposition.family("grpc_server_handling_seconds", "histogram", help);
@@ -141,6 +145,7 @@ impl Calls {
                 exposition.call_durations("grpc_server_handling_seconds", &method.labels(), &method.took);
             }
         }
+
         let requests = self.methods.values().filter_map(|method| method.requests.as_ref());
         Requests::expose(&requests.chain([&self.readonly_txns]).collect::<Vec<_>>(), exposition);
         self.versions.expose(self.methods.values().map(|method| (method.is_stream, &method.started)), exposition);
@@ -194,7 +199,8 @@ impl Call {
     /// time is excluded.
     pub fn answered(&mut self) {
         self.is_answered = true;
-        let (now, code) = (Instant::now(), if self.is_over { self.code } else { Code::Ok });
+        let now = Instant::now();
+        let code = if self.is_over { self.code } else { Code::Ok };
         if let Some(since) = self.reads_since {
             self.metrics.note_range(code == Code::Ok, now - since);
         }

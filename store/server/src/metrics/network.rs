@@ -25,11 +25,13 @@ fn is_active(own: MemberId, leader: Option<MemberId>, peer: MemberId, answers: b
 }
 
 fn members(context: &Context, out: &mut Exposition) {
-    let (own, cluster_members) = (context.member.id(), context.member.cluster_members());
+    let own = context.member.id();
+    let cluster_members = context.member.cluster_members();
     let local = format!("{own:x}");
     let sample = |out: &mut Exposition, name: &str, remote: MemberId, value: u64| {
         out.sample(name, &[("Local", &local), ("Remote", &format!("{remote:x}"))], value);
     };
+
     let name = "etcd_network_known_peers";
     out.family(name, "gauge", "Whether a peer is a known member. 0 once it was removed.");
     let peers = context.member.peer_counts();
@@ -37,6 +39,7 @@ fn members(context: &Context, out: &mut Exposition) {
     let removed = peers.iter().map(|(id, _)| *id).filter(|id| cluster_members.is_removed(*id));
     let known = cluster_members.members().iter().map(|member| (member.id, 1)).chain(removed.map(|id| (id, 0)));
     known.for_each(|(id, value)| sample(out, name, id, value));
+
     let name = "etcd_network_active_peers";
     out.family(
         name,
@@ -50,6 +53,7 @@ fn members(context: &Context, out: &mut Exposition) {
             sample(out, name, member.id, u64::from(is_active));
         }
     }
+
     let name = "etcd_network_disconnected_peers_total";
     out.family(
         name,
@@ -62,23 +66,27 @@ fn members(context: &Context, out: &mut Exposition) {
 fn peers(context: &Context, out: &mut Exposition) {
     let peers = context.member.peer_counts();
     let peers: Vec<_> = peers.into_iter().map(|(id, counts)| (format!("{id:x}"), counts)).collect();
+
     let mut each = |name: &str, kind: &str, help: &str, label: &str, value: fn(&PeerCounts) -> u64| {
         out.family(name, kind, help);
         for (id, counts) in &peers {
             out.sample(name, &[(label, id)], value(counts));
         }
     };
+
     let sent = "etcd_network_peer_sent_bytes_total";
     each(sent, "counter", "The total number of bytes sent to peers.", "To", PeerCounts::sent_bytes);
     let received = "etcd_network_peer_received_bytes_total";
     each(received, "counter", "The total number of bytes received from peers.", "From", PeerCounts::received_bytes);
     let failed = "etcd_network_peer_sent_failures_total";
     each(failed, "counter", "The total number of send failures from peers.", "To", PeerCounts::heartbeats_failed);
+
     let name = "etcd_network_peer_round_trip_time_seconds";
     out.family(name, "histogram", "Round-trip time of heartbeats between peers.");
     for (id, counts) in &peers {
         out.duration_counts(name, &[("To", id)], &counts.round_trips().counts());
     }
+
     let failed: u64 = peers.iter().map(|(_, counts)| counts.heartbeats_failed()).sum();
     out.counter("etcd_server_heartbeat_send_failures_total", "The total number of unanswered heartbeats.", failed);
 }
@@ -104,12 +112,14 @@ fn transfers(way: &str, label: &str, members: &[(String, TransferCounts)], out: 
             }
         }
     };
+
     let arrived = |counts: &TransferCounts| Some(counts.took.count).filter(|count| *count > 0);
     each("success", "counter", &format!("Total number of successful snapshot {way}s"), arrived);
     let failed = |counts: &TransferCounts| Some(counts.failed).filter(|count| *count > 0);
     each("failures", "counter", &format!("Total number of snapshot {way} failures"), failed);
     let in_flight = |counts: &TransferCounts| (counts.begun > 0).then(|| counts.in_flight());
     each("inflights_total", "gauge", &format!("Total number of inflight snapshot {way}s"), in_flight);
+
     let name = format!("etcd_network_snapshot_{way}_total_duration_seconds");
     out.family(&name, "histogram", &format!("Total latency distributions of v3 snapshot {way}s"));
     for (id, counts) in members.iter().filter(|(_, counts)| counts.took.count > 0) {
@@ -138,9 +148,11 @@ mod tests {
             ("b".to_owned(), TransferCounts { begun: 2, failed: 0, took }),
             ("c".to_owned(), TransferCounts { begun: 1, failed: 1, ..TransferCounts::default() }),
         ];
+
         let mut exposition = Exposition::default();
         transfers("send", "To", &members, &mut exposition);
         let text = exposition.into_text();
+
         let samples: Vec<_> = text.lines().filter(|line| !line.starts_with("# HELP")).collect();
         let expected = [
             "# TYPE etcd_network_snapshot_send_success counter",

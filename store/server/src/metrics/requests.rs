@@ -59,7 +59,8 @@ impl Requests {
     }
 
     fn typed(kind: &str, is_read: bool) -> Self {
-        let (succeeded, failed) = (RequestTimes::default(), RequestTimes::default());
+        let succeeded = RequestTimes::default();
+        let failed = RequestTimes::default();
         Self::Typed { kind: kind.to_owned(), is_read, succeeded, failed }
     }
 
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_rejection_counts_as_success_for_a_write_and_as_failure_for_a_read() {
-        let (reads, writes) = (Requests::readonly_txns(), Requests::writes("Put"));
+        let reads = Requests::readonly_txns();
+        let writes = Requests::writes("Put");
         for code in [Code::OutOfRange, Code::InvalidArgument, Code::Unavailable] {
             for requests in [&reads, &writes] {
                 requests.note(code, Duration::from_millis(3));

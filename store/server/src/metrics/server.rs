@@ -51,7 +51,10 @@ fn features(out: &mut Exposition) {
 }
 
 fn raft(context: &Context, out: &mut Exposition) {
-    let (status, metrics, counts) = (context.member.status(), &context.metrics, context.member.counts());
+    let status = context.member.status();
+    let metrics = &context.metrics;
+    let counts = context.member.counts();
+
     let flag = u8::from;
     let has_leader = context.member.leaders().borrow().is_some();
     out.gauge("etcd_server_has_leader", "Whether or not a leader exists.", flag(has_leader));
@@ -64,6 +67,7 @@ fn raft(context: &Context, out: &mut Exposition) {
     );
     let changes = metrics.leader_changes.get();
     out.counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.", changes);
+
     let committed = status.committed_index.max(status.applied_index);
     out.gauge("etcd_server_proposals_committed_total", "Index of the last committed log entry.", committed);
     out.gauge("etcd_server_proposals_applied_total", "Index of the last applied log entry.", status.applied_index);
@@ -79,6 +83,7 @@ fn raft(context: &Context, out: &mut Exposition) {
     );
     let slow = counts.slow_applies.get();
     out.counter("etcd_server_slow_apply_total", "Commands that took longer than 100 ms to apply.", slow);
+
     let failed = metrics.read_indexes_failed.get();
     out.counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.", failed);
     let slow = metrics.read_indexes_slow.get();
@@ -87,9 +92,11 @@ fn raft(context: &Context, out: &mut Exposition) {
         "The total number of linearizable reads that timed out waiting for a read index.",
         slow,
     );
+
     let installing = counts.snapshots_installing.get();
     let name = "etcd_server_snapshot_apply_in_progress_total";
     out.gauge(name, "1 if the server is applying the incoming snapshot. 0 if none.", installing);
+
     promotions(&counts.promotions, out);
 }
 
@@ -106,9 +113,11 @@ fn promotions(promotions: &Promotions, out: &mut Exposition) {
 
 fn disk(context: &Context, out: &mut Exposition) {
     let member = &context.member;
+
     let name = "etcd_disk_wal_fsync_duration_seconds";
     out.family(name, "histogram", "The latency distributions of fsync called by WAL.");
     out.duration_counts(name, &[], &member.log_fsyncs());
+
     let name = "etcd_disk_wal_write_duration_seconds";
     out.family(name, "histogram", "The latency distributions of write called by WAL.");
     out.duration_counts(name, &[], &member.log_writes());
@@ -117,10 +126,12 @@ fn disk(context: &Context, out: &mut Exposition) {
         "The total number of bytes written to the Raft log.",
         member.log_written_bytes(),
     );
+
     let name = "etcd_disk_backend_commit_duration_seconds";
     out.family(name, "histogram", "The latency distributions of commits to the keyspace, which are not synced.");
     let commits = member.commits();
     out.duration_counts(name, &[], &commits);
+
     let name = "etcd_server_apply_duration_seconds";
     out.family(name, "histogram", "The latency distributions of applying a batch of committed entries.");
     out.duration_counts(name, &[("op", "Batch"), ("success", "true"), ("version", "v3")], &commits);
@@ -144,6 +155,7 @@ fn leases(context: &Context, out: &mut Exposition) {
     ] {
         out.counter(name, help, count.get());
     }
+
     let name = "etcd_debugging_lease_ttl_total";
     out.family(name, "histogram", "The TTLs in seconds of leases granted through this member.");
     out.histogram(name, &[], &context.metrics.lease_ttls, 1.0);

@@ -22,6 +22,7 @@ use super::{OperateError, io_error, restore::create_data_dir};
 /// Why the directory cannot be converted, and what to do instead.
 pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Result<(), OperateError> {
     let [member, moving, kept] = ["member", ETCDS_MEMBER_DIR_MOVING, ETCDS_MEMBER_DIR].map(|name| data_dir.join(name));
+
     if moving.exists() && member.exists() {
         if !is_initialized(data_dir).map_err(crate::Error::from)? {
             return Err(OperateError::Plain(format!(
@@ -34,6 +35,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         // Interrupted at the very last step.
         return fs::rename(&moving, &kept).map_err(io_error(&moving));
     }
+
     if !moving.exists() && is_initialized(data_dir).map_err(crate::Error::from)? {
         if member.join("snap").join("db").exists() {
             // That etcd found no WAL and created an empty cluster inside this member's directory.
@@ -45,12 +47,14 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         }
         return Ok(());
     }
+
     let source = match (member.join("snap").join("db").exists(), moving.exists()) {
         (true, _) => &member,
         (false, true) => &moving,
         (false, false) => return Ok(()),
     };
     let path = source.join("snap").join("db");
+
     // etcd holds this lock as long as it runs (bbolt `flock`).
     let lock = File::open(&path).map_err(io_error(&path))?;
     match lock.try_lock() {
@@ -63,9 +67,11 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         }
         Err(TryLockError::Error(error)) => return Err(io_error(&path)(error)),
     }
+
     let database = Database::open(&path)?;
     check(&database)?;
     let contents = contents_of(&database)?;
+
     let beside = source.join("wal");
     let wal = read_wal(wal_dir.filter(|_| !beside.exists()).unwrap_or(&beside))?;
     if let Some(reason) = refusal(&contents, wal, alone) {
@@ -76,6 +82,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
             path.display()
         )));
     }
+
     let own = contents.members.iter().find(|known| known.id == wal.member);
     let own = own.ok_or_else(|| {
         // etcdctl 3.4 restores without member records.
@@ -86,9 +93,11 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
             wal.member
         ))
     })?;
+
     let urls = |known: &xebec_store_snapshot::MemberRecord| (known.name.clone(), known.peer_urls.clone());
     let initial_cluster: BTreeMap<_, _> =
         contents.members.iter().filter(|known| !alone || known.id == own.id).map(urls).collect();
+
     // Equal exactly for members restored from the same snapshot.
     let everything = hash(&contents, &mut |visit| read_versions(&database, visit))?;
     let token = format!("{:x}/{everything:08x}", wal.cluster);
@@ -100,9 +109,11 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         wal_dir: wal_dir.map(Path::to_owned),
         takes_over: true,
     };
+
     // etcd's directory is renamed only when the new one is complete, so etcd can still use it after an interruption.
     let restored = create_data_dir(&restored_dir, &database, &contents, |latest| latest, false, || Ok(()))?;
     fs::rename(&moving, &kept).map_err(io_error(&moving))?;
+
     tracing::info!(
         versions = restored.versions,
         revision = restored.revision.0,

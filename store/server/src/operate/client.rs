@@ -105,11 +105,14 @@ impl ClientFlags {
         if !is_encrypted(url) {
             return Ok(TlsConnector::plaintext());
         }
-        let (alpn, own) = (vec![b"h2".to_vec()], self.cert.as_deref().zip(self.key.as_deref()));
+        let alpn = vec![b"h2".to_vec()];
+        let own = self.cert.as_deref().zip(self.key.as_deref());
         let config = match &self.cacert {
             _ if self.insecure_skip_tls_verify => xebec_pki::unverified_client_config_with(own, &alpn)?,
             Some(ca) => {
-                let (ca, cert, key) = (ca.clone(), self.cert.clone(), self.key.clone());
+                let ca = ca.clone();
+                let cert = self.cert.clone();
+                let key = self.key.clone();
                 xebec_pki::client_config(&ClientTls { ca, cert, key, alpn })?
             }
             None => xebec_pki::system_client_config(own, &alpn, &TlsPolicy::default())?,

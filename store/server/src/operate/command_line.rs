@@ -39,10 +39,12 @@ pub fn command_line(
         line.extend(words);
         return line;
     }
+
     let environment = environment.into_iter().collect();
     let store = StoreCommand::augment_args(Command::new("store"));
     let tools = tools();
     let Called { command, names, words } = called(&store, &tools, words);
+
     line.extend(names.iter().cloned());
     line.extend(match names.first() {
         None => of_member(command, words, &environment),
@@ -88,6 +90,7 @@ struct Called<'c> {
 fn called<'c>(store: &'c Command, tools: &Command, words: impl IntoIterator<Item = OsString>) -> Called<'c> {
     let mut called = Called { command: store, names: Vec::new(), words: Vec::new() };
     let mut words = words.into_iter();
+
     while called.command.has_subcommands()
         && let Some(word) = words.next()
     {
@@ -104,6 +107,7 @@ fn called<'c>(store: &'c Command, tools: &Command, words: impl IntoIterator<Item
             break;
         }
     }
+
     called.words.extend(words);
     called
 }
@@ -140,6 +144,7 @@ mod tests {
     fn etcdctl_flags_may_precede_the_subcommand() {
         let environment =
             [("ETCDCTL_API", "3"), ("ETCDCTL_CACERT", "ca"), ("ETCDCTL_KEY", ""), ("ETCDCTL_INSECURE_TRANSPORT", "0")];
+
         assert_eq!(
             line(
                 "xebec store --endpoints https://m:1 --debug --dial-timeout=5s snapshot --hex save x.db",

@@ -70,14 +70,17 @@ pub(super) async fn copy(
         range: range_of(prefix.as_bytes()),
         known: BTreeMap::new(),
     };
+
     let first = source.page(source.range.0.clone(), 0).await?;
     let header = first.header.unwrap_or_default();
+
     // One past the source's revision: a watch may start at the compacted revision, and the deletions of the source's
     // last revision are unknown.
     let revision = Revision(header.revision.saturating_add(1));
     let origin: Vec<u8> = header.cluster_id.to_be_bytes().into_iter().chain(revision.0.to_be_bytes()).collect();
     let restored_dir = member.restored_dir(&origin)?;
     let data_dir: PathBuf = restored_dir.data_dir.clone();
+
     let (parts, mut arriving) = mpsc::channel(PAGES_AHEAD_MAX);
     let restoring = blocking(move || {
         restored_dir
@@ -96,6 +99,7 @@ pub(super) async fn copy(
             })
             .map(drop)
     });
+
     let reading = async {
         let outcome = match source.read(first, header.revision, &parts).await {
             Ok(totals) => final_check.await.map(|()| totals),
@@ -111,6 +115,7 @@ pub(super) async fn copy(
         drop(parts);
         totals
     };
+
     let (restored, totals) = tokio::join!(restoring, reading);
     restored?;
     tell(&source.endpoint, &data_dir, header.revision, &totals);
@@ -190,6 +195,7 @@ impl Source {
         let gone = |_| OperateError::Plain("the copy was aborted".to_owned());
         let mut totals = Totals::default();
         let mut page = first;
+
         loop {
             let mut keys = page.kvs;
             for kv in keys.iter_mut().filter(|kv| kv.lease != 0) {
@@ -206,9 +212,12 @@ impl Source {
                     }
                 }
             }
+
             totals.keys += keys.len() as u64;
+            // Appending a zero byte gives the smallest key after the last one.
             let next = keys.last().filter(|_| page.more).map(|kv| [kv.key.as_ref(), b"\0"].concat());
             parts.send(Ok(Some(Part::Keys(keys)))).await.map_err(gone)?;
+
             let Some(next) = next else { return Ok(totals) };
             page = self.page(next.into(), revision).await?;
         }

@@ -84,10 +84,12 @@ fn with_advice(error: OperateError) -> OperateError {
 pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
     let MigrateFlags { from, without_history, prefix, allow_source_writes, client, member } = flags;
     require_one_member(&member)?;
+
     let SourceFlags { cacert, cert, key, insecure_skip_tls_verify, user, password, dial_timeout } = client;
     let known = ClientFlags { endpoints: from, cacert, cert, key, ..ClientFlags::default() };
     let client = ClientFlags { insecure_skip_tls_verify, user, password, dial_timeout, ..known };
     let steps = next_steps(&member, &client.endpoints.join(","));
+
     // A prefix copy may lack permission to watch all keys, and writes to other keys may continue.
     let expects_writes = allow_source_writes || !prefix.is_empty();
     let advised = |error| if without_history { error } else { with_advice(error) };
@@ -96,10 +98,12 @@ pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
         false => Some(Source::reach(client.clone()).await.map_err(advised)?),
     };
     let client = source.as_ref().map_or(client, |source| source.client.clone());
+
     match without_history {
         true => copy::copy(&client, member, &prefix, final_source_check(source.as_mut())).await?,
         false => restore_from(&client, member, source.as_mut()).await?,
     }
+
     if source.is_none() {
         println!("The source was not checked for writes: changes made after this copy are not included.");
     }
@@ -117,6 +121,7 @@ async fn restore_from(
     let version = save::download(&snapshot.0, client).await.map_err(with_advice)?;
     let storage = if version.is_empty() { "before 3.6".to_owned() } else { version };
     println!("Took a snapshot of {} (storage version {storage})", client.endpoints.join(","));
+
     let file = snapshot.0.clone();
     let restore = RestoreFlags {
         file,
@@ -126,8 +131,10 @@ async fn restore_from(
         mark_compacted: false,
         skip_hash_check: false,
     };
+
     // Check before the slow restore, too.
     require_no_writes(source.as_deref_mut()).await?;
+
     let (loaded, is_loaded) = oneshot::channel();
     let (answer, answered) = oneshot::channel();
     let final_check = move || -> Result<(), OperateError> {
@@ -136,12 +143,14 @@ async fn restore_from(
         loaded.send(()).map_err(|()| stopped())?;
         answered.blocking_recv().map_err(|_| stopped())?
     };
+
     let restoring = blocking(move || restore_unless_refused(&restore, final_check));
     let looking = async {
         if is_loaded.await.is_ok() && answer.send(final_source_check(source).await).is_err() {
             tracing::debug!("final source check finished with no waiter");
         }
     };
+
     let (restored, ()) = tokio::join!(restoring, looking);
     restored
 }
@@ -185,7 +194,8 @@ async fn require_no_writes(source: Option<&mut Source>) -> Result<(), OperateErr
 
 /// The instructions printed after a migration.
 fn next_steps(member: &NewMemberFlags, source: &str) -> String {
-    let (name, data_dir) = (&member.name, data_dir(member));
+    let name = &member.name;
+    let data_dir = data_dir(member);
     let known: Vec<String> = member.initial_advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();
     format!(
         "Next steps, in this order:

@@ -194,6 +194,7 @@ async fn dispatch(command: StoreCommand, stop: CancellationToken) -> Result<(), 
         println!("etcd Version: {SERVER_VERSION}\nXebec Version: {}", env!("CARGO_PKG_VERSION"));
         return Ok(());
     }
+
     let Some(operation) = command.operation else {
         let names: Vec<OsString> = env::vars_os().map(|(name, _)| name).collect();
         let unrecognized = unrecognized(&StoreCommand::augment_args(Command::new("store")), &names);
@@ -202,6 +203,7 @@ async fn dispatch(command: StoreCommand, stop: CancellationToken) -> Result<(), 
         }
         return Ok(crate::run(command.flags, stop).await?);
     };
+
     // An interrupted command leaves no usable partial result.
     tokio::select! {
         () = stop.cancelled() => Err(OperateError::Plain("stopped".to_owned())),

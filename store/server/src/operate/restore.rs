@@ -77,19 +77,23 @@ pub(super) fn restore_unless_refused(
     let file = SnapshotFile::verify(&flags.file, flags.skip_hash_check)?;
     let database = Database::open(&flags.file)?;
     check(&database)?;
+
     let bump = i64::try_from(flags.bump_revision)
         .map_err(|_| OperateError::Plain("--bump-revision is too large".to_owned()))?;
     let contents = contents_of(&database)?;
     let mark_compacted = bump > 0 || flags.bump_revision_to.is_some() || flags.mark_compacted;
+
     // Members restored with different revisions must get different cluster IDs.
     let mut origin = [&file.sha256[..], &bump.to_be_bytes(), &[u8::from(mark_compacted)]].concat();
     origin.extend(flags.bump_revision_to.into_iter().flat_map(i64::to_be_bytes));
+
     let raise = |latest: Revision| match flags.bump_revision_to {
         Some(revision) if revision > latest.0 => Revision(revision),
         _ => Revision(latest.0.saturating_add(bump)),
     };
     let restored_dir = flags.member.restored_dir(&origin)?;
     let restored = create_data_dir(&restored_dir, &database, &contents, raise, mark_compacted, final_check)?;
+
     println!(
         "Restored {} versions up to revision {} into {}: member {:x} of cluster {:x}",
         restored.versions,
@@ -124,11 +128,13 @@ pub(super) fn create_data_dir(
     mark_compacted: bool,
     final_check: impl FnOnce() -> Result<(), OperateError>,
 ) -> Result<Restored, OperateError> {
-    let (mut versions, mut revision) = (0, Revision(0));
+    let mut versions = 0;
+    let mut revision = Revision(0);
     let identity = restored_dir.create(|loader| -> Result<RestoreRevisions, OperateError> {
         versions = load_versions(database, loader)?;
         load_contents(contents, database.path(), loader)?;
         final_check()?;
+
         let latest = loader.revision().max(contents.compacted);
         revision = raise(latest);
         let compacted = if mark_compacted { revision } else { contents.compacted };
@@ -144,21 +150,24 @@ impl NewMemberFlags {
             Some(text) => parse_cluster(text)?,
             None => BTreeMap::from([(self.name.clone(), self.initial_advertise_peer_urls.clone())]),
         };
+
         let mut own = initial_cluster.get(&self.name).cloned().unwrap_or_default();
         let mut advertised = self.initial_advertise_peer_urls.clone();
         own.sort();
         advertised.sort();
         if own != advertised {
+            let listed = if own.is_empty() { "no URL".to_owned() } else { own.join(",") };
             return Err(OperateError::Plain(format!(
-                "--initial-cluster has {:?} for {}, but --initial-advertise-peer-urls is {}",
-                own.join(","),
+                "--initial-cluster has {listed} for {}, but --initial-advertise-peer-urls is {}",
                 self.name,
                 advertised.join(",")
             )));
         }
+
         let data_dir = self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)));
         let token = self.initial_cluster_token.clone() + &data_encoding::HEXLOWER.encode(origin);
-        let (name, wal_dir) = (self.name.clone(), self.wal_dir.clone());
+        let name = self.name.clone();
+        let wal_dir = self.wal_dir.clone();
         Ok(RestoredDataDir { data_dir, name, initial_cluster, token, wal_dir, takes_over: false })
     }
 }
@@ -189,6 +198,7 @@ pub(super) fn load_contents(contents: &Contents, path: &Path, loader: &mut Loade
             deadline: ClusterTime(0).plus_millis(left_millis),
         }))?;
     }
+
     for alarm in &contents.alarms {
         match alarm.alarm {
             2 => loader.add(Write::AlarmSet(Alarm { member: alarm.member, kind: AlarmKind::Corrupt }))?,
@@ -196,6 +206,7 @@ pub(super) fn load_contents(contents: &Contents, path: &Path, loader: &mut Loade
             _ => println!("Skipped the NOSPACE alarm of member {:x}", alarm.member),
         }
     }
+
     let changes = auth_records::changes(&contents.auth)
         .ok_or_else(|| OperateError::Plain(format!("{}: a user or role is malformed", path.display())))?;
     for change in changes {

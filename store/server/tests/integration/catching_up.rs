@@ -71,13 +71,17 @@ async fn a_follower_behind_a_purged_log_installs_a_snapshot_under_load_and_throu
         cluster.ready(number).await;
     }
     let leader = cluster.leader().await;
-    let (writer, lagging) = ((leader + 1) % 3, (leader + 2) % 3);
+    let writer = (leader + 1) % 3;
+    let lagging = (leader + 2) % 3;
+
     cluster.kill(lagging);
     fill(&cluster, leader, 0).await;
     purged(&cluster, leader).await;
+
     let (stop, work) = load(&cluster, writer);
     cluster.start(lagging);
     let began = Instant::now();
+
     // If killed while receiving or installing, it starts over.
     let incoming = cluster.data_dir(lagging).join("member/snapshots");
     wait_for("the snapshot to begin", || async {
@@ -86,19 +90,23 @@ async fn a_follower_behind_a_purged_log_installs_a_snapshot_under_load_and_throu
         (is_there || is_through).then_some(())
     })
     .await;
+
     cluster.kill(lagging);
     cluster.start(lagging);
     cluster.ready(lagging).await;
     println!("caught up after {:?}, a restart included", began.elapsed());
     assert!(cluster.log(lagging).contains("received a snapshot"), "{}", cluster.log(lagging));
     assert!(began.elapsed() < PATIENCE);
+
     stop.send(true).unwrap();
     let acknowledged = work.await.unwrap();
     println!("{acknowledged} writes were acknowledged meanwhile");
     assert!(acknowledged > 0);
+
     let at = revision(&cluster, leader).await;
     assert_eq!(revision(&cluster, lagging).await, at);
     assert_eq!(hash(&cluster, lagging, at).await, hash(&cluster, leader, at).await);
+
     let all = RangeRequest { range_end: "load0".into(), count_only: true, ..get(b"load/") };
     let found = KvClient::new(cluster.channel(lagging)).range(all).await.unwrap().into_inner();
     assert!(found.count as usize >= acknowledged);

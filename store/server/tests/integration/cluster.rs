@@ -35,6 +35,7 @@ async fn any_member_serves_any_request() {
             assert_eq!(read.kvs[0].value.as_ref(), [number as u8], "written at {number}, read at {other}");
         }
     }
+
     let mut kv = KvClient::new(cluster.channel(1));
     let compare = Compare { key: "key".into(), target_union: Some(TargetUnion::Version(3)), ..Default::default() };
     let op = |request| RequestOp { request: Some(request) };
@@ -46,9 +47,11 @@ async fn any_member_serves_any_request() {
     let response = kv.txn(txn).await.unwrap().into_inner();
     assert!(response.succeeded);
     assert_eq!(response.header.unwrap().revision, 5);
+
     assert_eq!(kv.put(put(b"", b"")).await.unwrap_err().message(), "etcdserver: key is not provided");
     let large = kv.put(put(b"large", &vec![0; 1536 * 1024])).await.unwrap_err();
     assert_eq!((large.code(), large.message()), (Code::InvalidArgument, "etcdserver: request is too large"));
+
     let mut members = ClusterClient::new(cluster.channel(2));
     let listed = members.member_list(MemberListRequest { linearizable: true }).await.unwrap().into_inner();
     assert_eq!(listed.members.len(), 3);
@@ -62,6 +65,7 @@ async fn client_reads_its_own_writes_at_a_follower() {
     }
     let follower = (cluster.leader().await + 1) % 3;
     let mut kv = KvClient::new(cluster.channel(follower));
+
     for round in 0..50 {
         kv.put(put(b"own", &[round])).await.unwrap();
         let read = RangeRequest { serializable: true, ..get(b"own") };
@@ -71,6 +75,7 @@ async fn client_reads_its_own_writes_at_a_follower() {
         let is_own = found.kvs.first().is_some_and(|kv| kv.value.as_ref() == [round]);
         assert!(is_own || begun.elapsed() >= CATCH_UP_MAX, "without asking for the latest: {found:?}");
     }
+
     let last = kv.put(put(b"own", b"before")).await.unwrap().into_inner().header.unwrap().revision;
     let (requests, rx) = mpsc::channel(4);
     let mut watch = WatchClient::new(cluster.channel(follower));
@@ -78,6 +83,7 @@ async fn client_reads_its_own_writes_at_a_follower() {
     let create = WatchCreateRequest { key: "own".into(), ..Default::default() };
     requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await.unwrap();
     assert_eq!(next(&mut responses).await.header.unwrap().revision, last);
+
     kv.put(put(b"own", b"after")).await.unwrap();
     assert_eq!(next(&mut responses).await.events[0].kv.as_ref().unwrap().value.as_ref(), b"after");
 }
@@ -94,14 +100,18 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
         cluster.ready(number).await;
     }
     let follower = cluster.channel((cluster.leader().await + 1) % 3);
+
     // Under load, a follower learns of a commit only with the next entry.
     let follower = &follower;
     let clients = (0..8).map(|client| async move {
-        let (mut kv, mut maintenance) = (KvClient::new(follower.clone()), MaintenanceClient::new(follower.clone()));
+        let mut kv = KvClient::new(follower.clone());
+        let mut maintenance = MaintenanceClient::new(follower.clone());
         for round in 0..60 {
             let value = format!("client {client}, round {round}.").into_bytes();
             let written = kv.put(put(b"own", &value)).await.unwrap().into_inner().header.unwrap().revision;
-            let (begun, mut answered) = (Instant::now(), None);
+
+            let begun = Instant::now();
+            let mut answered = None;
             let seen = match round % 4 {
                 0 => maintenance.status(StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision,
                 1 => maintenance.hash(HashRequest {}).await.unwrap().into_inner().header.unwrap().revision,
@@ -112,6 +122,7 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
                     if is_in_snapshot(parts, &value).await { written } else { 0 }
                 }
             };
+
             if answered.unwrap_or_else(Instant::now) - begun >= CATCH_UP_MAX {
                 // It has stopped waiting, for all clients.
                 return Err(());
@@ -120,6 +131,7 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
         }
         Ok(())
     });
+
     if try_join_all(clients).await.is_err() {
         println!("the machine is too busy for the remaining rounds");
     }
@@ -133,6 +145,7 @@ async fn a_compaction_holds_at_the_follower_that_has_acknowledged_it() {
     }
     let mut kv = KvClient::new(cluster.channel((cluster.leader().await + 1) % 3));
     let mut other = kv.clone();
+
     let rounds = async {
         for _ in 0..60 {
             let revision = kv.put(put(b"own", b"value")).await.unwrap().into_inner().header.unwrap().revision;
@@ -141,6 +154,7 @@ async fn a_compaction_holds_at_the_follower_that_has_acknowledged_it() {
             assert_eq!(kv.range(before).await.unwrap_err().code(), Code::OutOfRange);
         }
     };
+
     // Under load, a follower learns of a commit only with the next entry. These create no revision to wait for.
     let nothing = || DeleteRangeRequest { key: "absent".into(), ..Default::default() };
     let others = async {
@@ -148,6 +162,7 @@ async fn a_compaction_holds_at_the_follower_that_has_acknowledged_it() {
             other.delete_range(nothing()).await.unwrap();
         }
     };
+
     tokio::select! {
         () = rounds => {}
         () = others => {}
@@ -160,33 +175,40 @@ async fn watches_and_leases_follow_etcd_rules() {
     cluster.ready(0).await;
     let mut kv = KvClient::new(cluster.channel(0));
     let mut leases = LeaseClient::new(cluster.channel(0));
+
     let granted = leases.lease_grant(LeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap().into_inner();
     assert_eq!(granted.ttl, 2, "as an etcd whose timings nobody has set");
+
     let (requests, rx) = mpsc::channel(4);
     let mut watch = WatchClient::new(cluster.channel(0));
     let mut responses = watch.watch(ReceiverStream::new(rx)).await.unwrap().into_inner();
     let create = WatchCreateRequest { key: "a".into(), range_end: "b".into(), prev_kv: true, ..Default::default() };
     requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await.unwrap();
     assert!(next(&mut responses).await.created);
+
     kv.put(PutRequest { lease: granted.id, ..put(b"a1", b"one") }).await.unwrap();
     let seen = next(&mut responses).await;
     assert_eq!((seen.events.len(), seen.events[0].prev_kv.is_none()), (1, true));
+
     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
     requests.send(WatchRequest { request_union: Some(progress) }).await.unwrap();
     let progress = next(&mut responses).await;
     assert_eq!((progress.watch_id, progress.events.len(), progress.header.unwrap().revision), (-1, 0, 2));
+
     // The lease expires and takes its key along.
     let expired = next(&mut responses).await;
     assert_eq!(expired.events[0].r#type, 1);
     assert_eq!(expired.events[0].prev_kv.as_ref().unwrap().value.as_ref(), b"one");
     let life = LeaseTimeToLiveRequest { id: granted.id, keys: false };
     assert_eq!(leases.lease_time_to_live(life).await.unwrap().into_inner().ttl, -1);
+
     for _ in 0..4 {
         kv.put(put(b"a2", b"x")).await.unwrap();
     }
     kv.compact(CompactionRequest { revision: 6, physical: true }).await.unwrap();
     let old = RangeRequest { revision: 4, ..get(b"a2") };
     assert_eq!(kv.range(old).await.unwrap_err().code(), Code::OutOfRange);
+
     let (requests, rx) = mpsc::channel(4);
     let mut responses = watch.watch(ReceiverStream::new(rx)).await.unwrap().into_inner();
     let create = WatchCreateRequest { key: "zz".into(), start_revision: 100, watch_id: 7, ..Default::default() };
@@ -206,6 +228,7 @@ async fn killing_the_leader_loses_nothing_that_was_acknowledged() {
     let leader = cluster.leader().await;
     let survivor = (leader + 1) % 3;
     let mut kv = KvClient::new(cluster.channel(survivor));
+
     let mut acknowledged = Vec::new();
     for number in 0..600u32 {
         if number == 200 {
@@ -217,6 +240,7 @@ async fn killing_the_leader_loses_nothing_that_was_acknowledged() {
         }
     }
     assert!(acknowledged.len() >= 590, "{}", acknowledged.len());
+
     cluster.start(leader);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -255,6 +279,7 @@ async fn watchers_of_a_stopping_member_are_told_to_reconnect() {
     /// Streams per connection, and the number of stops, since a stream is rarely cut mid-shutdown.
     const STREAMS: usize = 200;
     const STOPS: usize = 3;
+
     let mut cluster = Cluster::new(1);
     for _ in 0..STOPS {
         cluster.ready(0).await;
@@ -266,12 +291,14 @@ async fn watchers_of_a_stopping_member_are_told_to_reconnect() {
             assert!(next(&mut responses).await.created);
             streams.push(responses);
         }
+
         cluster.terminate(0);
         for mut responses in streams {
             let end = timeout(PATIENCE, responses.message()).await.unwrap().unwrap_err();
             // After this code etcd's client resumes a watch (`clientv3/watch.go`, `isHaltErr`).
             assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"), "{end:?}");
         }
+
         assert!(cluster.ended(0).await.success());
         cluster.start(0);
     }

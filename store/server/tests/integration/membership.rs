@@ -98,13 +98,17 @@ async fn readiness(cluster: &Cluster, at: usize) -> String {
 
 /// Requests that a learner always rejects, including a serializable transaction.
 async fn refused_to_all(learner: &Channel) -> [Status; 9] {
-    let (mut kv, mut leases) = (KvClient::new(learner.clone()), LeaseClient::new(learner.clone()));
-    let (mut members, mut maintenance) = (ClusterClient::new(learner.clone()), MaintenanceClient::new(learner.clone()));
+    let mut kv = KvClient::new(learner.clone());
+    let mut leases = LeaseClient::new(learner.clone());
+    let mut members = ClusterClient::new(learner.clone());
+    let mut maintenance = MaintenanceClient::new(learner.clone());
+
     let serializable = RangeRequest { serializable: true, ..get(b"k199") };
     let op = RequestOp { request: Some(request_op::Request::RequestRange(serializable.clone())) };
     let create = WatchCreateRequest { key: "k199".into(), ..Default::default() };
     let watch = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
     let renewal = LeaseKeepAliveRequest { id: 7 };
+
     [
         kv.put(put(b"x", b"y")).await.unwrap_err(),
         kv.txn(TxnRequest { success: vec![op], ..Default::default() }).await.unwrap_err(),
@@ -128,22 +132,27 @@ async fn a_cluster_of_one_grows_to_three_and_shrinks_again() {
     cluster.ready(0).await;
     all_started(&cluster, 0, 1).await;
     cluster.write(0, "first", b"v").await;
+
     let second = cluster.add_slot();
     let added = add(&cluster, 0, second, false).await.unwrap();
     assert_eq!((added.name.as_str(), added.is_learner), ("", false));
+
     // The quorum is what it was until the new member runs.
     cluster.write(0, "while the second is missing", b"v").await;
     let listed = list(&cluster, 0).await;
     assert_eq!(listed.iter().filter(|member| member.name.is_empty()).count(), 1);
+
     let third = cluster.add_slot();
     refused(
         &add(&cluster, 0, third, false).await.unwrap_err(),
         Code::Unknown,
         "etcdserver: re-configuration failed due to not enough started members",
     );
+
     cluster.join(second, &[0, second]);
     cluster.ready(second).await;
     all_started(&cluster, second, 2).await;
+
     // The second is promoted eventually; then the third is added through it.
     wait_for("the second member to be healthy", || async { add(&cluster, second, third, false).await.ok() }).await;
     cluster.join(third, &[0, second, third]);
@@ -152,17 +161,21 @@ async fn a_cluster_of_one_grows_to_three_and_shrinks_again() {
     for number in [0, second, third] {
         assert!(cluster.sees(number, "first").await, "member {number}");
     }
+
     wait_for("three voters", || async {
         let log = cluster.log(0) + &cluster.log(second);
         (log.matches("new member caught up and became a voter").count() == 2).then_some(())
     })
     .await;
+
     cluster.kill(0);
     cluster.write(third, "two of three are enough", b"v").await;
+
     let first = id_of(&cluster, third, 0).await;
     let left = once_steady(async || remove(&cluster, third, first).await).await.unwrap();
     assert_eq!(left.len(), 2);
     refused(&remove(&cluster, second, first).await.unwrap_err(), Code::NotFound, "etcdserver: member not found");
+
     // What was removed cannot come back.
     cluster.start_with(0, &[]);
     assert!(!cluster.ended(0).await.success());
@@ -180,14 +193,17 @@ async fn learners_follow_and_are_promoted_when_in_sync() {
     for number in 0..200 {
         cluster.write(0, &format!("k{number:03}"), b"v").await;
     }
+
     let learner = cluster.add_slot();
     let added = add(&cluster, 0, learner, true).await.unwrap();
     assert!(added.is_learner);
     let in_sync = "etcdserver: can only promote a learner member which is in sync with leader";
     refused(&promote(&cluster, 0, added.id).await.unwrap_err(), Code::FailedPrecondition, in_sync);
+
     let another = cluster.add_slot();
     let too_many = "etcdserver: too many learner members in cluster";
     refused(&add(&cluster, 0, another, true).await.unwrap_err(), Code::FailedPrecondition, too_many);
+
     cluster.join(learner, &[0, learner]);
     all_started(&cluster, 0, 2).await;
     let mut kv = KvClient::new(cluster.channel(learner));
@@ -198,10 +214,12 @@ async fn learners_follow_and_are_promoted_when_in_sync() {
         (read.kvs.len() == 1).then_some(())
     })
     .await;
+
     refused(&kv.range(get(b"k199")).await.unwrap_err(), Code::FailedPrecondition, unsupported);
     for refusal in refused_to_all(&cluster.channel(learner)).await {
         refused(&refusal, Code::FailedPrecondition, unsupported);
     }
+
     let mut maintenance = MaintenanceClient::new(cluster.channel(learner));
     assert!(maintenance.status(StatusRequest {}).await.unwrap().into_inner().is_learner);
     let mut snapshot = maintenance.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
@@ -210,15 +228,19 @@ async fn learners_follow_and_are_promoted_when_in_sync() {
         snapshot_bytes += chunk.blob.len();
     }
     assert!(snapshot_bytes > 0);
+
     let unready = readiness(&cluster, learner).await;
     let reason = "[+]linearizable_read ok\n[-]non_learner failed: not supported for learner\n";
     assert!(unready.starts_with("HTTP/1.1 503 ") && unready.contains(reason), "{unready}");
+
     let transfer = MoveLeaderRequest { target_id: added.id };
     let refusal = MaintenanceClient::new(cluster.channel(0)).move_leader(transfer).await.unwrap_err();
     refused(&refusal, Code::FailedPrecondition, "etcdserver: bad leader transferee");
+
     wait_for("the learner to be promoted", || async { promote(&cluster, 0, added.id).await.ok() }).await;
     let not_learner = "etcdserver: can only promote a learner member";
     refused(&promote(&cluster, 0, added.id).await.unwrap_err(), Code::FailedPrecondition, not_learner);
+
     cluster.ready(learner).await;
     cluster.write(learner, "through the promoted one", b"v").await;
     // Both vote now: one alone is no quorum.
@@ -233,15 +255,19 @@ async fn removed_leader_transfers_leadership_and_exits() {
         cluster.ready(number).await;
     }
     all_started(&cluster, 0, 3).await;
+
     let leader = cluster.leader().await;
-    let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let id = id_of(&cluster, other, leader).await;
     cluster.write(other, "before", b"v").await;
+
     // Asked of the leader itself, which answers before it ends.
     let left = once_steady(async || remove(&cluster, leader, id).await).await.unwrap();
     assert!(left.len() == 2 && left.iter().all(|member| member.id != id), "{left:?}");
     assert!(!cluster.ended(leader).await.success());
     assert!(cluster.log(leader).contains("the member has been permanently removed from the cluster"));
+
     for number in [other, third] {
         assert!(cluster.sees(number, "before").await);
         cluster.write(number, "after", b"v").await;
@@ -277,9 +303,11 @@ async fn changes_are_refused_by_etcds_rules() {
     all_started(&cluster, 0, 3).await;
     let follower = (cluster.leader().await + 1) % 3;
     let slot = cluster.add_slot();
+
     let bad = MemberAddRequest { peer_ur_ls: vec!["127.0.0.1:1".to_owned()], is_learner: false };
     let refusal = ClusterClient::new(cluster.channel(follower)).member_add(bad).await.unwrap_err();
     refused(&refusal, Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+
     let taken = MemberAddRequest { peer_ur_ls: vec![cluster.peer_url(1)], is_learner: true };
     let at_once = ClusterClient::new(cluster.channel(follower)).member_add(taken.clone()).await.unwrap_err();
     // On a machine that took longer to get here, they may have been in contact for long enough.
@@ -289,17 +317,21 @@ async fn changes_are_refused_by_etcds_rules() {
     let again = async || ClusterClient::new(cluster.channel(follower)).member_add(taken.clone()).await;
     let refusal = once_steady(again).await.unwrap_err();
     refused(&refusal, Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
-    let (first, second) = (id_of(&cluster, follower, 0).await, cluster.peer_url(1));
+
+    let first = id_of(&cluster, follower, 0).await;
+    let second = cluster.peer_url(1);
     let refusal = update(&cluster, follower, first, &second).await.unwrap_err();
     refused(&refusal, Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
     let refusal = update(&cluster, follower, 99, "http://127.0.0.1:1").await.unwrap_err();
     refused(&refusal, Code::NotFound, "etcdserver: member not found");
+
     // With one of three down, no live member may be removed and none may be added.
     let down = (0..3).find(|number| *number != follower && *number != 0).unwrap();
     let up = (0..3).find(|number| *number != down && *number != follower).unwrap();
     cluster.kill(down);
     cluster.leader().await;
     cluster.ready(follower).await;
+
     let id = id_of(&cluster, follower, up).await;
     wait_for("the dead member to be noticed", || async {
         match remove(&cluster, follower, id).await {
@@ -321,16 +353,19 @@ async fn connections_follow_an_updated_peer_url() {
     let moved = (cluster.leader().await + 1) % 3;
     let witness = (moved + 1) % 3;
     let id = id_of(&cluster, witness, moved).await;
+
     cluster.kill(moved);
     cluster.peers[moved] = crate::processes::free_ports(1)[0];
     let url = cluster.peer_url(moved);
     let updated = update(&cluster, witness, id, &url).await.unwrap();
     assert!(updated.iter().any(|member| member.id == id && member.peer_ur_ls == [url.clone()]));
+
     // The bootstrap flags no longer apply: the member finds its cluster from its data directory.
     cluster.start_with(moved, &["--initial-cluster=nonsense=http://127.0.0.1:1".to_owned()]);
     cluster.write(witness, "after the move", b"v").await;
     cluster.ready(moved).await;
     assert!(cluster.sees(moved, "after the move").await);
+
     // It counts: without a third member the two are a quorum.
     cluster.kill((moved + 2) % 3);
     cluster.write(moved, "two are a quorum", b"v").await;
@@ -342,13 +377,16 @@ async fn leadership_moves_under_writes_without_loss() {
     for number in 0..3 {
         cluster.ready(number).await;
     }
+
     let writer = (cluster.leader().await + 1) % 3;
     let channel = cluster.channel(writer);
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let writes = tokio::spawn(async move {
         let mut kv = KvClient::new(channel);
-        let (mut acknowledged, mut failed) = (Vec::new(), 0);
-        let (mut last, mut gap) = (Instant::now(), Duration::ZERO);
+        let mut acknowledged = Vec::new();
+        let mut failed = 0;
+        let mut last = Instant::now();
+        let mut gap = Duration::ZERO;
         for number in 0.. {
             if *stopped.borrow() {
                 break;
@@ -363,28 +401,34 @@ async fn leadership_moves_under_writes_without_loss() {
         }
         (acknowledged, failed, gap)
     });
+
     let mut moves = 0;
     for _ in 0..6 {
         let leader = cluster.leader().await;
         let target = (leader + 1) % 3;
         let target_id = id_of(&cluster, target, target).await;
+
         let mut follower = MaintenanceClient::new(cluster.channel(target));
         let refusal = follower.move_leader(MoveLeaderRequest { target_id }).await.unwrap_err();
         refused(&refusal, Code::FailedPrecondition, "etcdserver: not leader");
+
         let mut maintenance = MaintenanceClient::new(cluster.channel(leader));
         let unknown = maintenance.move_leader(MoveLeaderRequest { target_id: 4711 }).await.unwrap_err();
         refused(&unknown, Code::FailedPrecondition, "etcdserver: bad leader transferee");
+
         if maintenance.move_leader(MoveLeaderRequest { target_id }).await.is_ok() {
             moves += 1;
             let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
             assert_eq!(status.leader, target_id);
         }
     }
+
     stop.send(true).unwrap();
     let (acknowledged, failed, gap) = writes.await.unwrap();
     println!("{moves} of 6 moves, {} writes acknowledged, {failed} failed, longest {gap:?}", acknowledged.len());
     // A leader transfer that times out on a busy machine ends in an election.
     assert!(moves > 0);
+
     let all = RangeRequest { range_end: "w0".into(), keys_only: true, ..get(b"w/") };
     for number in 0..3 {
         let found = KvClient::new(cluster.channel(number)).range(all.clone()).await.unwrap().into_inner();

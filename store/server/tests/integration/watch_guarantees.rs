@@ -95,6 +95,7 @@ impl Watching {
             if response.created {
                 continue;
             }
+
             if response.watch_id < 0 {
                 let reached = response.header.as_ref().unwrap().revision;
                 seen.iter_mut().for_each(|seen| seen.take_progress(reached));
@@ -104,6 +105,7 @@ impl Watching {
                 self.ask_for_progress().await;
                 continue;
             }
+
             seen[usize::try_from(response.watch_id).unwrap()].take(response);
         }
     }
@@ -129,6 +131,7 @@ async fn write(channel: Channel, writer: usize) {
     for number in 0..WRITES {
         let value = format!("{writer}/{number}");
         let seed = writer * 31 + number * 7;
+
         match seed % 5 {
             0 => {
                 kv.delete_range(DeleteRangeRequest { key: key(seed), ..Default::default() }).await.unwrap();
@@ -176,6 +179,7 @@ async fn hundreds_of_watches_see_every_revision_once_whole_and_in_order_and_resu
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let channel = || cluster.channel(0);
+
     let mut writers = JoinSet::new();
     let mut streams = Vec::new();
     // Half of the watches begin before the writers, half somewhere among the writes.
@@ -186,14 +190,17 @@ async fn hundreds_of_watches_see_every_revision_once_whole_and_in_order_and_resu
             writers.spawn(write(channel(), writers.len()));
         }
     }
+
     while let Some(written) = writers.join_next().await {
         written.unwrap();
     }
     let last = current(&channel()).await;
+
     let mut readers = JoinSet::new();
     for (start, stream) in streams {
         readers.spawn(async move { (start, stream.read_through(WATCHES_PER_STREAM, last).await) });
     }
+
     let mut history: Vec<Event> = Vec::new();
     let mut watched = Vec::new();
     while let Some(read) = readers.join_next().await {
@@ -205,6 +212,7 @@ async fn hundreds_of_watches_see_every_revision_once_whole_and_in_order_and_resu
             watched.push((start, seen.events));
         }
     }
+
     check_history(&history);
     assert_eq!(history.last().map(modified), Some(last));
     assert_eq!(watched.len(), WATCHES);
@@ -212,6 +220,7 @@ async fn hundreds_of_watches_see_every_revision_once_whole_and_in_order_and_resu
         let expected: Vec<&Event> = history.iter().filter(|event| modified(event) >= *start).collect();
         assert!(events.iter().eq(expected), "a watch from {start} differs");
     }
+
     // Resumed from any revision, also right after a compaction, a watch goes on as if it had never ended.
     let compacted = last / 3;
     KvClient::new(channel()).compact(CompactionRequest { revision: compacted, physical: true }).await.unwrap();
@@ -221,6 +230,7 @@ async fn hundreds_of_watches_see_every_revision_once_whole_and_in_order_and_resu
         let expected: Vec<&Event> = history.iter().filter(|event| modified(event) >= *start).collect();
         assert!(seen.events.iter().eq(expected), "a watch resumed from {start} differs");
     }
+
     let mut too_late = watch(channel(), vec![everything(compacted - 1)]).await;
     assert!(too_late.next().await.created);
     let canceled = too_late.next().await;
@@ -259,18 +269,23 @@ async fn stalled_client_uses_bounded_memory_blocks_no_other_and_catches_up() {
     /// What the server may grow by meanwhile: its caches and event log, not the 100 MB that each lazy client is behind.
     const GROWTH_BYTES_MAX: u64 = 200 << 20;
     const LAZY_CLIENTS: usize = 10;
+
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
+
     let mut lazy = Vec::new();
     for _ in 0..LAZY_CLIENTS {
         let mut watching = watch(cluster.channel(0), vec![everything(0)]).await;
         assert!(watching.next().await.created);
         lazy.push(watching);
     }
+
     let mut eager = watch(cluster.channel(0), vec![everything(0)]).await;
     assert!(eager.next().await.created);
+
     let process = cluster.members[0].as_ref().unwrap().id();
     let before = resident_bytes(process);
+
     let mut kv = KvClient::new(cluster.channel(0));
     let value = vec![b'v'; VALUE_BYTES];
     let mut seen = Seen::default();
@@ -281,6 +296,7 @@ async fn stalled_client_uses_bounded_memory_blocks_no_other_and_catches_up() {
             seen.take(eager.next().await);
         }
     }
+
     let growth = resident_bytes(process).saturating_sub(before);
     println!(
         "{LAZY_CLIENTS} clients {} MB behind: the server grew by {} MB",
@@ -288,6 +304,7 @@ async fn stalled_client_uses_bounded_memory_blocks_no_other_and_catches_up() {
         growth >> 20
     );
     assert!(growth < GROWTH_BYTES_MAX, "{growth}");
+
     let last = current(&cluster.channel(0)).await;
     let late = lazy.remove(0).read_through(1, last).await;
     let revisions = |seen: &Seen| seen.events.iter().map(modified).collect::<Vec<_>>();

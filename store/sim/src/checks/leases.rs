@@ -25,6 +25,7 @@ pub fn check(truth: &Truth, operations: &[Operation], jumps: &[u64]) -> Result<(
     let mut ttl_millis: BTreeMap<i64, u64> = BTreeMap::new();
     // Per lease: the start times of acknowledged requests.
     let mut confirmed: BTreeMap<i64, Vec<(u64, u64)>> = BTreeMap::new();
+
     for operation in operations {
         match (&operation.ask, &operation.answer) {
             (Ask::Revoke { .. }, Answer::Refused(_)) => {}
@@ -41,16 +42,19 @@ pub fn check(truth: &Truth, operations: &[Operation], jumps: &[u64]) -> Result<(
             _ => {}
         }
     }
+
     for revocation in &truth.revocations {
         for id in &revocation.ids {
             if ends_asked.get(id).is_some_and(|asked| *asked <= revocation.seen_millis) {
                 continue;
             }
+
             let Some(ttl) = ttl_millis.get(id) else { continue };
             let renewals = confirmed.get(id).map(Vec::as_slice).unwrap_or_default();
             let Some((renewed, _)) = renewals.iter().rev().find(|(began, _)| *began <= revocation.seen_millis) else {
                 continue;
             };
+
             let jumped = jumps.iter().filter(|at| (*renewed..=revocation.seen_millis).contains(at)).count() as u64;
             let lived = (revocation.seen_millis - renewed) * (100 + DRIFT_PERCENT_MAX) / 100;
             if lived + SLACK_MILLIS + jumped * JUMP_COST_MILLIS < *ttl {
@@ -63,6 +67,7 @@ pub fn check(truth: &Truth, operations: &[Operation], jumps: &[u64]) -> Result<(
             }
         }
     }
+
     Ok(())
 }
 

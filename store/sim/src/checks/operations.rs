@@ -90,6 +90,7 @@ fn answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Violation>
             if written(truth, *revision) != wanted(&operation.ask) {
                 return Err(wrong(operation, "an acknowledged put is not in the log"));
             }
+
             let before = truth.get(key.as_bytes(), revision - 1)?;
             if !all_same(prev.as_slice(), before.as_slice()) {
                 return Err(wrong(operation, format!("prev_kv should be {before:?}")));
@@ -101,6 +102,7 @@ fn answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Violation>
             if !all_same(prev, &expected) || expected.len() as i64 != *deleted {
                 return Err(wrong(operation, format!("should have deleted {expected:?}")));
             }
+
             let command = truth.changes.get(revision).map(|change| &change.command);
             let is_there = matches!(command, Some(Command::DeleteRange(found)) if found.range == keys(key, range_end));
             if *deleted > 0 && !is_there {
@@ -111,6 +113,7 @@ fn answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Violation>
             if written(truth, *revision) != wanted(&operation.ask) {
                 return Err(wrong(operation, "an acknowledged transaction is not in the log"));
             }
+
             let before = truth.get(key.as_bytes(), revision - 1)?.map_or(0, |kv| kv.mod_revision.0);
             if before != *expected {
                 return Err(wrong(operation, format!("the condition was false: modified at {before}")));
@@ -134,6 +137,7 @@ fn answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Violation>
             if *revision > truth.revision() {
                 return Err(wrong(operation, "a revision was read that was never committed"));
             }
+
             let expected = range(truth, key, range_end, if *at > 0 { *at } else { *revision })?;
             if !all_same(kvs, &expected) {
                 return Err(wrong(operation, format!("should have read {expected:?}")));
@@ -141,6 +145,7 @@ fn answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Violation>
         }
         _ => return other_answer_is_true(truth, operation),
     }
+
     Ok(())
 }
 
@@ -167,6 +172,7 @@ fn other_answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Viol
         }
         _ => false,
     };
+
     if is_true { Ok(()) } else { Err(wrong(operation, "the result contradicts the log")) }
 }
 
@@ -189,6 +195,7 @@ fn order_is_real(operations: &[Operation]) -> Result<(), Violation> {
         moments.push((operation.ended, true, operation));
     }
     moments.sort_by_key(|(at, _, _)| *at);
+
     let mut latest: Option<(i64, &Operation)> = None;
     // The latest revision observed when each operation started.
     let mut floors: BTreeMap<u64, (i64, &Operation)> = BTreeMap::new();
@@ -200,6 +207,7 @@ fn order_is_real(operations: &[Operation]) -> Result<(), Violation> {
             }
             continue;
         }
+
         if let Some((floor, earlier)) = floors.get(&operation.began)
             && (revision < *floor || (is_write && revision == *floor))
         {
@@ -208,10 +216,12 @@ fn order_is_real(operations: &[Operation]) -> Result<(), Violation> {
                 format!("stale: revision {floor} had been seen before it began, by {earlier:?}"),
             ));
         }
+
         if latest.is_none_or(|(known, _)| revision > known) {
             latest = Some((revision, operation));
         }
     }
+
     Ok(())
 }
 
@@ -244,12 +254,14 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
             _ => {}
         }
     }
+
     let mut done: BTreeSet<&str> = BTreeSet::new();
     for (revision, change) in &truth.changes {
         // Deletions have no value to identify them. Lease revocations are checked in `leases`.
         if matches!(change.command, Command::DeleteRange(_) | Command::LeaseRevoke(_)) {
             continue;
         }
+
         let written = written(truth, *revision);
         let value = written.first().copied().and_then(|(_, value, _)| std::str::from_utf8(value).ok()).unwrap_or("?");
         let Some(operation) = asked.get(value) else {
@@ -258,6 +270,7 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
                 format!("no client requested {value} at {revision}"),
             ));
         };
+
         if written != wanted(&operation.ask) {
             return Err(wrong(operation, format!("took effect otherwise at revision {revision}: {:?}", change.events)));
         }
@@ -271,6 +284,7 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
             return Err(wrong(operation, "took effect before it was requested"));
         }
     }
+
     Ok(())
 }
 
@@ -289,6 +303,7 @@ fn deletions_are_explained(truth: &Truth, operations: &[Operation]) -> Result<()
             _ => {}
         }
     }
+
     // The latest first: what was sent earlier can explain more.
     unknown.sort_by_key(|(began_millis, _)| Reverse(*began_millis));
     for (revision, change) in &truth.changes {
@@ -296,6 +311,7 @@ fn deletions_are_explained(truth: &Truth, operations: &[Operation]) -> Result<()
         if acknowledged.contains(revision) {
             continue;
         }
+
         let explains =
             |(began_millis, range): &(u64, KeyRange)| *began_millis <= change.seen_millis && *range == deletion.range;
         let Some(cause) = unknown.iter().position(explains) else {
@@ -305,5 +321,6 @@ fn deletions_are_explained(truth: &Truth, operations: &[Operation]) -> Result<()
         };
         unknown.remove(cause);
     }
+
     Ok(())
 }

@@ -78,6 +78,7 @@ impl RaftChecks {
         let before = self.progress.get(&host).copied().unwrap_or_default();
         let leads = member.leads_in_term();
         let mut now = Progress { applied, last: status.last_index, term: status.term, leads, ..before };
+
         if now != before {
             let fresh = before.applied == 0;
             let entries = logged_from(member, if fresh { 0 } else { before.applied })
@@ -88,9 +89,11 @@ impl RaftChecks {
             self.commit(host, &entries, applied, now_millis)?;
             self.progress.insert(host, now);
         }
+
         if let Some(term) = leads {
             self.election_safety(host, term, member)?;
         }
+
         if now.applied != before.applied {
             let (index, hash) = self.state_machine_safety(host, member)?;
             trace.state(now_millis * 1_000, host, index, hash);
@@ -132,6 +135,7 @@ impl RaftChecks {
                 members: entry.members.clone(),
                 seen_millis: now_millis,
             };
+
             let known = self.committed.entry(entry.index).or_insert(seen);
             if (known.term, known.digest) != (entry.term, entry.digest) {
                 let detail = format!(
@@ -141,6 +145,7 @@ impl RaftChecks {
                 return Err(Violation::new("state machine safety", detail));
             }
         }
+
         Ok(())
     }
 
@@ -164,6 +169,7 @@ impl RaftChecks {
         let mut next = applied + 1;
         let last_before =
             self.committed.iter().rev().find(|(_, entry)| entry.term < term).map_or(0, |(index, _)| *index);
+
         while next <= last_before {
             let entries = member
                 .logged(next)
@@ -171,6 +177,7 @@ impl RaftChecks {
             if entries.is_empty() {
                 break;
             }
+
             for entry in entries.iter().take_while(|entry| entry.index <= last_before) {
                 let committed = self.committed.get(&entry.index);
                 if let Some(committed) = committed.filter(|known| known.term < term && known.digest != entry.digest) {
@@ -182,10 +189,12 @@ impl RaftChecks {
                 }
                 next = entry.index + 1;
             }
+
             if entries.last().is_some_and(|last| last.index > last_before) {
                 next = last_before + 1;
             }
         }
+
         if next <= last_before {
             let detail = format!("m{host} leads in term {term} without entry {next}, which was committed before");
             return Err(Violation::new("leader completeness", detail));

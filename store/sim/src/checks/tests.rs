@@ -20,7 +20,8 @@ fn truth<const COUNT: usize>(commands: [Command; COUNT]) -> Truth {
 /// A request sent at this time with a prompt response.
 fn operation(began_millis: u64, ask: Ask, answer: Answer) -> Operation {
     let ended_millis = began_millis + 10;
-    let (began, ended) = (began_millis, ended_millis);
+    let began = began_millis;
+    let ended = ended_millis;
     Operation { client: 0, member: 0, boot: 1, ask, began, ended, began_millis, ended_millis, answer }
 }
 

@@ -87,7 +87,8 @@ impl Truth {
                 Write::AlarmRemove(Alarm { member: id, kind: AlarmKind::NoSpace }),
             ]
         });
-        let (writes, revision) = (writes.collect(), self.store.current_revision());
+        let writes = writes.collect();
+        let revision = self.store.current_revision();
         self.store.commit(&Applied { revision, result: Ok(Response::ClusterRecord), writes, events: Vec::new() });
     }
 
@@ -95,9 +96,11 @@ impl Truth {
         let applied =
             apply(&self.store, command).map_err(|error| Violation::new("the model is readable", error.to_string()))?;
         self.store.commit(&applied);
+
         if let Ok(Response::LeaseGrant(granted)) = &applied.result {
             self.leases.insert(granted.id.0, granted.ttl_seconds);
         }
+
         if !applied.events.is_empty() {
             let command = match command {
                 Command::Authorized(authorized) => (*authorized.command).clone(),
@@ -106,6 +109,7 @@ impl Truth {
             let change = Change { events: applied.events.clone(), command, seen_millis };
             self.changes.insert(applied.revision.0, change);
         }
+
         let mut ids = Vec::new();
         for write in &applied.writes {
             match write {

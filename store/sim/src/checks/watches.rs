@@ -17,6 +17,7 @@ const WATCH: &str = "watch guarantees";
 /// The first violation.
 pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i64) -> Result<(), Violation> {
     let fail = |why: String| Err(Violation::new(WATCH, format!("watcher {number} on {:?}: {why}", watched.prefix)));
+
     // The next revision that this watcher must receive; 0 before its first stream starts.
     let mut next = 0;
     for seen in &watched.seen {
@@ -45,6 +46,7 @@ pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i6
                 if expected.len() != events.len() {
                     return fail(format!("from {next} to {last} got {events:?}, expected {expected:?}"));
                 }
+
                 for (event, (revision, expected)) in events.iter().zip(expected) {
                     if !same(truth, event, expected, (revision, *compacting))? {
                         return fail(format!("got {event:?}, expected {expected:?}"));
@@ -54,6 +56,7 @@ pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i6
             }
         }
     }
+
     match owed(truth, watched, next, final_revision).next() {
         Some(missed) if next > 0 => fail(format!("{missed:?} was never delivered")),
         _ => Ok(()),
@@ -93,6 +96,7 @@ fn same(
         && kv.mod_revision == revision
         && (expected.kind == EventKind::Delete
             || (kv.version == expected.kv.version && kv.create_revision == expected.kv.create_revision.0));
+
     let before = truth.get(&expected.kv.key, revision - 1)?;
     let prev_right = match (&event.prev_kv, before) {
         (None, None) => true,
@@ -101,5 +105,6 @@ fn same(
         (None, Some(_)) => compacting >= revision,
         (Some(_), None) => false,
     };
+
     Ok(right && prev_right)
 }

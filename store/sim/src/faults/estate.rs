@@ -85,11 +85,13 @@ impl Faults {
         }
         let (members, lists) = self.estate.board.members();
         self.estate.lists = lists;
+
         for (machine, host) in machines.iter_mut().enumerate() {
             let listed =
                 members.iter().find(|member| member.machine == machine && !self.estate.gone.contains(&member.id));
             let before = self.estate.places[machine];
             let after = next_place(before, listed);
+
             if matches!(after, Place::Joining(_)) {
                 host.join(members.iter().map(|member| member.machine));
             }
@@ -97,6 +99,7 @@ impl Faults {
                 self.estate.board.set_spare(machine, false);
                 self.patients[machine].start_at = Some(now + self.rng.within(1, 1_500));
             }
+
             if after != before {
                 self.note(now, format_args!("m{machine} was {before:?} and is {after:?}"));
             }
@@ -137,11 +140,13 @@ impl Faults {
             }
             Place::Leaving(id) if error.contains(REMOVED) || error.contains(CANNOT_JOIN[0]) => {
                 self.estate.farewells += u64::from(error.contains(REMOVED));
+
                 self.estate.gone.extend(id);
                 host.wipe(self.rng.split())?;
                 self.patients[machine] = super::Patient::default();
                 self.estate.places[machine] = Place::Spare;
                 self.estate.board.set_spare(machine, true);
+
                 self.note(now, format_args!("m{machine} is wiped and free"));
                 Ok(true)
             }

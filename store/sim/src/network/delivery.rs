@@ -17,6 +17,7 @@ impl Inner {
     /// Traces a message's arrival.
     pub(super) fn trace_delivery(&mut self, from: HostId, to: HostId, id: u64, payload: &Payload) {
         let Some(call) = self.calls.get(&id) else { return };
+
         // RocksDB's table contents and directory sizes are not deterministic: they include names, times and logs.
         let is_stable = !call.path.ends_with("InstallSnapshot") && !call.path.ends_with("/Status");
         let (kind, digest) = match payload {
@@ -35,6 +36,7 @@ impl Inner {
                 ("<-", data.fold(0, |crc, data| crc32c::crc32c_append(crc, data)))
             }
         };
+
         let digest = if is_stable { digest } else { 0 };
         self.trace.message(self.now_micros, from, to, kind, &call.path, digest);
     }

@@ -35,6 +35,7 @@ impl Inner {
         if !self.rng.per_million(self.weather.doubled_per_million) {
             return;
         }
+
         let (mut parts, ()) = Request::post(&path).body(()).expect("it is the path of a call").into_parts();
         parts.headers = call.headers.clone();
         let double = Call {
@@ -51,10 +52,12 @@ impl Inner {
             held: Default::default(),
             ..*call
         };
+
         let payload = Payload::Open { parts: Box::new(parts), whole: Some(whole) };
         let message = Message { from: double.client, to: double.server, call: self.next_call, payload };
         self.calls.insert(self.next_call, double);
         self.next_call += 1;
+
         let later = at_micros + self.rng.within(0, LATE_MICROS_MAX);
         self.enqueue(later, message);
     }

@@ -57,7 +57,9 @@ fn each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
 
 #[test]
 fn every_injected_bug_is_found_and_nothing_without_one() {
-    let (seeds, complaints) = (Mutex::new(BTreeSet::new()), Mutex::new(Vec::new()));
+    let seeds = Mutex::new(BTreeSet::new());
+    let complaints = Mutex::new(Vec::new());
+
     each(&BUGS, |(bug, first)| {
         let begun = Instant::now();
         let found = (*first..first + SEEDS_MAX).find_map(|seed| Some((seed, simulate(seed, Some(bug)).violation?)));
@@ -65,10 +67,12 @@ fn every_injected_bug_is_found_and_nothing_without_one() {
             complaints.lock().unwrap().push(format!("{bug} was not found in {SEEDS_MAX} seeds from {first}"));
             return;
         };
+
         let promise: String = violation.chars().take(100).collect();
         println!("{bug}: seed {seed}, {:.1} s: {promise}", begun.elapsed().as_secs_f64());
         seeds.lock().unwrap().insert(seed);
     });
+
     let seeds: Vec<u64> = seeds.into_inner().unwrap().into_iter().collect();
     each(&seeds, |seed| {
         let outcome = simulate(*seed, None);
@@ -77,6 +81,7 @@ fn every_injected_bug_is_found_and_nothing_without_one() {
             complaints.lock().unwrap().push(format!("seed {seed} without a bug: {violation}\n{tail}"));
         }
     });
+
     let complaints = complaints.into_inner().unwrap();
     assert!(complaints.is_empty(), "{}", complaints.join("\n\n"));
 }

@@ -41,7 +41,8 @@ fn simulator(arguments: &[&str]) -> Output {
 }
 
 fn one(seed: u64, steps: u64) -> Outcome {
-    let (seed, steps) = (seed.to_string(), steps.to_string());
+    let seed = seed.to_string();
+    let steps = steps.to_string();
     let output = simulator(&["--one", "--seed", &seed, "--steps", &steps]);
     let text = String::from_utf8_lossy(&output.stdout);
     let last = text.lines().last().unwrap_or_else(|| panic!("{}", String::from_utf8_lossy(&output.stderr)));
@@ -122,7 +123,8 @@ impl Calm {
     /// Three members with an established leader. The thread must not have drawn any randomness before.
     fn begin() -> Calm {
         entropy::seed_this_thread(1);
-        let (directory, mut rng) = (tempfile::tempdir().unwrap(), SeededRng::new(1));
+        let directory = tempfile::tempdir().unwrap();
+        let mut rng = SeededRng::new(1);
         let network = Network::new(3, rng.split(), Trace::new(false, false));
         let mut machine = |id| Machine::new(id, 3, 3, directory.path(), network.clone(), rng.split());
         let machines = (0..3).map(&mut machine).collect();
@@ -143,7 +145,8 @@ impl Calm {
 
     fn propose(&self, id: usize, command: Command) -> Arc<AtomicBool> {
         let acknowledged = Arc::new(AtomicBool::new(false));
-        let (noted, member) = (acknowledged.clone(), self.machines[id].member().unwrap().clone());
+        let noted = acknowledged.clone();
+        let member = self.machines[id].member().unwrap().clone();
         self.machines[id].runtime().unwrap().spawn(async move {
             let outcome = member.propose(command).await;
             noted.store(matches!(outcome, Ok(Ok(_))), Ordering::Relaxed);
@@ -202,17 +205,21 @@ fn leader_with_a_stalled_disk_hands_over_leadership() {
         let held_up = Calm::leader(&calm.machines).unwrap();
         calm.machines[held_up].set_keyspace_full(true);
         let unanswered = calm.write(held_up);
+
         let is_replaced = |machines: &[Machine]| Calm::leader(machines).is_some_and(|leader| leader != held_up);
         let gap = calm.until("another leader", is_replaced);
         assert!(!unanswered.load(Ordering::Relaxed));
+
         let successor = Calm::leader(&calm.machines).unwrap();
         let answered = calm.write(successor);
         calm.until("an answer of the next leader", |_| answered.load(Ordering::Relaxed));
+
         // It does not campaign while the stall lasts.
         calm.pass(10 * ELECTION_MILLIS);
         assert_eq!(Calm::leader(&calm.machines), Some(successor));
         gap
     };
+
     let gap = thread::spawn(simulate).join().unwrap();
     // A disk may be slow briefly, and etcd's users have suffered from needless leader changes.
     assert!((5 * ELECTION_MILLIS..10 * ELECTION_MILLIS).contains(&gap), "{gap} ms");
@@ -229,9 +236,11 @@ fn leader_change_does_not_reset_a_lease_ttl() {
         let grant = LeaseGrant { id: LeaseId(7), ttl_seconds: 120, now: ClusterTime(0) };
         let granted = calm.propose(leader, Command::LeaseGrant(grant));
         calm.until("a lease", |_| granted.load(Ordering::Relaxed));
+
         calm.pass(60_000);
         calm.machines[leader].crash(Ending::Killed, false).unwrap();
         calm.until("a successor", |machines| Calm::leader(machines).is_some());
+
         let successor = Calm::leader(&calm.machines).unwrap();
         let member = calm.machines[successor].member().unwrap().clone();
         let life = async move { member.lease_ttl(LeaseId(7)).await };
@@ -240,6 +249,7 @@ fn leader_change_does_not_reset_a_lease_ttl() {
         let life = calm.machines[successor].runtime().unwrap().block_on(asked).unwrap();
         life.unwrap().unwrap().left_seconds
     };
+
     let left_seconds = thread::spawn(simulate).join().unwrap();
     assert!((55..=76).contains(&left_seconds), "{left_seconds} s");
 }
@@ -261,7 +271,8 @@ fn some_of_everything() -> Vec<Command> {
 /// Changes some bytes of a value in a closed keyspace.
 fn tamper(keyspace: &Path, column: &str, from: &[u8], to: &[u8]) {
     let mut entries = std::fs::read_dir(keyspace).unwrap().map(|entry| entry.unwrap().path());
-    let (database, options) = (entries.find(|path| path.is_dir()).unwrap(), rocksdb::Options::default());
+    let database = entries.find(|path| path.is_dir()).unwrap();
+    let options = rocksdb::Options::default();
     let columns = rocksdb::DB::list_cf(&options, &database).unwrap();
     let db = rocksdb::DB::open_cf(&options, &database, &columns).unwrap();
     let column = db.cf_handle(column).unwrap();
@@ -281,6 +292,7 @@ fn member_with_divergent_history_lease_or_role_reports_corruption() {
         ("leases", b"\x58\x02\0\0\0\0\0\0", b"\x59\x02\0\0\0\0\0\0"),
         ("meta", b"secret", b"public"),
     ];
+
     for (column, from, to) in changes {
         let simulate = move || {
             let mut calm = Calm::begin();
@@ -290,20 +302,25 @@ fn member_with_divergent_history_lease_or_role_reports_corruption() {
                 calm.until("an answer", |_| done.load(Ordering::Relaxed));
             }
             calm.pass(500);
-            let (victim, other) = ((leader + 1) % 3, (leader + 2) % 3);
+
+            let victim = (leader + 1) % 3;
+            let other = (leader + 2) % 3;
             let member = calm.machines[victim].member().unwrap();
             let alarm = Alarm { member: member.id(), kind: AlarmKind::Corrupt };
+
             member.keyspace().make_durable().unwrap();
             calm.machines[victim].crash(Ending::Killed, false).unwrap();
             tamper(&calm.machines[victim].keyspace_dir(), column, from, to);
             calm.machines[victim].start().unwrap();
             calm.until("it is up", |machines| machines[victim].member().is_some());
+
             // Comparisons are rare while nothing is written.
             calm.write(leader);
             let alarms = |machine: &Machine| machine.member().unwrap().keyspace().view().alarms();
             calm.until("an alarm", |machines| !alarms(&machines[other]).is_empty());
             assert_eq!(alarms(&calm.machines[other]), [alarm], "{column}");
         };
+
         thread::spawn(simulate).join().unwrap();
     }
 }

@@ -15,6 +15,7 @@ use xebec_api::internal::Release;
 use xebec_api::{GroupKind, Status, meta};
 
 use super::{Attributes, Operation, Snapshot};
+use crate::config_file::ConfigError;
 use crate::warnings::pod_template;
 use checks::violations;
 use policy::{Level, Policy, Standard};
@@ -65,24 +66,26 @@ impl PodSecurity {
     ///
     /// # Errors
     /// Names the field that is unknown or invalid.
-    pub fn from_configuration(configuration: &Value) -> Result<Self, String> {
-        let configuration: Configuration =
-            xebec_yaml::internal::decode(configuration, "").map_err(|error| error.to_string())?;
+    #[doc(hidden)]
+    pub fn from_document(configuration: &Value) -> Result<Self, ConfigError> {
+        let configuration: Configuration = xebec_yaml::internal::decode(configuration, "")?;
         let version = configuration.api_version.strip_prefix("pod-security.admission.config.k8s.io/");
         if configuration.kind != "PodSecurityConfiguration" || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
-            return Err("expected a PodSecurityConfiguration of pod-security.admission.config.k8s.io/v1".into());
+            return Err(ConfigError::new(
+                "expected a PodSecurityConfiguration of pod-security.admission.config.k8s.io/v1",
+            ));
         }
 
         let settings = configuration.defaults.unwrap_or_default();
         let is_known = |key: &str| matches!(key.strip_suffix("-version").unwrap_or(key), "enforce" | "audit" | "warn");
         if let Some(unknown) = settings.keys().find(|key| !is_known(key)) {
-            return Err(format!("defaults.{unknown}: unknown field"));
+            return Err(ConfigError::at(format!("defaults.{unknown}"), "unknown field"));
         }
 
         let setting = |name: &str| settings.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let (defaults, errors) = Policy::default().overridden(setting);
         match errors.first() {
-            Some((name, why)) => Err(format!("defaults.{name}: {why}")),
+            Some((name, why)) => Err(ConfigError::at(format!("defaults.{name}"), why)),
             None => Ok(Self { defaults, exemptions: configuration.exemptions.unwrap_or_default() }),
         }
     }

@@ -132,7 +132,7 @@ fn the_configuration_sets_defaults_and_exemptions() {
             "defaults": {"enforce": "baseline"}, "exemptions": exemptions});
         let mut bad = pod(json!({"privileged": true}));
         bad["spec"]["runtimeClassName"] = "sandbox".into();
-        admit(&PodSecurity::from_configuration(&configuration).unwrap(), &world(labels), "/pods/", &bad, None).is_ok()
+        admit(&PodSecurity::from_document(&configuration).unwrap(), &world(labels), "/pods/", &bad, None).is_ok()
     };
     assert!(!is_admitted(json!({"usernames": ["bob"]}), &[]));
     assert!(is_admitted(json!({}), &[("enforce", "privileged")]));

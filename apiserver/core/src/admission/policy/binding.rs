@@ -78,6 +78,23 @@ pub enum ParamQuery<'a> {
     Selected(&'a str, LabelSelector),
 }
 
+/// Why a binding yields no params. The policy's failure policy then decides.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ParamError {
+    #[error("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")]
+    NamespaceMissing,
+    #[error("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")]
+    NamespaceForbidden,
+    #[error("one of name or selector must be provided")]
+    NoNameOrSelector,
+    #[error("paramRef.name and paramRef.selector are mutually exclusive")]
+    NameAndSelector,
+    #[error(transparent)]
+    Selector(#[from] xebec_api::selector::Error),
+    #[error("no params found for policy binding with `Deny` parameterNotFoundAction")]
+    NotFound,
+}
+
 impl Binding {
     /// Reads a defaulted binding.
     pub fn parse(binding: &Value) -> Self {
@@ -96,31 +113,27 @@ impl Binding {
     ///
     /// # Errors
     /// The reference does not fit the scope of the param kind or of the request.
-    pub fn param_query<'a>(
+    #[doc(hidden)]
+    pub fn locate_params<'a>(
         &'a self,
         is_namespaced: bool,
         namespace: &'a str,
-    ) -> Result<Option<ParamQuery<'a>>, String> {
+    ) -> Result<Option<ParamQuery<'a>>, ParamError> {
         let Some(reference) = &self.param_ref else { return Ok(None) };
         let namespace = match (is_namespaced, meta::str_at(reference, &["namespace"])) {
             (true, "") if namespace.is_empty() => {
-                return Err(
-                    "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources".into()
-                );
+                return Err(ParamError::NamespaceMissing);
             }
             (true, "") => namespace,
             (true, stated) | (false, stated @ "") => stated,
-            (false, _) => return Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".into()),
+            (false, _) => return Err(ParamError::NamespaceForbidden),
         };
 
         match (meta::str_at(reference, &["name"]), reference.get("selector").filter(|selector| !selector.is_null())) {
-            ("", None) => Err("one of name or selector must be provided".into()),
-            ("", Some(selector)) => match LabelSelector::from_object(selector) {
-                Ok(selector) => Ok(Some(ParamQuery::Selected(namespace, selector))),
-                Err(error) => Err(error.to_string()),
-            },
+            ("", None) => Err(ParamError::NoNameOrSelector),
+            ("", Some(selector)) => Ok(Some(ParamQuery::Selected(namespace, LabelSelector::from_object(selector)?))),
             (name, None) => Ok(Some(ParamQuery::Named(namespace, name))),
-            (_, Some(_)) => Err("paramRef.name and paramRef.selector are mutually exclusive".into()),
+            (_, Some(_)) => Err(ParamError::NameAndSelector),
         }
     }
 
@@ -128,10 +141,11 @@ impl Binding {
     ///
     /// # Errors
     /// There are none, and the action is `Deny`.
-    pub fn check_params_found(&self, count: usize) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_param_count(&self, count: usize) -> Result<(), ParamError> {
         let denies = self.param_ref.as_ref().is_some_and(|reference| reference["parameterNotFoundAction"] == "Deny");
         if count == 0 && denies {
-            return Err("no params found for policy binding with `Deny` parameterNotFoundAction".into());
+            return Err(ParamError::NotFound);
         }
         Ok(())
     }

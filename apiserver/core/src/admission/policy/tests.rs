@@ -49,6 +49,7 @@ fn expressions_are_compiled_when_a_policy_is_written() {
     let validation = |expression: &str| validating(json!({"validations": [{"expression": expression}]}));
     let variables = json!([{"name": "a", "expression": "variables.b"}, {"name": "b", "expression": "1"}]);
     let message = json!([{"expression": "true", "messageExpression": "authorizer.path('/').check('get').reason()"}]);
+
     for (policy, field, detail) in [
         (validation("1 +"), "spec.validations[0].expression", "Syntax error"),
         (validation("'a'"), "spec.validations[0].expression", "must evaluate to bool"),
@@ -73,6 +74,7 @@ fn expressions_are_compiled_when_a_policy_is_written() {
         let errors = expression_errors(&policy);
         assert!(errors[0].field.as_str() == field && errors[0].detail.contains(detail), "{field}: {errors:?}");
     }
+
     assert_eq!(expression_errors(&validation("object.spec.replicas > 1 && namespaceObject.metadata.name != ''")), []);
 }
 
@@ -102,12 +104,15 @@ fn mutations_merge_by_the_schema_and_stop_at_a_failed_test() {
         let policy = Policy::compile(&policy);
         policy.patch(&policy.mutations[0], &inputs(&pod), &AccessDecisions::new()).unwrap()?.apply(&pods, &gvk, &pod)
     };
+
     let containers =
         |fields: &str| format!("Object{{spec: Object.spec{{containers: [Object.spec.containers{{{fields}}}]}}}}");
     let merged = mutate(apply_configuration(&containers("name: 'app', tty: true"))).unwrap();
     assert_eq!(merged["spec"]["containers"], json!([{"name": "app", "image": "i", "tty": true}]));
+
     let error = mutate(apply_configuration(&containers("name: 'app', args: ['a']"))).unwrap_err();
     assert!(error.contains("may not mutate atomic arrays, maps or structs") && error.ends_with(".args"), "{error}");
+
     let guarded = |name: &str, path: &str| {
         json_patch(&format!(
             "[JSONPatch{{op: 'add', path: '/spec/hostname', value: 'h'}}, \

@@ -37,7 +37,8 @@ pub(super) async fn collect_params(
     namespace: &str,
 ) -> Result<Vec<Value>, String> {
     let objects = &request.app.objects;
-    let found = match binding.param_query(served.descriptor.namespaced, namespace)? {
+    let query = binding.locate_params(served.descriptor.namespaced, namespace).map_err(|error| error.to_string())?;
+    let found = match query {
         None => return Ok(vec![Value::Null]),
         Some(ParamQuery::Named(namespace, name)) => {
             objects.get(served, namespace, name).await.map(|found| Vec::from_iter(found.map(|stored| stored.object)))
@@ -46,7 +47,7 @@ pub(super) async fn collect_params(
     };
 
     let params = found.map_err(|status| status.message)?;
-    binding.check_params_found(params.len())?;
+    binding.check_param_count(params.len()).map_err(|error| error.to_string())?;
     Ok(params)
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use xebec_api::{Quantity, meta, quantity::Format, typed::enums::PodPhase};
 
 use super::{Observed, number, ratio};
-use crate::pods;
+use crate::internal::pods;
 
 const NO_RESULT: &str = "the custom metrics API server returned 0 results when we asked for exactly one";
 
@@ -149,6 +149,6 @@ fn of_total(observed: &Observed, target: &MetricTarget, total: f64, current: i32
     }
 
     let ready =
-        observed.pods.iter().filter(|pod| PodPhase::of(pod) == Some(PodPhase::Running) && pods::is_ready(pod)).count();
+        observed.pods.iter().filter(|pod| pod.status.phase == Some(PodPhase::Running) && pods::is_ready(pod)).count();
     Ok((replicas(ratio, ratio * ready as f64), json!({ "value": printed(total) })))
 }

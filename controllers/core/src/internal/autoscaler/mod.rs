@@ -21,18 +21,16 @@ mod ratio;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    autoscaling::v2::{
-        HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec,
-        HorizontalPodAutoscalerStatus, MetricStatus,
-    },
-    core::v1::Pod,
+use k8s_openapi::api::autoscaling::v2::{
+    HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec,
+    HorizontalPodAutoscalerStatus, MetricStatus,
 };
 use serde_json::{Value, json};
 use xebec_api::{
     selector::LabelSelector,
     typed::enums::{ConditionStatus, HpaConditionType},
 };
+use xebec_cached_pod::CachedPod;
 
 use crate::{
     Failure,
@@ -65,7 +63,7 @@ pub struct Observed {
     /// The target's scale, or why it is unavailable.
     pub scale: Result<Scale, String>,
     /// The workload's pods.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// What their containers use, by the pod's UID and the container's name; of pods that are missing, nothing is known.
     pub usage: BTreeMap<String, BTreeMap<String, Usage>>,
     /// What was recommended and done lately.

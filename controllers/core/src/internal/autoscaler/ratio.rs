@@ -5,12 +5,13 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use jiff::Timestamp;
 use k8s_openapi::api::{
     autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler, MetricTarget},
-    core::v1::{Container, Pod, ResourceRequirements},
+    core::v1::{Container, ResourceRequirements},
 };
 use xebec_api::{
     Quantity,
     typed::enums::{ConditionStatus, PodConditionType, PodPhase, is_sidecar},
 };
+use xebec_cached_pod::CachedPod;
 
 use super::{Observed, Unavailable};
 use crate::meta;
@@ -65,7 +66,7 @@ pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str
         }
 
         match observed.usage.get(meta::uid(pod)).and_then(|containers| used(containers, resource, container)) {
-            _ if PodPhase::of(pod) == Some(PodPhase::Pending) => sample.starting.push(name),
+            _ if pod.status.phase == Some(PodPhase::Pending) => sample.starting.push(name),
             None => sample.missing.push(name),
             Some(_) if is_starting(pod, resource, observed.now) => sample.starting.push(name),
             Some(used) => {
@@ -82,7 +83,7 @@ pub(super) fn custom_sample(observed: &Observed, values: &BTreeMap<&str, f64>) -
     for pod in counted_pods(observed) {
         let name = meta::name(pod);
         match values.get(name) {
-            _ if PodPhase::of(pod) == Some(PodPhase::Pending) => sample.starting.push(name.to_owned()),
+            _ if pod.status.phase == Some(PodPhase::Pending) => sample.starting.push(name.to_owned()),
             Some(value) => drop(sample.ready.insert(name.to_owned(), *value)),
             None => sample.missing.push(name.to_owned()),
         }
@@ -90,28 +91,29 @@ pub(super) fn custom_sample(observed: &Observed, values: &BTreeMap<&str, f64>) -
     sample
 }
 
-fn counted_pods(observed: &Observed) -> impl Iterator<Item = &Pod> {
+fn counted_pods(observed: &Observed) -> impl Iterator<Item = &CachedPod> {
     observed
         .pods
         .iter()
         .map(AsRef::as_ref)
-        .filter(|pod| !meta::is_deleting(*pod) && PodPhase::of(pod) != Some(PodPhase::Failed))
+        .filter(|pod| !meta::is_deleting(*pod) && pod.status.phase != Some(PodPhase::Failed))
 }
 
 /// Whether the pod's usage may be that of its start.
-fn is_starting(pod: &Pod, resource: &str, now: Timestamp) -> bool {
+fn is_starting(pod: &CachedPod, resource: &str, now: Timestamp) -> bool {
     if resource != "cpu" {
         return false;
     }
-    let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-    let (Some(started), Some(ready)) = (started, PodConditionType::Ready.find(pod)) else { return true };
+    let (Some(started), Some(ready)) = (pod.status.start_time, pod.condition(PodConditionType::Ready)) else {
+        return true;
+    };
 
-    let changed = ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-    let is_unready = ConditionStatus::False.is(&ready.status);
-    if meta::after_seconds(started.0, CPU_SETTLES_SECONDS) > now {
+    let changed = ready.last_transition_time.unwrap_or(Timestamp::UNIX_EPOCH);
+    let is_unready = ready.status == Some(ConditionStatus::False);
+    if meta::after_seconds(started, CPU_SETTLES_SECONDS) > now {
         is_unready || meta::after_seconds(changed, SAMPLE_SECONDS) > now
     } else {
-        is_unready && meta::after_seconds(started.0, READINESS_DELAY_SECONDS) > changed
+        is_unready && meta::after_seconds(started, READINESS_DELAY_SECONDS) > changed
     }
 }
 
@@ -128,7 +130,7 @@ fn used(containers: &BTreeMap<String, Usage>, resource: &str, container: Option<
 }
 
 /// What the running containers request, in thousandths. Each of them must have a request.
-fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, Unavailable> {
+fn request(pod: &CachedPod, resource: &str, container: Option<&str>) -> Result<f64, Unavailable> {
     let of = |resources: &Option<ResourceRequirements>| milli(&resources.as_ref()?.requests.as_ref()?.get(resource)?.0);
     let pod_name = meta::name(pod);
     let required = |Container { name, resources, .. }: &Container| {
@@ -136,7 +138,7 @@ fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, Un
             .ok_or_else(|| Unavailable(format!("missing request for {resource} in container {name} of Pod {pod_name}")))
     };
 
-    let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
+    let spec = &pod.spec;
     let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
     let mut running = spec.containers.iter().chain(sidecars);
     match (container, of(&spec.resources)) {

@@ -9,7 +9,7 @@ fn at(seconds: i64) -> Timestamp {
     Timestamp::from_second(1_800_000_000 + seconds).unwrap()
 }
 
-fn pod(name: &str, ready: bool) -> Arc<Pod> {
+fn pod(name: &str, ready: bool) -> Arc<CachedPod> {
     let status = if ready { "True" } else { "False" };
     let pod = json!({
         "metadata": {"name": name, "namespace": "n", "uid": name},
@@ -211,7 +211,7 @@ fn only_running_containers_of_pods_that_have_been_ready_count() {
         (json!([]), -60, ready("True", -5), None),
     ] {
         let mut observed = observed(json!({}), &[Some(400.0)]);
-        let mut pod = json!(observed.pods[0]);
+        let mut pod = json!({"metadata": observed.pods[0].metadata, "spec": *observed.pods[0].spec});
         pod["spec"]["initContainers"] = init;
         pod["status"] = json!({"phase": "Running", "startTime": at(started), "conditions": conditions});
         observed.pods = vec![crate::testing::parse(pod.clone())];

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::{apps::v1::DaemonSet, core::v1::Pod};
+use k8s_openapi::api::apps::v1::DaemonSet;
+use xebec_cached_pod::CachedPod;
 
 use crate::meta;
 
@@ -39,12 +40,12 @@ impl Backoff {
     }
 
     /// How long a failed pod has to stay. A retry of the last deletion does not wait.
-    pub(super) fn remaining(&self, node: &str, pod: &Pod, now: Timestamp) -> Option<Duration> {
+    pub(super) fn remaining(&self, node: &str, pod: &CachedPod, now: Timestamp) -> Option<Duration> {
         let last = self.by_node.get(node).filter(|last| last.pod_uid != meta::uid(pod))?;
         meta::until(now, meta::after_seconds(last.at, last.delay_seconds))
     }
 
-    pub(super) fn record(&mut self, node: &str, pod: &Pod, now: Timestamp) {
+    pub(super) fn record(&mut self, node: &str, pod: &CachedPod, now: Timestamp) {
         let delay_seconds = match self.by_node.get(node) {
             Some(last) if last.pod_uid == meta::uid(pod) => return,
             Some(last) => (2 * last.delay_seconds).min(DELAY_SECONDS_MAX),

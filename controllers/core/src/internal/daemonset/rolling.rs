@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::apps::v1::RollingUpdateDaemonSet;
 
 use super::{Changes, Plan, wants};
-use crate::{internal::deployment::resolve_percent, meta, replicaset::count};
+use crate::{
+    internal::{deployment::resolve_percent, replicaset::count},
+    meta,
+};
 
 impl<'a> Plan<'a> {
     fn rolls(&self) -> bool {

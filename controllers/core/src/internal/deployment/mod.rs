@@ -21,16 +21,14 @@ mod status;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    apps::v1::{Deployment, ReplicaSet},
-    core::v1::Pod,
-};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use xebec_cached_pod::CachedPod;
 
 pub use revision::{DESIRED_REPLICAS, MAX_REPLICAS, REVISION, template_hash};
 use rollout::Rollout;
 pub(crate) use rollout::resolve_percent;
 
-use crate::{Failure, action::Action, claim::claim, meta, pods, selector};
+use crate::{Failure, action::Action, claim::claim, meta, selector};
 
 /// What a Deployment's reconciliation sees.
 #[derive(Debug)]
@@ -40,7 +38,7 @@ pub struct Observed {
     /// ReplicaSets in its namespace that it controls, and orphans.
     pub replica_sets: Vec<Arc<ReplicaSet>>,
     /// Pods of those ReplicaSets, which `Recreate` waits for.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
@@ -112,7 +110,7 @@ pub fn waits_for_pods(deployment: &Deployment) -> bool {
 }
 
 /// `strategy: Recreate`: the new ReplicaSet is scaled up only after all old pods have terminated.
-fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<Pod>]) {
+fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<CachedPod>]) {
     rollout.settle_revisions(false);
     if rollout.stop_old() {
         return;
@@ -121,7 +119,7 @@ fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<Pod>]) {
     let new = rollout.new_uid().map(str::to_owned);
     let old_runs = all.iter().any(|pod| {
         // A terminating pod keeps its owner when it is relabelled.
-        !pods::is_terminated(pod)
+        !pod.is_terminated()
             && selector::matches(&rollout.spec.selector, pod.metadata.labels.as_ref())
             && meta::controller_of(&pod.metadata)
                 .is_some_and(|owner| rollout.owns(&owner.uid) && Some(&owner.uid) != new.as_ref())

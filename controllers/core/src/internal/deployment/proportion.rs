@@ -2,7 +2,7 @@ use super::{
     revision::{self, DESIRED_REPLICAS, MAX_REPLICAS},
     rollout::Rollout,
 };
-use crate::replicaset::saturated;
+use crate::internal::replicaset::saturated;
 
 impl Rollout<'_> {
     /// Scales in the middle of a rollout, so that the risk stays as it was: every ReplicaSet in use gets its share

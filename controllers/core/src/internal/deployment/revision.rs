@@ -10,7 +10,7 @@ use k8s_openapi::{
 use sha2::{Digest, Sha256};
 use xebec_api::Quantity;
 
-use crate::{meta, pods::NAME_BYTES_MAX};
+use crate::{internal::pods::NAME_BYTES_MAX, meta};
 
 /// Annotation of the revision a ReplicaSet is, and a Deployment is at.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";

@@ -1,3 +1,12 @@
+//! One step of a rollout, computed on a working copy of the Deployment's ReplicaSets.
+//!
+//! The ReplicaSet with the present template is the new one, and all others are old. In a rolling update, the new one
+//! grows only while the total stays within `replicas + maxSurge`. The old ones shrink oldest first. They lose their
+//! unavailable pods first, and available ones only while `replicas - maxUnavailable` remain.
+//!
+//! The end of the step turns the copy's differences into actions, so a ReplicaSet that was scaled twice is written
+//! once. ReplicaSets come first, then Events, deletions of old revisions, and the Deployment's status.
+
 use std::sync::Arc;
 
 use k8s_openapi::{
@@ -12,8 +21,8 @@ use super::{
 };
 use crate::{
     action::{Action, DeleteOptions, Propagation, Target},
+    internal::replicaset::{Replicating, saturated},
     meta,
-    replicaset::{Replicating, saturated},
 };
 
 /// A ReplicaSet as cached and as this step leaves it.

@@ -5,13 +5,16 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::replicaset::{self, Replicating};
+use crate::internal::{
+    pods,
+    replicaset::{self, Replicating},
+};
 
 /// A small cluster in which the two reconcilers run against each other in any order.
 struct World {
     deployment: Deployment,
     sets: BTreeMap<String, ReplicaSet>,
-    pods: BTreeMap<String, Pod>,
+    pods: BTreeMap<String, CachedPod>,
     serial: u64,
     now: Timestamp,
     events: Vec<String>,
@@ -80,7 +83,7 @@ impl World {
         }
         let pod = self.pods.get_mut(&waiting[which % waiting.len()]).unwrap();
         let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
-        pod.status = Some(serde_json::from_value(status).unwrap());
+        pod.status = (&serde_json::from_value::<k8s_openapi::api::core::v1::PodStatus>(status).unwrap()).into();
         1
     }
 
@@ -99,7 +102,7 @@ impl World {
                     assert!(self.sets.insert(target.name, set).is_none(), "created twice");
                 }
                 Action::Create { body, .. } => {
-                    let mut pod: Pod = serde_json::from_value(body).unwrap();
+                    let mut pod: CachedPod = serde_json::from_value(body).unwrap();
                     let name = format!("pod-{}", self.serial);
                     pod.metadata.name = Some(name.clone());
                     pod.metadata.uid = Some(name.clone());
@@ -258,7 +261,7 @@ fn recreate_never_mixes_two_templates() {
     for choice in 0..200 {
         world.step(choice);
         let images: std::collections::BTreeSet<_> =
-            world.pods.values().map(|pod| pod.spec.as_ref().unwrap().containers[0].image.clone()).collect();
+            world.pods.values().map(|pod| pod.spec.containers[0].image.clone()).collect();
         assert!(images.len() <= 1, "{images:?}");
     }
     world.settle();

@@ -20,22 +20,17 @@ use std::{
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::{
-        core::v1::Pod,
-        resource::v1::{Device, DeviceRequestAllocationResult, DeviceToleration, ResourceClaim, ResourceSlice},
-    },
+    api::resource::v1::{Device, DeviceRequestAllocationResult, DeviceToleration, ResourceClaim, ResourceSlice},
     apimachinery::pkg::apis::meta::v1::Time,
 };
 use serde_json::json;
 use xebec_api::typed::enums::PodConditionType;
+use xebec_cached_pod::CachedPod;
 
 pub use rule_status::{RuleObserved, STATUS_PERIOD, Tally, needs_status, report};
 
-use super::{
-    later_kinds::DeviceTaintRule,
-    node::{patch_pod_status, with_disruption},
-};
-use crate::{Action, meta, pods, resource_claim::reservations};
+use super::{later_kinds::DeviceTaintRule, node::patch_pod_status, pod_conditions::with_disruption};
+use crate::{Action, internal::resource_claim::reservations, meta};
 
 const NO_EXECUTE: &str = "NoExecute";
 const EVICTION_REASON: &str = "DeletionByDeviceTaintManager";
@@ -45,7 +40,7 @@ const EVENT_REASON: &str = "DeviceTaintManagerEviction";
 #[derive(Debug)]
 pub struct Observed {
     /// The pod, as cached.
-    pub pod: Arc<Pod>,
+    pub pod: Arc<CachedPod>,
     /// The claims that it names.
     pub claims: Vec<Arc<ResourceClaim>>,
     /// All slices of the pools that those have devices of.
@@ -154,8 +149,8 @@ fn published(slices: &[Arc<ResourceSlice>]) -> Vec<(DeviceId<'_>, &Device, &Reso
 }
 
 /// Whether a pod holds the devices of a claim that it names, and can still be evicted.
-fn holds(pod: &Pod, claim: &ResourceClaim) -> bool {
-    !pods::node_name(pod).is_empty()
+fn holds(pod: &CachedPod, claim: &ResourceClaim) -> bool {
+    pod.is_bound()
         && !meta::is_deleting(pod)
         && reservations::reserving_pods(claim).any(|consumer| consumer.uid == meta::uid(pod))
 }
@@ -163,7 +158,7 @@ fn holds(pod: &Pod, claim: &ResourceClaim) -> bool {
 /// `None` if no taint evicts the pod.
 #[must_use]
 pub fn eviction(observed: &Observed) -> Option<Eviction> {
-    let node = pods::node_name(&observed.pod);
+    let node = observed.pod.node_name.as_str();
     let mut of_slices: HashMap<DeviceId<'_>, Vec<(Taint<'_>, &ResourceSlice)>> = HashMap::new();
     for (id, device, slice) in published(&observed.slices) {
         if slice.spec.node_name.as_deref().is_some_and(|own| own != node) {
@@ -207,14 +202,14 @@ pub fn eviction(observed: &Observed) -> Option<Eviction> {
 
 /// Evicts a pod once no time is `left`.
 #[must_use]
-pub fn evict(pod: &Pod, left: Duration, now: Timestamp) -> Vec<Action> {
+pub fn evict(pod: &CachedPod, left: Duration, now: Timestamp) -> Vec<Action> {
     if !left.is_zero() {
         return vec![Action::Wake { after: left }];
     }
 
     let mut actions = Vec::new();
-    let target = PodConditionType::DisruptionTarget.find_true(pod);
-    if target.and_then(|target| target.reason.as_deref()) != Some(EVICTION_REASON) {
+    let target = pod.true_condition(PodConditionType::DisruptionTarget);
+    if target.is_none_or(|target| &*target.reason != EVICTION_REASON) {
         let message = "Device Taint manager: deleting due to NoExecute taint";
         let conditions = with_disruption(pod, now, EVICTION_REASON, message);
         actions.push(patch_pod_status(pod, json!({ "conditions": conditions })));
@@ -226,6 +221,6 @@ pub fn evict(pod: &Pod, left: Duration, now: Timestamp) -> Vec<Action> {
 
 /// The Event for a pod that was waiting for its eviction, and may now stay.
 #[must_use]
-pub fn cancel(pod: &Pod) -> Option<Action> {
+pub fn cancel(pod: &CachedPod) -> Option<Action> {
     (!meta::is_deleting(pod)).then(|| Action::normal(pod, EVENT_REASON, "Cancelling deletion".to_owned()))
 }

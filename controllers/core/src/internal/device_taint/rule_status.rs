@@ -11,14 +11,12 @@ use std::{
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::{
-        core::v1::Pod,
-        resource::v1::{ResourceClaim, ResourceSlice},
-    },
+    api::resource::v1::{ResourceClaim, ResourceSlice},
     apimachinery::pkg::apis::meta::v1::Condition,
 };
 use serde_json::json;
 use xebec_api::typed::enums::ConditionStatus;
+use xebec_cached_pod::CachedPod;
 
 use super::{NO_EXECUTE, Taint, allocated, holds, identity, published, selects};
 use crate::{Action, Target, internal::later_kinds::DeviceTaintRule, meta};
@@ -34,7 +32,7 @@ pub struct RuleObserved {
     /// The rule, as cached.
     pub rule: Arc<DeviceTaintRule>,
     /// At least the claims that it selects a device of, each with the pods that name it.
-    pub claims: Vec<(Arc<ResourceClaim>, Vec<Arc<Pod>>)>,
+    pub claims: Vec<(Arc<ResourceClaim>, Vec<Arc<CachedPod>>)>,
     /// At least all slices of the pools that it selects.
     pub slices: Vec<Arc<ResourceSlice>>,
     /// The current time; the core reads no clock.
@@ -51,7 +49,7 @@ pub struct Tally {
 
 impl Tally {
     /// Notes that a pod is being deleted. That may be refused, and then be tried again.
-    pub fn request(&mut self, pod: &Pod) {
+    pub fn request(&mut self, pod: &CachedPod) {
         self.requested.insert(meta::uid(pod).to_owned());
     }
 }

@@ -13,7 +13,7 @@ fn taint(effect: &str) -> Value {
     json!({ "key": "broken", "value": "yes", "effect": effect, "timeAdded": ADDED })
 }
 
-fn pod() -> Arc<Pod> {
+fn pod() -> Arc<CachedPod> {
     parse(json!({ "metadata": { "name": "p", "namespace": "a", "uid": "p" }, "spec": { "nodeName": "n" } }))
 }
 
@@ -114,13 +114,17 @@ fn a_pod_that_is_due_is_marked_once_and_deleted() {
     let marking = "event DeviceTaintManagerEviction: Marking for deletion";
     assert_eq!(printed(&actions), ["patch pods a/p status", marking, "delete pods a/p"]);
 
-    let marked =
-        Pod { status: serde_json::from_value(written(&actions)["status"].clone()).unwrap(), ..(*pod()).clone() };
+    let status = parse::<CachedPod>(written(&actions).clone()).status.clone();
+    let marked = CachedPod { status, ..(*pod()).clone() };
     assert_eq!(printed(&evict(&marked, Duration::ZERO, at(0))), ["delete pods a/p"]);
 }
 
 /// The rule after its report, if there is one.
-fn reported(rule: &Arc<DeviceTaintRule>, users: Vec<Arc<Pod>>, tally: &mut Tally) -> Option<Arc<DeviceTaintRule>> {
+fn reported(
+    rule: &Arc<DeviceTaintRule>,
+    users: Vec<Arc<CachedPod>>,
+    tally: &mut Tally,
+) -> Option<Arc<DeviceTaintRule>> {
     let claims = vec![(claim(&json!([])), users)];
     let observed = RuleObserved { rule: Arc::clone(rule), claims, slices: vec![slice(1, &json!([]))], now: at(200) };
 

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType, PodPhase};
+use xebec_cached_pod::{CachedPod, ContainerState, ContainerStatus};
 
 use super::{counts::PodCounts, is_tracked};
 use crate::meta;
@@ -33,7 +33,7 @@ impl Backoff {
         let mut failures: BTreeMap<String, Timestamp> = self.failures.drain(..).collect();
         // An excess pod loses its finalizer before it is deleted, and is no failure.
         for pod in counts.owned.iter().filter(|pod| is_tracked(pod) || !meta::is_deleting(&***pod)) {
-            if PodPhase::of(pod) == Some(PodPhase::Succeeded) {
+            if pod.status.phase == Some(PodPhase::Succeeded) {
                 self.last_success = self.last_success.max(Some(ended_at(pod)));
             } else if counts.has_failed(pod) {
                 failures.entry(meta::uid(&**pod).to_owned()).or_insert_with(|| ended_at(pod));
@@ -58,10 +58,11 @@ pub(super) fn delay(now: Timestamp, failed_at: Timestamp, earlier: usize) -> Opt
 }
 
 /// When the pod's last container exited. Failing that: when it became unready, was deleted, or was created.
-pub(super) fn ended_at(pod: &Pod) -> Timestamp {
+pub(super) fn ended_at(pod: &CachedPod) -> Timestamp {
     let unready = || {
-        let ready = PodConditionType::Ready.find(pod).filter(|ready| ConditionStatus::False.is(&ready.status))?;
-        Some(ready.last_transition_time.as_ref()?.0)
+        let ready =
+            pod.condition(PodConditionType::Ready).filter(|ready| ready.status == Some(ConditionStatus::False))?;
+        ready.last_transition_time
     };
     let deleted = || {
         let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
@@ -70,10 +71,11 @@ pub(super) fn ended_at(pod: &Pod) -> Timestamp {
     last_exit(pod).or_else(unready).or_else(deleted).unwrap_or_else(|| meta::created(pod))
 }
 
-fn last_exit(pod: &Pod) -> Option<Timestamp> {
-    let status = pod.status.as_ref()?;
-    let exit =
-        |container: &ContainerStatus| Some(container.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref()?.0);
-    let containers = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+fn last_exit(pod: &CachedPod) -> Option<Timestamp> {
+    let exit = |container: &ContainerStatus| match container.state {
+        ContainerState::Terminated { finished_at, .. } => finished_at,
+        _ => None,
+    };
+    let containers = pod.status.containers.iter().chain(&pod.status.init_containers);
     containers.map(exit).collect::<Option<Vec<_>>>()?.into_iter().max()
 }

@@ -5,11 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::{
-    batch::v1::{Job, JobSpec, UncountedTerminatedPods},
-    core::v1::Pod,
-};
+use k8s_openapi::api::batch::v1::{Job, JobSpec, UncountedTerminatedPods};
 use xebec_api::typed::enums::PodPhase;
+use xebec_cached_pod::CachedPod;
 
 use super::{
     INDEX,
@@ -19,7 +17,7 @@ use super::{
     is_tracked,
     policy::{self, PolicyAction},
 };
-use crate::{meta, pods};
+use crate::{internal::pods, meta};
 
 /// How often pods of an index have failed before this one.
 pub(crate) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
@@ -32,7 +30,7 @@ const UNCOUNTED_MAX: usize = 500;
 pub(super) struct PodCounts<'a> {
     pub(super) job: &'a Job,
     pub(super) spec: &'a JobSpec,
-    pub(super) owned: &'a [Arc<Pod>],
+    pub(super) owned: &'a [Arc<CachedPod>],
     /// Pods whose finalizer has been removed.
     pub(super) succeeded: i32,
     pub(super) failed: i32,
@@ -45,12 +43,12 @@ pub(super) struct PodCounts<'a> {
     pub(super) completed: Indexes,
     pub(super) failed_indexes: Indexes,
     /// With `backoffLimitPerIndex`: the failed pod of each index that is kept until a replacement has its failure count.
-    pub(super) unreplaced: BTreeMap<i32, &'a Arc<Pod>>,
-    pub(super) to_untrack: Vec<&'a Arc<Pod>>,
+    pub(super) unreplaced: BTreeMap<i32, &'a Arc<CachedPod>>,
+    pub(super) to_untrack: Vec<&'a Arc<CachedPod>>,
 }
 
 impl<'a> PodCounts<'a> {
-    pub(super) fn of(job: &'a Job, spec: &'a JobSpec, owned: &'a [Arc<Pod>]) -> Self {
+    pub(super) fn of(job: &'a Job, spec: &'a JobSpec, owned: &'a [Arc<CachedPod>]) -> Self {
         let status = job.status.clone().unwrap_or_default();
         let indexes = |text: Option<&str>| Indexes::parse(text.unwrap_or_default(), spec.completions.unwrap_or(0));
         let mut counts = Self {
@@ -104,14 +102,14 @@ impl<'a> PodCounts<'a> {
         }
     }
 
-    fn count_new(&mut self, pod: &Pod) {
+    fn count_new(&mut self, pod: &CachedPod) {
         if !self.is_new(pod) {
             return;
         }
 
         // The API rejects an index that is in both sets.
         let index = self.index_of(pod).filter(|index| !self.is_finished(*index));
-        if PodPhase::of(pod) == Some(PodPhase::Succeeded) {
+        if pod.status.phase == Some(PodPhase::Succeeded) {
             self.tracked_succeeded += 1;
             self.completed.extend(index);
         } else if self.has_failed(pod) && self.verdict(pod) != PolicyAction::Ignore {
@@ -124,7 +122,7 @@ impl<'a> PodCounts<'a> {
         }
     }
 
-    fn find_unreplaced(&self) -> BTreeMap<i32, &'a Arc<Pod>> {
+    fn find_unreplaced(&self) -> BTreeMap<i32, &'a Arc<CachedPod>> {
         let owned = self.owned;
         let active: BTreeSet<i32> =
             owned.iter().filter(|pod| pods::is_active(pod)).filter_map(|pod| self.index_of(pod)).collect();
@@ -149,7 +147,7 @@ impl<'a> PodCounts<'a> {
         let releases_all = end.is_some() || meta::is_deleting(self.job);
         let owned = self.owned;
         for pod in owned.iter().filter(|pod| is_tracked(pod)) {
-            let succeeded = PodPhase::of(pod) == Some(PodPhase::Succeeded);
+            let succeeded = pod.status.phase == Some(PodPhase::Succeeded);
             let failed = !succeeded && (self.has_failed(pod) || end.is_some_and(|end| end.failed));
             let unreplaced = self.index_of(pod).and_then(|index| self.unreplaced.get(&index));
             let is_kept = unreplaced.is_some_and(|last| last.metadata.uid == pod.metadata.uid);
@@ -174,7 +172,7 @@ impl<'a> PodCounts<'a> {
     }
 
     /// Whether a tracked pod has yet to be recorded. In an Indexed Job, a pod without a valid index never is.
-    fn is_new(&self, pod: &Pod) -> bool {
+    fn is_new(&self, pod: &CachedPod) -> bool {
         !self.recorded.contains(meta::uid(pod)) && (!self.is_indexed() || self.index_of(pod).is_some())
     }
 
@@ -187,7 +185,7 @@ impl<'a> PodCounts<'a> {
     }
 
     /// The pod's completion index, if the Job has that index.
-    pub(super) fn index_of(&self, pod: &Pod) -> Option<i32> {
+    pub(super) fn index_of(&self, pod: &CachedPod) -> Option<i32> {
         let index: i32 = meta::annotation(pod, INDEX)?.parse().ok()?;
         (self.is_indexed() && (0..self.spec.completions?).contains(&index)).then_some(index)
     }
@@ -199,12 +197,12 @@ impl<'a> PodCounts<'a> {
 
     /// A deleted pod counts at once where it is replaced at once: it may never get to report its end.
     /// One that is deleted with its Job does not, even if the garbage collector reaches it before its finalizer is removed.
-    pub(super) fn has_failed(&self, pod: &Pod) -> bool {
+    pub(super) fn has_failed(&self, pod: &CachedPod) -> bool {
         let gone = meta::is_deleting(pod) && !self.waits_for_ends() && !meta::is_deleting(self.job);
-        PodPhase::of(pod) == Some(PodPhase::Failed) || gone && PodPhase::of(pod) != Some(PodPhase::Succeeded)
+        pod.status.phase == Some(PodPhase::Failed) || gone && pod.status.phase != Some(PodPhase::Succeeded)
     }
 
-    pub(super) fn verdict(&self, pod: &Pod) -> PolicyAction {
+    pub(super) fn verdict(&self, pod: &CachedPod) -> PolicyAction {
         policy::evaluate(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
@@ -218,12 +216,12 @@ impl<'a> PodCounts<'a> {
 }
 
 /// The count in an annotation; 0 if it is missing or invalid.
-pub(super) fn annotated_count(pod: &Pod, annotation: &str) -> i32 {
+pub(super) fn annotated_count(pod: &CachedPod, annotation: &str) -> i32 {
     meta::annotation(pod, annotation).and_then(|count| count.parse::<i32>().ok()).unwrap_or(0).max(0)
 }
 
 /// How many pods of the same index failed before this one, ignored failures included.
-pub(super) fn earlier_attempts(pod: &Pod) -> usize {
+pub(super) fn earlier_attempts(pod: &CachedPod) -> usize {
     let attempts = annotated_count(pod, INDEX_FAILURES).saturating_add(annotated_count(pod, INDEX_IGNORED_FAILURES));
     usize::try_from(attempts).unwrap_or(0)
 }

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::{
-    batch::v1::{Job, JobCondition, JobStatus},
-    core::v1::Pod,
-};
+use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use xebec_api::internal::Features;
 use xebec_api::typed::enums::{ConditionStatus, JobConditionType, PodPhase, RestartPolicy};
+use xebec_cached_pod::CachedPod;
 
 use super::{
     Observed,
     counts::PodCounts,
     policy::{self, PolicyAction},
 };
-use crate::{action::Action, meta, pods, replicaset::count};
+use crate::{
+    action::Action,
+    internal::{pods, replicaset::count},
+    meta,
+};
 
 /// `backoffLimit` of a Job that sets none.
 const BACKOFF_LIMIT: i32 = 6;
@@ -33,7 +35,7 @@ impl End {
 }
 
 impl PodCounts<'_> {
-    pub(super) fn end(&self, observed: &Observed, active: &[Arc<Pod>]) -> Option<End> {
+    pub(super) fn end(&self, observed: &Observed, active: &[Arc<CachedPod>]) -> Option<End> {
         self.decided().or_else(|| self.failure(observed)).or_else(|| self.success(active))
     }
 
@@ -96,16 +98,13 @@ impl PodCounts<'_> {
         }
 
         let running =
-            self.owned.iter().filter(|pod| matches!(PodPhase::of(pod), Some(PodPhase::Pending | PodPhase::Running)));
-        let statuses = running.filter_map(|pod| pod.status.as_ref());
-        let containers = statuses.flat_map(|status| {
-            status.container_statuses.iter().flatten().chain(status.init_container_statuses.iter().flatten())
-        });
+            self.owned.iter().filter(|pod| matches!(pod.status.phase, Some(PodPhase::Pending | PodPhase::Running)));
+        let containers = running.flat_map(|pod| pod.status.containers.iter().chain(&pod.status.init_containers));
         let restarts: i32 = containers.map(|container| container.restart_count).fold(0, i32::saturating_add);
         restarts > 0 && restarts >= limit
     }
 
-    fn success(&self, active: &[Arc<Pod>]) -> Option<End> {
+    fn success(&self, active: &[Arc<CachedPod>]) -> Option<End> {
         if let Some(message) = policy::success(self.spec, &self.completed) {
             return Some(End::new(false, "SuccessPolicy", message));
         }
@@ -121,7 +120,7 @@ impl PodCounts<'_> {
         self.spec.suspend == Some(true)
     }
 
-    pub(super) fn status(&self, observed: &Observed, end: Option<&End>, active: &[Arc<Pod>]) -> JobStatus {
+    pub(super) fn status(&self, observed: &Observed, end: Option<&End>, active: &[Arc<CachedPod>]) -> JobStatus {
         let before = self.job.status.clone().unwrap_or_default();
         let now = meta::wire_time(observed.now);
         let positive = |n: i32| Some(n).filter(|n| *n > 0);
@@ -142,7 +141,7 @@ impl PodCounts<'_> {
             });
         };
 
-        let going = self.owned.iter().filter(|pod| meta::is_deleting(&***pod) && !pods::is_terminated(pod)).count();
+        let going = self.owned.iter().filter(|pod| meta::is_deleting(&***pod) && !pod.is_terminated()).count();
         // The terminal condition is set only when every terminated pod is counted and none is running.
         let settled = self.recorded.is_empty() && self.to_untrack.is_empty() && active.is_empty() && going == 0;
 

@@ -3,15 +3,19 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use xebec_api::typed::enums::{PodConditionType, PodPhase};
+use xebec_cached_pod::CachedPod;
 
 use super::{counts::PodCounts, delete, untrack};
-use crate::{action::Action, batch::Batch, meta, pods};
+use crate::{action::Action, batch::Batch, meta};
 
 impl PodCounts<'_> {
     /// Keeps the `wanted` pods that have come furthest; in an Indexed Job, at most one for each valid index.
-    pub(super) fn delete_excess(&self, active: &[Arc<Pod>], wanted: usize) -> Vec<Action> {
+    pub(super) fn delete_excess(&self, active: &[Arc<CachedPod>], wanted: usize) -> Vec<Action> {
+        if active.len() <= wanted && !self.is_indexed() {
+            return Vec::new();
+        }
+
         let mut ranked = active.to_vec();
         ranked.sort_by_cached_key(|pod| progress(pod));
 
@@ -32,17 +36,15 @@ impl PodCounts<'_> {
 }
 
 /// Upstream's `ActivePods` order. Unlike a ReplicaSet's, it compares exact times and ignores the deletion cost.
-fn progress(pod: &Pod) -> impl Ord + use<> {
-    let phase: u8 = match PodPhase::of(pod) {
+fn progress(pod: &CachedPod) -> impl Ord + use<> {
+    let phase: u8 = match pod.status.phase {
         Some(PodPhase::Running) => 2,
         Some(PodPhase::Unknown) => 1,
         _ => 0,
     };
-    let ready = PodConditionType::Ready.find_true(pod);
-    let ready_since = ready.map(|ready| ready.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0));
-    let most =
-        |list: &Option<Vec<ContainerStatus>>| list.iter().flatten().map(|one| one.restart_count).fold(0, i32::max);
-    let restarts = pod.status.as_ref().map_or(0, |status| most(&status.container_statuses));
+    let ready = pod.true_condition(PodConditionType::Ready);
+    let ready_since = ready.map(|ready| ready.last_transition_time.unwrap_or(Timestamp::MAX));
+    let restarts = pod.status.containers.iter().map(|container| container.restart_count).fold(0, i32::max);
 
-    (!pods::node_name(pod).is_empty(), phase, ready_since.map(Reverse), Reverse(restarts), Reverse(meta::created(pod)))
+    (pod.is_bound(), phase, ready_since.map(Reverse), Reverse(restarts), Reverse(meta::created(pod)))
 }

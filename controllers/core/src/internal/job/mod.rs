@@ -26,22 +26,21 @@ mod start;
 use std::{collections::BTreeMap, sync::Arc};
 
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    batch::v1::{Job, JobCondition, JobSpec},
-    core::v1::Pod,
-};
+use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec};
 use serde_json::json;
 use xebec_api::{
     internal::Release,
     typed::enums::{ConditionStatus, JobConditionType},
 };
+use xebec_cached_pod::CachedPod;
 
 pub(crate) use self::counts::INDEX_FAILURES;
 use crate::{
     Failure,
     action::{Action, DeleteOptions, Propagation, Target},
     claim::{Claim, claim},
-    meta, pods, protection,
+    internal::{pods, protection},
+    meta,
 };
 pub use backoff::Backoff;
 use counts::PodCounts;
@@ -55,7 +54,7 @@ pub struct Observed {
     /// The Job to reconcile, as cached.
     pub job: Arc<Job>,
     /// Pods in its namespace that it controls, and orphans.
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: Vec<Arc<CachedPod>>,
     /// The API server's Kubernetes version. It matters only while [`is_being_suspended`].
     pub release: Release,
     /// Why the last attempt failed.
@@ -86,7 +85,7 @@ pub fn reconcile(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
         return track_adopted(claimed);
     }
 
-    let active: Vec<Arc<Pod>> = claimed.owned.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
+    let active: Vec<Arc<CachedPod>> = claimed.owned.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
     let mut counts = PodCounts::of(job, spec, &claimed.owned);
     let end = counts.end(observed, &active);
     counts.record(end.as_ref());
@@ -117,9 +116,9 @@ pub fn reconcile(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
 }
 
 /// The claim's actions. Each adoption also adds the finalizer, without which the pod would not be counted.
-fn track_adopted(mut claimed: Claim<Pod>) -> Vec<Action> {
+fn track_adopted(mut claimed: Claim<CachedPod>) -> Vec<Action> {
     let untracked = claimed.owned.iter().filter(|pod| !is_tracked(pod));
-    let untracked: BTreeMap<&str, &Arc<Pod>> = untracked.map(|pod| (meta::name(&**pod), pod)).collect();
+    let untracked: BTreeMap<&str, &Arc<CachedPod>> = untracked.map(|pod| (meta::name(&**pod), pod)).collect();
 
     for action in &mut claimed.actions {
         if let Action::Patch { target, body, .. } = action
@@ -158,23 +157,23 @@ fn is_managed_elsewhere(job: &Job) -> bool {
 
 /// Whether the pod has the finalizer that keeps it until its Job has counted it.
 #[must_use]
-pub fn is_tracked(pod: &Pod) -> bool {
+pub fn is_tracked(pod: &CachedPod) -> bool {
     meta::has_finalizer(pod, TRACKING)
 }
 
 /// Removes the finalizer from pods that no Job will count: they were orphaned or released, or their Job is gone. `job`
 /// is the Job with the name in their owner reference.
 #[must_use]
-pub fn release<'p>(job: Option<&Job>, pods: impl IntoIterator<Item = &'p Arc<Pod>>) -> Vec<Action> {
-    let is_orphan = |pod: &&Arc<Pod>| job.is_none_or(|job| !meta::is_controlled_by(&***pod, job));
+pub fn release<'p>(job: Option<&Job>, pods: impl IntoIterator<Item = &'p Arc<CachedPod>>) -> Vec<Action> {
+    let is_orphan = |pod: &&Arc<CachedPod>| job.is_none_or(|job| !meta::is_controlled_by(&***pod, job));
     pods.into_iter().filter(is_orphan).filter_map(|pod| untrack(pod)).collect()
 }
 
-fn untrack(pod: &Pod) -> Option<Action> {
+fn untrack(pod: &CachedPod) -> Option<Action> {
     is_tracked(pod).then(|| protection::set_finalizer(pod, TRACKING, false))
 }
 
-fn delete(job: &Job, pod: &Pod) -> [Action; 2] {
+fn delete(job: &Job, pod: &CachedPod) -> [Action; 2] {
     [Action::delete(pod), Action::normal(job, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)))]
 }
 
@@ -215,7 +214,7 @@ mod tests {
             body["spec"][key] = value.clone();
         }
         let mut job: Job = serde_json::from_value(body).unwrap();
-        let mut pods: Vec<Pod> = Vec::new();
+        let mut pods: Vec<CachedPod> = Vec::new();
         let mut made = 0;
         let mut phases = phases.iter();
         let mut now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
@@ -232,7 +231,7 @@ mod tests {
                 match action {
                     Action::Create { body, .. } => {
                         made += 1;
-                        let mut pod: Pod = serde_json::from_value(body).unwrap();
+                        let mut pod: CachedPod = serde_json::from_value(body).unwrap();
                         pod.metadata.name = Some(format!("p{made}"));
                         pod.metadata.uid = Some(format!("p{made}"));
                         pods.push(pod);
@@ -251,10 +250,10 @@ mod tests {
                     _ => {}
                 }
             }
-            if let Some(pod) = pods.iter_mut().find(|pod| !pods::is_terminated(pod))
+            if let Some(pod) = pods.iter_mut().find(|pod| !pod.is_terminated())
                 && let Some(phase) = phases.next()
             {
-                pod.status = Some(serde_json::from_value(json!({ "phase": phase })).unwrap());
+                pod.status.phase = xebec_api::typed::enums::PodPhase::parse(phase);
             }
         }
         (job, made)
@@ -333,7 +332,7 @@ mod tests {
         use crate::testing::{parse, written};
         let job: Arc<Job> = parse(json!({ "metadata": { "name": "j", "namespace": "a", "uid": "j" },
             "spec": { "selector": { "matchLabels": { "job": "j" } }, "template": {} } }));
-        let pod = |owners: &[&Job], finalizers: &[&str]| -> Arc<Pod> {
+        let pod = |owners: &[&Job], finalizers: &[&str]| -> Arc<CachedPod> {
             let owners: Vec<_> = owners.iter().map(|job| meta::controller_reference(*job)).collect();
             parse(
                 json!({ "metadata": { "labels": { "job": "j" }, "ownerReferences": owners, "finalizers": finalizers } }),

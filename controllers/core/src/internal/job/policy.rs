@@ -1,9 +1,9 @@
 //! `podFailurePolicy` and `successPolicy`: what single pods and indexes mean for the whole Job.
 
-use k8s_openapi::api::{
-    batch::v1::{JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule},
-    core::v1::Pod,
+use k8s_openapi::api::batch::v1::{
+    JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule,
 };
+use xebec_cached_pod::{CachedPod, ContainerState};
 
 use super::indexes::Indexes;
 use crate::meta;
@@ -22,7 +22,7 @@ pub(super) enum PolicyAction {
 }
 
 /// The verdict of the first rule that matches.
-pub(super) fn evaluate(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PolicyAction {
+pub(super) fn evaluate(policy: Option<&PodFailurePolicy>, pod: &CachedPod) -> PolicyAction {
     let rules = policy.iter().flat_map(|policy| &policy.rules).enumerate();
     let matched = rules.filter_map(|(index, rule)| Some((index, rule, cause(rule, pod)?))).next();
     let Some((index, rule, cause)) = matched else { return PolicyAction::Count };
@@ -35,28 +35,29 @@ pub(super) fn evaluate(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PolicyAc
 }
 
 /// The message for the exit code or condition of the pod that the rule matches, if any.
-fn cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
+fn cause(rule: &PodFailurePolicyRule, pod: &CachedPod) -> Option<String> {
     let namespace = meta::namespace(pod);
     let name = meta::name(pod);
-    let status = pod.status.as_ref()?;
+    let status = &pod.status;
     if let Some(wanted) = &rule.on_exit_codes {
-        let lists = [&status.container_statuses, &status.init_container_statuses];
-        return lists.into_iter().flatten().flatten().find_map(|container| {
-            let code = container.state.as_ref()?.terminated.as_ref()?.exit_code;
+        return status.containers.iter().chain(&status.init_containers).find_map(|container| {
+            let ContainerState::Terminated { exit_code: code, .. } = container.state else { return None };
             let named = wanted.container_name.as_ref().is_none_or(|name| *name == container.name);
             let text = format!("Container {} for pod {namespace}/{name} failed with exit code {code}", container.name);
             (code != 0 && named && has_code(wanted, code)).then_some(text)
         });
     }
 
-    let conditions = status.conditions.iter().flatten();
     let wanted = |type_: &str, status: &str| {
         rule.on_pod_conditions
             .iter()
             .flatten()
             .any(|pattern| pattern.type_ == type_ && pattern.status.as_deref().unwrap_or("True") == status)
     };
-    let found = conditions.into_iter().find(|condition| wanted(&condition.type_, &condition.status))?;
+    let found = status
+        .conditions
+        .iter()
+        .find(|condition| condition.status.is_some_and(|status| wanted(&condition.type_, status.as_str())))?;
     Some(format!("Pod {namespace}/{name} has condition {}", found.type_))
 }
 

@@ -24,7 +24,7 @@ fn observed(mut spec: Value, pods: &[&str]) -> Observed {
             "creationTimestamp": format!("1970-01-01T00:00:0{number}Z"),
             "deletionTimestamp": (phase == "Deleted").then_some(NOW),
         });
-        parse::<Pod>(json!({ "metadata": metadata, "status": { "phase": phase.replace("Deleted", "Running") } }))
+        parse::<CachedPod>(json!({ "metadata": metadata, "status": { "phase": phase.replace("Deleted", "Running") } }))
     };
     let pods = pods.iter().enumerate().map(pod).collect();
     Observed { job, pods, release: Release::OLDEST, failure: None, now: NOW.parse().unwrap() }
@@ -107,7 +107,7 @@ fn a_replacement_has_its_index_and_the_ignored_failures() {
     let rules = json!([{ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget" }] }]);
     let spec = indexed(1, json!({ "backoffLimitPerIndex": 0, "podFailurePolicy": { "rules": rules } }));
     let mut observed = observed(spec, &["Failed 0"]);
-    let mut failed = json!(observed.pods[0]);
+    let mut failed = json!({ "metadata": observed.pods[0].metadata, "status": { "phase": "Failed" } });
     failed["status"]["conditions"] = json!([{ "type": "DisruptionTarget", "status": "True" }]);
     observed.pods = vec![parse(failed)];
     observed.now = meta::after_seconds(observed.now, 60);

@@ -4,22 +4,27 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
+use xebec_cached_pod::CachedPod;
 
 use super::{
     INDEX, Observed, TRACKING,
     backoff::{self, Backoff},
     counts::{INDEX_FAILURES, INDEX_IGNORED_FAILURES, PodCounts, annotated_count, earlier_attempts},
-    is_tracked,
     policy::PolicyAction,
 };
-use crate::{action::Action, batch::Batch, meta, pods, replicaset::count};
+use crate::{
+    action::Action,
+    batch::Batch,
+    internal::{pods, replicaset::count},
+    meta,
+};
 
 /// The length at which the API server cuts a `generateName`.
 const NAME_PREFIX_BYTES_MAX: usize = 58;
 
 impl PodCounts<'_> {
     /// Deletes excess pods, or creates the missing ones once the back-off has passed.
-    pub(super) fn run(&self, observed: &Observed, active: &[Arc<Pod>], backoff: &Backoff) -> Vec<Action> {
+    pub(super) fn run(&self, observed: &Observed, active: &[Arc<CachedPod>], backoff: &Backoff) -> Vec<Action> {
         if self.is_suspended() {
             return self.delete_excess(active, 0);
         }
@@ -64,12 +69,12 @@ impl PodCounts<'_> {
 
     /// Terminating pods that are replaced only once they have terminated.
     fn held_by_ending(&self) -> usize {
-        let going = |pod: &&Arc<Pod>| meta::is_deleting(&***pod) && !pods::is_terminated(pod);
+        let going = |pod: &&Arc<CachedPod>| meta::is_deleting(&***pod) && !pod.is_terminated();
         if self.waits_for_ends() { self.owned.iter().filter(going).count() } else { 0 }
     }
 
-    fn next_indexes(&self, observed: &Observed, active: &[Arc<Pod>], missing: usize) -> Vec<Action> {
-        let going = self.owned.iter().filter(|pod| self.waits_for_ends() && !pods::is_terminated(pod));
+    fn next_indexes(&self, observed: &Observed, active: &[Arc<CachedPod>], missing: usize) -> Vec<Action> {
+        let going = self.owned.iter().filter(|pod| self.waits_for_ends() && !pod.is_terminated());
         let mut taken = self.completed.union(&self.failed_indexes);
         taken.extend(active.iter().chain(going).filter_map(|pod| self.index_of(pod)));
 
@@ -93,7 +98,7 @@ impl PodCounts<'_> {
 
     fn pod(&self) -> Pod {
         let mut pod = pods::from_template(&self.spec.template, self.job);
-        if !is_tracked(&pod) {
+        if !meta::has_finalizer(&pod, TRACKING) {
             pod.metadata.finalizers.get_or_insert_default().push(TRACKING.to_owned());
         }
         pod

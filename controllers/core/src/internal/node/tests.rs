@@ -16,7 +16,7 @@ fn node(ready: &str, taints: Value) -> Arc<Node> {
     Arc::new(serde_json::from_value(body).unwrap())
 }
 
-fn pod(tolerations: Value) -> Arc<Pod> {
+fn pod(tolerations: Value) -> Arc<CachedPod> {
     let body = json!({
         "metadata": { "name": "p", "namespace": "a", "uid": "p" },
         "spec": { "nodeName": "n1", "containers": [], "tolerations": tolerations },

@@ -137,8 +137,9 @@ impl Csi {
             || !info.supported_versions.iter().any(|version| version.trim_start_matches('v').starts_with("1."))
         {
             return Err(io::Error::other(format!(
-                "only CSI 1.x is supported, not {} {:?}",
-                info.r#type, info.supported_versions
+                "only CSI 1.x is supported, not {} {}",
+                info.r#type,
+                info.supported_versions.join(", ")
             )));
         }
 

@@ -26,6 +26,7 @@ async fn only_the_two_required_conditions_decide_readiness() {
 async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_status() {
     let slices = "/n.slice/n-besteffort.slice/n-besteffort-podp.slice";
     let plain = "/n/besteffort/podp";
+
     for (reported, flag, verbose, expected) in [
         (Some(CgroupDriver::Systemd), Some(Driver::Cgroupfs), false, slices),
         (Some(CgroupDriver::Cgroupfs), None, true, plain),
@@ -39,6 +40,7 @@ async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_sta
         machine.state.lock().verbose_config =
             json!({"containerd": {"defaultRuntimeName": "crun", "runtimes": runtimes}}).to_string();
         fs::write(machine.path("cgroup.controllers"), "").unwrap();
+
         let cgroups = CgroupOptions {
             mount: machine.path(""),
             systemd_root: None,
@@ -48,6 +50,7 @@ async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_sta
             systemctl: "true".into(),
         };
         machine.start_with(Settings { cgroups: Some(cgroups), ..machine.settings() }).run(&pod("p", json!({}))).await;
+
         assert_eq!(machine.sandbox("p").linux.unwrap().cgroup_parent, expected);
     }
 }

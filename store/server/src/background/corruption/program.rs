@@ -27,7 +27,8 @@ pub(super) fn own_name() -> Result<&'static str, &'static io::Error> {
 }
 
 fn hash(file: impl io::Read) -> io::Result<String> {
-    let (mut file, mut sum) = (BufReader::with_capacity(READ_BYTES, file), Context::new(&SHA256));
+    let mut file = BufReader::with_capacity(READ_BYTES, file);
+    let mut sum = Context::new(&SHA256);
     loop {
         let read = file.fill_buf()?;
         if read.is_empty() {

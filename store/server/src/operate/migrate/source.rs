@@ -36,7 +36,8 @@ pub(super) struct Source {
 impl Source {
     pub async fn reach(client: ClientFlags) -> Result<Source, OperateError> {
         let (endpoint, connection) = client.connect().await?;
-        let (unchanged_until, began) = (revision(&endpoint, &connection).await?, Instant::now());
+        let unchanged_until = revision(&endpoint, &connection).await?;
+        let began = Instant::now();
         Ok(Source { client: ClientFlags { endpoints: vec![endpoint], ..client }, unchanged_until, began })
     }
 
@@ -53,10 +54,12 @@ impl Source {
         if now <= self.unchanged_until {
             return Ok(None);
         }
+
         let untold = |reason: &str| {
             let since = self.unchanged_until;
             OperateError::Plain(format!("failed to read the changes of {endpoint} since revision {since}: {reason}"))
         };
+
         let create = WatchCreateRequest {
             key: Bytes::from_static(EVERYTHING),
             range_end: Bytes::from_static(EVERYTHING),
@@ -67,9 +70,11 @@ impl Source {
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         // Keep the request stream open, or the response stream ends.
         let requests = stream::iter([request]).chain(stream::pending());
+
         let mut client = WatchClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answers = client.watch(requests).await;
         let mut answers = answers.map_err(|status| refused(&endpoint, status))?.into_inner();
+
         let mut seen = self.unchanged_until;
         while seen < now {
             let answer = timeout(PATIENCE, answers.message()).await.map_err(|_| untold("timed out"))?;
@@ -79,12 +84,14 @@ impl Source {
                 let is_compacted = answer.compact_revision > 0;
                 return Err(untold(if is_compacted { "the revision was compacted" } else { &answer.cancel_reason }));
             }
+
             if let Some(write) = answer.events.iter().find_map(write) {
                 return Ok(Some(write));
             }
             let last = answer.events.last().and_then(|event| event.kv.as_ref());
             seen = last.map_or(seen, |kv| kv.mod_revision);
         }
+
         self.unchanged_until = seen;
         Ok(None)
     }

@@ -42,6 +42,7 @@ async fn a_certificate_names_its_user_unless_a_token_does() {
     for name in ["ann", "root", "stranger"] {
         issue(&authority, dir.path(), name, Usage::Client);
     }
+
     let port = free_ports(1)[0];
     let file = |flag: &str, name: &str| format!("--{flag}={}", dir.path().join(name).display());
     let flags = [
@@ -55,6 +56,7 @@ async fn a_certificate_names_its_user_unless_a_token_does() {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let cluster = Cluster::with_flags(1, &flags);
     set_up(&cluster).await;
+
     let with = |name: &str, token: Option<&str>| Client {
         channel: channel(dir.path(), port, name),
         bearer: Bearer(token.map(str::to_owned)),
@@ -64,13 +66,16 @@ async fn a_certificate_names_its_user_unless_a_token_does() {
     assert_eq!(refusal(with("stranger", None).get("a/1").await), denied());
     with("root", None).put("conf").await.unwrap();
     with("root", None).add_user("cert-only", true).await.unwrap();
+
     // A token takes precedence over a certificate.
     let token = login(&cluster, 0, "ann").await.unwrap();
     assert_eq!(refusal(with("root", Some(&token)).put("conf").await), denied());
+
     // What comes through the JSON gateway comes with the gateway's certificate.
     let mut through = tonic::Request::new(crate::processes::get(b"a/1"));
     through.metadata_mut().insert("grpcgateway-accept", "*/*".parse().unwrap());
     assert_eq!(refusal(with("ann", None).kv().range(through).await), nobody());
+
     // Without TLS there is no certificate.
     assert_eq!(refusal(Client::new(&cluster, 0, None).get("a/1").await), nobody());
 }

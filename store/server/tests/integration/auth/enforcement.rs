@@ -80,6 +80,7 @@ async fn kv_call(client: &Client, name: &str) -> Result<(), Status> {
     let mut kv = client.kv();
     let txn = |compare, success| TxnRequest { compare, success, failure: Vec::new() };
     let key = name.rsplit(' ').next().unwrap().as_bytes();
+
     match name {
         "Range all" => kv.range(all()).await.map(|_| ()),
         "DeleteRange all" => {
@@ -141,6 +142,7 @@ async fn call(client: &Client, name: &str) -> Result<(), Status> {
     let mut maintenance = client.maintenance();
     let mut auth = client.auth();
     let alarm = |action: AlarmAction| AlarmRequest { action: action.into(), member_id: 0, alarm: 1 };
+
     match name {
         "Compact" => client.kv().compact(CompactionRequest { revision: 1, physical: false }).await.map(|_| ()),
         "MemberList" => members.member_list(MemberListRequest { linearizable: true }).await.map(|_| ()),
@@ -172,8 +174,10 @@ async fn call(client: &Client, name: &str) -> Result<(), Status> {
 async fn every_call_is_authorized() {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
-    let (root, ann) = (login(&cluster, 0, "root").await.unwrap(), login(&cluster, 0, "ann").await.unwrap());
+    let root = login(&cluster, 0, "root").await.unwrap();
+    let ann = login(&cluster, 0, "ann").await.unwrap();
     let callers = [None, Some(&ann), Some(&root)].map(|token| Client::new(&cluster, 0, token.map(String::as_str)));
+
     let is_refusal = |refused: &Option<(Code, String)>| *refused == nobody() || *refused == denied();
     let mut wrong = Vec::new();
     for (name, whom) in CALLS {
@@ -192,6 +196,7 @@ async fn every_call_is_authorized() {
             wrong.push(format!("{name} is for {whom:?}: nobody {by_nobody:?}, ann {by_ann:?}, root {by_root:?}"));
         }
     }
+
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
@@ -224,9 +229,11 @@ async fn watch_is_authorized_at_creation_only() {
     cluster.ready(0).await;
     let mut before = Watching::of(&Client::new(&cluster, 0, None)).await;
     assert!(before.create("a/1").await.created);
+
     set_up(&cluster).await;
     let root = Client::new(&cluster, 0, Some(&login(&cluster, 0, "root").await.unwrap()));
     let ann = Client::new(&cluster, 0, Some(&login(&cluster, 0, "ann").await.unwrap()));
+
     let refused = [
         (
             Client::new(&cluster, 0, None),
@@ -245,13 +252,16 @@ async fn watch_is_authorized_at_creation_only() {
         assert_eq!((response.watch_id, response.created, response.canceled), (-1, true, true));
         assert_eq!(response.cancel_reason, reason);
     }
+
     let mut watching = Watching::of(&ann).await;
     let created = watching.create("a/1").await;
     assert!(created.created && !created.canceled);
+
     root.revoke("ann", "app").await.unwrap();
     root.put("a/1").await.unwrap();
     root.auth().auth_disable(AuthDisableRequest {}).await.unwrap();
     Client::new(&cluster, 0, None).put("a/1").await.unwrap();
+
     for watching in [&mut before, &mut watching] {
         let mut events = 0;
         while events < 2 {
@@ -266,10 +276,12 @@ async fn lease_needs_the_permissions_of_its_keys() {
     set_up(&cluster).await;
     let root = Client::new(&cluster, 0, Some(&login(&cluster, 0, "root").await.unwrap()));
     let ann = Client::new(&cluster, 0, Some(&login(&cluster, 0, "ann").await.unwrap()));
+
     let id = ann.lease().lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap().into_inner().id;
     let leased = |key: &str| PutRequest { lease: id, ..put(key.as_bytes(), b"v") };
     ann.kv().put(leased("a/1")).await.unwrap();
     assert_eq!(keep_alive(&ann, id).await.unwrap(), 60);
+
     root.kv().put(leased("secret")).await.unwrap();
     let life = |keys| LeaseTimeToLiveRequest { id, keys };
     assert_eq!(refusal(keep_alive(&ann, id).await), denied());
@@ -277,8 +289,10 @@ async fn lease_needs_the_permissions_of_its_keys() {
     assert_eq!(refusal(ann.lease().lease_leases(LeaseLeasesRequest {}).await), denied());
     assert_eq!(refusal(ann.lease().lease_revoke(LeaseRevokeRequest { id }).await), denied());
     assert_eq!(refusal(ann.kv().put(leased("a/2")).await), denied());
+
     // Without keys, any authenticated user may read the remaining TTL.
     assert_eq!(ann.lease().lease_time_to_live(life(false)).await.unwrap().into_inner().granted_ttl, 60);
+
     let seen = root.lease().lease_time_to_live(life(true)).await.unwrap().into_inner();
     assert_eq!(seen.keys, ["a/1", "secret"]);
     root.lease().lease_revoke(LeaseRevokeRequest { id }).await.unwrap();

@@ -15,6 +15,7 @@ use crate::{
 async fn tokens_and_revocations_apply_immediately_on_every_member() {
     let cluster = Cluster::with_flags(3, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
+
     for issuer in 0..3 {
         ready(&cluster, issuer).await;
         let token = login(&cluster, issuer, "ann").await.unwrap();
@@ -28,15 +29,18 @@ async fn tokens_and_revocations_apply_immediately_on_every_member() {
             assert_eq!(refusal(ann.put("conf").await), denied(), "at {number}");
         }
     }
+
     for number in 0..3 {
         let root = Client::new(&cluster, number, Some(&login(&cluster, number, "root").await.unwrap()));
         let token = login(&cluster, (number + 1) % 3, "ann").await.unwrap();
+
         root.revoke("ann", "app").await.unwrap();
         for other in 0..3 {
             let ann = Client::new(&cluster, other, Some(&token));
             assert_eq!(refusal(ann.put("a/1").await), denied(), "revoked at {number}, written at {other}");
             assert_eq!(refusal(ann.get("a/1").await), denied(), "revoked at {number}, read at {other}");
         }
+
         root.grant("ann", "app").await.unwrap();
         for other in 0..3 {
             Client::new(&cluster, other, Some(&token)).get("a/1").await.unwrap();
@@ -66,6 +70,7 @@ async fn users_and_tokens_survive_a_leader_change_and_a_full_restart() {
     let mut cluster = Cluster::with_flags(3, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
     let token = login(&cluster, 0, "ann").await.unwrap();
+
     (0..3).for_each(|number| cluster.kill(number));
     (0..3).for_each(|number| cluster.start(number));
     for number in 0..3 {
@@ -73,6 +78,7 @@ async fn users_and_tokens_survive_a_leader_change_and_a_full_restart() {
         Client::new(&cluster, number, Some(&token)).put("a/1").await.unwrap();
         assert_eq!(refusal(Client::new(&cluster, number, None).put("a/1").await), nobody());
     }
+
     // A new password ends the old tokens; a deleted user has none at all.
     let root = Client::new(&cluster, 1, Some(&login(&cluster, 1, "root").await.unwrap()));
     let change = AuthUserChangePasswordRequest { name: "ann".into(), password: "new".into(), ..Default::default() };
@@ -82,16 +88,19 @@ async fn users_and_tokens_survive_a_leader_change_and_a_full_restart() {
     }
     let failed = "etcdserver: authentication failed, invalid user ID or password";
     assert_eq!(refusal(login(&cluster, 2, "ann").await), Some((Code::InvalidArgument, failed.into())));
+
     let request = AuthenticateRequest { name: "ann".into(), password: "new".into() };
     let token = AuthClient::new(cluster.channel(2)).authenticate(request).await.unwrap().into_inner().token;
     root.auth().user_delete(AuthUserDeleteRequest { name: "ann".into() }).await.unwrap();
     assert_eq!(refusal(Client::new(&cluster, 0, Some(&token)).get("a/1").await), bad_token());
+
     let status = |number| {
         let mut auth = AuthClient::new(cluster.channel(number));
         async move { auth.auth_status(AuthStatusRequest {}).await.unwrap().into_inner() }
     };
     let before = status(0).await;
     assert_eq!((before.enabled, status(2).await.auth_revision), (true, before.auth_revision));
+
     root.auth().auth_disable(AuthDisableRequest {}).await.unwrap();
     for number in 0..3 {
         let after = status(number).await;
@@ -99,6 +108,7 @@ async fn users_and_tokens_survive_a_leader_change_and_a_full_restart() {
         // With authentication disabled, old tokens are ignored.
         Client::new(&cluster, number, Some(&token)).put("anything").await.unwrap();
     }
+
     for number in 0..3 {
         let log = cluster.log(number);
         assert!(!log.contains("rootpw") && !log.contains("annpw") && !log.contains(&token), "{log}");

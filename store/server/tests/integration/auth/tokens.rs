@@ -16,10 +16,12 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_simple_token_lives_while_it_is_used_and_no_longer() {
     const TTL: Duration = Duration::from_secs(3);
+
     let cluster = Cluster::with_flags(3, &["--bcrypt-cost=4", "--auth-token-ttl=3"]);
     set_up(&cluster).await;
     let used = login(&cluster, 0, "ann").await.unwrap();
     let unused = login(&cluster, 0, "ann").await.unwrap();
+
     let began = Instant::now();
     // In use at other members than the one that gave it out.
     let mut uses = interval(TTL / 10);
@@ -29,10 +31,12 @@ async fn a_simple_token_lives_while_it_is_used_and_no_longer() {
         }
         uses.tick().await;
     }
+
     for number in 0..3 {
         assert_eq!(refusal(Client::new(&cluster, number, Some(&unused)).get("a/1").await), bad_token());
         Client::new(&cluster, number, Some(&used)).get("a/1").await.unwrap();
     }
+
     assert_eq!(refusal(Client::new(&cluster, 1, Some("never")).get("a/1").await), bad_token());
     assert_eq!(refusal(Client::new(&cluster, 1, Some("")).get("a/1").await), bad_token());
 }
@@ -45,6 +49,7 @@ async fn signed_tokens_carry_user_revision_and_expiry() {
     let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=20s", secret.display());
     let cluster = Cluster::with_flags(3, &["--bcrypt-cost=4", &flag]);
     set_up(&cluster).await;
+
     let token = login(&cluster, 0, "ann").await.unwrap();
     assert_eq!(token.split('.').count(), 3);
     for number in 0..3 {
@@ -56,6 +61,7 @@ async fn signed_tokens_carry_user_revision_and_expiry() {
         assert_eq!(refusal(Client::new(&cluster, number, Some(&forged)).get("a/1").await), bad_token());
         assert_eq!(refusal(Client::new(&cluster, number, None).get("a/1").await), nobody());
     }
+
     // Any change to users or roles makes earlier tokens stale; for admins only the role is checked.
     let root = Client::new(&cluster, 1, Some(&login(&cluster, 1, "root").await.unwrap()));
     for role in ["one", "two"] {
@@ -66,9 +72,11 @@ async fn signed_tokens_carry_user_revision_and_expiry() {
         let ann = Client::new(&cluster, number, Some(&token));
         assert_eq!((refusal(ann.put("a/1").await), refusal(ann.get("a/1").await)), (old_revision(), old_revision()));
     }
+
     let token = login(&cluster, 2, "ann").await.unwrap();
     let ann = Client::new(&cluster, 0, Some(&token));
     ann.put("a/1").await.unwrap();
+
     // Use does not prolong it.
     let ended = wait_for("the end of a signed token", || async { ann.get("a/1").await.err() }).await;
     assert_eq!(refusal::<()>(Err(ended)), bad_token());

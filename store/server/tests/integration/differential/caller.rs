@@ -87,7 +87,8 @@ impl Caller {
     /// The same on another connection, unauthenticated.
     pub fn on(&self, channel: Channel) -> Caller {
         let Caller { etcd, member, aliases, .. } = self;
-        let (member, aliases) = (member.clone(), aliases.clone());
+        let member = member.clone();
+        let aliases = aliases.clone();
         Caller { channel, etcd: *etcd, token: None, member, revision: 0, aliases, record: Vec::new() }
     }
 

@@ -49,6 +49,7 @@ impl Learners {
             Who::Learner => self.last,
             Who::Nobody => NOBODY,
         };
+
         match step {
             MemberStep::AddLearner => {
                 let request = MemberAddRequest { peer_ur_ls: vec![self.url()], is_learner: true };
@@ -69,6 +70,7 @@ impl Learners {
                 caller.call(MoveLeaderRequest { target_id: id(who) }).await;
             }
         }
+
         caller.last()
     }
 

@@ -81,6 +81,7 @@ impl Pair {
             player::play(&self.etcd, self.version, turns, base),
             player::play(&self.xebec, self.version, turns, base)
         );
+
         let end = Turn { number: turns.len(), client: 0, step: Step::Settle };
         let outcomes = theirs.outcomes.iter().zip(&ours.outcomes);
         for (index, (turn, (theirs, ours))) in turns.iter().chain([&end]).zip(outcomes).enumerate() {
@@ -92,6 +93,7 @@ impl Pair {
                 return Some(Difference { turns: (index + 1).min(turns.len()), text });
             }
         }
+
         let mut events = theirs.journal.iter().zip(&ours.journal);
         if let Some((theirs, ours)) = events.find(|(theirs, ours)| theirs != ours) {
             return Some(Difference {
@@ -99,7 +101,9 @@ impl Pair {
                 text: format!("an event\n  etcd:  {theirs}\n  Xebec: {ours}"),
             });
         }
-        let (theirs, ours) = (theirs.journal.len(), ours.journal.len());
+
+        let theirs = theirs.journal.len();
+        let ours = ours.journal.len();
         let text = || format!("etcd had {theirs} events, Xebec {ours}");
         (theirs != ours).then(|| Difference { turns: turns.len(), text: text() })
     }
@@ -148,18 +152,22 @@ async fn random_sequences_match_etcd() {
     if !crate::differential::server::has_etcd() {
         return;
     }
+
     let replayed = number_from("XEBEC_DIFFERENTIAL_SEED");
     let seconds = number_from("XEBEC_DIFFERENTIAL_SECONDS").unwrap_or(SECONDS_DEFAULT);
     let (first, sequences, seconds, pairs) = match replayed {
         Some(seed) => (seed, 1, 0, 1),
         None => (FIRST_SEED, SEQUENCES_MIN, seconds, PAIRS),
     };
+
     let pairs = join_all((0..pairs).map(|_| Pair::start(&["--bcrypt-cost=4"]))).await;
     let (major, minor) = pairs[0].version;
     println!("etcd {major}.{minor}: {}", server::etcd_binary().display());
+
     let deadline = Instant::now() + Duration::from_secs(seconds);
     let seeds = Seeds { next: Cell::new(first), end: first + sequences, deadline };
     let played = try_join_all(pairs.iter().map(|pair| play(pair, &seeds))).await;
+
     if let Err(Found { pair, seed, turns, difference }) = played {
         println!("seed {seed}: {}", difference.text);
         let (shortest, difference) = shrink::shrink(pair, turns, difference).await;
@@ -169,5 +177,6 @@ async fn random_sequences_match_etcd() {
             script(&shortest)
         );
     }
+
     println!("{} sequences of {STEPS} steps, no difference", seeds.next.get() - first);
 }

@@ -113,15 +113,18 @@ pub async fn play(server: &Server, etcd: (u32, u32), turns: &[Turn], base: i64) 
         queues: Queues::default(),
         learners: Learners::new(base),
     };
+
     let everything =
         WatchCreateRequest { key: vec![0].into(), range_end: vec![0].into(), prev_kv: true, ..Default::default() };
     player.journal.create(everything, base).await;
+
     let mut outcomes = Vec::new();
     for turn in turns {
         let outcome = player.take(turn).await;
         let served = player.queues.served(&mut player.callers[ROOT]).await;
         outcomes.push(outcome + &served);
     }
+
     player.queues.leave(&player.callers[ROOT]).await;
     outcomes.push(player.settle().await);
     let journal = player.events().await.unwrap_or_default();
@@ -132,6 +135,7 @@ impl Player {
     async fn take(&mut self, turn: &Turn) -> String {
         let caller = &mut self.callers[turn.client];
         let mut keys = kv(&caller.channel);
+
         match turn.step.at(self.base) {
             Step::Range(request) => shown(keys.range(caller.signed(request)).await, |response| &mut response.header),
             Step::Put(request) => shown(keys.put(caller.signed(request)).await, |response| &mut response.header),

@@ -100,6 +100,7 @@ impl Queues {
     pub async fn play(&mut self, caller: &mut Caller, step: QueueStep) -> String {
         let mut locks = LockClient::new(caller.channel.clone());
         let mut elections = ElectionClient::new(caller.channel.clone());
+
         match step {
             QueueStep::Lock { lease } => {
                 let request = LockRequest { name: LOCK.into(), lease };
@@ -125,6 +126,7 @@ impl Queues {
                 caller.note("Observe", first(observed).await);
             }
         }
+
         caller.last()
     }
 
@@ -141,6 +143,7 @@ impl Queues {
             // Two calls would share one place, and the first that gives up takes it from the other.
             return "stands there already".into();
         }
+
         let mut answer = tokio::spawn(call);
         let behind = async {
             let asked: &Caller = caller;
@@ -151,6 +154,7 @@ impl Queues {
             })
             .await
         };
+
         let place = tokio::select! {
             answered = &mut answer => Err(answered.unwrap()),
             place = behind => Ok(place),

@@ -19,18 +19,21 @@ pub async fn clear(channel: &Channel) {
         disable.metadata_mut().insert("token", signed_in.into_inner().token.parse().unwrap());
         auth.auth_disable(disable).await.unwrap();
     }
+
     for name in auth.user_list(AuthUserListRequest {}).await.unwrap().into_inner().users {
         auth.user_delete(AuthUserDeleteRequest { name }).await.unwrap();
     }
     for role in auth.role_list(AuthRoleListRequest {}).await.unwrap().into_inner().roles {
         auth.role_delete(AuthRoleDeleteRequest { role }).await.unwrap();
     }
+
     let mut maintenance = MaintenanceClient::new(channel.clone());
     for raised in maintenance.alarm(AlarmRequest::default()).await.unwrap().into_inner().alarms {
         let action = AlarmAction::Deactivate.into();
         let request = AlarmRequest { action, member_id: raised.member_id, alarm: raised.alarm };
         maintenance.alarm(request).await.unwrap();
     }
+
     let mut members = ClusterClient::new(channel.clone());
     let listed = members.member_list(MemberListRequest { linearizable: true }).await.unwrap().into_inner().members;
     for learner in listed.iter().filter(|member| member.is_learner) {

@@ -80,12 +80,14 @@ async fn large_revisions(server: &Server) -> Vec<(usize, bool)> {
     };
     let mut in_parts = watch(server, request(true)).await;
     let mut whole = watch(server, request(false)).await;
+
     let mut kv = kv(server);
     let sizes = [1, 500_000, 500_000, 400_000, 100];
     let op = |(number, size): (usize, &usize)| RequestOp {
         request: Some(Request::RequestPut(put(&format!("part{number}"), *size))),
     };
     let txn = TxnRequest { success: sizes.iter().enumerate().map(op).collect(), ..Default::default() };
+
     let mut found = Vec::new();
     for _ in 0..2 {
         kv.txn(txn.clone()).await.unwrap();
@@ -95,6 +97,7 @@ async fn large_revisions(server: &Server) -> Vec<(usize, bool)> {
             left -= part.events.len();
             found.push((part.events.len(), part.fragment));
         }
+
         let response = whole.message().await.unwrap().unwrap();
         found.push((response.events.len(), response.fragment));
     }
@@ -106,21 +109,26 @@ async fn a_lease_that_runs_out(server: &Server) -> Vec<String> {
     let mut leases = LeaseClient::new(server.channels[0].clone());
     let granted = leases.lease_grant(LeaseGrantRequest { id: 77, ttl: 1 }).await.unwrap().into_inner();
     let mut found = vec![format!("granted {}", granted.ttl)];
+
     let request = WatchCreateRequest { key: "on".into(), range_end: "oz".into(), prev_kv: true, ..Default::default() };
     let mut responses = watch(server, request).await;
+
     for key in ["on/b", "on/a", "on/c"] {
         kv(server).put(PutRequest { lease: 77, ..put(key, 1) }).await.unwrap();
     }
     kv(server).put(put("on/c", 2)).await.unwrap();
+
     let mut deletions = 0;
     while deletions < 2 {
         let response = responses.message().await.unwrap().unwrap();
         deletions += response.events.iter().filter(|event| event.r#type == 1).count();
         found.push(format!("{:?} {:?}", response.header.unwrap().revision, response.events));
     }
+
     let life = LeaseTimeToLiveRequest { id: 77, keys: true };
     let life = leases.lease_time_to_live(life).await.unwrap().into_inner();
     found.push(format!("{} {} {:?}", life.ttl, life.granted_ttl, life.keys));
+
     let late = kv(server).put(PutRequest { lease: 77, ..put("late", 1) }).await;
     found.push(format!("{:?}", outcome(&late)));
     found

@@ -56,7 +56,8 @@ pub fn etcds(size: usize, more_flags: &[&str]) -> Cluster {
 
 /// Starts an etcd in the place of a member of ours, with the flags that [`Cluster::start_with`] gives.
 pub fn start_etcd(cluster: &mut Cluster, number: usize, flags: &[String]) {
-    let (client, peer) = (cluster.client_url(number), cluster.peer_url(number));
+    let client = cluster.client_url(number);
+    let peer = cluster.peer_url(number);
     // Where the cluster looks for it.
     let log = File::create(cluster.dir.path().join(format!("m{number}.log"))).unwrap();
     let child = Command::new(etcd_binary())

@@ -13,6 +13,7 @@ pub async fn shrink(pair: &Pair, mut turns: Vec<Turn>, mut difference: Differenc
     watches::be_brief();
     let deadline = Instant::now() + TIME_MAX;
     turns.truncate(difference.turns);
+
     let mut part = turns.len().div_ceil(2);
     loop {
         let mut start = 0;
@@ -28,6 +29,7 @@ pub async fn shrink(pair: &Pair, mut turns: Vec<Turn>, mut difference: Differenc
                 None => start = end,
             }
         }
+
         if Instant::now() >= deadline || (part == 1 && turns.len() == before) {
             return (turns, difference);
         }

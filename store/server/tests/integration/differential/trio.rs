@@ -161,7 +161,8 @@ impl Trio {
     /// From the first to the second, who leads from then on.
     async fn hand_over(&mut self) {
         self.callers[0].call(put(b"a", b"v")).await;
-        let (first, second) = (self.id(0), self.id(1));
+        let first = self.id(0);
+        let second = self.id(1);
         for target_id in [NOBODY, second] {
             self.callers[2].call(MoveLeaderRequest { target_id }).await;
         }
@@ -180,15 +181,18 @@ impl Trio {
         let request = MemberAddRequest { peer_ur_ls: vec![self.cluster.peer_url(LEARNER)], is_learner: true };
         // Asked of the leader, which then knows for certain that there is a learner to promote.
         self.callers[1].call_past(UNHEALTHY, request).await;
+
         // Who joins asks any of them for the members.
         self.agree(VOTERS, |members| members.len() == VOTERS + 1).await;
         self.meet(etcd).await;
         self.compare_lists(VOTERS).await;
+
         // It has not started, and has nothing yet.
         let id = self.id(LEARNER);
         for caller in &mut self.callers[..2] {
             caller.call(MemberPromoteRequest { id }).await;
         }
+
         let initial = format!("--initial-cluster={}", self.cluster.initial_cluster(0..=LEARNER));
         (self.start)(&mut self.cluster, LEARNER, &[initial, "--initial-cluster-state=existing".to_owned()]);
         self.agree(VOTERS, are_started).await;
@@ -199,6 +203,7 @@ impl Trio {
         })
         .await;
         self.compare_lists(VOTERS).await;
+
         let learner = &mut self.callers[LEARNER];
         learner.call(StatusRequest {}).await;
         // Before, the refusal had another code.
@@ -222,6 +227,7 @@ impl Trio {
     /// Takes the cluster's version down and up again.
     async fn go_down(&mut self) {
         use DowngradeAction::{Cancel, Enable, Validate};
+
         // One that follows.
         let caller = &mut self.callers[0];
         for action in [Validate, Enable] {
@@ -229,20 +235,24 @@ impl Trio {
                 caller.call_since((3, 5), downgrade(action, version)).await;
             }
         }
+
         // Xebec is a 3.7 to its clients.
         if caller.etcd != (3, 7) {
             return;
         }
+
         may_go_down_to(caller, "3.6").await;
         for version in ["3.6", "3.6.0", "3.7", "3.5"] {
             caller.call(downgrade(Validate, version)).await;
         }
+
         // Xebec changes the cluster's version at once, etcd a while later: the answer tells.
         caller.call_but(downgrade(Enable, "3.6"), |answer| answer.version.clear()).await;
         caller.call_past(DOWNGRADE_UNDER_WAY, downgrade(Validate, "3.6")).await;
         for action in [Validate, Enable] {
             caller.call(downgrade(action, "3.5")).await;
         }
+
         caller.call_but(downgrade(Cancel, ""), |answer| answer.version.clear()).await;
         may_go_down_to(caller, "3.6").await;
         caller.call(downgrade(Validate, "3.6")).await;

@@ -51,5 +51,6 @@ pub async fn play(callers: &mut [Caller], client: usize, step: UserStep) -> Stri
         }
         UserStep::Watch(create) => watch_briefly(caller, create).await,
     }
+
     caller.last()
 }

@@ -93,6 +93,7 @@ async fn receive(
             }
         }
     };
+
     into.lock().end = Some(end);
     news.notify_one();
 }
@@ -139,6 +140,7 @@ impl Stream {
         let before: BTreeMap<i64, usize> =
             self.received.lock().by_id.iter().map(|(id, responses)| (*id, responses.len())).collect();
         self.send(RequestUnion::CreateRequest(request.clone())).await;
+
         let created = self.wait(patience(), |received| {
             let fresh = |(id, responses): (&i64, &Vec<WatchResponse>)| {
                 let seen = before.get(id).copied().unwrap_or(0);
@@ -147,21 +149,25 @@ impl Stream {
             received.by_id.iter().find_map(fresh)
         });
         let Some(created) = created.await else { return "no answer".into() };
+
         let revision = created.header.as_ref().map_or(0, |header| header.revision);
         let id = created.watch_id;
         if !created.canceled {
             let from = if request.start_revision > 0 { request.start_revision } else { revision + 1 };
             self.may_lag |= from <= revision;
             self.watchers.insert(id, Watcher { request, from, compacted, is_compacted: false });
+
             // What comes for this id from now on is the new watch's.
             if let Some(responses) = self.received.lock().by_id.get_mut(&id) {
                 let seen = before.get(&id).copied().unwrap_or(0);
                 responses.drain(..seen);
             }
+
             if self.watchers[&id].from < compacted {
                 return format!("{}, then {}", shown(&created), self.compaction(id).await);
             }
         }
+
         shown(&created)
     }
 
@@ -215,6 +221,7 @@ impl Stream {
             let responses = received.by_id.get(&NO_WATCH).map_or(&[][..], Vec::as_slice);
             responses.iter().skip(seen).find(|response| !response.created).cloned()
         };
+
         if !is_due {
             self.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
             self.barrier().await;
@@ -223,6 +230,7 @@ impl Stream {
             let is_beside = self.watchers.values().any(|watcher| watcher.is_compacted);
             return if is_beside { answer + BESIDE_COMPACTED } else { answer };
         }
+
         let deadline = Instant::now() + patience();
         while Instant::now() < deadline {
             self.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
@@ -277,6 +285,7 @@ impl Stream {
     /// Waits until every watch has what the journal says it gets: what is wrong with each that has not.
     pub async fn settle(&mut self, journal: &[Event]) -> Vec<String> {
         self.catch_up(journal).await;
+
         let mut faults = Vec::new();
         for (id, watcher) in self.watchers.iter().filter(|(_, watcher)| !watcher.is_compacted) {
             let expected: Vec<&Event> = journal.iter().filter(|event| watcher.gets(event)).collect();
@@ -285,6 +294,7 @@ impl Stream {
                 (responses.iter().map(|response| response.events.len()).sum::<usize>() >= expected.len()).then_some(())
             };
             self.wait(patience(), enough).await;
+
             let found = self.events(*id);
             if let Some(fault) = watcher.fault(&found, &expected) {
                 faults.push(format!("watch {id}: {fault}"));
@@ -292,6 +302,7 @@ impl Stream {
             let received = self.received.lock();
             faults.extend(torn(received.by_id.get(id).map_or(&[][..], Vec::as_slice)));
         }
+
         faults.extend(self.received.lock().end.iter().map(|end| format!("the stream has ended: {end}")));
         faults
     }
@@ -301,7 +312,8 @@ impl Stream {
 fn torn(responses: &[WatchResponse]) -> Option<String> {
     let with_events: Vec<&WatchResponse> = responses.iter().filter(|response| !response.events.is_empty()).collect();
     for pair in with_events.windows(2) {
-        let (last, first) = (pair[0].events.last().map(revision_of), pair[1].events.first().map(revision_of));
+        let last = pair[0].events.last().map(revision_of);
+        let first = pair[1].events.first().map(revision_of);
         if last >= first && !pair[0].fragment {
             return Some(format!("revision {last:?} is torn, or out of order"));
         }

@@ -37,7 +37,8 @@ pub async fn ask(method: Method, url: &str, headers: &[(&str, &str)], body: &str
     }
     let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).unwrap();
     let response = client().request(request).await.unwrap();
-    let (code, headers) = (response.status().as_u16(), response.headers().clone());
+    let code = response.status().as_u16();
+    let headers = response.headers().clone();
     let text = String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap();
     Answer { code, headers, text }
 }
@@ -55,6 +56,7 @@ async fn health_endpoints_match_etcd() {
     }
     let url = cluster.client_url(0);
     let ok = |text: &str| (200, text.to_owned());
+
     assert_eq!(fetch(&format!("{url}/health")).await, ok("{\"health\":\"true\",\"reason\":\"\"}"));
     assert_eq!(fetch(&format!("{url}/livez")).await, ok("ok\n"));
     assert_eq!(fetch(&format!("{url}/livez?verbose")).await, ok("[+]serializable_read ok\nok\n"));
@@ -62,10 +64,12 @@ async fn health_endpoints_match_etcd() {
     assert_eq!(fetch(&format!("{url}/readyz?verbose")).await, ok(checks));
     assert_eq!(fetch(&format!("{url}/readyz/linearizable_read")).await, ok("ok\n"));
     assert_eq!(fetch(&format!("{url}/livez/linearizable_read")).await.0, 404);
+
     let versions = "{\"etcdserver\":\"3.7.4\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}";
     assert_eq!(fetch(&format!("{url}/version")).await, ok(versions));
     let posted = ask(Method::POST, &format!("{url}/health"), &[], "").await;
     assert_eq!((posted.code, posted.headers["allow"].to_str().unwrap()), (405, "GET"));
+
     // An alarm.
     let alarm = AlarmRequest { action: 1, member_id: 7, alarm: AlarmType::Corrupt.into() };
     MaintenanceClient::new(cluster.channel(0)).alarm(alarm).await.unwrap();
@@ -76,6 +80,7 @@ async fn health_endpoints_match_etcd() {
     assert_eq!((code, text.lines().next().unwrap()), (503, "[-]data_corruption failed: alarm activated: CORRUPT"));
     assert_eq!(fetch(&format!("{url}/readyz?exclude=data_corruption")).await.0, 200);
     MaintenanceClient::new(cluster.channel(0)).alarm(AlarmRequest { action: 2, ..alarm }).await.unwrap();
+
     // The majority goes; the leader stays, and must not count as one.
     let leader = cluster.leader().await;
     let url = cluster.client_url(leader);
@@ -87,10 +92,12 @@ async fn health_endpoints_match_etcd() {
         (status.get_ref().leader == 0).then_some(())
     })
     .await;
+
     let (code, text) = fetch(&format!("{url}/health")).await;
     assert_eq!((code, text.as_str()), (503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"));
     assert_eq!(fetch(&format!("{url}/health?serializable=true")).await.0, 200);
     assert_eq!(fetch(&format!("{url}/livez")).await.0, 200);
+
     // gRPC's own health service keeps clients here all the same: they may still make serializable reads.
     let mut health = HealthClient::new(cluster.channel(leader));
     let checked = health.check(HealthCheckRequest::default()).await.unwrap().into_inner();
@@ -99,6 +106,7 @@ async fn health_endpoints_match_etcd() {
     assert_eq!(watched.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
     let unknown = health.check(HealthCheckRequest { service: "x".to_owned() }).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (Code::NotFound, "unknown service"));
+
     // Takes as long as a request may wait for a leader.
     let (code, text) = fetch(&format!("{url}/readyz")).await;
     let checks = "[+]data_corruption ok\n[+]serializable_read ok\n[-]linearizable_read failed: etcdserver: ";
@@ -109,6 +117,7 @@ async fn health_endpoints_match_etcd() {
 async fn metrics_have_etcds_names_and_types() {
     let cluster = Cluster::with_flags(1, &["--metrics=extensive"]);
     cluster.ready(0).await;
+
     let mut kv = KvClient::new(cluster.channel(0));
     for _ in 0..3 {
         kv.put(put(b"key", b"value")).await.unwrap();
@@ -119,6 +128,7 @@ async fn metrics_have_etcds_names_and_types() {
     let mut maintenance = MaintenanceClient::new(cluster.channel(0));
     maintenance.hash(HashRequest {}).await.unwrap();
     maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap();
+
     let (code, text) = fetch(&format!("{}/metrics", cluster.client_url(0))).await;
     assert_eq!(code, 200);
     for line in [
@@ -155,6 +165,7 @@ async fn metrics_have_etcds_names_and_types() {
     ] {
         assert!(text.contains(&format!("{line}\n")), "{line} is not in\n{text}");
     }
+
     // How many there were depends on how long the member took to be ready.
     for sample in [
         "etcd_server_request_duration_seconds_count{success=\"true\",type=\"Range\"} ",

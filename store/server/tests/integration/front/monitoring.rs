@@ -33,6 +33,7 @@ async fn without_a_quota_the_size_is_compared_with_what_the_disk_holds() {
         // Nearly nothing on disk, and not there yet.
         kv.put(put(&[number], &vec![b'x'; 100_000])).await.unwrap();
     }
+
     let text = metrics(&cluster, 0).await;
     let [total, in_use, limit] = [
         "etcd_mvcc_db_total_size_in_bytes",
@@ -41,6 +42,7 @@ async fn without_a_quota_the_size_is_compared_with_what_the_disk_holds() {
     ]
     .map(|name| value(&text, name).unwrap_or_else(|| panic!("{name} is not in\n{text}")));
     assert!(0.0 < in_use && in_use <= total && total < limit, "{in_use} of {total} of {limit}");
+
     let status = MaintenanceClient::new(cluster.channel(0)).status(StatusRequest {}).await.unwrap().into_inner();
     assert!(0 < status.db_size_in_use && status.db_size_in_use <= status.db_size, "{status:?}");
     assert!(status.db_size < status.db_size_quota, "{status:?}");
@@ -50,19 +52,24 @@ async fn without_a_quota_the_size_is_compared_with_what_the_disk_holds() {
 async fn leases_watchers_and_clients_are_counted_under_etcds_names() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
-    let (mut leases, mut kv) = (LeaseClient::new(cluster.channel(0)), KvClient::new(cluster.channel(0)));
+    let mut leases = LeaseClient::new(cluster.channel(0));
+    let mut kv = KvClient::new(cluster.channel(0));
+
     let id = leases.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap().into_inner().id;
     let keep_alive = futures::stream::iter([LeaseKeepAliveRequest { id }]);
     let mut renewed = leases.lease_keep_alive(keep_alive).await.unwrap().into_inner();
     assert_eq!(renewed.message().await.unwrap().unwrap().ttl, 60);
     leases.lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
+
     let create = WatchCreateRequest { key: "watched".into(), ..Default::default() };
     let mut watched = watch(&cluster.channel(0), create).await.unwrap();
     assert!(watched.message().await.unwrap().unwrap().created);
+
     let mut versioned = Request::new(put(b"watched", b"value"));
     versioned.metadata_mut().insert("client-api-version", "3.6.0".parse().unwrap());
     kv.put(versioned).await.unwrap();
     assert_eq!(watched.message().await.unwrap().unwrap().events.len(), 1);
+
     let text = metrics(&cluster, 0).await;
     for line in [
         "# TYPE etcd_debugging_lease_granted_total counter\netcd_debugging_lease_granted_total 1",
@@ -127,11 +134,13 @@ async fn leader_reports_which_peers_are_active() {
     let lost = (cluster.leader().await + 1) % 3;
     let answer = KvClient::new(cluster.channel(lost)).range(get(b"x")).await.unwrap().into_inner();
     let id = format!("{:x}", answer.header.unwrap().member_id);
+
     assert_eq!(seen(&cluster, "etcd_network_known_peers", &id).await, Some(1.0));
     wait_for("the leader to hear the member", || async {
         (seen(&cluster, "etcd_network_active_peers", &id).await == Some(1.0)).then_some(())
     })
     .await;
+
     cluster.kill(lost);
     wait_for("the leader to miss the member", || async {
         (seen(&cluster, "etcd_network_active_peers", &id).await == Some(0.0)).then_some(())
@@ -145,23 +154,27 @@ async fn learner_promotions_are_counted() {
     let mut cluster = Cluster::new(1);
     cluster.ready(0).await;
     let members = ClusterClient::new(cluster.channel(0));
+
     // As a reconfiguration wants.
     let all_have_started = || async {
         let listed = members.clone().member_list(MemberListRequest { linearizable: true }).await.ok()?.into_inner();
         listed.members.iter().all(|member| !member.name.is_empty()).then_some(())
     };
     wait_for("the member to have a name", all_have_started).await;
+
     let learner = cluster.add_slot();
     let request = MemberAddRequest { peer_ur_ls: vec![cluster.peer_url(learner)], is_learner: true };
     let id = members.clone().member_add(request).await.unwrap().into_inner().member.unwrap().id;
     let name = "etcd_server_learner_promote_successes";
     assert_eq!(value(&metrics(&cluster, 0).await, name), Some(0.0));
+
     cluster.join(learner, &[0, learner]);
     wait_for("the learner to have a name", all_have_started).await;
     wait_for("the learner to be promoted", || async {
         members.clone().member_promote(MemberPromoteRequest { id }).await.ok()
     })
     .await;
+
     wait_for("the promotion to be counted", || async {
         (value(&metrics(&cluster, 0).await, name) == Some(1.0)).then_some(())
     })

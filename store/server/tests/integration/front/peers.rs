@@ -27,7 +27,8 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::create("peers").unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let authority = Authority::create("peers").unwrap();
         fs::write(dir.path().join("ca.crt"), authority.certificate_pem()).unwrap();
         let site = Self { dir, authority, running: Vec::new() };
         site.issue("peer", &["127.0.0.1"], &[]);

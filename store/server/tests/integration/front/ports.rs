@@ -28,6 +28,7 @@ async fn one_port_serves_tls_and_plaintext_with_auto_tls() {
     // The members' peers: one behind a port, the other behind a socket, both encrypted.
     let peers = [format!("https://127.0.0.1:{}", ports[0]), format!("unixs://{}", file("peer.sock"))];
     let initial = format!("m0={},m1={}", peers[0], peers[1]);
+
     let mut members: Vec<_> = (0..2)
         .map(|number| {
             let address = format!("127.0.0.1:{}", ports[2 + number]);
@@ -46,21 +47,26 @@ async fn one_port_serves_tls_and_plaintext_with_auto_tls() {
             spawn(&flags, Path::new(&file("log")))
         })
         .collect();
+
     let mut plain = client(format!("http://127.0.0.1:{}", ports[2]), TlsConnector::plaintext());
     let asked = &plain;
     wait_for("a read", || async { asked.clone().range(get(b"nothing")).await.ok() }).await;
     plain.put(put(b"key", b"value")).await.unwrap();
+
     let mut encrypted = client(format!("https://127.0.0.1:{}", ports[2]), trusting());
     assert_eq!(encrypted.range(get(b"key")).await.unwrap().into_inner().count, 1);
+
     // The other member has it through the socket.
     let socket = TlsConnector::plaintext().through_socket(Path::new(&file("m1.sock")));
     let through_socket = client("http://localhost".to_owned(), socket);
     let read = || async { through_socket.clone().range(get(b"key")).await.ok() };
     assert_eq!(wait_for("a read through the socket", read).await.into_inner().count, 1);
+
     let log = || async {
         std::fs::read_to_string(file("log")).ok()?.contains("ready to serve client requests").then_some(())
     };
     wait_for("the line that scripts wait for", log).await;
+
     for member in &mut members {
         member.kill().unwrap();
         member.wait().unwrap();

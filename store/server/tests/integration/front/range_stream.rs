@@ -51,12 +51,14 @@ async fn a_streamed_range_is_the_same_as_range_at_one_revision() {
     for number in 0..95 {
         kv.put(put(format!("k/{number:03}").as_bytes(), b"value")).await.unwrap();
     }
+
     let whole = chunks(&mut kv, all()).await.unwrap();
     let sizes: Vec<usize> = whole.iter().map(|chunk| chunk.kvs.len()).collect();
     assert_eq!(sizes, [10, 20, 40, 25]);
     let (last, before) = whole.split_last().unwrap();
     assert!(before.iter().all(|chunk| chunk.header.is_none() && !chunk.more && chunk.count == 0));
     assert_eq!((last.count, last.more, last.header.as_ref().unwrap().revision), (95, false, 96));
+
     let requests = [
         all(),
         RangeRequest { limit: 30, ..all() },
@@ -83,6 +85,7 @@ async fn a_streamed_range_is_the_same_as_range_at_one_revision() {
         let ranged = kv.range(request.clone()).await.unwrap().into_inner();
         assert_eq!(merged(chunks(&mut kv, request.clone()).await.unwrap()), ranged, "{request:?}");
     }
+
     // What is written while a stream is under way is not in it.
     let mut stream = kv.range_stream(all()).await.unwrap().into_inner();
     let mut seen = stream.message().await.unwrap().unwrap().range_response.unwrap().kvs.len();
@@ -159,6 +162,7 @@ async fn unstreamable_requests_are_rejected_as_in_etcd() {
         kv.put(put(b"k/1", b"value")).await.unwrap();
     }
     kv.compact(CompactionRequest { revision: 4, physical: false }).await.unwrap();
+
     let sorted = RangeRequest { sort_order: SortOrder::Descend.into(), ..all() };
     let by_value =
         RangeRequest { sort_order: SortOrder::Ascend.into(), sort_target: SortTarget::Value.into(), ..all() };
@@ -183,10 +187,12 @@ async fn unstreamable_requests_are_rejected_as_in_etcd() {
             "etcdserver: mvcc: required revision is a future revision",
         ),
     ];
+
     for (request, code, message) in table {
         let refused = chunks(&mut kv, request).await.unwrap_err();
         assert_eq!((refused.code(), refused.message()), (code, message));
     }
+
     let mut maintenance = MaintenanceClient::new(cluster.channel(0));
     let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
     assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.7.4", "3.7.0"));
@@ -202,6 +208,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
     for number in 0..KEYS {
         kv.put(put(format!("k/{number:03}").as_bytes(), &vec![number as u8; VALUE_BYTES])).await.unwrap();
     }
+
     // Eight at a time take turns.
     let lists: Vec<_> = (0..8)
         .map(|_| {
@@ -212,6 +219,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
     for list in lists {
         assert_eq!(list.await.unwrap(), KEYS);
     }
+
     // Twice as much is more than the budget, for Range, but not for a stream.
     for number in KEYS..KEYS * 2 {
         kv.put(put(format!("k/{number:03}").as_bytes(), &vec![number as u8; VALUE_BYTES])).await.unwrap();
@@ -219,10 +227,12 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
     let refused = kv.range(all()).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert!(refused.message().contains("larger than --max-response-bytes-in-flight"), "{refused}");
+
     let streamed = chunks(&mut kv, all()).await.unwrap();
     let largest = streamed.iter().map(|chunk| chunk.kvs.len() * VALUE_BYTES).max().unwrap();
     assert!(largest <= 3 << 20, "{largest}");
     assert_eq!(merged(streamed).kvs.len(), KEYS * 2);
+
     // Clients that do not read hold their share, so the next request waits and is rejected. Then they disconnect.
     let mut idle = Vec::new();
     let mut refused = None;
@@ -231,6 +241,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
         let opened = kv.range_stream(all()).await.unwrap().into_inner();
         idle.push(opened);
     }
+
     let begun = Instant::now();
     while refused.is_none() && begun.elapsed() < Duration::from_secs(30) {
         refused = kv.range(RangeRequest { limit: 60, ..all() }).await.err();
@@ -238,6 +249,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
     let refused = refused.expect("the budget is held");
     assert_eq!(refused.code(), Code::ResourceExhausted);
     assert!(refused.message().contains("too many bytes of responses in flight"), "{refused}");
+
     drop(idle);
     assert_eq!(kv.range(RangeRequest { limit: 60, ..all() }).await.unwrap().into_inner().kvs.len(), 60);
 }
@@ -245,6 +257,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_and_deletions_answer_within_the_budget_too() {
     const VALUES: usize = 8;
+
     let cluster = Cluster::with_flags(1, &["--max-response-bytes-in-flight=10000000"]);
     cluster.ready(0).await;
     let mut kv = KvClient::new(cluster.channel(0)).max_decoding_message_size(usize::MAX);
@@ -252,10 +265,12 @@ async fn transactions_and_deletions_answer_within_the_budget_too() {
     for number in 0..VALUES {
         kv.put(put(format!("k/{number}").as_bytes(), &vec![number as u8; 1_000_000])).await.unwrap();
     }
+
     let read = |range| RequestOp { request: Some(Request::RequestRange(range)) };
     let write = || RequestOp { request: Some(Request::RequestPut(put(b"written", b"v"))) };
     let txn = |success| TxnRequest { success, ..TxnRequest::default() };
     let delete = |prev_kv| DeleteRangeRequest { key: "k/".into(), range_end: "k0".into(), prev_kv };
+
     let refusals = [
         kv.txn(txn(vec![read(all())])).await.unwrap_err(),
         kv.txn(txn(vec![write(), read(all())])).await.unwrap_err(),
@@ -265,10 +280,12 @@ async fn transactions_and_deletions_answer_within_the_budget_too() {
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
         assert!(refused.message().contains("larger than --max-response-bytes-in-flight"), "{refused}");
     }
+
     // A rejected request has no effect.
     assert!(kv.range(get(b"written")).await.unwrap().into_inner().kvs.is_empty());
     let counted = RangeRequest { count_only: true, ..all() };
     assert_eq!(kv.range(counted).await.unwrap().into_inner().count, VALUES as i64);
+
     // What fits is answered, and then makes room for the next.
     let half = || RangeRequest { range_end: "k/4".into(), ..get(b"k/") };
     for ops in [vec![read(half())], vec![write(), read(half())], vec![read(half())], vec![write(), read(half())]] {

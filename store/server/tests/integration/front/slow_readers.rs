@@ -39,6 +39,7 @@ async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
     for number in 0..VALUES {
         kv.put(put(format!("k{number}").as_bytes(), &vec![7; VALUE_BYTES])).await.unwrap();
     }
+
     let framed = framed(&RangeRequest { range_end: "l".into(), ..get(b"k") });
     // The fast path, the general path and the gateway.
     let ways = [
@@ -46,6 +47,7 @@ async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
         ("/etcdserverpb.KV/Range", "application/grpc+proto", framed),
         ("/v3/kv/range", "application/json", Bytes::from(r#"{"key":"aw==","range_end":"bA=="}"#)),
     ];
+
     for (path, kind, message) in ways {
         let client = Client::builder(TokioExecutor::new()).http2_only(kind.contains("grpc")).build_http();
         for is_read in [true, false] {
@@ -53,6 +55,7 @@ async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
             let mut body = client.request(request.body(Full::new(message.clone())).unwrap()).await.unwrap().into_body();
             let first = body.frame().await.unwrap().unwrap().into_data().unwrap();
             assert!(bytes_in_flight(&cluster).await >= VALUES * VALUE_BYTES, "{kind}");
+
             if is_read {
                 assert!(first.len() + body.collect().await.unwrap().to_bytes().len() > VALUES * VALUE_BYTES, "{kind}");
             } else {

@@ -72,6 +72,7 @@ impl Members {
         let initial: Vec<String> = (0..SIZE).map(|number| format!("m{number}={}", peer(number))).collect();
         let client = format!("https://127.0.0.1:{}", self.client_port(number));
         let file = |name: &str| self.dir.path().join(name).display().to_string();
+
         let flags = [
             format!("--name=m{number}"),
             format!("--data-dir={}", file(&format!("m{number}"))),
@@ -90,6 +91,7 @@ impl Members {
             "--peer-client-cert-auth".to_owned(),
             "--peer-cert-allowed-cn=peer".to_owned(),
         ];
+
         let log = self.dir.path().join(format!("m{number}.log"));
         self.running[number] = Some(spawn(&flags, &log));
     }
@@ -155,6 +157,7 @@ async fn renewed_certificates_and_cas_are_reloaded_without_a_restart() {
     let mut spanning = KvClient::new(members.channel(0));
     ready(&mut spanning).await;
     spanning.put(put(b"key", b"old")).await.unwrap();
+
     // A client with the old files.
     let old_dir = tempfile::tempdir().unwrap();
     fs::write(old_dir.path().join("ca.crt"), old.certificate_pem()).unwrap();
@@ -166,16 +169,20 @@ async fn renewed_certificates_and_cas_are_reloaded_without_a_restart() {
         alpn: vec![b"h2".to_vec()],
     };
     assert!(members.takes(0, &old_client).await);
+
     // Everything is replaced, the authority too.
     let new = Authority::create("new").unwrap();
     members.renew(&new);
+
     // New connections: the server presents the new certificate and trusts only the new CA.
     assert!(members.takes(0, &members.client_tls()).await);
     assert!(!members.takes(0, &old_client).await, "the old authority's client is a stranger now");
     let mut fresh = KvClient::new(members.channel(1));
     ready(&mut fresh).await;
+
     // The connection that spans the renewal goes on.
     spanning.put(put(b"key", b"new")).await.unwrap();
+
     // Peers: a restarted member calls the others and is called by them, with the new certificates both ways.
     members.kill(2);
     let writer = &spanning;
@@ -185,6 +192,7 @@ async fn renewed_certificates_and_cas_are_reloaded_without_a_restart() {
     ready(&mut restarted).await;
     let read = restarted.range(get(b"key")).await.unwrap().into_inner();
     assert_eq!(read.kvs[0].value, "newer");
+
     members.kill(1);
     // The majority is member 0, which never restarted, and member 2, which is all new. Whoever led may be gone.
     let writer = &restarted;
@@ -201,6 +209,7 @@ async fn invalid_tls_flags_prevent_startup() {
         flags.push(format!("--data-dir={}", dir.path().join("data").display()));
         run(parse(&flags), CancellationToken::new()).await.unwrap_err().to_string()
     };
+
     let table: [(&[&str], &str); 7] = [
         (&["--enable-v2"], "--enable-v2=true is not supported: "),
         (&["--client-cert-auth"], "needs --trusted-ca-file"),

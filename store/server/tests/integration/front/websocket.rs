@@ -54,22 +54,27 @@ async fn post(cluster: &Cluster, path: &str, token: &str, body: &str) -> Value {
 async fn a_page_watches_with_the_token_in_its_handshake() {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost=4"]);
     cluster.ready(0).await;
+
     post(&cluster, "auth/user/add", "", r#"{"name":"root","password":"p"}"#).await;
     post(&cluster, "auth/user/grant", "", r#"{"user":"root","role":"root"}"#).await;
     post(&cluster, "auth/enable", "", "{}").await;
     let login = post(&cluster, "auth/authenticate", "", r#"{"name":"root","password":"p"}"#).await;
     let token = login["token"].as_str().unwrap();
+
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
     let mut stranger = open(&cluster, "/v3/watch", &[]).await.unwrap();
     stranger.send(watch.into()).await.unwrap();
     assert_eq!(next(&mut stranger).await["result"]["canceled"], json!(true));
+
     let protocol = format!("Bearer, {token}");
     let mut socket = open(&cluster, "/v3/watch", &[("sec-websocket-protocol", &protocol)]).await.unwrap();
     socket.send(watch.into()).await.unwrap();
     let created = next(&mut socket).await;
     assert_eq!((&created["result"]["created"], &created["result"]["canceled"]), (&json!(true), &Value::Null));
+
     post(&cluster, "kv/put", token, r#"{"key":"YQ==","value":"Yg=="}"#).await;
     assert_eq!(next(&mut socket).await["result"]["events"][0]["kv"]["value"], json!("Yg=="));
+
     // Any other call goes as well, with the same token where headers can be set.
     let mut read = open(&cluster, "/v3beta/kv/range", &[("authorization", token)]).await.unwrap();
     read.send(r#"{"key":"YQ=="}"#.into()).await.unwrap();

@@ -281,7 +281,8 @@ async fn end_of_a_watch(channel: &Channel) -> Status {
 fn tamper(data_dir: &Path, key: &[u8]) {
     let keyspace = data_dir.join("member/keyspace");
     let database = fs::read_dir(&keyspace).unwrap().map(|entry| entry.unwrap().path()).find(|path| path.is_dir());
-    let (database, options) = (database.unwrap(), rocksdb::Options::default());
+    let database = database.unwrap();
+    let options = rocksdb::Options::default();
     let columns = rocksdb::DB::list_cf(&options, &database).unwrap();
     let db = rocksdb::DB::open_cf(&options, &database, &columns).unwrap();
     let current = db.cf_handle("current").unwrap();
@@ -309,12 +310,15 @@ async fn member_with_modified_data_is_detected_and_stops_serving() {
     for number in 0..3 {
         cluster.ready(number).await;
     }
-    let (sound, victim) = (cluster.channel(0), cluster.channel(2));
+
+    let sound = cluster.channel(0);
+    let victim = cluster.channel(2);
     let mut kv = KvClient::new(sound.clone());
     for number in 0..100 {
         cluster.write(0, &format!("k{number}"), b"value").await;
     }
     cluster.ready(2).await;
+
     // A start without the log's replay: the keys are on the victim's disk when its marker says so.
     overwrite(&sound).await;
     cluster.ready(2).await;
@@ -327,15 +331,18 @@ async fn member_with_modified_data_is_detected_and_stops_serving() {
         (now != begun).then_some(())
     })
     .await;
+
     cluster.kill(2);
     tamper(&cluster.data_dir(2), b"k7");
     let report = xebec_store_raft::check_data(&cluster.data_dir(2));
     assert!(report.problems.iter().any(|problem| problem.contains("k7 does not match the put")), "{report:?}");
+
     // With the flag it does not even start.
     let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
     cluster.start_with(2, &[initial, "--initial-corrupt-check".to_owned()]);
     assert!(!cluster.ended(2).await.success());
     assert!(cluster.log(2).contains("this member's data is corrupt"), "{}", cluster.log(2));
+
     // Without it, the first command that meets the change tells it from the others, if it has not read the change before.
     cluster.start(2);
     let meet = async {
@@ -343,11 +350,13 @@ async fn member_with_modified_data_is_detected_and_stops_serving() {
         stops_serving(&victim).await;
     };
     let (watched, ()) = tokio::join!(end_of_a_watch(&victim), meet);
+
     let alarm = wait_for("the alarm", || async {
         let answer = MaintenanceClient::new(sound.clone()).alarm(AlarmRequest::default()).await.unwrap();
         answer.into_inner().alarms.first().cloned()
     })
     .await;
+
     // As in etcd, Status still reports the problem.
     let ill = status(&victim).await;
     assert_eq!((alarm.member_id, alarm.alarm), (ill.header.unwrap().member_id, 2));
@@ -357,9 +366,11 @@ async fn member_with_modified_data_is_detected_and_stops_serving() {
     })
     .await;
     assert_eq!((watched.code(), watched.message()), (Code::DataLoss, "etcdserver: corrupt cluster"));
+
     assert!(kv.range(get(b"k1")).await.is_ok(), "the others go on serving what they have");
     let refused = kv.put(PutRequest { ..put(b"k1", b"x") }).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::DataLoss, "etcdserver: corrupt cluster"));
+
     // A restart does not repair it.
     cluster.kill(2);
     cluster.start(2);
@@ -383,12 +394,15 @@ async fn corrupt_member_does_not_serve_after_a_restart_until_its_alarm_is_cleare
         let request = AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Corrupt.into() };
         MaintenanceClient::new(channel.clone()).alarm(request).await.unwrap();
     };
+
     alarm(AlarmAction::Activate).await;
     // The last start finds it there, and its end in the log only.
     bring_to_disk(&cluster).await;
+
     cluster.kill(0);
     cluster.start(0);
     stops_serving(&channel).await;
+
     // It is the only one that can be asked to.
     alarm(AlarmAction::Deactivate).await;
     cluster.kill(0);
@@ -403,12 +417,14 @@ async fn a_watch_waits_until_a_member_knows_whether_its_data_is_corrupt() {
     for number in 0..3 {
         cluster.ready(number).await;
     }
+
     let channel = cluster.channel(0);
     let member_id = status(&channel).await.header.unwrap().member_id;
     let request = AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm: AlarmType::Corrupt.into() };
     MaintenanceClient::new(channel.clone()).alarm(request).await.unwrap();
     bring_to_disk(&cluster).await;
     (0..3).for_each(|number| cluster.kill(number));
+
     // Alone it cannot learn whether the alarm was cleared.
     cluster.start(0);
     let end = async || {
@@ -451,11 +467,13 @@ async fn digests_agree_through_compactions_restarts_snapshots_and_new_members() 
     for number in 0..3 {
         cluster.ready(number).await;
     }
+
     let channel = cluster.channel(1);
     play(&channel).await;
     for number in 0..3 {
         agrees(&cluster, number, 3, 1).await;
     }
+
     // One is behind, while the others compact and shorten their logs.
     cluster.kill(2);
     overwrite(&channel).await;
@@ -463,6 +481,7 @@ async fn digests_agree_through_compactions_restarts_snapshots_and_new_members() 
     overwrite(&channel).await;
     cluster.start(2);
     agrees(&cluster, 2, 3, 2).await;
+
     // All but one lose what they had in memory.
     for number in [0, 2] {
         cluster.kill(number);
@@ -470,6 +489,7 @@ async fn digests_agree_through_compactions_restarts_snapshots_and_new_members() 
         cluster.ready(number).await;
     }
     agrees(&cluster, 0, 3, 2).await;
+
     let fourth = cluster.add_slot();
     let request = MemberAddRequest { peer_ur_ls: vec![cluster.peer_url(fourth)], is_learner: false };
     wait_for("a fourth member to be welcome", || async {
@@ -479,10 +499,12 @@ async fn digests_agree_through_compactions_restarts_snapshots_and_new_members() 
     cluster.join(fourth, &[0, 1, 2, fourth]);
     cluster.ready(fourth).await;
     agrees(&cluster, fourth, 4, 1).await;
+
     compact(&channel, revision(&channel).await).await;
     cluster.kill(fourth);
     cluster.start_with(fourth, &[]);
     agrees(&cluster, fourth, 4, 2).await;
+
     let alarms = MaintenanceClient::new(channel.clone()).alarm(AlarmRequest::default()).await.unwrap();
     assert!(alarms.get_ref().alarms.is_empty(), "{alarms:?}");
     for number in 0..4 {
@@ -513,14 +535,17 @@ async fn leader_auto_compacts_with_authentication_enabled() {
     let cluster = Cluster::with_flags(1, &["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"]);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
+
     let mut auth = AuthClient::new(channel.clone());
     let user = AuthUserAddRequest { name: "root".into(), password: "pw".into(), ..Default::default() };
     auth.user_add(user).await.unwrap();
     auth.role_add(AuthRoleAddRequest { name: "root".into() }).await.unwrap();
     auth.user_grant_role(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }).await.unwrap();
     auth.auth_enable(AuthEnableRequest {}).await.unwrap();
+
     let who = AuthenticateRequest { name: "root".into(), password: "pw".into() };
     let token = auth.authenticate(who).await.unwrap().into_inner().token;
+
     let mut kv = KvClient::new(channel.clone());
     let mut last = 0;
     for number in 0..20 {
@@ -528,6 +553,7 @@ async fn leader_auto_compacts_with_authentication_enabled() {
         request.metadata_mut().insert("token", token.parse().unwrap());
         last = kv.put(request).await.unwrap().into_inner().header.unwrap().revision;
     }
+
     let compacted = format!("revision={last}");
     wait_for("a compaction", || async {
         let log = cluster.log(0);
@@ -549,14 +575,17 @@ async fn downgrade_is_one_minor_version_and_can_be_canceled() {
         MaintenanceClient::new(channel.clone()).downgrade(request).await.map(|response| response.into_inner().version)
     };
     let below = format!("3.{}.0", minor - 1);
+
     let refused = ask(DowngradeAction::Validate, format!("3.{}.0", minor - 2)).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     assert_eq!(ask(DowngradeAction::Validate, below.clone()).await.unwrap(), format!("3.{minor}"));
+
     assert_eq!(ask(DowngradeAction::Enable, below.clone()).await.unwrap(), format!("3.{}", minor - 1));
     let under_way = status(&channel).await;
     assert_eq!(under_way.storage_version, below);
     let info = under_way.downgrade_info.unwrap();
     assert!(info.enabled && info.target_version == below);
+
     ask(DowngradeAction::Cancel, String::new()).await.unwrap();
     let after = status(&channel).await;
     assert_eq!((after.storage_version, after.downgrade_info.unwrap().enabled), (now, false));

@@ -76,16 +76,20 @@ async fn is_found_out(change: Change, named: &str) {
     }
     fill(&cluster).await;
     cluster.ready(2).await;
-    let (sound, victim) = (KvClient::new(cluster.channel(0)), cluster.channel(2));
+
+    let sound = KvClient::new(cluster.channel(0));
+    let victim = cluster.channel(2);
     let database: PathBuf = cluster.data_dir(2).join("member/keyspace/db-1");
     wait_for("the record on disk", || async {
         MaintenanceClient::new(victim.clone()).defragment(DefragmentRequest {}).await.unwrap();
         change.is_there(&database).then_some(())
     })
     .await;
+
     cluster.kill(2);
     change.make(&database);
     cluster.start(2);
+
     wait_for("the member to stop serving", || async {
         // Comparisons are rare while nothing is written.
         sound.clone().put(put(b"tick", b"tock")).await.ok();
@@ -93,6 +97,7 @@ async fn is_found_out(change: Change, named: &str) {
         answer.err().filter(|status| status.code() == Code::DataLoss)
     })
     .await;
+
     let log = cluster.log(2);
     assert!(log.contains("this member's data is corrupt") && log.contains(&format!("has other {named}")), "{log}");
     assert!(sound.clone().range(get(b"key")).await.is_ok(), "the others go on serving what they have");

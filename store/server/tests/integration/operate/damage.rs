@@ -54,7 +54,8 @@ async fn leader_with_a_corrupt_disk_reports_it_and_transfers_leadership() {
         cluster.ready(number).await;
     }
     let victim = cluster.leader().await;
-    let (channel, url) = (cluster.channel(victim), cluster.client_url(victim));
+    let channel = cluster.channel(victim);
+    let url = cluster.client_url(victim);
     // Does not compress, and so is on disk as it is.
     let value = noise(1);
     cluster.write(victim, "damaged", &value).await;

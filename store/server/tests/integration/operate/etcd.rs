@@ -52,7 +52,8 @@ pub fn etcdutl(arguments: &[&str]) -> String {
 
 fn run(program: &Path, arguments: &[&str]) -> String {
     let output = Command::new(program).env("ETCDCTL_API", "3").args(arguments).output().unwrap();
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{} {arguments:?}: {out}{err}", program.display());
     out.into_owned()
 }
@@ -84,7 +85,8 @@ impl Etcd {
     }
 
     async fn start_with(dir: TempDir, client: u16, peer: u16, more: &[&str]) -> Etcd {
-        let (client_url, peer_url) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+        let client_url = format!("http://127.0.0.1:{client}");
+        let peer_url = format!("http://127.0.0.1:{peer}");
         let child = Command::new(program("ETCD_BIN", "etcd", "etcd-server"))
             .args([
                 "--name=e0",
@@ -101,6 +103,7 @@ impl Etcd {
             .spawn()
             .unwrap();
         let etcd = Etcd { dir, child, client };
+
         let deadline = Instant::now() + PATIENCE;
         let mut kv = KvClient::new(etcd.channel());
         while let Err(status) = kv.range(get(b"nothing")).await {

@@ -68,7 +68,8 @@ async fn one_full_disk_of_three_blocks_nothing_and_its_member_catches_up() {
     for number in 0..3 {
         cluster.ready(number).await;
     }
-    let (full, other) = (cluster.channel(0), cluster.channel(1));
+    let full = cluster.channel(0);
+    let other = cluster.channel(1);
     let full_id = member_id(&full).await;
     // The hardest case: the one that leads.
     wait_for("the member to lead", || async {
@@ -148,7 +149,8 @@ async fn a_physical_compaction_waits_for_room_when_the_disk_runs_full_under_it()
     for _ in 0..CROWDS {
         gather_crowd(&channel).await;
     }
-    let (upto, filler) = (revision(&channel).await, disk.0.join("filler"));
+    let upto = revision(&channel).await;
+    let filler = disk.0.join("filler");
     let is_answered = Cell::new(false);
     let compaction = async {
         compact(&channel, upto).await;
@@ -179,17 +181,21 @@ async fn removing_a_member_clears_its_alarm() {
     for number in 0..3 {
         cluster.ready(number).await;
     }
-    let (stays, leaves) = (cluster.channel(0), cluster.channel(2));
+    let stays = cluster.channel(0);
+    let leaves = cluster.channel(2);
+
     // Two halves of a megabyte are nearly its quota; it may not have applied the second when the third comes.
     assert!(fill(&leaves, 10).await >= 2);
     // As in etcd, one member over its quota stops writes on all.
     refuses_for_want_of_space(&stays).await;
+
     let id = member_id(&leaves).await;
     cluster.kill(2);
     wait_for("the removal", || async {
         ClusterClient::new(stays.clone()).member_remove(MemberRemoveRequest { id }).await.ok()
     })
     .await;
+
     KvClient::new(stays.clone()).put(put(b"after", b"value")).await.unwrap();
     assert!(alarmed(&stays).await.is_empty());
 }

@@ -30,12 +30,17 @@ fn is_apart(data_dir: &Path, wal_dir: &Path) -> bool {
 async fn separate_wal_directory_is_found_by_all_commands() {
     let mut cluster = Cluster::prepared(1, &[]);
     let path = |name: &str| cluster.dir.path().join(name);
-    let (disk, snapshot, restored, other_disk) = (path("disk"), path("x.db"), path("restored"), path("other"));
+    let disk = path("disk");
+    let snapshot = path("x.db");
+    let restored = path("restored");
+    let other_disk = path("other");
+
     cluster.more_flags.push(format!("--wal-dir={}", disk.display()));
     cluster.start(0);
     cluster.ready(0).await;
     cluster.write(0, "key", b"value").await;
     assert!(is_apart(&cluster.data_dir(0), &disk));
+
     let line = format!(
         "--endpoints {} --debug snapshot save --command-timeout=60s {}",
         cluster.client_url(0),
@@ -47,14 +52,17 @@ async fn separate_wal_directory_is_found_by_all_commands() {
     fs::set_permissions(&left, fs::Permissions::from_mode(0o644)).unwrap();
     store(&line, &[("ETCDCTL_API", "3"), ("ETCDCTL_CACERT", "")]).await.unwrap();
     assert_eq!(fs::metadata(&snapshot).unwrap().permissions().mode() & 0o777, 0o600);
+
     cluster.kill(0);
     store(&format!("check --data-dir={}", cluster.data_dir(0).display()), &[]).await.unwrap();
+
     // The flag may be forgotten from now on.
     cluster.more_flags.clear();
     cluster.start(0);
     cluster.ready(0).await;
     assert!(cluster.sees(0, "key").await);
     cluster.kill(0);
+
     let line = format!(
         "snapshot restore {} --data-dir {} --wal-dir {} --skip-hash-check=false --bump-revision 10 --mark-compacted=true \
          --initial-memory-map-size=0",

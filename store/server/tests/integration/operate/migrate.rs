@@ -42,14 +42,17 @@ async fn one_member_is_migrated_and_the_others_join_it() {
     play(&source.channel(0)).await;
     let mut cluster = Cluster::prepared(3, &[]);
     let arguments = arguments(&source, &cluster);
+
     // The flags usual for a snapshot restore would create three single-member clusters.
     let all = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
     let refused = migrate(&arguments, &[&all]).await.unwrap_err().to_string();
     assert!(refused.contains("then add the others"), "{refused}");
     assert!(!cluster.data_dir(0).exists());
+
     migrate(&arguments, &[]).await.unwrap();
     cluster.start_with(0, &[]);
     cluster.ready(0).await;
+
     for number in 1..3 {
         let request = MemberAddRequest { peer_ur_ls: vec![cluster.peer_url(number)], is_learner: false };
         wait_for("another member to be welcome", || async {
@@ -60,6 +63,7 @@ async fn one_member_is_migrated_and_the_others_join_it() {
         cluster.join(number, &members);
         cluster.ready(number).await;
     }
+
     for number in 0..3 {
         assert_same_history(&source.channel(0), &cluster.channel(number)).await;
     }
@@ -69,6 +73,7 @@ async fn one_member_is_migrated_and_the_others_join_it() {
 async fn source_with_concurrent_writes_is_not_migrated_unless_forced() {
     let source = Cluster::new(1);
     source.ready(0).await;
+
     let mut kv = KvClient::new(source.channel(0));
     let writer = tokio::spawn(async move {
         for number in 0u64.. {
@@ -76,6 +81,7 @@ async fn source_with_concurrent_writes_is_not_migrated_unless_forced() {
         }
     });
     wait_for("the first write", || async { source.sees(0, "beat").await.then_some(()) }).await;
+
     let cluster = Cluster::prepared(1, &[]);
     let arguments = arguments(&source, &cluster);
     for more in [&[][..], &["--without-history"]] {
@@ -83,6 +89,7 @@ async fn source_with_concurrent_writes_is_not_migrated_unless_forced() {
         assert!(refused.contains("beat was put at revision") && refused.contains("--allow-source-writes"), "{refused}");
         assert!(is_untouched(&cluster.data_dir(0)), "{refused}");
     }
+
     migrate(&arguments, &["--allow-source-writes"]).await.unwrap();
     writer.abort();
 }
@@ -117,9 +124,11 @@ async fn a_source_that_goes_away_leaves_nothing_that_starts() {
     let source = Cluster::new(1);
     source.ready(0).await;
     source.write(0, "key", b"v").await;
+
     for more in [&[][..], &["--without-history"]] {
         let cluster = Cluster::prepared(1, &[]);
         let mut arguments = arguments(&source, &cluster);
+
         let mut connections = 0;
         loop {
             let way = way_for(connections, source.clients[0]).await;
@@ -129,6 +138,7 @@ async fn a_source_that_goes_away_leaves_nothing_that_starts() {
             connections += 1;
             assert!(connections < CONNECTIONS_MAX, "{error}");
         }
+
         assert!(connections > 2, "to begin with, to copy, and for the last look");
         assert!(cluster.data_dir(0).join("member").exists());
     }

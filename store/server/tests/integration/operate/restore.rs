@@ -45,7 +45,8 @@ async fn restore_all(cluster: &mut Cluster, snapshot: &Path, more: &[&str]) {
     let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..size));
     for number in 0..size {
         let data_dir = format!("--data-dir={}", cluster.data_dir(number).display());
-        let (name, peer) = (format!("--name=m{number}"), cluster.peer_url(number));
+        let name = format!("--name=m{number}");
+        let peer = cluster.peer_url(number);
         let peer = format!("--initial-advertise-peer-urls={peer}");
         let mut arguments = vec!["snapshot", "restore", snapshot.to_str().unwrap(), &data_dir, &name, &initial, &peer];
         arguments.extend(more);
@@ -74,12 +75,14 @@ async fn three_members_restored_from_one_snapshot_are_a_new_cluster_with_the_sam
     play(&source.channel(0)).await;
     compact(&source.channel(0), 43).await;
     let snapshot = save(&source, "snapshot.db").await;
+
     let mut restored = Cluster::prepared(3, &[]);
     restore_all(&mut restored, &snapshot, &["--bump-revision=0"]).await;
     for number in 0..3 {
         assert_same_history(&source.channel(0), &restored.channel(number)).await;
         assert_eq!(hash_kv(&source.channel(0), 0).await, hash_kv(&restored.channel(number), 0).await);
     }
+
     // It goes on from there, also after all members were killed.
     let before = revision(&restored.channel(0)).await;
     KvClient::new(restored.channel(1)).put(put(b"new", b"value")).await.unwrap();
@@ -88,6 +91,7 @@ async fn three_members_restored_from_one_snapshot_are_a_new_cluster_with_the_sam
         let data_dir = format!("--data-dir={}", restored.data_dir(number).display());
         xebec_store(&["check", &data_dir]).await.unwrap();
     }
+
     (0..3).for_each(|number| restored.start(number));
     for number in 0..3 {
         restored.ready(number).await;
@@ -102,13 +106,16 @@ async fn restored_cluster_is_not_mistaken_for_the_lost_one() {
     play(&source.channel(0)).await;
     let snapshot = save(&source, "snapshot.db").await;
     let last = revision(&source.channel(0)).await;
+
     let mut restored = Cluster::prepared(1, &[]);
     restore_all(&mut restored, &snapshot, &[]).await;
     let channel = restored.channel(0);
+
     assert_eq!(revision(&channel).await, last + BUMP);
     assert_eq!(all_at(&channel, last).await, None, "what was readable there is compacted");
     let found = all_at(&channel, 0).await.unwrap();
     assert_eq!(found.kvs, all_at(&source.channel(0), 0).await.unwrap().kvs);
+
     let create = WatchCreateRequest { key: Bytes::from_static(b"k"), start_revision: last + 5, ..Default::default() };
     let mut answers = watch(&channel, create).await.unwrap();
     loop {
@@ -119,6 +126,7 @@ async fn restored_cluster_is_not_mistaken_for_the_lost_one() {
             break;
         }
     }
+
     // Old versions are gone soon, not only hidden: a new snapshot holds the living ones only.
     wait_for("old versions to go", || async {
         let snapshot = save(&restored, "later.db").await;
@@ -170,9 +178,12 @@ async fn a_member_goes_on_where_the_only_etcd_was_stopped_and_refuses_what_may_l
     if !crate::operate::etcd::is_installed() {
         return;
     }
+
     let etcd = Etcd::start().await;
     play(&etcd.channel()).await;
-    let (before, hash) = (revision(&etcd.channel()).await, hash_kv(&etcd.channel(), 0).await);
+    let before = revision(&etcd.channel()).await;
+    let hash = hash_kv(&etcd.channel(), 0).await;
+
     let mut cluster = Cluster::prepared(2, &[]);
     let take = |directory: tempfile::TempDir, cluster: &Cluster, number: usize| {
         fs::rename(Etcd::data_dir(directory.path()), cluster.data_dir(number)).unwrap();
@@ -180,14 +191,17 @@ async fn a_member_goes_on_where_the_only_etcd_was_stopped_and_refuses_what_may_l
     take(etcd.end(true), &cluster, 0);
     // As where a disk of its own is mounted.
     fs::create_dir(cluster.data_dir(0).join("lost+found")).unwrap();
+
     cluster.start(0);
     cluster.ready(0).await;
     assert_eq!((revision(&cluster.channel(0)).await, hash_kv(&cluster.channel(0), 0).await), (before, hash));
+
     KvClient::new(cluster.channel(0)).put(put(b"new", b"value")).await.unwrap();
     cluster.kill(0);
     cluster.start(0);
     cluster.ready(0).await;
     assert_eq!(revision(&cluster.channel(0)).await, before + 1);
+
     // An etcd started there by mistake creates an empty cluster beside Xebec's data.
     cluster.kill(0);
     let stranger = Etcd::start().await.end(true);
@@ -198,6 +212,7 @@ async fn a_member_goes_on_where_the_only_etcd_was_stopped_and_refuses_what_may_l
     cluster.start(0);
     cluster.ready(0).await;
     assert_eq!(revision(&cluster.channel(0)).await, before + 1);
+
     // One that was killed right behind a write has it in its log only.
     let etcd = Etcd::start_lazy().await;
     KvClient::new(etcd.channel()).put(put(b"late", b"value")).await.unwrap();
@@ -236,7 +251,8 @@ async fn source_without_snapshot_access_is_copied_by_key_and_losses_are_reported
     LeaseClient::new(channel.clone()).lease_grant(LeaseGrantRequest { id: 77, ttl: 600 }).await.unwrap();
     let leased = PutRequest { lease: 77, ..put(b"leased", b"value") };
     KvClient::new(channel.clone()).put(leased).await.unwrap();
-    let (before, at) = (living(&channel).await, revision(&channel).await);
+    let before = living(&channel).await;
+    let at = revision(&channel).await;
     let_ann_read(&channel).await;
 
     let mut copy = Cluster::prepared(1, &[]);
@@ -269,17 +285,21 @@ async fn a_damaged_snapshot_is_refused_and_leaves_nothing_that_starts() {
     source.ready(0).await;
     play(&source.channel(0)).await;
     let snapshot = save(&source, "snapshot.db").await;
+
     let mut bytes = fs::read(&snapshot).unwrap();
     bytes[5 * 4096 + 3] ^= 1;
     fs::write(&snapshot, &bytes).unwrap();
+
     let target = source.dir.path().join("target");
     let data_dir = format!("--data-dir={}", target.display());
     let path = snapshot.to_str().unwrap();
     let refused = xebec_store(&["snapshot", "restore", path, &data_dir]).await.unwrap_err().to_string();
     assert!(refused.contains("expected sha256"), "{refused}");
+
     let refused = xebec_store(&["snapshot", "restore", path, &data_dir, "--skip-hash-check"]).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains(&format!("{path}: offset {}", 5 * 4096)), "{refused}");
+
     let refused = xebec_store(&["snapshot", "status", path]).await.unwrap_err().to_string();
     assert!(refused.contains(&format!("offset {}", 5 * 4096)), "{refused}");
     assert!(!target.join("member").exists());
@@ -290,11 +310,14 @@ async fn check_names_the_first_bad_file_of_log_and_keyspace() {
     let mut cluster = Cluster::new(1);
     cluster.ready(0).await;
     play(&cluster.channel(0)).await;
+
     let data_dir = format!("--data-dir={}", cluster.data_dir(0).display());
     let running = xebec_store(&["check", &data_dir]).await.unwrap_err();
     assert!(matches!(running, OperateError::Damaged(1)), "the log is in use: {running}");
+
     cluster.kill(0);
     xebec_store(&["check", &data_dir]).await.unwrap();
+
     let member = cluster.data_dir(0).join("member");
     let segment = fs::read_dir(member.join("log")).unwrap().map(|entry| entry.unwrap().path());
     let segment = segment.filter(|path| path.extension().is_some_and(|it| it == "seg")).max().unwrap();
@@ -302,19 +325,23 @@ async fn check_names_the_first_bad_file_of_log_and_keyspace() {
     let mut damaged = sound.clone();
     damaged[100] ^= 1;
     fs::write(&segment, &damaged).unwrap();
+
     let report = xebec_store_raft::check_data(&cluster.data_dir(0));
     assert!(report.problems[0].contains(segment.to_str().unwrap()), "{report:?}");
     assert!(report.problems[0].contains("offset"), "{report:?}");
     assert_eq!(fs::read(&segment).unwrap(), damaged, "nothing is changed");
+
     fs::write(&segment, &sound).unwrap();
     fs::remove_file(&segment).unwrap();
     let report = xebec_store_raft::check_data(&cluster.data_dir(0));
     assert_eq!(report.problems.len(), 1, "{report:?}");
+
     // A log without the member's vote must not start.
     fs::write(&segment, &sound).unwrap();
     fs::remove_file(member.join("log/state")).unwrap();
     let report = xebec_store_raft::check_data(&cluster.data_dir(0));
     assert!(report.problems.len() == 1 && report.problems[0].contains("vote file is missing"), "{report:?}");
+
     cluster.start(0);
     assert!(!cluster.ended(0).await.success());
     assert!(cluster.log(0).contains("could vote twice"), "{}", cluster.log(0));

@@ -32,21 +32,26 @@ async fn stock_tools_save_check_and_restore_a_snapshot_and_etcd_serves_the_same_
     if !crate::operate::etcd::is_installed() {
         return;
     }
+
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let ours = cluster.channel(0);
     play(&ours).await;
+
     for compacted in [0, 43, 90] {
         if compacted > 0 {
             compact(&ours, compacted).await;
         }
+
         let snapshot = cluster.dir.path().join(format!("snapshot-{compacted}.db"));
         let endpoint = format!("--endpoints={}", cluster.client_url(0));
         etcdctl(&[&endpoint, "snapshot", "save", snapshot.to_str().unwrap()]);
+
         let status = etcdctl(&["snapshot", "status", snapshot.to_str().unwrap(), "--write-out=json"]);
         let status: serde_json::Value = serde_json::from_str(&status).unwrap();
         assert_eq!(status["revision"], revision(&ours).await);
         assert_eq!(status["totalSize"], fs::metadata(&snapshot).unwrap().len() - 32);
+
         let etcd = etcd_from(&snapshot).await;
         assert_same_history(&ours, &etcd.channel()).await;
         assert_eq!(leases(&ours).await.len(), 2);

@@ -52,12 +52,14 @@ async fn a_physical_compaction_is_answered_when_its_space_is_free() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_physical_compaction_beside_writes_is_answered_when_its_versions_are_gone() {
     const WRITES_MAX: usize = 100_000;
+
     let cluster = Cluster::with_flags(1, &["--quota-backend-bytes=1000000000"]);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
     overwrite(&channel, ROUNDS).await;
     let full = status(&channel).await.db_size_in_use;
     let upto = revision(&channel).await;
+
     let writes = async {
         for _ in 0..WRITES_MAX {
             KvClient::new(channel.clone()).put(put(b"k", b"")).await.unwrap();
@@ -67,6 +69,7 @@ async fn a_physical_compaction_beside_writes_is_answered_when_its_versions_are_g
         () = compact(&channel, upto) => {}
         () = writes => panic!("writes keep the compaction from its end"),
     }
+
     let written = revision(&channel).await - upto;
     assert!(written > 0, "writes go on");
     // A version has less than 100 bytes beside its value.
@@ -80,6 +83,7 @@ async fn files_shrink_after_a_compaction_without_further_writes() {
     cluster.ready(0).await;
     let channel = cluster.channel(0);
     let mut kv = KvClient::new(channel.clone());
+
     // What compresses would take no space in the first place.
     let mut value = [0; 1_000];
     let mut op = |number| {
@@ -90,8 +94,10 @@ async fn files_shrink_after_a_compaction_without_further_writes() {
     for _ in 0..100 {
         kv.txn(TxnRequest { success: (0..KEYS).map(&mut op).collect(), ..Default::default() }).await.unwrap();
     }
+
     let size = || async { status(&channel).await.db_size };
     let full = wait_for("a table", || async { Some(size().await).filter(|bytes| *bytes > 6_000_000) }).await;
+
     kv.compact(CompactionRequest { revision: revision(&channel).await, physical: false }).await.unwrap();
     wait_for("the files to shrink", || async { (size().await < full / 2).then_some(()) }).await;
 }
@@ -104,16 +110,19 @@ async fn writes_go_on_while_a_member_is_defragmented() {
     /// A defragmentation that held writes up, as etcd's does, would let through the one that waited for its end.
     const WRITES_MIN: usize = 2;
     const WRITES_MAX: usize = 100_000;
+
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
     let mut kv = KvClient::new(channel.clone());
+
     let mut value = vec![0; VALUE_BYTES];
     for number in 0..VALUES {
         // What compresses would be merged in no time.
         SystemRandom::new().fill(&mut value).unwrap();
         kv.put(put(format!("large/{number:03}").as_bytes(), &value)).await.unwrap();
     }
+
     MaintenanceClient::new(channel).defragment(DefragmentRequest {}).await.unwrap();
     let mut writes = 0;
     while !cluster.log(0).contains("reclaimed disk space") {

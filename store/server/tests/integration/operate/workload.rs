@@ -30,6 +30,7 @@ pub async fn play(channel: &Channel) {
     for id in LEASES {
         leases.lease_grant(LeaseGrantRequest { ttl: LEASE_SECONDS, id }).await.unwrap();
     }
+
     for round in 0..3 {
         for number in 0..40 {
             let key = format!("key/{number:03}");
@@ -37,11 +38,13 @@ pub async fn play(channel: &Channel) {
             let value = format!("value {round} {number}");
             kv.put(PutRequest { lease, ..put(key.as_bytes(), value.as_bytes()) }).await.unwrap();
         }
+
         kv.delete_range(delete(&format!("key/{:03}", round + 5))).await.unwrap();
         let success = (0..5).map(|number| op(Request::RequestPut(put(format!("txn/{number}").as_bytes(), b"t"))));
         let success = success.chain([op(Request::RequestDeleteRange(delete("key/020")))]).collect();
         kv.txn(TxnRequest { success, ..Default::default() }).await.unwrap();
     }
+
     // Several pages, and many of them.
     kv.put(put(b"large", &vec![b'x'; 300_000])).await.unwrap();
     kv.put(put(b"binary\0\xff", b"")).await.unwrap();

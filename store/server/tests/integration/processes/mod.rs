@@ -45,6 +45,7 @@ async fn member_process() {
     let Ok(flags) = std::env::var(MEMBER_FLAGS) else {
         return;
     };
+
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let member: Member = match clap::Parser::try_parse_from(std::iter::once("store").chain(flags.lines())) {
         Ok(member) => member,
@@ -53,12 +54,15 @@ async fn member_process() {
             std::process::exit(2);
         }
     };
-    let (stop, mut terminate) = (CancellationToken::new(), signal(SignalKind::terminate()).unwrap());
+
+    let stop = CancellationToken::new();
+    let mut terminate = signal(SignalKind::terminate()).unwrap();
     let asked = stop.clone();
     tokio::spawn(async move {
         terminate.recv().await;
         asked.cancel();
     });
+
     let code = match xebec_store::run(member.flags, stop).await {
         Ok(()) => 0,
         Err(error) => {

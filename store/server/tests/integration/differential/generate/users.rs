@@ -44,6 +44,7 @@ pub(super) fn opening() -> impl Iterator<Item = (usize, Step)> {
         (ROOT, Step::Call(AnyCall::new(request)))
     }
     let sign_in = |client, name| (client, Step::User(UserStep::SignIn { name, password: PASSWORD }));
+
     [
         call(add_user("root")),
         call(grant_role("root", "root")),
@@ -75,7 +76,8 @@ impl Generator {
         match self.random.below(20) {
             0..5 => {
                 let client = 1 + self.random.below(CLIENTS - 1);
-                let (name, password) = (*self.random.pick(&USERS), *self.random.pick(&PASSWORDS));
+                let name = *self.random.pick(&USERS);
+                let password = *self.random.pick(&PASSWORDS);
                 (client, Step::User(UserStep::SignIn { name, password }))
             }
             // Only root may, and then most of the sequence goes on without.
@@ -89,9 +91,11 @@ impl Generator {
     }
 
     fn administration(&mut self) -> AnyCall {
-        let (user, role) = (*self.random.pick(&USERS), *self.random.pick(&ROLES));
+        let user = *self.random.pick(&USERS);
+        let role = *self.random.pick(&ROLES);
         let range = *self.random.pick(&RANGES);
         let kinds = if self.version >= (3, 7) { 22 } else { 20 };
+
         match self.random.below(kinds) {
             0..2 => AnyCall::new(add_user(user)),
             2 => AnyCall::new(AuthUserDeleteRequest { name: user.into() }),

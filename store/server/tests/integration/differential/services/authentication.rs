@@ -64,13 +64,16 @@ pub async fn life(caller: &mut Caller) {
         caller.call(LeaseGrantRequest { id, ttl: 600 }).await;
         caller.call(PutRequest { lease: id, ..put(key.as_bytes(), b"v") }).await;
     }
+
     caller.call_since((3, 5), AuthStatusRequest {}).await;
     caller.call(AuthEnableRequest {}).await;
+
     for (name, password) in [("none", "pw"), ("ann", "pw"), ("cert", "pw"), ("blank", "pw"), ("blank", ""), ("", "")] {
         authenticate(caller, name, password).await;
     }
     let root = authenticate(caller, "root", "rootpw").await;
     let ann = authenticate(caller, "ann", "annpw").await;
+
     for token in [None, Some("never issued".to_owned()), ann.clone()] {
         caller.token = token;
         keys(caller).await;
@@ -82,6 +85,7 @@ pub async fn life(caller: &mut Caller) {
             the_rest(caller).await;
         }
     }
+
     changes(caller, root, ann).await;
 }
 
@@ -90,19 +94,23 @@ async fn users(caller: &mut Caller) {
     authenticate(caller, "root", "rootpw").await;
     caller.call(AuthDisableRequest {}).await;
     caller.call(AuthEnableRequest {}).await;
+
     for (name, password) in [("", "pw"), ("root", "rootpw"), ("root", "rootpw")] {
         caller.call(user(name, password)).await;
     }
     // The user root needs the role root.
     caller.call(AuthEnableRequest {}).await;
+
     for (name, password) in [("ann", "first"), ("blank", ""), ("gone", "pw")] {
         caller.call(user(name, password)).await;
     }
     let options = Some(UserAddOptions { no_password: true });
     caller.call(AuthUserAddRequest { options, ..user("cert", "passed over") }).await;
+
     for name in ["ann", "cert", "none"] {
         caller.call(password(name, "annpw")).await;
     }
+
     for name in ["gone", "gone", ""] {
         caller.call(AuthUserDeleteRequest { name: name.into() }).await;
     }
@@ -114,6 +122,7 @@ async fn roles(caller: &mut Caller) {
     for name in ["", "app", "app", "other", "root"] {
         caller.call(AuthRoleAddRequest { name: name.into() }).await;
     }
+
     let permissions = [
         permit("none", Type::Read, "a", ""),
         permit("app", Type::Readwrite, "a/", "a0"),
@@ -126,16 +135,19 @@ async fn roles(caller: &mut Caller) {
     for permission in permissions {
         caller.call(permission).await;
     }
+
     for (key, range_end) in [("", ""), ("", "\0"), ("b", "a"), ("b", "b")] {
         caller.call_since((3, 6), permit("app", Type::Read, key, range_end)).await;
     }
     // 3.4 crashes on this one.
     caller.call_since((3, 6), AuthRoleGrantPermissionRequest { name: "app".into(), perm: None }).await;
+
     for (role, key, range_end) in [("app", "x", "\0"), ("app", "x", "\0"), ("app", "a/", ""), ("none", "x", "")] {
         let request =
             AuthRoleRevokePermissionRequest { role: role.into(), key: key.into(), range_end: range_end.into() };
         caller.call(request).await;
     }
+
     for role in ["app", "other", "none"] {
         caller.call(AuthRoleGetRequest { role: role.into() }).await;
     }
@@ -177,6 +189,7 @@ async fn keys(caller: &mut Caller) {
         caller.call(range(key, range_end)).await;
     }
     caller.call(RangeRequest { serializable: true, ..range("secret", "") }).await;
+
     for key in ["a/2", "conf", "drop", ""] {
         caller.call(put(key.as_bytes(), b"v")).await;
     }
@@ -185,10 +198,12 @@ async fn keys(caller: &mut Caller) {
     for lease in [SECRET_LEASE, OPEN_LEASE, NO_LEASE] {
         caller.call(PutRequest { lease, ..put(b"a/3", b"v") }).await;
     }
+
     for (key, range_end) in [("a/2", ""), ("conf", ""), ("\0", "\0")] {
         caller.call(delete(key, range_end)).await;
     }
     caller.call(DeleteRangeRequest { prev_kv: true, ..delete("drop", "") }).await;
+
     caller.call(txn(vec![Op::RequestRange(get(b"a/1"))], Vec::new())).await;
     // What is not reached needs permission as well.
     caller.call(txn(Vec::new(), vec![Op::RequestRange(get(b"secret"))])).await;
@@ -197,6 +212,7 @@ async fn keys(caller: &mut Caller) {
     caller.call(TxnRequest { compare, ..Default::default() }).await;
     let nested = txn(vec![Op::RequestDeleteRange(delete("secret", ""))], Vec::new());
     caller.call_since((3, 7), txn(vec![Op::RequestTxn(nested)], Vec::new())).await;
+
     caller.call_since((3, 7), CompactionRequest { revision: caller.revision, physical: false }).await;
 }
 
@@ -226,24 +242,29 @@ async fn administration(caller: &mut Caller) {
     for role in ["app", "root"] {
         caller.call(AuthRoleGetRequest { role: role.into() }).await;
     }
+
     caller.call(user("new", "pw")).await;
     caller.call(password("ann", "new")).await;
     caller.call(AuthUserDeleteRequest { name: "ann".into() }).await;
     caller.call(grant("ann", "root")).await;
     caller.call(revoke("ann", "app")).await;
+
     caller.call(AuthRoleAddRequest { name: "new".into() }).await;
     caller.call(AuthRoleDeleteRequest { role: "app".into() }).await;
     caller.call(permit("app", Type::Readwrite, "secret", "")).await;
     let request = AuthRoleRevokePermissionRequest { role: "app".into(), key: "conf".into(), ..Default::default() };
     caller.call(request).await;
+
     caller.call(AuthEnableRequest {}).await;
     caller.call(AuthDisableRequest {}).await;
 }
 
 async fn leases(caller: &mut Caller) {
     const OWN_LEASE: i64 = 7;
+
     caller.call(LeaseGrantRequest { id: OWN_LEASE, ttl: 600 }).await;
     caller.call(LeaseLeasesRequest {}).await;
+
     for (id, keys) in [(SECRET_LEASE, false), (SECRET_LEASE, true), (OPEN_LEASE, true), (NO_LEASE, true)] {
         caller
             .call_but(LeaseTimeToLiveRequest { id, keys }, |life| {
@@ -253,11 +274,13 @@ async fn leases(caller: &mut Caller) {
             })
             .await;
     }
+
     for id in [SECRET_LEASE, OPEN_LEASE, NO_LEASE] {
         let requests = caller.signed(tokio_stream::iter([LeaseKeepAliveRequest { id }]));
         let answered = first(LeaseClient::new(caller.channel.clone()).lease_keep_alive(requests).await).await;
         caller.note(&format!("LeaseKeepAlive {id}"), answered);
     }
+
     for id in [SECRET_LEASE, OWN_LEASE, NO_LEASE] {
         caller.call(LeaseRevokeRequest { id }).await;
     }
@@ -265,6 +288,7 @@ async fn leases(caller: &mut Caller) {
 
 async fn the_rest(caller: &mut Caller) {
     caller.call(AuthStatusRequest {}).await;
+
     for linearizable in [false, true] {
         caller.call(MemberListRequest { linearizable }).await;
     }
@@ -273,10 +297,12 @@ async fn the_rest(caller: &mut Caller) {
     caller.call(MemberUpdateRequest { id: NOBODY, peer_ur_ls }).await;
     caller.call(MemberRemoveRequest { id: NOBODY }).await;
     caller.call(MemberPromoteRequest { id: NOBODY }).await;
+
     for action in [AlarmAction::Get, AlarmAction::Activate, AlarmAction::Deactivate] {
         let alarm = AlarmType::Nospace.into();
         caller.call(AlarmRequest { action: action.into(), member_id: NOBODY, alarm }).await;
     }
+
     caller.call(StatusRequest {}).await;
     caller.call(DefragmentRequest {}).await;
     caller.call(HashRequest {}).await;
@@ -284,6 +310,7 @@ async fn the_rest(caller: &mut Caller) {
     snapshot(caller).await;
     caller.call(MoveLeaderRequest { target_id: NOBODY }).await;
     caller.call(DowngradeRequest { action: 0, version: "3.6".into() }).await;
+
     // The recipes ask in the caller's name.
     for name in ["a/lock", "secret"] {
         caller.call(LockRequest { name: name.into(), lease: OPEN_LEASE }).await;
@@ -299,9 +326,11 @@ async fn changes(caller: &mut Caller, root: Option<String>, ann: Option<String>)
     caller.call(AuthUserDeleteRequest { name: "root".into() }).await;
     caller.call(revoke("root", "root")).await;
     caller.call(AuthRoleDeleteRequest { role: "root".into() }).await;
+
     caller.call(password("ann", "new")).await;
     caller.token = ann;
     caller.call(get(b"a/1")).await;
+
     caller.token = None;
     let ann = authenticate(caller, "ann", "new").await;
     for _ in 0..2 {
@@ -310,14 +339,17 @@ async fn changes(caller: &mut Caller, root: Option<String>, ann: Option<String>)
         caller.token = ann.clone();
         caller.call(get(b"a/1")).await;
     }
+
     caller.token = root.clone();
     caller.call(AuthUserDeleteRequest { name: "ann".into() }).await;
     caller.token = ann;
     caller.call(get(b"a/1")).await;
+
     caller.token = root;
     caller.call(AuthDisableRequest {}).await;
     // A token that is still sent is ignored.
     caller.call_since((3, 6), get(b"a/1")).await;
+
     caller.token = None;
     caller.call(get(b"a/1")).await;
     caller.call(AuthDisableRequest {}).await;
@@ -334,14 +366,17 @@ pub async fn old_tokens(caller: &mut Caller) {
     caller.call(permit("app", Type::Readwrite, "a/", "a0")).await;
     caller.call(grant("ann", "app")).await;
     caller.call(AuthEnableRequest {}).await;
+
     let root = authenticate(caller, "root", "pw").await;
     let ann = authenticate(caller, "ann", "pw").await;
     caller.token = ann.clone();
     caller.call(put(b"a/1", b"v")).await;
+
     caller.token = root.clone();
     for name in ["one", "two"] {
         caller.call(AuthRoleAddRequest { name: name.into() }).await;
     }
+
     for token in [ann.clone(), ann.map(|token| format!("x{token}")), root.clone()] {
         caller.token = token;
         caller.call(get(b"a/1")).await;
@@ -354,6 +389,7 @@ pub async fn old_tokens(caller: &mut Caller) {
         caller.call(AuthUserGetRequest { name: "ann".into() }).await;
         caller.call(AuthUserListRequest {}).await;
     }
+
     caller.token = root;
     caller.call(AuthDisableRequest {}).await;
 }

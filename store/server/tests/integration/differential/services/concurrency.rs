@@ -39,16 +39,19 @@ pub async fn locks(caller: &mut Caller) {
     for (name, lease) in [("jobs", 0x101), ("jobs", 0x101), ("jobs", NO_LEASE), ("free", NO_LEASE), ("", 0x102)] {
         caller.call(lock(name, lease)).await;
     }
+
     // Any key will do.
     caller.call(put(b"foreign", b"v")).await;
     for key in ["jobs/none", "", "foreign"] {
         caller.call(UnlockRequest { key: key.into() }).await;
     }
     caller.call(get(b"foreign")).await;
+
     let wait = |caller: &Caller, lease: i64| {
         let mut client = LockClient::new(caller.channel.clone());
         tokio::spawn(async move { client.lock(lock("jobs", lease)).await })
     };
+
     let waiting = wait(caller, 0x102);
     somebody_waits(caller, "jobs/").await;
     for id in [0x102, 0x101] {
@@ -59,12 +62,14 @@ pub async fn locks(caller: &mut Caller) {
     if caller.etcd >= (3, 5) {
         caller.note("a lock whose lease has ended meanwhile", lost);
     }
+
     caller.call(lock("jobs", 0x103)).await;
     let waiting = wait(caller, 0x104);
     somebody_waits(caller, "jobs/").await;
     caller.call(UnlockRequest { key: "jobs/103".into() }).await;
     let held = timeout(PATIENCE, waiting).await.unwrap().unwrap();
     caller.note("the next in line", held);
+
     // Without a lease the server chooses one.
     caller
         .call_but(lock("own", 0), |held| {
@@ -87,6 +92,7 @@ pub async fn elections(caller: &mut Caller) {
     grant(caller, &[0x201, 0x202]).await;
     caller.call(by_name()).await;
     caller.call(campaign(NO_LEASE, "x")).await;
+
     let won = caller.call(campaign(0x201, "one")).await;
     let leader = won.and_then(|won| won.leader).unwrap();
     // The current leader may campaign again, which proclaims a new value.
@@ -94,11 +100,13 @@ pub async fn elections(caller: &mut Caller) {
         caller.call(campaign(0x201, value)).await;
     }
     caller.call(by_name()).await;
+
     let mut observer = ElectionClient::new(caller.channel.clone());
     let mut observed = observer.observe(by_name()).await.unwrap().into_inner();
     caller.note("Observe: who leads", next(&mut observed).await);
     caller.call(proclaim(Some(leader.clone()))).await;
     caller.note("Observe: what was proclaimed", next(&mut observed).await);
+
     let stale = LeaderKey { rev: 1, ..leader.clone() };
     let lost = LeaderKey { lease: NO_LEASE, ..leader.clone() };
     for key in [Some(stale.clone()), Some(lost), None] {
@@ -107,6 +115,7 @@ pub async fn elections(caller: &mut Caller) {
     for leader in [Some(stale), None] {
         caller.call(ResignRequest { leader }).await;
     }
+
     let mut candidate = ElectionClient::new(caller.channel.clone());
     let waiting = tokio::spawn(async move { candidate.campaign(campaign(0x202, "two")).await });
     somebody_waits(caller, "chief/").await;
@@ -114,6 +123,7 @@ pub async fn elections(caller: &mut Caller) {
     let won = timeout(PATIENCE, waiting).await.unwrap().unwrap();
     let successor = caller.note("the next in line", won).and_then(|won| won.leader);
     caller.note("Observe: the successor", next(&mut observed).await);
+
     caller.call(proclaim(Some(leader.clone()))).await;
     for leader in [Some(leader), successor] {
         caller.call(ResignRequest { leader }).await;

@@ -54,6 +54,7 @@ pub async fn upkeep(caller: &mut Caller) {
     for target_id in [0, NOBODY, caller.member.id] {
         caller.call(MoveLeaderRequest { target_id }).await;
     }
+
     for key in [b"a", b"b", b"c", b"d", b"e"] {
         caller.call(put(key, b"v")).await;
     }
@@ -61,11 +62,13 @@ pub async fn upkeep(caller: &mut Caller) {
     for revision in [0, last - 3, last, last + 1, last + 99] {
         hash_kv(caller, revision).await;
     }
+
     caller.call(CompactionRequest { revision: last - 2, physical: true }).await;
     // Not the compacted revision itself: 3.4 refuses it, newer ones answer what they noted while they compacted.
     for revision in [0, last - 3, last - 1] {
         hash_kv(caller, revision).await;
     }
+
     caller.call(HashRequest {}).await;
     caller.call(DefragmentRequest {}).await;
     snapshot(caller).await;
@@ -100,23 +103,29 @@ fn alarm(action: AlarmAction, member_id: u64, alarm: AlarmType) -> AlarmRequest 
 /// Client requests during an alarm.
 async fn requests(caller: &mut Caller) {
     let delete = |key: &'static str| DeleteRangeRequest { key: key.into(), ..Default::default() };
+
     caller.call(put(b"new", b"v")).await;
     caller.call(put(b"", b"v")).await;
     caller.call(get(b"a")).await;
     caller.call(delete("a")).await;
+
     caller.call(txn(vec![Op::RequestRange(get(b"b"))], Vec::new())).await;
     caller.call(txn(vec![Op::RequestPut(put(b"new", b"v"))], Vec::new())).await;
     // Not reached, and refused all the same.
     caller.call(txn(Vec::new(), vec![Op::RequestPut(put(b"new", b"v"))])).await;
     caller.call(txn(vec![Op::RequestDeleteRange(delete("b"))], Vec::new())).await;
+
     caller.call(CompactionRequest { revision: caller.revision, physical: false }).await;
+
     caller.call(LeaseGrantRequest { id: 6, ttl: 600 }).await;
     caller.call(LockRequest { name: "lock".into(), lease: 5 }).await;
     caller.call(LeaseRevokeRequest { id: 5 }).await;
     caller.call(LeaseLeasesRequest {}).await;
+
     let options = Some(UserAddOptions { no_password: true });
     caller.call(AuthUserAddRequest { name: "somebody".into(), options, ..Default::default() }).await;
     caller.call(AuthUserDeleteRequest { name: "somebody".into() }).await;
+
     caller.call(StatusRequest {}).await;
     hash_kv(caller, 0).await;
     snapshot(caller).await;
@@ -131,17 +140,22 @@ async fn seed(caller: &mut Caller) {
 
 pub async fn no_space(caller: &mut Caller) {
     use AlarmAction::{Activate, Deactivate, Get};
+
     let itself = caller.member.id;
     seed(caller).await;
+
     caller.call(alarm(Get, 0, AlarmType::None)).await;
     caller.call(alarm(Deactivate, itself, AlarmType::Nospace)).await;
+
     for _ in 0..2 {
         caller.call(alarm(Activate, itself, AlarmType::Nospace)).await;
     }
     for kind in [AlarmType::None, AlarmType::Nospace, AlarmType::Corrupt] {
         caller.call(alarm(Get, 0, kind)).await;
     }
+
     requests(caller).await;
+
     // Another member's is an alarm for all as well.
     caller.call(alarm(Activate, NOBODY, AlarmType::Nospace)).await;
     for member_id in [0, itself, NOBODY] {

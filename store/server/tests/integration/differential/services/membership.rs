@@ -33,10 +33,12 @@ async fn refusals(caller: &mut Caller) {
         let peer_ur_ls = urls.iter().map(|url| (*url).to_owned()).collect();
         caller.call(MemberAddRequest { peer_ur_ls, is_learner: true }).await;
     }
+
     let itself = caller.member.clone();
     for is_learner in [false, true] {
         caller.call(MemberAddRequest { peer_ur_ls: itself.peer_ur_ls.clone(), is_learner }).await;
     }
+
     for url in ["http://127.0.0.1:1", "nonsense"] {
         caller.call(MemberUpdateRequest { id: NOBODY, peer_ur_ls: vec![url.to_owned()] }).await;
     }

@@ -17,10 +17,12 @@ pub async fn ranges(caller: &mut Caller) {
     if caller.etcd < (3, 7) {
         return;
     }
+
     for number in 0..KEYS {
         caller.call(put(format!("k/{number:02}").as_bytes(), b"v")).await;
     }
     let last = caller.revision;
+
     let keys = || RangeRequest { range_end: "k0".into(), ..get(b"k/") };
     let requests = [
         keys(),
@@ -41,6 +43,7 @@ pub async fn ranges(caller: &mut Caller) {
         get(b"nothing"),
         get(b""),
     ];
+
     for request in requests {
         let call = brief(&format!("RangeStream of {request:?}"));
         let opened = KvClient::new(caller.channel.clone()).range_stream(caller.signed(request)).await;

@@ -1,0 +1,49 @@
+//! Garbage collection of pods that no kubelet will finish.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+
+pub use crate::internal::pod_gc::{MISSING_NODE_GRACE, NodeState};
+use crate::{
+    Action,
+    deprecated::conversion::{cached, cached_all, with_whole_conditions},
+    internal::pod_gc as internal,
+};
+
+/// Former name of [`NodeState`].
+#[deprecated(note = "renamed to `NodeState`")]
+pub type Home = crate::internal::pod_gc::NodeState;
+
+/// What is seen of one pod.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[derive(Debug)]
+pub struct Observed {
+    /// The pod to reconcile, as cached.
+    pub pod: Arc<Pod>,
+    /// What is known of the node that the pod is bound to.
+    pub home: NodeState,
+    /// The current time; the core reads no clock.
+    pub now: Timestamp,
+}
+
+impl Observed {
+    fn complete(&self) -> internal::Observed {
+        internal::Observed { pod: cached(&self.pod), home: self.home.clone(), now: self.now }
+    }
+}
+
+/// Removes pods whose node is gone, whose node is declared out of service, or which were deleted before they had one.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    with_whole_conditions(internal::reconcile(&observed.complete()), [&*observed.pod])
+}
+
+/// Removes terminated pods beyond a threshold, evicted ones first and then the oldest; 0 keeps all.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn reconcile_terminated(all: &[Arc<Pod>], threshold: usize) -> Vec<Action> {
+    internal::reconcile_terminated(&cached_all(all), threshold)
+}

@@ -1,0 +1,25 @@
+//! Finalizers that keep claims, volumes and VolumeAttributesClasses while they are in use.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use xebec_cached_pod::CachedPod;
+
+pub use crate::internal::protection::{
+    attributes_classes_of_claim, attributes_classes_of_volume, keep_attributes_class, keep_volume,
+};
+use crate::{Action, deprecated::conversion::cached_all, internal::protection as internal};
+
+/// Names of the claims that a pod uses.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn claims_of(pod: &Pod) -> Vec<String> {
+    internal::claims_of(&CachedPod::from(pod))
+}
+
+/// Keeps a claim for the pods of its namespace.
+#[deprecated(note = "internal to Xebec's controllers, which use a successor")]
+#[must_use]
+pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Action> {
+    internal::keep_claim(claim, &cached_all(pods))
+}
