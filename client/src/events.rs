@@ -252,7 +252,7 @@ async fn write_or_drop(
 async fn send_with_retries(client: &Client, request: http::Request<Vec<u8>>) -> Result<(), kube::Error> {
     let mut pauses = RETRY_PAUSES.into_iter();
     loop {
-        let error = match bulk::write(client, request.clone()).await {
+        let error = match bulk::send(client, request.clone()).await {
             Ok(_) => return Ok(()),
             // An earlier attempt has created it.
             Err(error) if failure::is_already_exists(&error) => return Ok(()),

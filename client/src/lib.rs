@@ -28,6 +28,7 @@ mod kubeconfig;
 pub mod leadership;
 mod lease;
 mod list_watch;
+mod node_pods;
 pub mod panics;
 pub mod queue;
 mod rate_limit;
@@ -37,6 +38,7 @@ mod service_account;
 mod shared_caches;
 mod single_flight;
 mod socket;
+mod typed_protobuf;
 
 pub use balancer::BalancerFlags;
 pub use cache::Cache;
@@ -58,5 +60,6 @@ pub mod internal {
     pub use crate::bulk::{wire as bulk_wire, write};
     pub use crate::endpoint_slices::watch_endpoint_slices;
     pub use crate::error_text::{server_message, with_causes};
+    pub use crate::node_pods::{patch_pod_status, watch_node_pods};
     pub use crate::relay::{LINGER_MAX, relay};
 }

@@ -4,18 +4,12 @@ use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
 use kube::{Api, Client};
 use parking_lot::Mutex;
 use std::any::Any;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-use xebec_api::{
-    codec::{self, FieldMask},
-    internal::decode_typed,
-};
 use xebec_cached_pod::{CachedPod, PodDecoder};
 
 use crate::cache::{Cache, Cached};
-
-static MANAGED_FIELDS: LazyLock<FieldMask> =
-    LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));
+use crate::typed_protobuf::decode;
 
 /// At most one cache of each kind. It runs with the client of whoever asks first, and until that one's `stop`. Clones share them.
 #[derive(Clone, Default)]
@@ -44,7 +38,7 @@ impl SharedCaches {
     /// All Leases, without their JSON. Their renewals are all that an idle cluster's caches get.
     #[doc(hidden)]
     pub fn leases(&self, client: &Client, stop: &CancellationToken) -> Cache<Lease> {
-        self.get_or_start(|| Cache::builder(Api::all(client.clone())).protobuf(decode_lease).start(stop.clone()))
+        self.get_or_start(|| Cache::builder(Api::all(client.clone())).protobuf(decode).start(stop.clone()))
     }
 
     fn get_or_start<K: Cached>(&self, start: impl FnOnce() -> Cache<K>) -> Cache<K> {
@@ -56,28 +50,5 @@ impl SharedCaches {
         let cache = start();
         caches.push(Box::new(cache.clone()));
         cache
-    }
-}
-
-fn decode_lease(envelope: &[u8]) -> Result<Lease, codec::Error> {
-    decode_typed(&MANAGED_FIELDS.strip(envelope)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn protobuf_and_json_agree_on_a_lease_with_every_field() {
-        for release in ["", "-v1.36", "-v1.37-prerelease"] {
-            let Some(dir) = xebec_machine::skip::shared(&format!("oracles/kubernetes-api-testdata{release}")) else {
-                continue;
-            };
-            let envelope = std::fs::read(dir.join("coordination.k8s.io.v1.Lease.pb")).unwrap();
-
-            let mut from_json: Lease = serde_json::from_value(codec::decode_any(&envelope).unwrap()).unwrap();
-            from_json.metadata.managed_fields = None;
-            assert_eq!(decode_lease(&envelope).unwrap(), from_json);
-        }
     }
 }

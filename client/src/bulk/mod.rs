@@ -5,4 +5,5 @@ pub mod wire;
 mod write;
 
 pub(crate) use pool::{Pool, ResponseBody};
+pub(crate) use write::send;
 pub use write::write;

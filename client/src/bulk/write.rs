@@ -1,5 +1,6 @@
-//! A write whose caller needs only the metadata of its result.
+//! A write that may go in a bulk request.
 
+use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderValue, Request};
 use kube::client::Body;
@@ -10,8 +11,8 @@ use xebec_api::codec;
 use super::pool::MayShareRequest;
 use crate::list_watch::PROTOBUF_OR_JSON;
 
-/// Sends a write, perhaps in a bulk request. The object that it returns may have only its `metadata`.
-pub async fn write(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Value> {
+/// Sends a write, perhaps in a bulk request. Returns the object in protobuf, or else in JSON.
+pub(crate) async fn send(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Bytes> {
     // In protobuf, the API server responds with the bytes that it has stored.
     request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
     request.extensions_mut().insert(MayShareRequest);
@@ -23,6 +24,12 @@ pub async fn write(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube
         return Err(kube::Error::Api(status_of(&body, code.as_u16()).boxed()));
     }
 
+    Ok(body)
+}
+
+/// Sends a write, perhaps in a bulk request. The object that it returns may have only its `metadata`.
+pub async fn write(client: &kube::Client, request: Request<Vec<u8>>) -> kube::Result<Value> {
+    let body = send(client, request).await?;
     if !body.starts_with(codec::MAGIC) {
         return serde_json::from_slice(&body).map_err(kube::Error::SerdeError);
     }

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::Api;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, Connection, Recorder};
+use xebec_client::{Cache, Connection, Recorder, internal::watch_node_pods};
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     cni,
@@ -109,8 +109,8 @@ pub(crate) async fn run(
     };
     let nodes = Cache::builder(Api::<Node>::all(client.clone())).transform(without_images);
     let nodes = nodes.fields(&format!("metadata.name={name}")).start(stop.clone());
-    let pods =
-        Cache::builder(Api::<Pod>::all(client.clone())).fields(&format!("spec.nodeName={name}")).start(stop.clone());
+    let pods = watch_node_pods(client.clone(), &name, stop.clone());
+
     let mut node_volumes = None;
     let (runtime, volumes, importer) = if hollow {
         let runtime = Arc::new(HollowRuntime::default());
@@ -156,6 +156,7 @@ pub(crate) async fn run(
         security: HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() },
         nodes: Some(nodes.clone()),
         restart_delay_max: flags.restart_delay_max()?,
+        containers_exit: !hollow,
         ..Settings::new(name.clone(), address, flags.data_dir.clone(), runtime.clone(), volumes, objects)
     };
     if !hollow {

@@ -16,7 +16,7 @@ use xebec_pki::CertificateSummary;
 
 use crate::bootstrap::{self, BootstrapError, CsrSpec, Identities};
 
-const BUNDLE: &str = "kube-root-ca.crt";
+pub(crate) const BUNDLE: &str = "kube-root-ca.crt";
 /// The least time between two checks. It is also their interval where nodes may get the bundle, but not watch it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The longest time between two checks, which also find a certificate that an outgoing CA has signed late. A step of

@@ -124,6 +124,8 @@ pub struct Settings {
     pub cgroup_policy: cgroup::Policy,
     /// The longest back-off between two starts of a container.
     pub restart_delay_max: SignedDuration,
+    /// Whether a container can end without the kubelet, which then has to relist often. A hollow node's cannot.
+    pub containers_exit: bool,
     /// The host IDs for user namespaces.
     pub id_pool: IdPool,
     /// The sizes that the kernel supports.
@@ -192,6 +194,7 @@ impl Settings {
             topology_manager: None,
             cgroup_policy: cgroup::Policy::default(),
             restart_delay_max: backoff::DELAY_MAX,
+            containers_exit: true,
             id_pool: IdPool::default(),
             huge_page_sizes: Vec::new(),
             is_cgroup_v2: false,

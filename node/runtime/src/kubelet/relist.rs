@@ -10,7 +10,7 @@ use crate::{internal::runtime::Fingerprint, metrics};
 
 /// Time between two searches for the files of orphaned pods.
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
-/// Between relists while pods exist, and while none does.
+/// Between relists while a container may exit, and while none can.
 const PERIOD: Duration = Duration::from_millis(1_000);
 const PERIOD_IDLE: Duration = Duration::from_secs(10);
 
@@ -21,7 +21,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
     let mut sweep_due = Instant::now();
 
     loop {
-        let idle = kubelet.workers.lock().is_empty() && before.is_empty() && !first;
+        let idle = !kubelet.settings.containers_exit || (kubelet.workers.lock().is_empty() && before.is_empty());
         tokio::select! {
             () = kubelet.stop.cancelled() => return,
             () = tokio::time::sleep(if first { Duration::ZERO } else if idle { PERIOD_IDLE } else { PERIOD }) => {}

@@ -6,11 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, DeleteParams, Preconditions};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{failure, internal::with_causes, panics};
+use xebec_client::{
+    failure,
+    internal::{patch_pod_status, with_causes},
+    panics,
+};
 use xebec_node_core::{
     internal::device_health::{self, PodHealth},
     pod,
@@ -197,8 +201,8 @@ impl Writer {
                 messages_may_differ,
             )
         {
-            let patch = Patch::Strategic(json!({"metadata": {"uid": self.uid}, "status": changes}));
-            stored = Stored::of(&self.api.patch_status(&self.name, &PatchParams::default(), &patch).await?);
+            let patch = json!({"metadata": {"uid": self.uid}, "status": changes});
+            stored = Stored::of(&patch_pod_status(&self.api, &self.name, patch).await?);
         }
 
         self.written = status.clone();

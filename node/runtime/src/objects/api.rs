@@ -287,6 +287,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_new_pod_takes_the_ca_bundle_from_the_watch() {
+        let (api, client) = FakeApi::start();
+        let path = "/api/v1/namespaces/d/configmaps/kube-root-ca.crt";
+        let metadata = json!({"namespace": "d", "name": "kube-root-ca.crt", "resourceVersion": "1"});
+        api.lock().objects.insert(path.into(), json!({"metadata": metadata, "data": {"ca.crt": "pem"}}));
+        let objects = ApiObjects::new(client);
+        let read = async |uid| objects.config_map_data(&pod(uid), "kube-root-ca.crt", Purpose::Files).await.unwrap();
+
+        read("running").await.unwrap();
+        while api.lock().watches.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        api.lock().objects.remove(path);
+
+        assert_eq!(read("new").await.unwrap()["ca.crt"], b"pem");
+    }
+
+    #[tokio::test]
     async fn a_volume_that_is_bound_to_another_claim_is_not_used() {
         let (api, client) = FakeApi::start();
         let claim = json!({"metadata": {"uid": "new"}, "spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}});

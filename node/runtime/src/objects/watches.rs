@@ -13,6 +13,7 @@ use super::{
     ObjectError,
     api::{REQUEST_TIMEOUT, bounded},
 };
+use crate::cluster_ca;
 
 /// Watches of one kind. Those of both kinds leave streams of their connection for requests. Further objects are read at each use.
 const WATCHES_MAX: usize = 450;
@@ -54,6 +55,13 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
         let Some(watch) = watch.filter(|watch| watch.cache.is_synced()) else {
             return self.fetch(key, REQUEST_TIMEOUT).await;
         };
+
+        // Nearly every pod mounts the CA bundle, and its creator has not just written that.
+        if key.name == cluster_ca::BUNDLE
+            && let Some(bundle) = watch.cache.get(key)
+        {
+            return Ok(Some(bundle));
+        }
 
         let trusts_cache = watch.readers.lock().get(pod_uid).is_some_and(|reader| reader.trusts_cache);
         if !trusts_cache && let Ok(fetched) = self.fetch(key, CONFIRM_TIMEOUT).await {
