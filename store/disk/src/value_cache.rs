@@ -3,8 +3,8 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
+use quick_cache::{OptionsBuilder, Weighter};
 use xebec_store_core::{Applied, KeyValue, Revision, Write};
 
 use crate::encoding;
@@ -19,6 +19,14 @@ pub const RECENT_BYTES_MAX: u64 = 40 * 1024 * 1024;
 
 /// The per-entry overhead of the cache, whose tables grow by doubling.
 const ENTRY_BYTES: u64 = 64;
+
+/// A hit saves about the same time for a record of any size. So a record above this size counts several times, and the cache
+/// of a Kubernetes cluster, whose pods and Events are soon never written again, stays at a part of its limit.
+const SMALL_RECORD_BYTES_MAX: u64 = 512;
+const LARGE_RECORD_WEIGHT: u64 = 3;
+
+/// The share of records that were used again. The rest must hold a new pod until its next write.
+const HOT_SHARE: f64 = 0.75;
 
 /// The initial capacity in entries.
 const ENTRIES_EXPECTED: usize = 16 * 1024;
@@ -69,13 +77,18 @@ struct Weight;
 
 impl Weighter<u64, Record> for Weight {
     fn weight(&self, _hash: &u64, record: &Record) -> u64 {
-        record.0.len() as u64 + ENTRY_BYTES
+        let bytes = record.0.len() as u64;
+        ENTRY_BYTES + if bytes > SMALL_RECORD_BYTES_MAX { LARGE_RECORD_WEIGHT * bytes } else { bytes }
     }
 }
 
 impl ValueCache {
     pub(crate) fn new() -> ValueCache {
-        let records = Cache::with_weighter(ENTRIES_EXPECTED, RECENT_BYTES_MAX, Weight);
+        let mut options = OptionsBuilder::new();
+        options.estimated_items_capacity(ENTRIES_EXPECTED).weight_capacity(RECENT_BYTES_MAX).hot_allocation(HOT_SHARE);
+        let options = options.build().expect("both capacities are set");
+
+        let records = Cache::with_options(options, Weight, Default::default(), Default::default());
         ValueCache { records: RwLock::new(records), hasher: RandomState::new() }
     }
 

@@ -30,8 +30,8 @@ const CHOICE_INTERVAL: Duration = Duration::from_secs(5);
 /// Rounds skipped in a row while nothing is written, which leaves one per minute.
 const CHOICES_PASSED_OVER_MAX: u32 = 11;
 /// Bytes that each member hashes per round: a few milliseconds of CPU every five seconds. A small keyspace is covered
-/// in every round. A GiB takes 21 minutes, plus five seconds per thousand versions from before the last compaction.
-const HASH_RANGE_BYTES: u64 = 4 * 1024 * 1024;
+/// in every round. A GiB takes 85 minutes, plus 20 seconds per thousand versions from before the last compaction.
+const HASH_RANGE_BYTES: u64 = 1024 * 1024;
 /// How long hashing yields to other threads. All members hash at the same time, so every quorum is affected.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(100);
 /// Interval of publishing and comparing, which all members must finish before the next round. Costs a few reads.
