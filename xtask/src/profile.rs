@@ -143,12 +143,15 @@ pub fn take() -> Result<()> {
     Ok(())
 }
 
-/// Runs the benchmarks of the store and the API server, then a control plane with all chaos workloads. All stop their processes
+/// Runs the benchmarks of the store, the API server and a cluster, then a control plane with all chaos workloads. All stop their processes
 /// gracefully, which is when these write their profiles.
 fn exercise(xebec: &Path, work: &Path) -> Result<()> {
-    eprintln!("counting, six minutes");
+    eprintln!("running the workloads; this takes about ten minutes");
     run_visibly(bench::store::load(xebec)?.args(["--seconds", "3", "--turns", "1", "--kills", "0"]))?;
     run_visibly(bench::control_plane::load(xebec, "apiserver")?.args(["--seconds", "3"]))?;
+    let scale = ["--nodes", "100", "--phases", "pods", "--idle-seconds", "10"];
+    run_visibly(bench::control_plane::load(xebec, "scale")?.args(scale))?;
+
     let mut cluster = Command::new(xebec);
     cluster.args(["chaos", "--hollow", "2", "--faults", "none", "--time", "1m", "--rate", "300", "--out"]);
     let status = cluster.arg(work.join("run")).status().context("cannot run xebec")?;

@@ -16,7 +16,7 @@ use nix::{
 use xebec_machine::usage;
 
 /// Time a process may take to exit after SIGTERM.
-const STOP_GRACE: Duration = Duration::from_secs(5);
+const STOP_GRACE: Duration = Duration::from_secs(30);
 
 /// A process that is killed when this is dropped.
 pub struct Process {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use futures::future::try_join_all;
 
 use super::{
     masters::{self, Master},
@@ -91,6 +92,14 @@ impl Cluster {
             expected_terms: LEADERSHIPS.len(),
             past_terms: 0,
         })
+    }
+
+    /// Lets the nodes exit by themselves, and then the masters.
+    pub async fn stop(self) -> Result<()> {
+        drop(self.observer);
+        try_join_all(self.nodes.into_iter().map(Process::stop)).await?;
+        try_join_all(self.masters.into_iter().flat_map(|master| master.processes).map(Process::stop)).await?;
+        Ok(())
     }
 
     pub fn progress(&self, text: &str) {

@@ -100,6 +100,7 @@ impl Benchmark<'_> {
             cluster.join(self.xebec, nodes).await?;
             ours.figures.extend(self.run_phases(&mut cluster, nodes, phases).await?);
             losses += cluster.lost_nodes() + cluster.lost_leaderships()?;
+            cluster.stop().await?;
         }
 
         let pods = if phases.contains(&Phase::Pods) { self.flags.workload.deployments(nodes) * REPLICAS } else { 0 };
