@@ -154,8 +154,13 @@ fn audit_id(request: &Request<InboundBody>) -> String {
     let given = request.headers().get(AUDIT_ID).and_then(|value| value.to_str().ok());
     match given.filter(|id| !id.is_empty() && id.len() <= AUDIT_ID_BYTES_MAX) {
         Some(id) => id.to_owned(),
-        None => uuid::Uuid::new_v4().to_string(),
+        None => random_uuid(),
     }
+}
+
+/// From the thread's generator: `Uuid::new_v4` makes a system call, and a request needs two.
+pub fn random_uuid() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
 /// The path with its percent escapes resolved.

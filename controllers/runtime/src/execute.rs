@@ -4,7 +4,10 @@ use futures::{StreamExt, stream};
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
-use xebec_client::{EventType, ObjectKey, Recorder, failure, internal::server_message};
+use xebec_client::{
+    EventType, ObjectKey, Recorder, failure,
+    internal::{bulk_wire, server_message},
+};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, internal::csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
@@ -14,8 +17,8 @@ use crate::{
     write_events,
 };
 
-/// Writes of one key in flight at once.
-const WRITES_AT_ONCE_MAX: usize = 16;
+/// Writes of one key in flight at once: a full bulk request.
+const WRITES_AT_ONCE_MAX: usize = bulk_wire::WRITES_MAX;
 /// Upstream's writes under its own name, which GitOps tools are told to ignore.
 const AGGREGATION_CONTROLLER: &str = "clusterrole-aggregation-controller";
 /// Life of a ServiceAccount token in a Secret, seconds: such tokens are meant to last as long as the Secret.

@@ -53,6 +53,8 @@ pub struct Hooks {
     pub round_trip: fn(&mut Value),
     /// Whether its objects are updated all the time, in a small part.
     pub is_heartbeat: bool,
+    /// Whether its objects are created all the time, and built-in admission only accepts or rejects them.
+    pub is_created_speculatively: bool,
     /// Whether its `spec` has no field managers, because the server sets it.
     pub has_unowned_spec: bool,
     /// Whether its `spec` never changes, and is stored with fields that a served version lacks.
@@ -138,6 +140,7 @@ const D: Hooks = Hooks {
     error_group: None,
     round_trip: |_| {},
     is_heartbeat: false,
+    is_created_speculatively: false,
     has_unowned_spec: false,
     keeps_stored_spec: false,
     is_update_conditional: false,
@@ -203,7 +206,7 @@ fn of_core(kind: &str) -> &'static Hooks {
         "ResourceQuota" => &Hooks { drop_gated: drop_unenforced_usage, ..RETURNED },
         // As a Job, it leaves its pods behind, as it did before there was a garbage collector.
         "ReplicationController" => &Hooks { default_propagation: Some(Propagation::Orphan), ..D },
-        "Event" => &Hooks { qualifies_finalizers: false, is_collected: false, ..D },
+        "Event" => &Hooks { is_created_speculatively: true, qualifies_finalizers: false, is_collected: false, ..D },
         _ => &D,
     }
 }
@@ -269,7 +272,9 @@ fn of_other(group: &str, kind: &str) -> &'static Hooks {
         // Its labels say whose it is.
         ("discovery", "EndpointSlice") => &Hooks { counted_metadata: Some("labels"), ..D },
         // Both groups of Events are one resource, which is the core group's.
-        ("events", "Event") => &Hooks { error_group: Some(""), is_collected: false, ..D },
+        ("events", "Event") => {
+            &Hooks { is_created_speculatively: true, error_group: Some(""), is_collected: false, ..D }
+        }
         ("scheduling", "PriorityClass") => &Hooks { forbids_deletion: system_priority, ..D },
 
         ("resource", "ResourceClaim") => {

@@ -3,7 +3,7 @@
 use super::Exchange;
 use super::max_in_flight::MaxInFlight;
 use crate::flags::Flags;
-use crate::http::Throttle;
+use crate::http::{FairThrottle, Throttle};
 use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
@@ -20,14 +20,14 @@ use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Where a request's handler waits for a CPU.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 enum Line {
     /// Nowhere: a late renewal would cost a leadership.
     LeaderElection,
     /// Apart from the others, so that neither heartbeats nor other requests can take all of the CPU time.
     Heartbeats,
-    #[default]
-    Others,
+    /// First behind the same user's other requests.
+    OfUser(usize),
 }
 
 type Waiter = oneshot::Sender<Occupied>;
@@ -37,7 +37,7 @@ type Shared = Arc<Mutex<Dispatcher<Waiter>>>;
 pub struct Fairness {
     configuration: ArcSwap<Configuration>,
     dispatcher: Shared,
-    throttle: Throttle,
+    throttle: FairThrottle,
     heartbeat_throttle: Throttle,
     /// Replaces the dispatcher under `--enable-priority-and-fairness=false`.
     max_in_flight: Option<MaxInFlight>,
@@ -47,7 +47,6 @@ pub struct Fairness {
 struct Occupied(Option<Seat>, Shared);
 
 /// A request's permission to execute.
-#[derive(Default)]
 pub struct Permit {
     _slot: Option<OwnedSemaphorePermit>,
     _seat: Option<Occupied>,
@@ -71,7 +70,7 @@ impl Fairness {
         Self {
             configuration,
             dispatcher,
-            throttle: Throttle::default(),
+            throttle: FairThrottle::default(),
             heartbeat_throttle: Throttle::default(),
             max_in_flight,
         }
@@ -106,8 +105,9 @@ impl Fairness {
     /// # Errors
     /// 429 if the level's queue is full, or no seat becomes free in time.
     pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
+        let of_user = Line::OfUser(self.throttle.line_of(&user.name));
         if super::is_proxied(&exchange.info) || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
-            return Ok(Permit::default());
+            return Ok(Permit::without_seat(of_user));
         }
 
         let configuration = self.configuration.load_full();
@@ -115,7 +115,7 @@ impl Fairness {
         let line = match meta::name(class.level) {
             "leader-election" => Line::LeaderElection,
             "node-high" => Line::Heartbeats,
-            _ => Line::Others,
+            _ => of_user,
         };
         let rejected = || Status::too_many_requests("Too many requests, please try again later.", 1);
 
@@ -124,7 +124,7 @@ impl Fairness {
             if slot.is_none() && !user.in_group(SYSTEM_MASTERS) {
                 return Err(rejected());
             }
-            return Ok(Permit { _slot: slot, line, ..Permit::default() });
+            return Ok(Permit { _slot: slot, ..Permit::without_seat(line) });
         }
 
         let uid = |object| HeaderValue::from_str(meta::uid(object)).ok().filter(|uid| !uid.is_empty());
@@ -155,12 +155,16 @@ impl Fairness {
         match permit.line {
             Line::LeaderElection => handler.await,
             Line::Heartbeats => self.heartbeat_throttle.run(handler).await,
-            Line::Others => self.throttle.run(handler).await,
+            Line::OfUser(line) => self.throttle.run(line, handler).await,
         }
     }
 }
 
 impl Permit {
+    fn without_seat(line: Line) -> Self {
+        Self { _slot: None, _seat: None, line, uids: [None, None] }
+    }
+
     /// Adds upstream's headers that say how the request was classified, and releases the seat.
     pub fn describe(self, headers: &mut HeaderMap) {
         let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
@@ -190,5 +194,31 @@ fn hand_over(dispatcher: &Shared, mut seated: Vec<(Waiter, Seat)>) {
         {
             seated.extend(dispatcher.lock().release(seat));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Args as _, Command, FromArgMatches as _};
+    use std::pin::pin;
+
+    #[tokio::test(start_paused = true)]
+    async fn elections_and_heartbeats_run_while_other_requests_hold_every_place() {
+        let command = Flags::augment_args(Command::new("apiserver").no_binary_name(true));
+        let matches = command.get_matches_from(["--client-ca-file=c", "--etcd-servers=s"]);
+        let fairness = Fairness::new(&Flags::from_arg_matches(&matches).unwrap());
+        let request = async |line| fairness.execute(&Permit::without_seat(line), pin!(async {})).await;
+        let runs = async |line| tokio::time::timeout(QUEUE_WAIT_MAX, request(line)).await.is_ok();
+
+        // Polled only once, so they keep their places.
+        let mut backlog: Vec<_> = (0..10_000).map(|_| Box::pin(request(Line::OfUser(0)))).collect();
+        for waiting in &mut backlog {
+            assert!(futures::poll!(tokio::task::unconstrained(waiting)).is_pending());
+        }
+
+        assert!(!runs(Line::OfUser(1)).await);
+        assert!(runs(Line::Heartbeats).await);
+        assert!(runs(Line::LeaderElection).await);
     }
 }

@@ -134,7 +134,7 @@ impl ResourceRequest {
         let memory = RequestMemory::new(exchange.app.bodies.reserve(&user.name));
         let ctx = RequestContext {
             now,
-            uid: uuid::Uuid::new_v4().to_string(),
+            uid: crate::router::random_uuid(),
             entropy: rand::random(),
             user,
             field_manager: manager.or(agent).unwrap_or(UNKNOWN_MANAGER).to_owned(),
@@ -177,7 +177,7 @@ impl ResourceRequest {
 
         let ctx = RequestContext {
             now: jiff::Timestamp::now(),
-            uid: uuid::Uuid::new_v4().to_string(),
+            uid: crate::router::random_uuid(),
             entropy: rand::random(),
             user: User::new("system:apiserver", &["system:masters", "system:authenticated"]),
             field_manager: "kube-apiserver".into(),

@@ -28,20 +28,13 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let namespace = request.info.namespace.as_str();
     let name = request.info.name.as_str();
     meta::set_name(&mut token_request, name);
-    Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut token_request).await?;
 
+    // Side by side, so that the account is read in one round trip with the admission revision.
     let objects = &request.app.objects;
-    let mut binding = Binding {
-        namespace: namespace.to_owned(),
-        node: None,
-        pod: None,
-        secret: None,
-        warnafter: None,
-        serviceaccount: ObjectName { name: name.to_owned(), uid: String::new() },
-    };
-    // Side by side, so that both objects are read in one round trip.
+    let admission = Admission::new(request, Operation::Create, Options::Write(&options), None);
     let account = objects.get_outline(objects.served("", "serviceaccounts")?, namespace, name);
-    let (account, bound) = tokio::join!(account, bind(request, &token_request, name, &mut binding));
+    let (admitted, account) = tokio::join!(admission.admit(&mut token_request), account);
+    admitted?;
     let account = account?.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
 
     let wanted = lifetime(&token_request)?;
@@ -55,8 +48,15 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         audiences.clone_from(&request.app.authenticator.audiences);
     }
 
-    bound?;
-    meta::uid(&account).clone_into(&mut binding.serviceaccount.uid);
+    let mut binding = Binding {
+        namespace: namespace.to_owned(),
+        node: None,
+        pod: None,
+        secret: None,
+        warnafter: None,
+        serviceaccount: ObjectName { name: name.to_owned(), uid: meta::uid(&account).to_owned() },
+    };
+    bind(request, &token_request, name, &mut binding).await?;
 
     let now = request.ctx.now.as_second();
 
@@ -144,7 +144,14 @@ async fn bind(
 
     let group_resource = GroupResource::new("", resource);
     let objects = &request.app.objects;
-    let found = objects.get_outline(objects.served("", resource)?, namespace, name).await?;
+    let served = objects.served("", resource)?;
+    // A node asks for a pod that it has just seen. If that is gone by now, authentication rejects the token.
+    let is_nodes_pod = kind == "Pod" && request.ctx.user.node_name().is_some();
+    let cached = if is_nodes_pod { objects.cache(served).get(&served.local_key(namespace, name)) } else { None };
+    let found = match cached.map(|entry| entry.outline()).filter(|pod| meta::uid(pod) == uid && is_bound(pod)) {
+        Some(pod) => Some(pod),
+        None => objects.get_outline(served, namespace, name).await?,
+    };
     let found = found.ok_or_else(|| Status::not_found(&group_resource, name))?;
     if !uid.is_empty() && uid != meta::uid(&found) {
         let why = format!(
@@ -169,6 +176,10 @@ async fn bind(
         _ => binding.node = Some(object),
     }
     Ok(())
+}
+
+fn is_bound(pod: &Value) -> bool {
+    !meta::str_at(pod, &["spec", "nodeName"]).is_empty()
 }
 
 async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<ObjectName>, Status> {

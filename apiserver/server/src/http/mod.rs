@@ -18,5 +18,5 @@ pub use metrics::{Metrics, Outcome, RequestLabels};
 pub use reply::{
     Body, Reply, accepts_gzip, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply, to_json,
 };
-pub use throttle::Throttle;
+pub use throttle::{FairThrottle, Throttle};
 pub use upgrade::Upgrade;

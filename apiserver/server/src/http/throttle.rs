@@ -4,12 +4,15 @@
 //! or of a heartbeat would come only once a second. Throttled futures wait here instead, and enter the queue a few at a
 //! time.
 
-use std::pin::pin;
+use std::hash::{BuildHasher as _, RandomState};
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use tokio::sync::Semaphore;
 
 /// Futures that are let into the queue for each of the runtime's threads.
 const RUNNABLE_PER_THREAD: usize = 4;
+/// The users of a [`FairThrottle`] are hashed into this many lines.
+const USER_LINES: usize = 1024;
 
 /// The line in which throttled futures wait, first come first served.
 pub struct Throttle(Semaphore);
@@ -23,17 +26,49 @@ impl Default for Throttle {
 impl Throttle {
     /// Runs `future`. It takes no place while it waits for something else.
     pub async fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        let mut future = pin!(future);
-        loop {
-            let permit = self.0.acquire().await;
-            // The permit is held across a turn of all other tasks; held only during the poll, it would limit nothing.
-            tokio::task::yield_now().await;
-            if let Poll::Ready(output) = futures::poll!(&mut future) {
-                return output;
-            }
-            drop(permit);
-            futures::pending!();
+        poll_with_permit(|| self.0.acquire(), pin!(future)).await
+    }
+}
+
+/// A throttle in whose line each user has only a few places, so that one user's backlog does not delay another's requests.
+pub struct FairThrottle {
+    all: Throttle,
+    by_user: Box<[Semaphore]>,
+    hasher: RandomState,
+}
+
+impl Default for FairThrottle {
+    fn default() -> Self {
+        let all = Throttle::default();
+        // One user can still keep every thread busy.
+        let by_user = (0..USER_LINES).map(|_| Semaphore::new(all.0.available_permits())).collect();
+        Self { all, by_user, hasher: RandomState::new() }
+    }
+}
+
+impl FairThrottle {
+    /// The line of this user.
+    pub fn line_of(&self, user: &str) -> usize {
+        self.hasher.hash_one(user) as usize % USER_LINES
+    }
+
+    /// As [`Throttle::run`], for a user of this line.
+    pub async fn run<F: Future>(&self, line: usize, future: Pin<&mut F>) -> F::Output {
+        let acquire = || async { (self.by_user[line].acquire().await, self.all.0.acquire().await) };
+        poll_with_permit(acquire, future).await
+    }
+}
+
+async fn poll_with_permit<A: Future, F: Future>(acquire: impl Fn() -> A, mut future: Pin<&mut F>) -> F::Output {
+    loop {
+        let permit = acquire().await;
+        // The permit is held across a turn of all other tasks; held only during the poll, it would limit nothing.
+        tokio::task::yield_now().await;
+        if let Poll::Ready(output) = futures::poll!(&mut future) {
+            return output;
         }
+        drop(permit);
+        futures::pending!();
     }
 }
 
@@ -42,6 +77,24 @@ mod tests {
     use super::*;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn a_request_passes_most_of_another_users_backlog() {
+        let throttle = Arc::new(FairThrottle::default());
+        let places = throttle.all.0.available_permits();
+        let done = Arc::new(AtomicUsize::new(0));
+        let request = |line| {
+            let throttle = Arc::clone(&throttle);
+            let done = Arc::clone(&done);
+            async move { throttle.run(line, pin!(async { done.fetch_add(1, Ordering::Relaxed) })).await }
+        };
+
+        let backlog: tokio::task::JoinSet<_> = (0..100 * places).map(|_| request(0)).collect();
+        let ahead_of_it = tokio::spawn(request(1)).await.unwrap();
+
+        assert!(ahead_of_it < 10 * places, "{ahead_of_it}");
+        assert_eq!(backlog.join_all().await.len(), 100 * places);
+    }
 
     #[tokio::test]
     async fn another_task_gets_its_turn_before_most_of_a_backlog() {

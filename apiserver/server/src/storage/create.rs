@@ -21,6 +21,8 @@ const COMMIT_ATTEMPTS_MAX: usize = 64;
 pub(super) enum Creation {
     Created(WrittenObject),
     NameTaken(String),
+    /// It may have been applied, so unlike a rejection it is never tried again.
+    CommitFailed(Status),
 }
 
 /// Stores a new object; 409 if its name is taken.
@@ -29,17 +31,39 @@ pub async fn create_object(
     object: Value,
     options: &WriteOptions,
 ) -> Result<Written, Status> {
-    match try_create(request, object, options).await? {
+    let creation = match create_speculatively(request, &object, options).await? {
+        Some(creation) => creation,
+        None => try_create(request, object, options, None).await?,
+    };
+
+    match creation {
         Creation::Created(object) => Ok(Written { object, created: true }),
         Creation::NameTaken(name) => Err(name_taken(request, &name).await),
+        Creation::CommitFailed(status) => Err(status),
     }
 }
 
-/// Mutating admission runs once, however often the commit is retried.
+/// An attempt that saves the read of the admission revision. `None` if it has stored nothing, and so proves nothing.
+async fn create_speculatively(
+    request: &ResourceRequest,
+    object: &Value,
+    options: &WriteOptions,
+) -> Result<Option<Creation>, Status> {
+    if options.dry_run || !hooks(&request.served.descriptor).is_created_speculatively {
+        return Ok(None);
+    }
+
+    let speculation = request.freshness.speculate(&request.app.objects, &request.served).await?;
+    let creation = try_create(request, object.clone(), options, speculation.check.as_ref()).await;
+    Ok(creation.ok().filter(|creation| !matches!(creation, Creation::NameTaken(_))))
+}
+
+/// Mutating admission runs once, however often the commit is retried. `assumed` is the compare of a speculation.
 pub(super) async fn try_create(
     request: &ResourceRequest,
     mut object: Value,
     options: &WriteOptions,
+    assumed: Option<&Compare>,
 ) -> Result<Creation, Status> {
     let descriptor = &request.served.descriptor;
     let namespace = request.info.namespace.as_str();
@@ -63,25 +87,24 @@ pub(super) async fn try_create(
             default_labels(&mut new, &object);
         }
         request.recorder.warn_all(request.rules().warnings(&new, None));
-        let name = meta::name(&new).to_owned();
-        if let Some(object) = insert(request, &admission, new, options, crd_exists.as_ref()).await? {
-            return Ok(Creation::Created(object));
-        } else if !generates_name {
-            return Ok(Creation::NameTaken(name));
+        match insert(request, &admission, new, options, crd_exists.as_ref(), assumed).await? {
+            Creation::NameTaken(_) if generates_name => {}
+            creation => return Ok(creation),
         }
     }
 
     Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
 }
 
-/// Runs validating admission, and commits the object with its allocations and quota charges; `None` if its name is taken.
+/// Runs validating admission, and commits the object with its allocations and quota charges.
 async fn insert(
     request: &ResourceRequest,
     admission: &Admission<'_>,
     mut new: Value,
     options: &WriteOptions,
     crd_exists: Option<&Compare>,
-) -> Result<Option<WrittenObject>, Status> {
+    assumed: Option<&Compare>,
+) -> Result<Creation, Status> {
     let objects = &request.app.objects;
     let served = &request.served;
     let namespace = &meta::namespace(&new).to_owned();
@@ -101,7 +124,10 @@ async fn insert(
                 let encoded = objects.encode(served, &new).await?;
                 new = objects.as_read(served, new, &encoded).await?;
             }
-            return Ok(objects.get(served, namespace, name).await?.is_none().then_some(WrittenObject::Decoded(new)));
+            return Ok(match objects.get(served, namespace, name).await? {
+                Some(_) => Creation::NameTaken(name.clone()),
+                None => Creation::Created(WrittenObject::Decoded(new)),
+            });
         }
         if !allocations.claim_ports(request, &new).await? {
             new = unallocated.clone().unwrap_or(new);
@@ -119,14 +145,23 @@ async fn insert(
         allocations.join(&mut txn)?;
         charges.join(&mut txn);
         announce_change(served, &mut txn);
+        let crd_index = crd_exists.map(|_| txn.checks.len());
         txn.checks.extend(crd_exists.cloned());
-        let last = txn.checks.len() - 1;
-        match commit(&request.app, txn, request.fence.as_ref()).await? {
-            Commit::Done(revision) => return object.committed_at(revision).map(Some),
-            Commit::Refused(index) if crd_exists.is_some() && index == last => return Err(Status::path_not_found()),
-            Commit::Refused(0) => return Ok(None),
+        let assumed_index = assumed.map(|_| txn.checks.len());
+        txn.checks.extend(assumed.cloned());
+
+        match commit(&request.app, txn, request.fence.as_ref()).await {
+            Err(status) => return Ok(Creation::CommitFailed(status)),
+            Ok(Commit::Done(revision)) => {
+                return Ok(object.committed_at(revision).map_or_else(Creation::CommitFailed, Creation::Created));
+            }
+            Ok(Commit::Refused(0)) => return Ok(Creation::NameTaken(name.clone())),
+            Ok(Commit::Refused(index)) if Some(index) == crd_index => return Err(Status::path_not_found()),
+            Ok(Commit::Refused(index)) if Some(index) == assumed_index => {
+                return Err(Status::internal_error("the admission revision of a speculative write has changed"));
+            }
             // The next attempt reads the allocations and quotas again.
-            Commit::Refused(index) => allocations.refused(request, name, index)?,
+            Ok(Commit::Refused(index)) => allocations.refused(request, name, index)?,
         }
         new = unallocated.clone().map_or_else(|| object.into_value(), Ok)?;
     }

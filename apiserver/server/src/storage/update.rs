@@ -71,6 +71,7 @@ pub async fn update_object(
                 Source::Store => match create_absent(request, name, options, change).await? {
                     Creation::Created(object) => return Ok(Written { object, created: true }),
                     Creation::NameTaken(_) => Source::Store,
+                    Creation::CommitFailed(status) => return Err(status),
                 },
             };
             continue;
@@ -127,5 +128,5 @@ async fn create_absent(
 ) -> Result<Creation, Status> {
     let object = change.absent()?.ok_or_else(|| Status::not_found(&request.served.descriptor.resource, name))?;
     request.authorize_create().await?;
-    Box::pin(try_create(request, object, options)).await
+    Box::pin(try_create(request, object, options, None)).await
 }

@@ -88,6 +88,28 @@ async fn a_renewal_follows_what_admission_was_told_through_another_server() {
 }
 
 #[tokio::test]
+async fn an_event_follows_what_admission_was_told_through_another_server() {
+    const EVENTS: &str = "/api/v1/namespaces/default/events";
+    let (world, api, mock) = setup().await;
+    let other = world.client(&world.server().await, Some("admin"));
+    let event = json!({"metadata": {"generateName": "e"}, "involvedObject": {"kind": "Pod", "namespace": "default"}});
+    let count = async || api.get(EVENTS).await.1["items"].as_array().expect("a list").len();
+
+    for (resource, code, stored) in [("pods", StatusCode::CREATED, 1), ("events", StatusCode::FORBIDDEN, 0)] {
+        let begun = std::time::Instant::now();
+        let is_quiet = async || api.post(EVENTS, &event).await.0.is_success() && begun.elapsed().as_secs() >= 2;
+        eventually("the server assumes that admission's configuration stays", is_quiet).await;
+        let before = count().await;
+
+        configure(&other, "validating", &[webhook(resource, &mock, "/deny", &[resource])]).await;
+
+        assert_eq!(api.post(EVENTS, &event).await.0, code);
+        assert_eq!(count().await, before + stored);
+    }
+    assert_eq!(mock.take().len(), 1);
+}
+
+#[tokio::test]
 async fn a_status_update_that_changes_nothing_keeps_the_resource_version() {
     let (_world, api, _) = setup().await;
     let pods = format!("{HERE}/pods");
