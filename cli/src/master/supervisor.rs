@@ -26,12 +26,12 @@ use super::{
 };
 
 /// Also bounds how long the control loops can allocate beyond their limit.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two notifications of the watchdog, and two updates of the metrics.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Polls without a child's heartbeat after which it is killed: 80 s, as kubeadm's liveness probes allow. Counted in polls, so that
 /// time in which the whole master did not run is not held against it.
-const SILENT_POLLS_MAX: u32 = 800;
+const SILENT_POLLS_MAX: u32 = 320;
 /// Time for the children of a killed supervisor to exit.
 const PREVIOUS_CHILDREN_WAIT: Duration = Duration::from_secs(10);
 /// Clients stop before their servers. The time is that between SIGTERM and SIGKILL.

@@ -96,9 +96,13 @@ mod tests {
 
     #[test]
     fn protobuf_and_json_agree_on_pods_with_every_field() {
+        // Validation allows none in the template of an ephemeral volume, where these pods have them.
+        let managed_fields = codec::FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]);
+
         for release in ["", "-v1.36", "-v1.37-prerelease"] {
             if let Some(dir) = xebec_machine::skip::shared(&format!("oracles/kubernetes-api-testdata{release}")) {
-                assert_same_as_json(&std::fs::read(dir.join("core.v1.Pod.pb")).unwrap());
+                let envelope = std::fs::read(dir.join("core.v1.Pod.pb")).unwrap();
+                assert_same_as_json(&managed_fields.strip(&envelope).unwrap());
             }
         }
     }

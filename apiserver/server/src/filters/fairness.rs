@@ -105,7 +105,7 @@ impl Fairness {
     /// # Errors
     /// 429 if the level's queue is full, or no seat becomes free in time.
     pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
-        let of_user = Line::OfUser(self.throttle.line_of(&user.name));
+        let of_user = Line::OfUser(self.throttle.line_of(&user.name, exchange.info.resource == "events"));
         if super::is_proxied(&exchange.info) || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
             return Ok(Permit::without_seat(of_user));
         }

@@ -47,9 +47,9 @@ impl Default for FairThrottle {
 }
 
 impl FairThrottle {
-    /// The line of this user.
-    pub fn line_of(&self, user: &str) -> usize {
-        self.hasher.hash_one(user) as usize % USER_LINES
+    /// The line of this user. Its Events have another, so that they do not halve the rate of the writes that they report.
+    pub fn line_of(&self, user: &str, is_event: bool) -> usize {
+        self.hasher.hash_one((user, is_event)) as usize % USER_LINES
     }
 
     /// As [`Throttle::run`], for a user of this line.

@@ -27,13 +27,15 @@ pub(super) const LEASE_SECONDS: i64 = 15;
 const RENEW_DEADLINE_MIN: Duration = Duration::from_secs(10);
 /// Interval of `alive` lines. Clients of release 0.3 give up after 1.5 s without one.
 const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Age at which a waiting candidate's lease is renewed. A leader's is renewed at every tick: it has more to lose.
-const RENEW_AFTER: Duration = Duration::from_millis(750);
+/// Age at which a waiting candidate's lease is renewed: every 2 s, as upstream's. A leader's is renewed at every tick.
+const RENEW_AFTER: Duration = Duration::from_millis(1_750);
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 /// Pause before a candidate is told that the store is full. It would campaign again at once.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for one that is not next in line.
+const LATER_POLL_INTERVAL: Duration = Duration::from_secs(6);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
 
@@ -127,6 +129,15 @@ struct Candidate<'a> {
     leads: AtomicBool,
 }
 
+/// An election as one candidate has read it.
+struct Election {
+    /// The oldest candidate's key.
+    leader: Kv,
+    /// Whether only the leader is ahead of this candidate.
+    is_next: bool,
+    revision: i64,
+}
+
 impl Candidate<'_> {
     /// Renews the lease and sends heartbeats, until the client stops reading them or the renewals fail.
     async fn keep_alive(&self, mut renewals: Renewals, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
@@ -155,19 +166,21 @@ impl Candidate<'_> {
         let Candidacy { name, server, .. } = self.candidacy;
         let ours = self.enter().await?;
         let mut watch = None;
-        let mut failure_detector: Option<(Holder, AbortOnDropHandle<()>)> = None;
+        let mut failure_detector: Option<((Holder, bool), AbortOnDropHandle<()>)> = None;
 
         loop {
-            let Some((leader, revision)) = self.read_leader(&ours).await? else {
+            let Some(Election { leader, is_next, revision }) = self.read_election(&ours).await? else {
                 tokio::time::sleep(ALIVE_INTERVAL).await;
                 continue;
             };
 
             let leads = leader.create_revision == ours.create_revision;
-            let rival = Holder::of(&leader).filter(|_| !leads);
+            let rival = Holder::of(&leader).filter(|_| !leads).map(|holder| (holder, is_next));
             if failure_detector.as_ref().map(|(watched, _)| *watched) != rival {
-                let begin = |holder| tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, *server));
-                failure_detector = rival.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
+                let begin = |(holder, is_next)| {
+                    tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, *server, is_next))
+                };
+                failure_detector = rival.map(|rival| (rival, AbortOnDropHandle::new(begin(rival))));
             }
 
             if leads && !self.leads.swap(true, Ordering::Relaxed) {
@@ -182,8 +195,9 @@ impl Candidate<'_> {
             }
             // A leader need not poll: its leadership ends with its lease, which the next renewal reports.
             let polls = !leads || watch.is_none();
+            let interval = if leads || is_next { POLL_INTERVAL } else { LATER_POLL_INTERVAL };
             tokio::select! {
-                () = tokio::time::sleep(ticks::until_tick(POLL_INTERVAL)), if polls => {}
+                () = tokio::time::sleep(ticks::until_tick(interval)), if polls => {}
                 is_open = next(&mut watch) => if !is_open {
                     watch = None;
                     tokio::time::sleep(ALIVE_INTERVAL).await;
@@ -208,8 +222,8 @@ impl Candidate<'_> {
         }
     }
 
-    /// The oldest candidate's key and the revision of the read; `None` if the store did not respond.
-    async fn read_leader(&self, ours: &Fence) -> Result<Option<(Kv, i64)>, StoreError> {
+    /// `None` if the store did not respond.
+    async fn read_election(&self, ours: &Fence) -> Result<Option<Election>, StoreError> {
         let prefix = Fence::prefix(&self.candidacy.name);
         let end = prefix_end(prefix.as_bytes());
         let Ok(page) = self.store.list(prefix.as_bytes(), &end, CANDIDATES_MAX, 0).await else { return Ok(None) };
@@ -217,7 +231,10 @@ impl Candidate<'_> {
         if !page.kvs.iter().any(|kv| kv.create_revision == ours.create_revision) {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
         }
-        Ok(page.kvs.into_iter().min_by_key(|kv| kv.create_revision).map(|leader| (leader, page.revision)))
+
+        let is_next = page.kvs.iter().filter(|kv| kv.create_revision < ours.create_revision).count() == 1;
+        let leader = page.kvs.into_iter().min_by_key(|kv| kv.create_revision);
+        Ok(leader.map(|leader| Election { leader, is_next, revision: page.revision }))
     }
 }
 
