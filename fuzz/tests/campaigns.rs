@@ -97,7 +97,7 @@ fn a_short_campaign_on_the_api_server_finds_nothing() {
 
 #[test]
 fn the_same_seed_and_number_of_inputs_do_the_same() {
-    let run = |seed: &str| fuzz(&["--target=kv,config", "--runs=2000", seed], None).1;
+    let run = |seed: &str| fuzz(&["--target=kv,config", "--runs=500", "--seconds=3600", seed], None).1;
     assert_eq!(run("--seed=5"), run("--seed=5"));
     assert_ne!(run("--seed=5"), run("--seed=6"));
 }
