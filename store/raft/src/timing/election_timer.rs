@@ -107,8 +107,13 @@ impl ElectionTimer {
         state.measured = (self.floor + excess * DELAY_FACTOR).min(self.ceiling());
 
         let is_punctual = state.delay.is_empty() && state.announced == self.floor;
-        let ticks = if is_punctual { PUNCTUAL_TICKS_PER_TIMEOUT } else { TICKS_PER_TIMEOUT };
-        let due = self.grid.next(now, state.measured.max(state.announced) / ticks);
+        let due = if is_punctual {
+            self.grid.next(now, self.floor / PUNCTUAL_TICKS_PER_TIMEOUT)
+        } else {
+            // A whole interval: only that much of each stall counts, so shorter ones would delay a throttled member's election.
+            now + state.measured.max(state.announced) / TICKS_PER_TIMEOUT
+        };
+
         // Timers fire up to a millisecond late even on an idle machine, which must not slow the clock.
         state.clock.tick(now, due - now + self.tolerance() / 4);
         due
@@ -203,7 +208,8 @@ mod tests {
         let timer = ElectionTimer::new(FLOOR, HEARTBEAT);
         assert_eq!(timer.tick() - Instant::now(), FLOOR / PUNCTUAL_TICKS_PER_TIMEOUT);
 
-        advance(FLOOR).await;
+        // Off the grid, which must not shorten the next interval.
+        advance(FLOOR + Duration::from_millis(7)).await;
         assert_eq!(timer.tick() - Instant::now(), FLOOR / TICKS_PER_TIMEOUT);
     }
 
