@@ -16,7 +16,7 @@ pub fn check() -> Result<Vec<String>> {
     let mut imports = Imports::new();
     for (path, code) in tokens::product_code(SOURCES)? {
         // Released names stay where they were, whatever they stand for today.
-        if !path.ends_with("deprecated.rs") {
+        if !path.ends_with("deprecated.rs") && !path.starts_with("deprecated") {
             let module = path.iter().next().unwrap_or_default().to_string_lossy();
             imports.extend(imports_of(module.trim_end_matches(".rs"), code));
         }
