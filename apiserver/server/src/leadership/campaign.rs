@@ -34,8 +34,6 @@ const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for one that is not next in line.
-const LATER_POLL_INTERVAL: Duration = Duration::from_secs(6);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
 
@@ -129,15 +127,6 @@ struct Candidate<'a> {
     leads: AtomicBool,
 }
 
-/// An election as one candidate has read it.
-struct Election {
-    /// The oldest candidate's key.
-    leader: Kv,
-    /// Whether only the leader is ahead of this candidate.
-    is_next: bool,
-    revision: i64,
-}
-
 impl Candidate<'_> {
     /// Renews the lease and sends heartbeats, until the client stops reading them or the renewals fail.
     async fn keep_alive(&self, mut renewals: Renewals, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
@@ -166,21 +155,19 @@ impl Candidate<'_> {
         let Candidacy { name, server, .. } = self.candidacy;
         let ours = self.enter().await?;
         let mut watch = None;
-        let mut failure_detector: Option<((Holder, bool), AbortOnDropHandle<()>)> = None;
+        let mut failure_detector: Option<(Holder, AbortOnDropHandle<()>)> = None;
 
         loop {
-            let Some(Election { leader, is_next, revision }) = self.read_election(&ours).await? else {
+            let Some((leader, revision)) = self.read_leader(&ours).await? else {
                 tokio::time::sleep(ALIVE_INTERVAL).await;
                 continue;
             };
 
             let leads = leader.create_revision == ours.create_revision;
-            let rival = Holder::of(&leader).filter(|_| !leads).map(|holder| (holder, is_next));
+            let rival = Holder::of(&leader).filter(|_| !leads);
             if failure_detector.as_ref().map(|(watched, _)| *watched) != rival {
-                let begin = |(holder, is_next)| {
-                    tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, *server, is_next))
-                };
-                failure_detector = rival.map(|rival| (rival, AbortOnDropHandle::new(begin(rival))));
+                let begin = |holder| tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, *server));
+                failure_detector = rival.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
             }
 
             if leads && !self.leads.swap(true, Ordering::Relaxed) {
@@ -195,9 +182,8 @@ impl Candidate<'_> {
             }
             // A leader need not poll: its leadership ends with its lease, which the next renewal reports.
             let polls = !leads || watch.is_none();
-            let interval = if leads || is_next { POLL_INTERVAL } else { LATER_POLL_INTERVAL };
             tokio::select! {
-                () = tokio::time::sleep(ticks::until_tick(interval)), if polls => {}
+                () = tokio::time::sleep(ticks::until_tick(POLL_INTERVAL)), if polls => {}
                 is_open = next(&mut watch) => if !is_open {
                     watch = None;
                     tokio::time::sleep(ALIVE_INTERVAL).await;
@@ -222,8 +208,8 @@ impl Candidate<'_> {
         }
     }
 
-    /// `None` if the store did not respond.
-    async fn read_election(&self, ours: &Fence) -> Result<Option<Election>, StoreError> {
+    /// The oldest candidate's key and the revision of the read; `None` if the store did not respond.
+    async fn read_leader(&self, ours: &Fence) -> Result<Option<(Kv, i64)>, StoreError> {
         let prefix = Fence::prefix(&self.candidacy.name);
         let end = prefix_end(prefix.as_bytes());
         let Ok(page) = self.store.list(prefix.as_bytes(), &end, CANDIDATES_MAX, 0).await else { return Ok(None) };
@@ -231,10 +217,7 @@ impl Candidate<'_> {
         if !page.kvs.iter().any(|kv| kv.create_revision == ours.create_revision) {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
         }
-
-        let is_next = page.kvs.iter().filter(|kv| kv.create_revision < ours.create_revision).count() == 1;
-        let leader = page.kvs.into_iter().min_by_key(|kv| kv.create_revision);
-        Ok(leader.map(|leader| Election { leader, is_next, revision: page.revision }))
+        Ok(page.kvs.into_iter().min_by_key(|kv| kv.create_revision).map(|leader| (leader, page.revision)))
     }
 }
 

@@ -30,12 +30,10 @@ const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until the leader that holds this lease has failed, then revokes the lease. Lease IDs are not reused, so a false positive
 /// costs that leader its leadership and nothing else. `own` is this API server's address.
-pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, own: SocketAddr, is_next: bool) {
-    // A candidate that is not next in line matters only if that one has failed too.
-    let pause_min = if is_next { AGE_POLL_MIN } else { AGE_POLL_MAX };
+pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, own: SocketAddr) {
     let reason = tokio::select! {
         () = wait_for_exit(holder.server), if holder.server != own => "its API server has exited",
-        () = wait_for_silence(&store.timeouts, pause_min, || store.lease_age(holder.lease)) => "its lease is not renewed",
+        () = wait_for_silence(&store.timeouts, || store.lease_age(holder.lease)) => "its lease is not renewed",
     };
     tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), reason, "the leader has failed; revoking its lease");
 
@@ -51,7 +49,7 @@ pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, own: S
 }
 
 /// `read_age` gives the time since the lease was renewed, or `None` if it is gone, which the candidates' watch reports.
-async fn wait_for_silence<Read>(timeouts: &Timeouts, pause_min: Duration, read_age: impl Fn() -> Read)
+async fn wait_for_silence<Read>(timeouts: &Timeouts, read_age: impl Fn() -> Read)
 where
     Read: Future<Output = Result<Option<Duration>, StoreError>>,
 {
@@ -69,7 +67,7 @@ where
             return;
         }
 
-        let pause = silence.saturating_sub(age + AGE_RESOLUTION).clamp(pause_min, AGE_POLL_MAX);
+        let pause = silence.saturating_sub(age + AGE_RESOLUTION).clamp(AGE_POLL_MIN, AGE_POLL_MAX);
         let pause = until_tick(pause).max(AGE_POLL_MIN);
         let slept = Instant::now();
         tokio::time::sleep(pause).await;
@@ -119,7 +117,7 @@ mod tests {
             Ok(Some(Duration::from_secs(now.saturating_sub(last_renewal))))
         };
 
-        wait_for_silence(&Timeouts::default(), AGE_POLL_MIN, read_age).await;
+        wait_for_silence(&Timeouts::default(), read_age).await;
         start.elapsed().as_secs()
     }
 

@@ -1,7 +1,7 @@
 //! Transactions that are sent to one endpoint in one call (ADR 0114).
 //!
-//! They gather behind a call that is in flight, and while the runtime has more of them to compute. On an idle server each goes
-//! at once.
+//! They gather only while the runtime has more of them to compute,
+//! never for a timer or for another call: on an idle server each goes at once, and a stalled call holds up no later one.
 
 use super::Timeouts;
 use super::attempt::{Attempt, send_alone, within_timeout};
@@ -11,8 +11,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::oneshot;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use xebec_proto::BATCH_TXNS_MAX;
@@ -24,20 +23,12 @@ use xebec_proto::xebec::batch::v1::{BatchTxnRequest, TxnResult};
 const BATCH_BYTES_MAX: usize = 500 * 1024;
 /// Turns of the runtime for which a batch may keep growing.
 const GATHERING_TURNS_MAX: usize = 8;
-/// So many transactions are worth a Raft entry beside one in flight.
-const ENOUGH_TXNS: usize = 32;
-/// The longest wait for an earlier call, which may have stalled or be on a slow disk.
-const EARLIER_CALL_WAIT_MAX: Duration = Duration::from_millis(100);
 
 pub(super) struct BatchedCommits {
     channel: Channel,
     timeouts: Arc<Timeouts>,
     /// At most one for each request in flight.
     waiting: Mutex<Vec<Waiter>>,
-    /// Notified when [`ENOUGH_TXNS`] wait.
-    has_enough: Notify,
-    /// Each call in flight holds a receiver.
-    calls: watch::Sender<()>,
     /// Set once the endpoint turns out to be etcd, or an earlier release.
     lacks_batches: AtomicBool,
 }
@@ -49,14 +40,7 @@ struct Waiter {
 
 impl BatchedCommits {
     pub(super) fn new(channel: Channel, timeouts: Arc<Timeouts>) -> Arc<Self> {
-        Arc::new(Self {
-            channel,
-            timeouts,
-            waiting: Default::default(),
-            has_enough: Notify::new(),
-            calls: watch::Sender::new(()),
-            lacks_batches: AtomicBool::new(false),
-        })
+        Arc::new(Self { channel, timeouts, waiting: Default::default(), lacks_batches: AtomicBool::new(false) })
     }
 
     /// Sends the transaction with the others that are ready, unless the caller is cancelled before.
@@ -69,26 +53,9 @@ impl BatchedCommits {
                 tokio::spawn(Arc::clone(self).gather_and_send());
             }
             waiting.push(Waiter { txn, result });
-            if waiting.len() == ENOUGH_TXNS {
-                self.has_enough.notify_waiters();
-            }
         }
 
         received.await.unwrap_or_else(|_| Attempt::Lost(Status::internal("a batch ended without a result")))
-    }
-
-    async fn behind_earlier_calls(&self) {
-        let has_enough = self.has_enough.notified();
-        if self.waiting.lock().len() >= ENOUGH_TXNS || self.lacks_batches.load(Ordering::Relaxed) {
-            return;
-        }
-
-        tokio::select! {
-            biased;
-            () = self.calls.closed() => {}
-            () = has_enough => {}
-            () = tokio::time::sleep(EARLIER_CALL_WAIT_MAX) => {}
-        }
     }
 
     async fn while_growing(&self) {
@@ -103,10 +70,8 @@ impl BatchedCommits {
     }
 
     async fn gather_and_send(self: Arc<Self>) {
-        self.behind_earlier_calls().await;
         self.while_growing().await;
 
-        let _in_flight = self.calls.subscribe();
         let mut waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.retain(|waiter| !waiter.result.is_closed());
 
@@ -208,23 +173,6 @@ mod tests {
             other => panic!("{other:?}"),
         };
         outcomes.iter().map(revision).collect()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_batch_waits_only_for_a_call_in_flight_and_not_for_long() {
-        let commits = BatchedCommits::new(Channel::from_static("http://127.0.0.1:1").connect_lazy(), Arc::default());
-        let wait = async || {
-            let begun = tokio::time::Instant::now();
-            commits.behind_earlier_calls().await;
-            begun.elapsed()
-        };
-        assert_eq!(wait().await, Duration::ZERO);
-
-        let call = commits.calls.subscribe();
-        assert_eq!(wait().await, EARLIER_CALL_WAIT_MAX);
-
-        let (waited, ()) = tokio::join!(wait(), async { drop(call) });
-        assert_eq!(waited, Duration::ZERO);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The Node's heartbeat: a Lease that is renewed four times in its duration.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -15,18 +15,10 @@ use super::{JITTER, NodeUpdater, RETRY};
 
 /// Namespace of heartbeats.
 const LEASES: &str = "kube-node-lease";
-/// The moments in each period at which nodes renew. Renewals that arrive together share a wake-up and a Raft entry (ADR 0112).
-const PHASES: u32 = 4;
 
 /// The time between two renewals of a Lease that lasts this long.
 pub(crate) fn heartbeat_period(lease_seconds: u32) -> Duration {
     Duration::from_secs(lease_seconds.into()) / 4
-}
-
-/// The pause after a renewal that has ended at `now` on the wall clock: a period from the last of the [`PHASES`].
-fn until_next_renewal(now: Duration, period: Duration) -> Duration {
-    let since_phase = now.as_nanos().checked_rem((period / PHASES).as_nanos()).unwrap_or(0);
-    period - Duration::from_nanos(u64::try_from(since_phase).unwrap_or(0))
 }
 
 impl NodeUpdater {
@@ -49,9 +41,7 @@ impl NodeUpdater {
             }
 
             failing = outcome.is_err();
-            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            let pause = if failing { jitter(RETRY.min(period), JITTER) } else { until_next_renewal(now, period) };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(jitter(if failing { RETRY.min(period) } else { period }, JITTER)).await;
         }
     }
 
@@ -87,18 +77,5 @@ impl NodeUpdater {
             }),
         };
         api.create(&PostParams::default(), &lease).await.map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_keeps_its_phase_unless_its_renewal_outlasts_that() {
-        for (ended_millis, next_millis) in [(100_000, 110_000), (101_020, 110_000), (103_010, 112_500)] {
-            let ended = Duration::from_millis(ended_millis);
-            assert_eq!(ended + until_next_renewal(ended, heartbeat_period(40)), Duration::from_millis(next_millis));
-        }
     }
 }
