@@ -7,12 +7,13 @@ use std::{
     time::Duration,
 };
 
+use futures::TryStreamExt as _;
 use jiff::Timestamp;
 use k8s_openapi::{
     ByteString,
     api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec},
 };
-use kube::api::{Api, ObjectMeta, PostParams};
+use kube::api::{Api, ObjectMeta, PostParams, WatchEvent, WatchParams};
 use tokio_util::sync::CancellationToken;
 use xebec_api::typed::enums::CsrConditionType;
 use xebec_machine::files::write_atomically;
@@ -29,7 +30,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How long a request may stay pending before another is made: long enough for a person to approve it (upstream's
 /// `certificateWaitTimeout`).
 const SIGNING_MAX: Duration = Duration::from_secs(15 * 60);
-/// Longest pause between two reads of a pending request.
+/// Longest time between two reads of a pending request, in case its watch has stalled.
 const PENDING_POLL_MAX: Duration = Duration::from_secs(10);
 /// Time between two checks of a certificate's age.
 const RENEWAL_CHECK: Duration = Duration::from_secs(60);
@@ -306,16 +307,8 @@ async fn request(
     let begun = tokio::time::Instant::now();
     let mut warned = false;
     while begun.elapsed() < SIGNING_MAX && !stop.is_cancelled() {
-        let status = api.get(&name).await?.status.unwrap_or_default();
-        let refused = status.conditions.iter().flatten().find(|found| {
-            matches!(CsrConditionType::parse(&found.type_), Some(CsrConditionType::Denied | CsrConditionType::Failed))
-        });
-        if let Some(refused) = refused {
-            let reason = refused.message.clone().unwrap_or_else(|| refused.type_.clone());
-            return Err(BootstrapError::Denied { name, reason });
-        }
-
-        if let Some(certificate) = status.certificate.filter(|bytes| !bytes.0.is_empty()) {
+        if let Some(outcome) = outcome_of(api.get(&name).await?) {
+            let certificate = outcome.map_err(|reason| BootstrapError::Denied { name, reason })?;
             let certificate_pem = String::from_utf8_lossy(&certificate.0).into_owned();
             let issued = Issued { certificate_pem, key_pem: key.key_pem };
             issued.write(&identities.dir, csr.stem)?;
@@ -328,13 +321,42 @@ async fn request(
         if waited >= PENDING_POLL_MAX && !std::mem::replace(&mut warned, true) {
             tracing::warn!(node = csr.node, csr = name, "certificate signing request is still pending; see its events");
         }
-        pause((waited / 20).clamp(RETRY, PENDING_POLL_MAX), stop).await;
+        stop.run_until_cancelled(tokio::time::timeout(PENDING_POLL_MAX, until_decided(&api, &name, waited))).await;
     }
 
     if stop.is_cancelled() {
         return Ok(());
     }
     Err(BootstrapError::Denied { name, reason: format!("not signed within {SIGNING_MAX:?}") })
+}
+
+/// The certificate, or why the request was denied or has failed. `None` while it is pending.
+fn outcome_of(request: CertificateSigningRequest) -> Option<Result<ByteString, String>> {
+    let status = request.status?;
+    let refused = status.conditions.into_iter().flatten().find(|found| {
+        matches!(CsrConditionType::parse(&found.type_), Some(CsrConditionType::Denied | CsrConditionType::Failed))
+    });
+
+    match refused {
+        Some(refused) => Some(Err(refused.message.unwrap_or(refused.type_))),
+        None => status.certificate.filter(|bytes| !bytes.0.is_empty()).map(Ok),
+    }
+}
+
+/// Returns when a request that has been pending for `waited` is worth reading again. It polls only if the watch fails: the polls of
+/// many joining nodes would slow down the signer that they wait for.
+async fn until_decided(api: &Api<CertificateSigningRequest>, name: &str, waited: Duration) {
+    let params = WatchParams::default().fields(&format!("metadata.name={name}")).disable_bookmarks();
+    if let Ok(events) = api.watch(&params, "0").await {
+        let mut events = std::pin::pin!(events);
+        while let Ok(Some(WatchEvent::Added(request) | WatchEvent::Modified(request))) = events.try_next().await {
+            if outcome_of(request).is_some() {
+                return;
+            }
+        }
+    }
+
+    tokio::time::sleep((waited / 20).max(RETRY)).await;
 }
 
 impl CsrSpec {
@@ -368,6 +390,29 @@ mod tests {
     use xebec_pki::{Authority, CertificateRequest, Usage};
 
     use super::*;
+    use crate::fake_api::FakeApi;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pending_request_is_read_again_only_when_it_is_decided_or_its_watch_ends() {
+        let event = |status: &str| {
+            let kind = r#""apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest""#;
+            Ok(format!(r#"{{"type": "MODIFIED", "object": {{{kind}, "status": {status}}}}}"#) + "\n")
+        };
+        let issued = r#"{"certificate": "eA=="}"#;
+        let denied = r#"{"conditions": [{"type": "Denied", "status": "True"}]}"#;
+
+        for (last, delay) in [(issued, Duration::ZERO), (denied, Duration::ZERO), ("{}", RETRY)] {
+            let (server, client) = FakeApi::start();
+            let api = Api::all(client);
+            let mut decided = std::pin::pin!(until_decided(&api, "request", Duration::ZERO));
+            assert!(tokio::time::timeout(PENDING_POLL_MAX, &mut decided).await.is_err());
+
+            let sent = tokio::time::Instant::now();
+            server.lock().watches.remove(0).send(event(last)).unwrap();
+            decided.await;
+            assert_eq!(sent.elapsed(), delay, "{last}");
+        }
+    }
 
     #[test]
     fn a_certificate_is_renewed_by_its_own_dates_and_for_a_new_address() {
