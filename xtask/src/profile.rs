@@ -1,6 +1,6 @@
 //! Profile-guided optimisation (PGO) of `dist` builds.
 //!
-//! PGO saves a fifth of the CPU time of a store request. Taking a profile takes half an hour on two cores, so it is
+//! PGO saves a fifth of the CPU time of a store request. Taking a profile takes 50 minutes on two cores, so it is
 //! committed, like Go's `default.pgo`, and every `dist` build uses it.
 
 use std::{
@@ -25,7 +25,22 @@ const PGO_PROFILE: &str = "cli/profile/xebec.profdata";
 const ORIGIN: &str = "cli/profile/origin";
 
 /// Functions whose counters stay below this are left out, to keep the profile small.
-const WORTH_KEEPING_MIN: u64 = 10_000;
+const WORTH_KEEPING_MIN: u64 = 1000;
+
+/// LLVM's options with a profile. Hot call sites keep their default limits for inlining, and for imports from other crates. All
+/// other code, which is most of the binary, gets low ones (ADR 0025).
+const WITH_PROFILE: [&str; 6] = [
+    // Functions that were edited since are compiled without profile data.
+    "-no-pgo-warn-mismatch",
+    // With the default, loops over bytes outweigh what runs once for each pod.
+    "-profile-summary-cutoff-hot=999000",
+    "-inline-threshold=50",
+    "-inlinehint-threshold=100",
+    "-import-instr-limit=10",
+    "-import-hot-multiplier=100",
+];
+/// LLVM's options for the instrumented binary. They only shorten its build: the counters are placed before these apply.
+const INSTRUMENTED: [&str; 3] = ["-inline-threshold=0", "-inlinehint-threshold=0", "-import-instr-limit=0"];
 
 /// The inputs that determine symbol names, and so whether a profile's entries still match.
 #[derive(PartialEq, Eq)]
@@ -90,9 +105,12 @@ pub fn options() -> Result<Vec<String>> {
     }
 
     let counts = shared_copy(&root().join(PGO_PROFILE))?;
-    // Functions that were edited since are compiled without profile data.
-    let flags = format!("[\"-Cprofile-use={}\", \"-Cllvm-args=-no-pgo-warn-mismatch\"]", counts.display());
-    Ok(vec!["--config".to_owned(), format!("build.rustflags={flags}")])
+    let flags = rustflags(format!("-Cprofile-use={}", counts.display()), &WITH_PROFILE);
+    Ok(vec!["--config".to_owned(), format!("build.rustflags={}", serde_json::to_string(&flags)?)])
+}
+
+fn rustflags(first: String, of_llvm: &[&str]) -> Vec<String> {
+    std::iter::once(first).chain(of_llvm.iter().map(|option| format!("-Cllvm-args={option}"))).collect()
 }
 
 /// A copy of the profile, named after its hash and shared by all checkouts: cargo rebuilds everything when a flag changes,
@@ -118,9 +136,11 @@ pub fn take() -> Result<()> {
     let raw = work.join("raw");
 
     eprintln!("building an instrumented xebec");
-    let mut build = Profile::Dist.cargo(&["build", "--package", "xebec-cli", "--target-dir"])?;
-    build.arg(work.join("target"));
-    build.env("CARGO_ENCODED_RUSTFLAGS", format!("-Cprofile-generate={}", raw.display()));
+    let mut build = Profile::Dist.cargo(&["rustc", "--package=xebec-cli", "--bin=xebec", "--target-dir"])?;
+    // The last crate's level is that of the link. Any other change of the cargo profile would change the symbols' names.
+    build.arg(work.join("target")).args(["--", "-Copt-level=0"]);
+    let flags = rustflags(format!("-Cprofile-generate={}", raw.display()), &INSTRUMENTED);
+    build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     run_visibly(&mut build)?;
 
     // Build scripts are instrumented too.
@@ -148,8 +168,8 @@ pub fn take() -> Result<()> {
 fn exercise(xebec: &Path, work: &Path) -> Result<()> {
     eprintln!("running the workloads; this takes about ten minutes");
     run_visibly(bench::store::load(xebec)?.args(["--seconds", "3", "--turns", "1", "--kills", "0"]))?;
-    run_visibly(bench::control_plane::load(xebec, "apiserver")?.args(["--seconds", "3"]))?;
-    let scale = ["--nodes", "100", "--phases", "pods", "--idle-seconds", "10"];
+    run_visibly(bench::control_plane::load(xebec, "apiserver")?.args(["--seconds", "3", "--hundreds-of-pods", "40"]))?;
+    let scale = ["--nodes", "100", "--pods-per-node", "15", "--phases", "pods", "--idle-seconds", "10"];
     run_visibly(bench::control_plane::load(xebec, "scale")?.args(scale))?;
 
     let mut cluster = Command::new(xebec);
@@ -213,8 +233,8 @@ mod tests {
                 "{name}\n# Func Hash:\n5000\n# Num Counters:\n2\n# Counter Values:\n{counts}\n# Num Value Kinds:\n1"
             )
         };
-        let idle = function("idle", "9999\n0");
-        let busy = function("busy", "0\n10000");
+        let idle = function("idle", "999\n0");
+        let busy = function("busy", "0\n1000");
         let text = format!("# IR level Instrumentation Flag\n:ir\n{idle}\n\n{busy}\n\n");
         assert_eq!(worth_keeping(&text).unwrap(), format!("# IR level Instrumentation Flag\n:ir\n{busy}\n\n"));
     }

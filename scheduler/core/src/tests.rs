@@ -400,9 +400,9 @@ proptest! {
                 snapshot.remove_pod(gone.metadata.uid.as_deref().unwrap());
             }
 
-            let mut anew = three();
-            placed.iter().for_each(|pod| anew.update_pod(pod));
-            for (node, counted) in snapshot.nodes().zip(anew.nodes()) {
+            let mut rebuilt = three();
+            placed.iter().for_each(|pod| rebuilt.update_pod(pod));
+            for (node, counted) in snapshot.nodes().zip(rebuilt.nodes()) {
                 prop_assert!(node.used.milli_cpu <= node.allocatable.milli_cpu);
                 prop_assert!(node.used.memory <= node.allocatable.memory);
                 prop_assert!(node.used.pods <= node.allocatable.pods);

@@ -42,12 +42,7 @@ fn of_dist_build(benchmark: &str) -> Result<Command> {
 
 /// The load generator's command for one benchmark of this `xebec`.
 pub fn load(xebec: &Path, benchmark: &str) -> Result<Command> {
-    // Not `dist`: the generator waits for the servers, and a second link-time optimisation would take many minutes.
-    // With the product selected too, their dependencies have the features with which a `release` build has compiled them already.
-    let [package, binary] = ["--package", "--bin"].map(|flag| format!("{flag}={GENERATOR}"));
-    build::run_visibly(&mut Profile::Release.cargo(&["build", "--package=xebec-cli", &package, &binary])?)?;
-
-    let mut command = Command::new(build::target_dir().join("release").join(GENERATOR));
-    command.arg("--xebec").arg(xebec).arg(benchmark);
+    let mut command = super::generator(GENERATOR, xebec)?;
+    command.arg(benchmark);
     Ok(command)
 }

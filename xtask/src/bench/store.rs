@@ -26,9 +26,7 @@ pub fn run(against: Option<&Path>, options: &[String]) -> Result<()> {
 
 /// Builds the load generator, and runs it against members of this binary.
 pub fn load(xebec: &Path) -> Result<Command> {
-    let mut command = Profile::Dist.cargo(&["run", "--quiet", "--package", "xebec-store-bench", "--", "--xebec"])?;
-    command.arg(xebec);
-    Ok(command)
+    super::generator("xebec-store-bench", xebec)
 }
 
 fn version(etcd: &Path) -> Result<String> {
