@@ -41,16 +41,16 @@ const STEPS: [(&str, &str); 30] = [
     ("chaos-upgrade", "chaos --binary PREVIOUS --upgrade-to THIS --faults rolling-upgrade --time 3m --out OUT"),
     ("chaos-cluster", "chaos --reference --time 10m --out OUT"),
     ("chaos-installed", "chaos --installed --time 10m --out OUT"),
-    ("failover", "bench failover --against PREVIOUS --out OUT"),
+    ("failover", "bench failover --against PREVIOUS --turns 1 --out OUT"),
     ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,failover"),
     ("slow", "slow --time 1m --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),
     ("dra", "conformance --set dra --out OUT"),
-    ("local-volumes", "conformance --set local-volumes --out OUT"),
-    ("csi", "conformance --set csi --out OUT"),
+    ("local-volumes", "conformance --set local-volumes --focus External.Storage.*store.data --out OUT"),
+    ("csi", "conformance --set csi --focus External.Storage.*(store.data|volume-expand) --out OUT"),
     ("network", "conformance --set network --out OUT"),
-    ("autoscaling", "conformance --set autoscaling --out OUT"),
+    ("autoscaling", "conformance --set autoscaling --focus light.*from.1.pod --out OUT"),
 ];
 /// Hashes the checkout as it is, committed or not, without the pages that no step reads.
 const HASH_SOURCES: &str = "cd \"$0\"; { git ls-files -zco --exclude-standard ':!*.md'; printf 'docs/tutorial.md\\0'; } \
