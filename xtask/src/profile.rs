@@ -1,6 +1,6 @@
 //! Profile-guided optimisation (PGO) of `dist` builds.
 //!
-//! PGO saves a fifth of the CPU time of a store request. Taking a profile takes 50 minutes on two cores, so it is
+//! PGO saves a fifth of the CPU time of a store request. Taking a profile takes an hour on two cores, so it is
 //! committed, like Go's `default.pgo`, and every `dist` build uses it.
 
 use std::{
