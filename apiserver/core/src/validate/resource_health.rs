@@ -17,10 +17,16 @@ fn resource_health(pod: &Cursor<'_>) {
         [("status.containerStatuses", "spec.containers"), ("status.initContainerStatuses", "spec.initContainers")]
     {
         for status in pod.each(statuses).filter(|status| status.has("allocatedResourcesStatus")) {
-            let container = container_of(pod, containers, status.text("name"));
+            let owner = status.text("name");
+            let container = pod.list(containers).iter().find(|container| container["name"] == owner);
             for resource in status.each("allocatedResourcesStatus") {
+                let name = resource.at("name").or_empty();
                 if let Some(container) = container {
-                    resource_name(&resource.at("name").or_empty(), container, pod);
+                    resource_name(&name, container, pod);
+                } else if pod.list("spec.containers").is_empty() {
+                    // A partial update has no containers. The error has the update repeated with the whole pod, unless the
+                    // stored status has this name for the same container.
+                    name.invalid(format!("must be a resource of the container {owner}"));
                 }
                 devices(&resource);
             }
@@ -32,14 +38,6 @@ fn resource_health(pod: &Cursor<'_>) {
             resources.forbidden("must not be specified in container status");
         }
     }
-}
-
-/// A partial update has no containers. There each name is an error, so that a new one is judged with the whole pod.
-fn container_of<'a>(pod: &Cursor<'a>, containers: &str, name: &str) -> Option<&'a Value> {
-    if pod.list("spec.containers").is_empty() {
-        return Some(&Value::Null);
-    }
-    pod.list(containers).iter().find(|container| container["name"] == name)
 }
 
 fn resource_name(name: &Cursor<'_>, container: &Value, pod: &Cursor<'_>) {

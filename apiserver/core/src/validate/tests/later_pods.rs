@@ -126,6 +126,11 @@ fn a_health_report_names_the_containers_own_resources_and_each_device_once() {
 
     let partial = patched(&stored, json!({"spec": {"containers": null}}));
     assert_eq!(report(&partial, "claim:gpu/first", json!([healthy])), [format!("{FIELD}.name")]);
+
+    let mut reported = patched(&partial, health_report("claim:gpu/first", json!([])));
+    assert_eq!(report(&reported, "claim:gpu/first", json!([healthy])), VALID);
+    reported["status"]["containerStatuses"][0]["name"] = json!("another");
+    assert_eq!(report(&reported, "claim:gpu/first", json!([healthy])), [format!("{FIELD}.name")]);
 }
 
 #[test]
