@@ -111,15 +111,19 @@ impl NodeVolumes {
         nfs: &NFSVolumeSource,
         known: Option<Record>,
     ) -> io::Result<Record> {
-        let read_only = request.is_read_only_claim() || nfs.read_only == Some(true);
-        let record =
-            known.unwrap_or_else(|| Record::new(self.pod_dirs.volume_dir(request, "nfs"), Kind::Mount, read_only));
+        let record = known.unwrap_or_else(|| self.nfs_record(request, nfs));
         self.records.save(request, &record)?;
 
         let mut options = mount_options(request);
-        options.extend(read_only.then(|| "ro".to_owned()));
+        options.extend(record.read_only.then(|| "ro".to_owned()));
         mount_table::mount("nfs", &options, &nfs_source(nfs), &record.target).await?;
         Ok(record)
+    }
+
+    fn nfs_record(&self, request: &VolumeRequest, nfs: &NFSVolumeSource) -> Record {
+        let read_only = request.is_read_only_claim() || nfs.read_only == Some(true);
+        let target = self.pod_dirs.volume_dir(request, "nfs");
+        Record { source: Some(nfs_source(nfs).into()), ..Record::new(target, Kind::Mount, read_only) }
     }
 
     async fn mount_local(&self, request: &VolumeRequest, path: PathBuf, known: Option<Record>) -> io::Result<Record> {
@@ -298,7 +302,7 @@ mod tests {
     use xebec_api::typed::csi::DELETE_LOCAL_PREFIX;
 
     use super::*;
-    use crate::fake_api::FakeApi;
+    use crate::{fake_api::FakeApi, objects::VolumeObjects};
 
     fn open(root: &Path) -> NodeVolumes {
         let (api, client) = FakeApi::start();
@@ -327,6 +331,24 @@ mod tests {
         let error = volumes.delete_local(Some(&node)).await.unwrap_err();
         assert!(error.to_string().starts_with("volume broken: "), "{error}");
         assert_eq!([free.exists(), used.exists()], [false, true]);
+    }
+
+    #[tokio::test]
+    async fn a_read_write_once_pod_export_has_one_pod_at_a_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let save = |uid: &str, path: &str| {
+            let pod: Pod = from_value(json!({"metadata": {"uid": uid}})).unwrap();
+            let persistent = from_value(json!({"spec": {"accessModes": ["ReadWriteOncePod"]}})).unwrap();
+            let sources = VolumeObjects { persistent, ..Default::default() };
+            let request = VolumeRequest::new(Arc::new(pod), Default::default(), sources, Default::default());
+            let nfs = from_value(json!({"server": "nfs.invalid", "path": path})).unwrap();
+            volumes.records.save(&request, &volumes.nfs_record(&request, &nfs))
+        };
+
+        save("first", "/one").unwrap();
+        assert_eq!(save("second", "/one").unwrap_err().kind(), io::ErrorKind::ResourceBusy);
+        save("third", "/another").unwrap();
     }
 
     #[tokio::test]

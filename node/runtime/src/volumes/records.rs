@@ -28,7 +28,7 @@ pub(super) struct Record {
     pub(super) kind: Kind,
     /// Whether its set-up has been completed once, with the change of its group.
     pub(super) is_complete: bool,
-    /// The directory that is bind-mounted at the target.
+    /// The directory or the NFS export that is mounted at the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) source: Option<PathBuf>,
 }
