@@ -66,11 +66,13 @@ pub(super) struct Probes {
     state: Arc<Mutex<WorkerState>>,
     wake: Arc<Notify>,
     tasks: HashMap<(String, Kind), Task>,
+    /// Only the first sync finds containers that an earlier agent started.
+    has_synced: bool,
 }
 
 impl Probes {
     pub(super) fn new(kubelet: Arc<Kubelet>, state: Arc<Mutex<WorkerState>>, wake: Arc<Notify>) -> Self {
-        Self { kubelet, state, wake, tasks: HashMap::new() }
+        Self { kubelet, state, wake, tasks: HashMap::new(), has_synced: false }
     }
 
     /// Takes the verdicts from the pod's stored status, so that a restart of the agent makes no container unready.
@@ -101,7 +103,8 @@ impl Probes {
         }
 
         // Dropping a task stops it.
-        let ended: Vec<_> = self.tasks.extract_if(|key, _| !wanted.contains_key(key)).map(|(key, _)| key).collect();
+        self.tasks.retain(|key, _| wanted.contains_key(key));
+        let is_first_sync = !std::mem::replace(&mut self.has_synced, true);
 
         let shared_pod = std::cell::LazyCell::new(|| Arc::new(pod.clone()));
         for (key, (container, spec, probe)) in wanted {
@@ -128,8 +131,8 @@ impl Probes {
             if let Some(verdict) = self.state.lock().verdicts.get(&key) {
                 machine.resume(*verdict);
             }
-            // A container whose startup probe has just passed must not wait a period to become ready.
-            if key.1 != Kind::Readiness || !ended.contains(&(key.0.clone(), Kind::Startup)) {
+            // After its postStart hook or its startup probe, a new container must not wait a period to become ready.
+            if is_first_sync || key.1 == Kind::Liveness {
                 machine.keep_phase(jiff::Timestamp::now());
             }
 

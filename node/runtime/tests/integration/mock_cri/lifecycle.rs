@@ -50,6 +50,20 @@ async fn probes_that_cannot_run_change_nothing_even_across_a_restart_of_the_agen
 }
 
 #[tokio::test]
+async fn a_container_whose_start_took_longer_than_a_period_is_probed_at_once() {
+    // The mock's containers have all started in 1970.
+    let machine = Machine::new();
+    let probe = json!({"exec": {"command": ["check"]}, "periodSeconds": 1_000_000});
+    let containers =
+        json!([{"name": "a", "readinessProbe": probe}, {"name": "b", "startupProbe": probe, "readinessProbe": probe}]);
+
+    let agent = machine.start();
+    agent.send(&pod("p", json!({"containers": containers})));
+    agent.expect("p", "/containerStatuses/0/ready", true).await;
+    agent.expect("p", "/containerStatuses/1/ready", true).await;
+}
+
+#[tokio::test]
 async fn sidecars_stop_last_in_reverse_order() {
     let machine = Machine::new();
     let sidecars = ["a", "b"].map(|name| json!({"name": name, "image": "app:1", "restartPolicy": "Always"}));
