@@ -138,6 +138,16 @@ impl Disk {
         }
     }
 
+    /// A mount namespace that was made meanwhile, such as a node's, has a copy of the mount, and the unmount of a private mount
+    /// does not reach it. The kernel detaches all copies when their directory is removed.
+    fn unmount_copies(&self) -> io::Result<()> {
+        // A directory with files of its own stays. If it has a copy, the disk is reported as in use.
+        if fs::remove_dir(&self.mountpoint).is_ok() {
+            fs::create_dir_all(&self.mountpoint)?;
+        }
+        Ok(())
+    }
+
     fn detach(&self) -> io::Result<()> {
         let deadline = Instant::now() + UNMOUNT_MAX;
 
@@ -153,6 +163,7 @@ impl Disk {
             // has let go.
             session.guard
         };
+        self.unmount_copies()?;
 
         while !thread.is_finished() {
             if Instant::now() > deadline {

@@ -7,6 +7,7 @@ use std::{
     io::{ErrorKind, Read as _, Seek as _, SeekFrom, Write as _},
     os::unix::fs::{FileExt as _, MetadataExt as _},
     path::{Path, PathBuf},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -64,6 +65,23 @@ fn what_was_synced_survives_a_power_loss_and_what_was_not_does_not() {
     let mut names: Vec<_> = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     names.sort();
     assert_eq!(names, ["kept", "named only"]);
+}
+
+#[test]
+fn a_copy_of_the_mount_in_another_namespace_does_not_keep_the_disk_in_use() {
+    let Shelf { disk, root, .. } = &shelf();
+    write(&root.join("kept"), "all of it", true);
+    sync_names(root);
+
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", "echo; cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut other = command.spawn().unwrap();
+    other.stdout.as_mut().unwrap().read_exact(&mut [0]).expect("a mount namespace needs root");
+
+    let result = disk.power_loss(Loss::Unsynced);
+    other.wait().unwrap();
+    result.unwrap();
+    assert_eq!(fs::read_to_string(root.join("kept")).unwrap(), "all of it");
 }
 
 #[test]
