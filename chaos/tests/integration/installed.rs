@@ -1,6 +1,6 @@
 //! Operators' commands on installed masters.
 
-use std::{env, process::Command};
+use std::{env, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -52,7 +52,18 @@ fn installed_masters_serve_when_disks_and_links_become_slow() -> Result<()> {
     Ok(())
 }
 
-/// In network and PID namespaces of its own, so the master ends with the script.
+/// Runs a script in network and PID namespaces of its own, so that a master ends with it, and returns its output.
+///
+/// `dir` is its `$1`. A master refuses a data directory in memory, as /tmp may be.
+fn on_own_machine(script: &str, dir: &Path) -> Result<String> {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", script, "sh"]).arg(dir);
+    let output = command.env("XEBEC_NO_SYSTEMD", "1").output()?;
+
+    ensure!(output.status.success(), "{output:?}");
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
 #[test]
 fn an_archive_of_the_last_release_is_restored_with_its_secrets_and_settings() -> Result<()> {
     const SCRIPT: &str = r#"set -e
@@ -64,13 +75,38 @@ fn an_archive_of_the_last_release_is_restored_with_its_secrets_and_settings() ->
         curl --silent --noproxy '*' --retry 5 --insecure --cert admin.crt --key admin.key \
             https://192.0.2.1:6443/api/v1/namespaces/default/secrets/kept"#;
 
-    // A master refuses a data directory in memory, as /tmp may be.
-    let dir = tempfile::tempdir_in("/var/tmp")?;
-    let mut command = Command::new("unshare");
-    command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", SCRIPT, "sh"]).arg(dir.path());
-    let output = command.env("XEBEC_NO_SYSTEMD", "1").output()?;
+    let printed = on_own_machine(SCRIPT, tempfile::tempdir_in("/var/tmp")?.path())?;
+    ensure!(printed.contains("serviceCIDR: 10.43.0.0/16") && printed.contains("\"Yg==\""), "{printed}");
+    Ok(())
+}
 
-    let printed = String::from_utf8_lossy(&output.stdout);
-    ensure!(printed.contains("serviceCIDR: 10.43.0.0/16") && printed.contains("\"Yg==\""), "{output:?}");
+#[test]
+fn a_master_that_boots_with_a_full_store_takes_the_virtual_ip() -> Result<()> {
+    const BOOT: &str = r#"set -e; cd "$1"
+        ip link set lo up; ip link add eth0 up type veth peer name switch; ip link set switch up
+        ip address add 192.0.2.1/24 dev eth0
+        maps() {
+            address=$1; shift
+            curl --silent --noproxy '*' --insecure --cert pki/admin.crt --key pki/admin.key "$@" \
+                "https://$address:6443/api/v1/namespaces/default/configmaps"
+        }
+        create() { maps "$1" --header 'Content-Type: application/json' --data @large.json; }"#;
+    const FILL: &str = r#"
+        echo "{dataDir: $1/data, backup: {directory: $1/backups}, cluster: {virtualIP: 192.0.2.10},
+            args: {store: [quota-backend-bytes=8000000]}}" >config.yaml
+        "$XEBEC_BINARY" init --config-dir "$1" --name m1 --address 192.0.2.1 >/dev/null
+        printf '{"metadata": {"generateName": "large-"}, "data": {"zeros": "%0200000d"}}' 0 >large.json
+        for _ in $(seq 60); do create 192.0.2.1 >response; done
+        cat response"#;
+    const RESTART: &str = r#"
+        "$XEBEC_BINARY" run master --config-dir "$1" >&2 &
+        maps 192.0.2.10 --fail --retry 60 --retry-delay 1 --retry-all-errors --connect-timeout 2 --output list.json
+        create 192.0.2.10"#;
+
+    let dir = tempfile::tempdir_in("/var/tmp")?;
+    for script in [FILL, RESTART] {
+        let response = on_own_machine(&[BOOT, script].concat(), dir.path())?;
+        ensure!(response.contains("database space exceeded"), "{response:.1000}");
+    }
     Ok(())
 }

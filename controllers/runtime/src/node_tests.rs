@@ -116,6 +116,29 @@ async fn a_change_of_taint_does_not_restart_a_toleration() {
     }
 }
 
+/// The objects' times are as after a jump of the wall clock, which then all but stands still.
+#[tokio::test(start_paused = true)]
+async fn grace_periods_and_tolerations_ignore_the_wall_clock() {
+    for year in [2000, 3000] {
+        let fake = Fake::new();
+        let time = format!("{year}-01-01T00:00:00Z");
+        let taints = json!([{ "key": "k", "effect": "NoExecute", "timeAdded": time }]);
+        let status = json!({ "conditions": [{ "type": "Ready", "status": "True", "lastHeartbeatTime": time }] });
+        fake.put("nodes", "", json!({ "metadata": { "name": "n" }, "spec": { "taints": taints }, "status": status }));
+        fake.put("leases", "kube-node-lease", json!({ "metadata": { "name": "n" }, "spec": { "renewTime": time } }));
+
+        let tolerations = json!([{ "operator": "Exists", "tolerationSeconds": 40 }]);
+        let spec = json!({ "nodeName": "n", "containers": [], "tolerations": tolerations });
+        fake.put("pods", "a", json!({ "metadata": { "name": "p" }, "spec": spec }));
+
+        let _cluster = start(&fake, &["node-lifecycle-controller", "taint-eviction-controller"]);
+        pass(&fake, 38, &[]).await;
+        assert_eq!((tainted(&fake, "NoSchedule"), fake.of("pods").len()), (0, 1), "{year}");
+        pass(&fake, 7, &[]).await;
+        assert_eq!((tainted(&fake, "NoSchedule"), fake.of("pods").len()), (1, 0), "{year}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_whose_heartbeats_the_cache_lacks_is_not_marked() {
     let is_unreachable = |node: &Value| node["status"]["conditions"][0]["status"] == "Unknown";

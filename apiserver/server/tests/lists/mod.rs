@@ -1,6 +1,6 @@
 //! The forms of list responses, and expired continue tokens.
 
-use crate::world::{Api, World};
+use crate::world::{Api, World, eventually};
 use crate::{MAPS, map};
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -64,6 +64,22 @@ async fn a_list_is_the_same_in_every_form_however_large() {
     for object in expected {
         assert_eq!(contents(&json!({"items": [watch.next().await.expect("an event")["object"]]})), [object]);
     }
+}
+
+#[tokio::test]
+async fn a_full_store_loses_its_history_and_keeps_its_objects() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let first = api.create(MAPS, &map("a")).await;
+    api.create(MAPS, &map("b")).await;
+
+    let version = first["metadata"]["resourceVersion"].as_str().expect("a version");
+    let earlier = format!("{MAPS}?resourceVersionMatch=Exact&resourceVersion={version}");
+    assert_eq!(api.get(&earlier).await.0, StatusCode::OK);
+
+    world.set_full(true).await;
+    eventually("the history is compacted", async || api.get(&earlier).await.0 == StatusCode::GONE).await;
+    assert_eq!(api.get(&format!("{MAPS}/a")).await.1, first);
 }
 
 #[tokio::test]
