@@ -59,6 +59,15 @@ pub(crate) struct Campaign {
 struct Grants {
     to_any: Option<Instant>,
     to_lower_id: Option<Instant>,
+    /// The term that the last one was for.
+    term: u64,
+}
+
+impl Grants {
+    /// The last grant, unless its election has had a winner.
+    fn undecided(&self, vote: Vote) -> Option<Instant> {
+        self.to_any.filter(|_| !vote.committed || self.term > vote.leader_id.term)
+    }
 }
 
 impl Campaign {
@@ -77,7 +86,7 @@ impl Campaign {
             }
 
             let may_give_way = gave_way_at != Some(state.vote);
-            let earlier = self.grants.lock().to_any;
+            let earlier = self.grants.lock().undecided(state.vote);
             if may_give_way && self.give_way(earlier).await {
                 gave_way_at = Some(state.vote);
                 continue;
@@ -118,6 +127,7 @@ impl Campaign {
         if is_granted {
             let mut grants = self.grants.lock();
             grants.to_any = Some(Instant::now());
+            grants.term = request.vote.leader_id.term;
             if request.vote.leader_id.voted_for < self.node.id() {
                 grants.to_lower_id = grants.to_any;
             }

@@ -43,7 +43,8 @@ pub(crate) async fn detect_dead_leaders(node: RaftNode) {
 
 async fn monitor(node: &RaftNode, leader: MemberId) {
     wait_for_disconnect(node, leader).await;
-    if refuses_connections(node, leader).await && node.leader_contact().count_as_gone(leader) {
+    let is_known = node.leader_contact().gone().is_some();
+    if refuses_connections(node, leader).await && node.leader_contact().count_as_gone(leader) && !is_known {
         tracing::info!(leader = format!("{leader:x}"), "leader refuses connections; starting fast failover");
     }
 

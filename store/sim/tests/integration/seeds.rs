@@ -120,14 +120,18 @@ struct Calm {
 }
 
 impl Calm {
-    /// Three members with an established leader. The thread must not have drawn any randomness before.
     fn begin() -> Calm {
+        Calm::of(3)
+    }
+
+    /// Members with an established leader. The thread must not have drawn any randomness before.
+    fn of(members: usize) -> Calm {
         entropy::seed_this_thread(1);
         let directory = tempfile::tempdir().unwrap();
         let mut rng = SeededRng::new(1);
-        let network = Network::new(3, rng.split(), Trace::new(false, false));
-        let mut machine = |id| Machine::new(id, 3, 3, directory.path(), network.clone(), rng.split());
-        let machines = (0..3).map(&mut machine).collect();
+        let network = Network::new(members, rng.split(), Trace::new(false, false));
+        let mut machine = |id| Machine::new(id, members, members, directory.path(), network.clone(), rng.split());
+        let machines = (0..members).map(&mut machine).collect();
         let mut calm = Calm { now: 0, network: network.clone(), machines, _directory: directory };
         for machine in &mut calm.machines {
             machine.start().unwrap();
@@ -194,6 +198,22 @@ fn killed_leader_is_replaced_well_before_the_election_timeout() {
     };
     let gap = thread::spawn(simulate).join().unwrap();
     assert!(gap < ELECTION_MILLIS / 3, "{gap} ms");
+}
+
+/// The pre-votes that elected it must not make the survivors give way.
+#[test]
+fn leader_that_is_killed_right_after_its_election_is_replaced_as_fast() {
+    let simulate = || {
+        let mut calm = Calm::of(5);
+        ["a successor", "another successor"].map(|awaited| {
+            calm.pass(ELECTION_MILLIS / 10);
+            let leader = Calm::leader(&calm.machines).unwrap();
+            calm.machines[leader].crash(Ending::Killed, false).unwrap();
+            calm.until(awaited, |machines| Calm::leader(machines).is_some())
+        })
+    };
+    let gaps = thread::spawn(simulate).join().unwrap();
+    assert!(gaps.iter().all(|gap| *gap < ELECTION_MILLIS / 3), "{gaps:?} ms");
 }
 
 /// It could keep committing on the followers' disks, but could not serve anything that needs its own (etcd-io/etcd
