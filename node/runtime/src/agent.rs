@@ -33,7 +33,7 @@ use crate::{
     machine::{self, Machine},
     masters::Discovered,
     network::Network,
-    node_object::{self, NodeConfig, parse_taint},
+    node_object::{self, HedgedClient, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     restart::{self, Loops},
     server, shutdown,
@@ -91,11 +91,10 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let hollow = flags.hollow.is_some();
     // A hung master is left after two heartbeats at most, which leaves two more before the Lease ends.
-    let connection =
-        identity.connection.with_ping_timeout(node_object::heartbeat_period(flags.node_lease_duration_seconds));
+    let heartbeat_period = node_object::heartbeat_period(flags.node_lease_duration_seconds);
+    let connection = identity.connection.with_ping_timeout(heartbeat_period);
     let client = connection.client()?;
-    // Heartbeats have their own connection, so that other traffic cannot delay them.
-    let heartbeat_client = connection.separate().client()?;
+    let heartbeat_client = Arc::new(HedgedClient::connect(&connection, heartbeat_period)?);
 
     let machine = Machine::measure(&flags).map_err(|reason| Error::flag("capacity", reason))?;
     let address = node_ip(&flags)?;

@@ -1,5 +1,6 @@
 //! The Node object: registered once, its status written when it changes and every few minutes, its heartbeat a Lease.
 
+mod hedged_client;
 mod lease;
 mod registration;
 mod status;
@@ -16,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::internal::Release;
 use xebec_client::Cache;
 
-pub(crate) use self::{lease::heartbeat_period, registration::parse_taint};
+pub(crate) use self::{hedged_client::HedgedClient, lease::heartbeat_period, registration::parse_taint};
 use crate::{internal::runtime::Runtime, kubelet::NodeState, machine::Machine, runtime_report::Reporter};
 
 /// Time between two checks of a ready Node.
@@ -56,37 +57,38 @@ pub struct NodeConfig {
 /// Keeps the Node object and its heartbeat until `stop`.
 pub async fn run(
     config: NodeConfig,
-    client: kube::Client,
+    client: Arc<HedgedClient>,
     nodes: Cache<Node>,
     runtime: Arc<dyn Runtime>,
     stop: CancellationToken,
 ) {
-    let updater = NodeUpdater {
-        api: Api::all(client.clone()),
-        config,
-        nodes,
-        runtime: Reporter::new(runtime),
-        cluster_release: Mutex::new(None),
-    };
+    let updater =
+        NodeUpdater { client, config, nodes, runtime: Reporter::new(runtime), cluster_release: Mutex::new(None) };
     let work = async {
         updater.register().await;
-        tokio::join!(updater.keep_status(), updater.keep_lease(client.clone()), updater.keep_newest_release());
+        tokio::join!(updater.keep_status(), updater.keep_lease(), updater.keep_newest_release());
     };
     tokio::select! {
         () = stop.cancelled() => {}
         () = work => {}
-        () = updater.follow_cluster_release(&client) => {}
+        () = updater.follow_cluster_release() => {}
     }
 }
 
 struct NodeUpdater {
-    api: Api<Node>,
+    client: Arc<HedgedClient>,
     config: NodeConfig,
     /// This node, at least.
     nodes: Cache<Node>,
     runtime: Reporter,
     /// `None` until it is read, and if this agent does not know it.
     cluster_release: Mutex<Option<Release>>,
+}
+
+impl NodeUpdater {
+    fn api(&self) -> Api<Node> {
+        Api::all(self.client.preferred())
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::coordination::v1::{Lease, LeaseSpec},
+    api::{
+        coordination::v1::{Lease, LeaseSpec},
+        core::v1::Node,
+    },
     apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference},
 };
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
@@ -22,12 +25,11 @@ pub(crate) fn heartbeat_period(lease_seconds: u32) -> Duration {
 }
 
 impl NodeUpdater {
-    pub(super) async fn keep_lease(&self, client: kube::Client) {
-        let api = Api::<Lease>::namespaced(client, LEASES);
+    pub(super) async fn keep_lease(&self) {
         let period = heartbeat_period(self.config.lease_seconds);
         let mut failing = false;
         loop {
-            let outcome = self.renew(&api).await;
+            let outcome = self.client.send(|client| self.renew(client)).await;
             match &outcome {
                 Ok(()) if failing => tracing::info!(node = self.config.name, "node lease renewed again"),
                 Err(error) if !failing => {
@@ -45,7 +47,8 @@ impl NodeUpdater {
         }
     }
 
-    async fn renew(&self, api: &Api<Lease>) -> Result<(), kube::Error> {
+    async fn renew(&self, client: kube::Client) -> Result<(), kube::Error> {
+        let api = Api::<Lease>::namespaced(client.clone(), LEASES);
         let now = MicroTime(Timestamp::now());
         let patch = json!({"spec": {"renewTime": now, "holderIdentity": self.config.name,
             "leaseDurationSeconds": self.config.lease_seconds}});
@@ -55,7 +58,7 @@ impl NodeUpdater {
         }
 
         // The Node owns its Lease, so that both are deleted together.
-        let node = self.api.get(&self.config.name).await?;
+        let node = Api::<Node>::all(client).get(&self.config.name).await?;
         let lease = Lease {
             metadata: ObjectMeta {
                 name: Some(self.config.name.clone()),

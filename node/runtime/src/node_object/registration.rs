@@ -44,7 +44,7 @@ impl NodeUpdater {
         }
 
         let patch = Patch::Merge(json!({"metadata": {"labels": wanted}}));
-        if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &patch).await {
+        if let Err(error) = self.api().patch(&self.config.name, &PatchParams::default(), &patch).await {
             tracing::warn!(error = with_causes(&error), "failed to update node labels; retrying");
         }
     }
@@ -77,7 +77,7 @@ impl NodeUpdater {
 
         loop {
             node.status = Some(self.status(&NodeStatus::default()).await);
-            match self.api.create(&PostParams::default(), &node).await {
+            match self.api().create(&PostParams::default(), &node).await {
                 Ok(_) => {
                     tracing::info!(node = self.config.name, "node registered");
                     return;
@@ -85,7 +85,7 @@ impl NodeUpdater {
                 Err(error) if failure::is_already_exists(&error) => {
                     let patch =
                         json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
-                    match self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+                    match self.api().patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
                         Ok(_) => return,
                         Err(error) => {
                             tracing::warn!(error = with_causes(&error), "failed to update node labels; retrying")

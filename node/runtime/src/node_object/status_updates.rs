@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use k8s_openapi::api::core::v1::{NodeCondition, NodeStatus};
-use kube::api::{GetParams, Patch, PatchParams};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
+use kube::api::{Api, GetParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
@@ -19,7 +19,7 @@ const CHECK_PERIOD_UNREADY: Duration = Duration::from_millis(500);
 
 impl NodeUpdater {
     pub(super) async fn keep_status(&self) {
-        let mut written = match self.api.get(&self.config.name).await {
+        let mut written = match self.api().get(&self.config.name).await {
             Ok(node) => node.status.unwrap_or_default(),
             Err(_) => NodeStatus::default(),
         };
@@ -38,7 +38,7 @@ impl NodeUpdater {
             let (stored, is_answered) = match self.nodes.get(&key).filter(|_| is_settled) {
                 Some(watched) => (watched.status.clone(), true),
                 None => {
-                    let answer = self.api.get_with(&self.config.name, &GetParams::any()).await;
+                    let answer = self.api().get_with(&self.config.name, &GetParams::any()).await;
                     let is_answered = answer.is_ok();
                     (answer.ok().and_then(|node| node.status), is_answered)
                 }
@@ -66,9 +66,7 @@ impl NodeUpdater {
             // The watch may lag behind a write, or have failed with it.
             is_settled = ready && is_answered && !must_write;
             if must_write {
-                let patch = self.status_patch(&status);
-                match self.api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Strategic(patch)).await
-                {
+                match self.client.send(|client| self.write_status(client, &status)).await {
                     Ok(node) => {
                         accepted = node.status.unwrap_or_default();
                         written = status;
@@ -110,6 +108,11 @@ impl NodeUpdater {
             found.get_or_insert_default().retain(|name, _| ours.as_ref().is_some_and(|ours| ours.contains_key(name)));
         }
         own
+    }
+
+    async fn write_status(&self, client: kube::Client, status: &NodeStatus) -> Result<Node, kube::Error> {
+        let patch = Patch::Strategic(self.status_patch(status));
+        Api::all(client).patch_status(&self.config.name, &PatchParams::default(), &patch).await
     }
 
     fn status_patch(&self, status: &NodeStatus) -> Value {

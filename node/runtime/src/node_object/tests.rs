@@ -25,6 +25,31 @@ fn config() -> NodeConfig {
     }
 }
 
+fn hedged(first: &kube::Client, others: &kube::Client) -> Arc<HedgedClient> {
+    Arc::new(HedgedClient::new([first, others, others].map(Clone::clone), heartbeat_period(config().lease_seconds)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_reach_another_master_while_one_holds_them() {
+    // It registers the node, and then answers no other write.
+    let cut_off = tower::service_fn(|request: http::Request<kube::client::Body>| async move {
+        if request.method() == http::Method::PATCH {
+            std::future::pending::<()>().await;
+        }
+        Ok::<_, std::convert::Infallible>(http::Response::new("{}".to_owned()))
+    });
+    let (api, healthy) = FakeApi::start();
+    let client = hedged(&kube::Client::new(cut_off, "default"), &healthy);
+
+    let nodes = Cache::fixed(Vec::<Node>::new());
+    let running = run(config(), client, nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
+    assert!(tokio::time::timeout(heartbeat_period(config().lease_seconds) * 2, running).await.is_err());
+
+    let patches = &api.lock().patches;
+    assert!(patches.iter().any(|patch| patch["spec"]["renewTime"].is_string()));
+    assert!(patches.iter().any(|patch| patch["status"]["conditions"].is_array()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_follows_the_clusters_version_and_restores_its_annotation() {
     let (api, client) = FakeApi::start();
@@ -33,7 +58,7 @@ async fn a_node_follows_the_clusters_version_and_restores_its_annotation() {
     api.lock().objects.insert("/api/v1/nodes/n".into(), bare.clone());
     let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(bare).unwrap()]);
     let runtime = Arc::new(HollowRuntime::default());
-    let mut running = Box::pin(run(config(), client, nodes, runtime, CancellationToken::new()));
+    let mut running = Box::pin(run(config(), hedged(&client, &client), nodes, runtime, CancellationToken::new()));
     let last_patched =
         |pointer: &str| api.lock().patches.iter().rev().find_map(|patch| patch.pointer(pointer).cloned());
 
@@ -55,7 +80,8 @@ async fn a_deleted_node_is_not_registered_again() {
     api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
 
     let nodes = Cache::fixed(Vec::<Node>::new());
-    let running = run(config(), client, nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
+    let running =
+        run(config(), hedged(&client, &client), nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
     assert!(tokio::time::timeout(STATUS_REPORT_PERIOD * 2, running).await.is_err());
 
     assert!(api.lock().patches.iter().any(|patch| patch["status"].is_object()));
@@ -76,7 +102,7 @@ async fn features_that_are_dropped_are_written_again_only_when_the_version_is_ra
 
     let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(node).unwrap()]);
     let runtime = Arc::new(HollowRuntime::default());
-    let mut running = Box::pin(run(config(), client, nodes, runtime, CancellationToken::new()));
+    let mut running = Box::pin(run(config(), hedged(&client, &client), nodes, runtime, CancellationToken::new()));
     let mut declarations_within = async |time: Duration| {
         assert!(tokio::time::timeout(time, &mut running).await.is_err());
         let patches = std::mem::take(&mut api.lock().patches);
@@ -103,7 +129,13 @@ async fn a_node_restores_its_own_fields_and_leaves_those_of_others() {
             .extend(["/api/v1/nodes", "/api/v1/nodes/n"].map(|path| (path.into(), json!({"status": {}}))));
         let watched = serde_json::from_value::<Node>(json!({"metadata": {"name": "n"}, "status": changed})).unwrap();
         let runtime = Arc::new(HollowRuntime::default());
-        let mut running = Box::pin(run(config(), client, Cache::fixed([watched]), runtime, CancellationToken::new()));
+        let mut running = Box::pin(run(
+            config(),
+            hedged(&client, &client),
+            Cache::fixed([watched]),
+            runtime,
+            CancellationToken::new(),
+        ));
         assert!(tokio::time::timeout(CHECK_PERIOD * 6, &mut running).await.is_err());
 
         api.lock().patches.clear();

@@ -33,16 +33,17 @@ impl NodeUpdater {
             }
 
             let patch = json!({"metadata": {"annotations": {NEWEST_RELEASE_ANNOTATION: newest}}});
-            if let Err(error) = self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+            if let Err(error) = self.api().patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await
+            {
                 tracing::warn!(error = with_causes(&error), "failed to update node annotations; retrying");
             }
         }
     }
 
     /// Runs beside the registration, so that it cannot delay it. A failed read keeps the release that was last read.
-    pub(super) async fn follow_cluster_release(&self, client: &kube::Client) {
+    pub(super) async fn follow_cluster_release(&self) {
         loop {
-            let pause = match client.apiserver_version().await {
+            let pause = match self.client.preferred().apiserver_version().await {
                 Ok(version) => {
                     // Distributions report a minor version such as "36+".
                     let minor = version.minor.trim_end_matches('+').parse::<u32>().ok();
