@@ -15,7 +15,7 @@ use crate::{
 
 /// Between two things to do: the resolution of the figures. Pods come as slowly as the stage's pace has it.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Pods and changes that are awaited at the same time; more are not begun.
+/// Pods that are awaited at the same time; more are not begun.
 const AWAITED_MAX: usize = 60;
 
 /// Pods of the Deployment whose changes are awaited: enough for every worker host to have some, which are missed when it is lost.
@@ -139,20 +139,17 @@ async fn remove(recorder: &Recorder, stage: &WorkloadContext, api: &ApiClient, n
     });
 }
 
+/// One change at a time. The controller's status write conflicts with every later change, as upstream, so changes that follow
+/// each other faster than a write takes would keep it from ever being stored.
 async fn reconcile(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let name = "probe";
     let object = stage.object("deployments", name);
     let mut created = false;
-    let mut awaited = JoinSet::new();
 
     for number in 0_u64.. {
         client.rest(PERIOD).await;
-        while awaited.try_join_next().is_some() {}
         if !client.goes_on() {
             break;
-        }
-        if awaited.len() >= AWAITED_MAX {
-            continue;
         }
 
         let api = client.at();
@@ -183,14 +180,7 @@ async fn reconcile(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
         created = true;
 
         let wanted = generation.load(std::sync::atomic::Ordering::Relaxed);
-        let stage = Arc::clone(&stage);
-        let recorder = Arc::clone(&client.recorder);
-        let object = object.clone();
-        awaited.spawn(async move {
-            let seen = |facts: &Facts| facts.generations.is_some_and(|(_, observed)| observed >= wanted);
-            wait(&recorder, &stage, "reconciled", &object, seen).await;
-        });
+        let seen = |facts: &Facts| facts.generations.is_some_and(|(_, observed)| observed >= wanted);
+        wait(&client.recorder, &stage, "reconciled", &object, seen).await;
     }
-
-    while awaited.join_next().await.is_some() {}
 }
