@@ -5,13 +5,13 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::{
-    build::{self, Need},
+    build::{self, Need, Profile},
     conformance::stock,
 };
 
 /// `cargo xtask parity loops`.
 pub fn compare(arguments: &[String]) -> Result<()> {
-    let mut command = program("compare")?;
+    let mut command = program("compare", arguments)?;
     command.arg("--kubernetes").arg(stock::programs()?);
     command.arg("--logs").arg(build::cache_dir().join("parity-loops"));
     if !arguments.iter().any(|argument| argument.starts_with("--emulated-version")) {
@@ -22,13 +22,19 @@ pub fn compare(arguments: &[String]) -> Result<()> {
 
 /// `cargo xtask sim loops`.
 pub fn simulate(arguments: &[String]) -> Result<()> {
-    build::run_visibly(program("simulate")?.args(arguments))
+    build::run_visibly(program("simulate", arguments)?.args(arguments))
 }
 
-/// Optimised, since a run has hundreds of scenarios. The program has no store, and so needs no RocksDB.
-fn program(subcommand: &str) -> Result<Command> {
+/// Optimised only with `--seeds`: the default ones take less time than that build. The program needs no RocksDB.
+fn program(subcommand: &str, arguments: &[String]) -> Result<Command> {
     build::install_missing(Need::Build)?;
 
-    let package = "--package=xebec-parity-loops";
-    Ok(build::plain_cargo(&["run", "--release", package, "--features=failpoints", "--", subcommand]))
+    let has_seeds = arguments.iter().any(|argument| argument.starts_with("--seeds"));
+    let profile = if has_seeds { Profile::Release } else { Profile::Dev };
+    let selection = ["build", "--package=xebec-parity-loops", "--features=xebec-parity-loops/failpoints"];
+    build::run_visibly(&mut profile.cargo_without_linking(&selection)?)?;
+
+    let mut command = Command::new(build::target_dir().join(profile.directory_name()).join("xebec-parity-loops"));
+    command.arg(subcommand);
+    Ok(command)
 }
