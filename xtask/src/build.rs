@@ -247,7 +247,7 @@ pub fn run_visibly(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot run {command:?}"))?;
     if !status.success() {
         let words: Vec<_> = command.get_args().map(|word| word.to_string_lossy()).collect();
-        bail!("`cargo {}` failed", words.join(" "));
+        bail!("`{} {}` failed", command.get_program().display(), words.join(" "));
     }
     Ok(())
 }
