@@ -1,6 +1,6 @@
 //! Objects every cluster begins with. Idempotent; several masters may start at once.
 
-use super::{authentication_trust, ensure, rbac};
+use super::{authentication_trust, endpoints, ensure, rbac};
 use crate::app::App;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -87,5 +87,10 @@ async fn attempt(app: &Arc<App>) -> Result<Features, Status> {
     }
 
     authentication_trust::publish(app).await?;
+
+    // Clients expect it of a ready server. Only a server that serves lets its users remove what refuses it, such as a webhook.
+    if let Err(status) = endpoints::ensure_service(app).await {
+        tracing::debug!(message = status.message, "leaving the kubernetes Service to the endpoint reconciler");
+    }
     Ok(features)
 }

@@ -166,8 +166,12 @@ pub async fn live_masters(app: &App) -> Result<Vec<Master>, StoreError> {
     Ok(leases(app).await?.into_iter().map(master).collect())
 }
 
+pub(super) async fn ensure_service(app: &Arc<App>) -> Result<(), Status> {
+    ensure(app, "", "services", &service(app)?).await
+}
+
 async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
-    ensure(app, "", "services", &service(app)?).await?;
+    ensure_service(app).await?;
 
     // An endpoint cannot be a loopback address, which the masters of a hollow cluster have.
     let masters: Vec<IpAddr> = masters.iter().copied().filter(|ip| !ip.is_loopback()).collect();

@@ -259,3 +259,13 @@ async fn cluster_ips_come_from_further_service_cidrs_until_those_are_deleted() {
     assert_eq!(api.post(&services, &service("late", "10.97.0.10")).await.0, 422);
     assert_eq!(api.merge(&format!("{services}/named"), &json!({"metadata": {"labels": {"a": "b"}}})).await.0, 200);
 }
+
+/// controller-runtime's specs read it as soon as envtest has started.
+#[tokio::test]
+async fn the_kubernetes_service_exists_once_a_new_server_is_ready() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+
+    let (code, service) = api.get("/api/v1/namespaces/default/services/kubernetes").await;
+    assert_eq!(code, StatusCode::OK, "{service}");
+}
