@@ -66,7 +66,8 @@ struct Grants {
 impl Grants {
     /// The last grant, unless its election has had a winner.
     fn undecided(&self, vote: Vote) -> Option<Instant> {
-        self.to_any.filter(|_| !vote.committed || self.term > vote.leader_id.term)
+        let has_winner = vote.committed && vote.leader_id.term >= self.term;
+        if has_winner { None } else { self.to_any }
     }
 }
 
