@@ -143,12 +143,21 @@ impl Campaign {
 
     /// `None` if Raft has stopped.
     pub async fn vote_state(&self) -> Option<VoteState> {
-        let state = self.node.raft().with_raft_state(|state| VoteState {
-            vote: *state.vote_ref(),
-            last_log_id: state.log_ids.last().copied(),
-            leads: state.server_state == ServerState::Leader,
+        // Not `with_raft_state`, which logs an error when its caller is cancelled, as a peer's request is after its deadline.
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let request = self.node.raft().external_request(|state| {
+            let state = VoteState {
+                vote: *state.vote_ref(),
+                last_log_id: state.log_ids.last().copied(),
+                leads: state.server_state == ServerState::Leader,
+            };
+            if sender.send(state).is_err() {
+                tracing::trace!("the read of the vote was cancelled");
+            }
         });
-        state.await.ok()
+
+        request.await.ok()?;
+        receiver.await.ok()
     }
 
     /// Whether this member leads with a quorum, or follows a leader that is alive and has one.
