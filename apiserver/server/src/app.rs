@@ -10,6 +10,7 @@ use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
 use crate::http::{BodyBudget, Metrics};
+use crate::leadership::AbandonedCandidates;
 use crate::metrics_api::Summaries;
 use crate::nonresource::LastDocument;
 use crate::objects::Objects;
@@ -89,6 +90,8 @@ pub struct App {
     pub draining: CancellationToken,
     /// Whether the store is reachable.
     pub store_health: Arc<StoreHealth>,
+    /// The candidates that this server's previous process left in elections.
+    pub abandoned_candidates: Arc<AbandonedCandidates>,
     /// Routes to aggregated API servers.
     pub aggregator: Aggregator,
     /// The kubelets' usage figures, for the metrics API.
@@ -125,6 +128,7 @@ impl App {
             policies: Policies::default(),
             metrics: Metrics::new(),
             fairness,
+            abandoned_candidates: Arc::default(),
             store_health: Arc::new(StoreHealth::new(stop.clone())),
             draining: stop.child_token(),
             stop,

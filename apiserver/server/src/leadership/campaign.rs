@@ -4,10 +4,10 @@
 //! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
 //! server cannot serve stops renewing, and so gives way, but only if another one is able to take over.
 
-use super::Fence;
 use super::failure_detector::revoke_when_failed;
 use super::fence::Holder;
 use super::renewals::Renewals;
+use super::{AbandonedCandidates, Fence};
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use crate::store_health::StoreHealth;
 use crate::ticks;
@@ -65,6 +65,8 @@ pub struct Candidacy {
     pub server: SocketAddr,
     /// Whether this API server can serve the candidate.
     pub store_health: Arc<StoreHealth>,
+    /// The candidates of this API server's previous process.
+    pub abandoned: Arc<AbandonedCandidates>,
 }
 
 /// Campaigns until leadership is lost or the receiver of `lines` is gone; then the lease is revoked, so that the next
@@ -75,14 +77,12 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         return;
     }
 
-    // Counted from before the request, so that the lease never expires in the store earlier than here.
-    let asked = Instant::now();
-    let lease = tokio::select! {
+    let granted = tokio::select! {
         () = lines.closed() => return,
-        lease = store.lease_grant(LEASE_SECONDS) => lease,
+        granted = grant_lease(&store, &candidacy) => granted,
     };
-    let lease = match lease {
-        Ok(lease) => lease,
+    let (lease, asked) = match granted {
+        Ok(granted) => granted,
         Err(error) => {
             tracing::warn!(election = name, identity, %error, "failed to grant an election lease");
             if matches!(error, StoreError::NoSpace) {
@@ -111,6 +111,15 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
     if let Err(error) = store.lease_revoke(lease.id).await {
         tracing::debug!(election = name, %error, "failed to revoke an election lease; it will expire");
     }
+}
+
+/// The candidate's lease, and the time from which its age counts.
+async fn grant_lease(store: &Store, candidacy: &Candidacy) -> Result<(LeaseHold, Instant), StoreError> {
+    candidacy.abandoned.revoke(store, candidacy.server).await?;
+
+    // Before the request, so that the lease never expires in the store earlier than here.
+    let asked = Instant::now();
+    Ok((store.lease_grant(LEASE_SECONDS).await?, asked))
 }
 
 fn finish(lines: &mpsc::Sender<Line>) {

@@ -4,7 +4,8 @@ use crate::store::{Compare, Kv};
 use bytes::Bytes;
 use std::net::SocketAddr;
 
-const PREFIX: &str = "/xebec.io/leadership/";
+/// Prefix of the keys of all elections.
+pub(super) const PREFIX: &str = "/xebec.io/leadership/";
 
 /// A leadership: the leader's key and its create revision.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,12 @@
 //! Elections over the store, and the fence that every write of a leader carries (docs/internals/leader-election.md).
 
+mod abandoned;
 mod campaign;
 mod failure_detector;
 mod fence;
 mod renewals;
 
+pub use abandoned::AbandonedCandidates;
 #[cfg(test)]
 use campaign::Line;
 pub use campaign::{Candidacy, campaign};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::store::{Outcome, Store};
+use crate::store::{Outcome, Store, Txn};
 use crate::store_health::StoreHealth;
 use crate::testing::RunningStore;
 use std::net::SocketAddr;
@@ -18,20 +18,20 @@ async fn until_leading(lines: &mut mpsc::Receiver<Line>) -> Fence {
     }
 }
 
-fn enter(store: &Arc<Store>, identity: &str, server: SocketAddr, stop: &CancellationToken) -> mpsc::Receiver<Line> {
-    enter_with(store, identity, server, stop, Arc::new(StoreHealth::new(stop.clone())))
+/// A candidacy on a new API server process. Its clones are on the same process.
+fn candidacy(server: SocketAddr, serving: &CancellationToken) -> Candidacy {
+    Candidacy {
+        name: "kube-scheduler".into(),
+        identity: "candidate".into(),
+        server,
+        store_health: Arc::new(StoreHealth::new(serving.clone())),
+        abandoned: Arc::default(),
+    }
 }
 
-fn enter_with(
-    store: &Arc<Store>,
-    identity: &str,
-    server: SocketAddr,
-    stop: &CancellationToken,
-    store_health: Arc<StoreHealth>,
-) -> mpsc::Receiver<Line> {
+fn enter(store: &Arc<Store>, candidacy: &Candidacy, stop: &CancellationToken) -> mpsc::Receiver<Line> {
     let (sender, receiver) = mpsc::channel(64);
-    let candidacy = Candidacy { name: "kube-scheduler".into(), identity: identity.into(), server, store_health };
-    tokio::spawn(campaign(Arc::clone(store), candidacy, sender, stop.clone()));
+    tokio::spawn(campaign(Arc::clone(store), candidacy.clone(), sender, stop.clone()));
     receiver
 }
 
@@ -42,9 +42,10 @@ const SERVER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Ad
 async fn the_next_candidate_leads_as_soon_as_the_leader_hangs_up() {
     let (_running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();
-    let mut first = enter(&store, "a", SERVER, &stop);
+    let ours = candidacy(SERVER, &stop);
+    let mut first = enter(&store, &ours, &stop);
     let fence = until_leading(&mut first).await;
-    let mut second = enter(&store, "b", SERVER, &stop);
+    let mut second = enter(&store, &ours, &stop);
     assert_eq!(second.recv().await, Some(Line::Campaigning));
     assert_eq!(second.recv().await, Some(Line::Alive));
     drop(first);
@@ -52,11 +53,7 @@ async fn the_next_candidate_leads_as_soon_as_the_leader_hangs_up() {
     let next = until_leading(&mut second).await;
     assert!(next.create_revision > fence.create_revision);
     assert!(started.elapsed() < std::time::Duration::from_secs(2), "took {:?}", started.elapsed());
-    let stale = crate::store::Txn {
-        checks: vec![fence.check()],
-        puts: vec![("/r/x".into(), "1".into())],
-        ..Default::default()
-    };
+    let stale = Txn { checks: vec![fence.check()], puts: vec![("/r/x".into(), "1".into())], ..Default::default() };
     assert!(matches!(store.commit(&stale).await, Ok(Outcome::Failed(_))));
     stop.cancel();
 }
@@ -66,7 +63,8 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
     let (_running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();
     let serving = CancellationToken::new();
-    let mut first = enter_with(&store, "a", SERVER, &stop, Arc::new(StoreHealth::new(serving.clone())));
+    let failing = candidacy(SERVER, &serving);
+    let mut first = enter(&store, &failing, &stop);
     let fence = until_leading(&mut first).await;
 
     // Twice the silence after which a successor takes over.
@@ -75,7 +73,7 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
         assert_eq!(first.recv().await, Some(Line::Alive));
     }
 
-    let mut second = enter(&store, "b", SERVER, &stop);
+    let mut second = enter(&store, &Candidacy { abandoned: failing.abandoned, ..candidacy(SERVER, &stop) }, &stop);
     assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
     while first.recv().await.expect("it is told") != Line::Lost {}
     stop.cancel();
@@ -88,12 +86,38 @@ async fn the_next_candidate_leads_as_soon_as_the_leaders_server_is_dead_and_the_
     let stop = CancellationToken::new();
     let listener = TcpListener::bind(("127.0.0.1", xebec_machine::free_ports(1)[0])).await.expect("a port");
     let server = listener.local_addr().expect("bound");
-    let mut first = enter(&store, "a", server, &stop);
+    let mut first = enter(&store, &candidacy(server, &stop), &stop);
     let fence = until_leading(&mut first).await;
-    let mut second = enter(&store, "b", SERVER, &stop);
+    let mut second = enter(&store, &candidacy(SERVER, &stop), &stop);
     let held = listener.accept().await.expect("the waiting candidate's server probes it");
     drop((listener, held));
     assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
     while first.recv().await.expect("it is told") != Line::Lost {}
+    stop.cancel();
+}
+
+/// Each candidate has an election of its own and keeps renewing, so neither a failure detector nor expiry ends a leadership.
+#[tokio::test]
+async fn a_restarted_server_revokes_the_candidates_of_its_previous_process_and_no_others() {
+    let (_running, store) = RunningStore::start().await;
+    let stop = CancellationToken::new();
+    let previous = candidacy(SERVER, &stop);
+    let other = candidacy(SocketAddr::new(SERVER.ip(), SERVER.port() + 1), &stop);
+    let restarted = candidacy(SERVER, &stop);
+
+    let mut leaders = Vec::new();
+    for (name, process) in [("a", &previous), ("b", &previous), ("c", &other), ("d", &restarted), ("e", &restarted)] {
+        let mut lines = enter(&store, &Candidacy { name: name.into(), ..process.clone() }, &stop);
+        leaders.push((name, until_leading(&mut lines).await, lines));
+    }
+
+    let mut standing = Vec::new();
+    for (name, fence, _lines) in &leaders {
+        let write = Txn { checks: vec![fence.check()], puts: vec![("/r/x".into(), "1".into())], ..Txn::default() };
+        if matches!(store.commit(&write).await.expect("a response"), Outcome::Committed(_)) {
+            standing.push(*name);
+        }
+    }
+    assert_eq!(standing, ["c", "d", "e"]);
     stop.cancel();
 }

@@ -59,7 +59,8 @@ pub async fn leadership(
     let stop = app.stop.clone();
     let server = SocketAddr::new(app.settings.advertise_address, app.settings.port);
     let store_health = Arc::clone(&app.store_health);
-    let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server, store_health };
+    let abandoned = Arc::clone(&app.abandoned_candidates);
+    let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server, store_health, abandoned };
     // The campaign notices by itself when the client goes: its receiver is dropped with the body.
     tokio::spawn(campaign(store, candidacy, sender, stop));
 
