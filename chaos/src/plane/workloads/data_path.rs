@@ -56,7 +56,11 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
 /// Creates the Deployment and the Service, and waits for the backends. Returns the Service's address.
 async fn prepare(client: &mut Client<ApiClient>, stage: &WorkloadContext) -> Option<SocketAddr> {
     let mut backends = deployment(NAME, &stage.image, REPLICAS);
-    backends["spec"]["template"]["spec"]["containers"][0]["command"] = json!(["sh", "-c", SERVE]);
+    let container = &mut backends["spec"]["template"]["spec"]["containers"][0];
+    container["command"] = json!(["sh", "-c", SERVE]);
+    // Without a probe, a backend is an endpoint before it listens. A readiness probe could also fail later, on a busy machine.
+    container["startupProbe"] = json!({"tcpSocket": {"port": 8080}, "periodSeconds": 1, "failureThreshold": 60});
+
     let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},
         "spec": {"selector": {"app": NAME}, "ports": [{"port": 80, "targetPort": 8080}]}});
 
