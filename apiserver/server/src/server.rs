@@ -107,6 +107,12 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     tasks.spawn(async move {
         tokio::join!(reloaded.authenticator.reload(), reloaded.authorizer.reload(&reloaded.egress));
     });
+    let started = Arc::clone(&app);
+    tokio::spawn(async move {
+        let own = SocketAddr::new(started.settings.advertise_address, started.settings.port);
+        started.abandoned_candidates.revoke_at_start(&started.objects.store, own, &started.stop).await;
+    });
+
     let monitored = Arc::clone(&app);
     tasks.spawn(async move {
         let store = &monitored.objects.store;

@@ -4,6 +4,7 @@
 //! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
 //! server cannot serve stops renewing, and so gives way, but only if another one is able to take over.
 
+use super::abandoned::retry_revocation;
 use super::failure_detector::revoke_when_failed;
 use super::fence::Holder;
 use super::renewals::Renewals;
@@ -108,9 +109,9 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
 
     // `lost` is sent before the lease is revoked: the client must stop its work before another can be elected.
     finish(&lines);
-    if let Err(error) = store.lease_revoke(lease.id).await {
-        tracing::debug!(election = name, %error, "failed to revoke an election lease; it will expire");
-    }
+    // The response ends now, however long the store is away.
+    drop(lines);
+    retry_revocation(|| store.lease_revoke(lease.id), &stop).await;
 }
 
 /// The candidate's lease, and the time from which its age counts.
