@@ -1,6 +1,6 @@
 //! Candidates that are left in the store: by an earlier process at this API server's address, or by a campaign without a quorum.
 //!
-//! After all masters were killed, nobody saw a refused connection, and every election begins with dead candidates. The
+//! After all masters were killed, no probe saw a refused connection, and every election begins with dead candidates. The
 //! [failure detector](super::failure_detector) would wait for the silence of each in turn. The process that now has their API
 //! server's address knows at once that they are dead.
 
