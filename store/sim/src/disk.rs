@@ -22,6 +22,8 @@ use xebec_store_log::{File, Files, Lock, Work};
 
 use xebec_store_rng::SeededRng;
 
+use crate::host_clock;
+
 /// The unit of atomic writes.
 const SECTOR_BYTES: u64 = 512;
 
@@ -324,7 +326,7 @@ impl SimDisk {
         }
 
         if let Some(mut writer) = writer
-            && writer.run_queued()
+            && host_clock::frozen(|| writer.run_queued())
         {
             self.0.lock().writer = Some(writer);
         }

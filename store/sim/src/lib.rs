@@ -14,6 +14,7 @@ pub mod disk;
 pub mod entropy;
 pub mod faults;
 pub mod history;
+mod host_clock;
 mod log_clock;
 pub mod machine;
 pub mod network;

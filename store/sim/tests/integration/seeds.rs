@@ -8,6 +8,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread,
+    time::Duration,
 };
 
 use tempfile::TempDir;
@@ -343,4 +344,14 @@ fn member_with_divergent_history_lease_or_role_reports_corruption() {
 
         thread::spawn(simulate).join().unwrap();
     }
+}
+
+/// Members derive timeouts from the duration of their syncs, so a seed replays only if the host's time is not in it.
+#[test]
+fn a_simulated_sync_takes_none_of_the_hosts_time() {
+    let simulate = || Calm::of(1).machines[0].member().unwrap().log_fsyncs();
+    let syncs = thread::spawn(simulate).join().unwrap();
+
+    assert!(syncs.count > 0);
+    assert_eq!(Duration::from_secs_f64(syncs.sum_seconds), Duration::ZERO);
 }
