@@ -34,7 +34,7 @@ const ALARM_MIN: Duration = Duration::from_secs(5);
 const MARGIN_CLEAR_PERCENT: u64 = 150;
 
 /// Minimum duration of the nearly-full state. RocksDB compactions take and free space every few seconds, and leadership
-/// would flap with them.
+/// would flap with them. While the state stops the cluster's writes, it lasts only [`ALARM_MIN`].
 const SHORT_MIN: Duration = Duration::from_secs(10);
 
 /// The monitor's next action.
@@ -60,9 +60,11 @@ enum Step {
 #[derive(Debug, Clone, Copy)]
 struct Facts {
     disk: DiskSpace,
-    /// Whether the nearly-full state is published, and whether that was recent.
+    /// Whether the nearly-full state is published, and for how long if this process did so.
     is_told: bool,
-    is_just_told: bool,
+    told_for: Option<Duration>,
+    /// Whether the voters that have not published it are a quorum.
+    can_take_writes: bool,
     /// Whether this member's alarm is active, and whether this member caused it.
     is_raised: bool,
     is_own: bool,
@@ -76,7 +78,7 @@ fn margin_bytes(disk: &DiskSpace) -> u64 {
 }
 
 fn decide(facts: &Facts) -> Step {
-    let Facts { disk, is_told, is_just_told, is_raised, is_own, is_just_raised, is_within_quota } = *facts;
+    let Facts { disk, is_told, told_for, can_take_writes, is_raised, is_own, is_just_raised, is_within_quota } = *facts;
     let margin = margin_bytes(&disk);
     let reserve = Reserve::size_bytes(disk.total_bytes);
 
@@ -94,7 +96,9 @@ fn decide(facts: &Facts) -> Step {
     if has_room && lacking > 0 {
         return Step::TakeReserve;
     }
-    if has_room && is_told && !is_just_told {
+
+    let short_min = if can_take_writes { SHORT_MIN } else { ALARM_MIN };
+    if has_room && is_told && told_for.is_none_or(|told_for| told_for >= short_min) {
         return Step::TellRoom;
     }
     if is_raised && is_own && !is_just_raised && !is_told && is_within_quota {
@@ -142,8 +146,8 @@ pub(super) async fn run(context: Context, data_dir: PathBuf) {
     let nospace_monitor = NoSpaceMonitor::default();
     let told = None;
     let told_short_at = None;
-    let raised_at = None;
-    let space = Space { reserve, own, told, told_short_at, raised_at, count: 0, reclaimed, context: context.clone() };
+    let clear_at = None;
+    let space = Space { reserve, own, told, told_short_at, clear_at, count: 0, reclaimed, context: context.clone() };
     tokio::join!(find_old_alarm(&context, own), space.watch(nospace_monitor));
 }
 
@@ -166,8 +170,8 @@ struct Space {
     /// record.
     told: Option<bool>,
     told_short_at: Option<Instant>,
-    /// When this member's alarm was first seen.
-    raised_at: Option<Instant>,
+    /// While this member's alarm is active, the earliest time to clear it.
+    clear_at: Option<Instant>,
     count: u32,
     /// The compaction after which space was last reclaimed.
     reclaimed: Revision,
@@ -184,7 +188,7 @@ impl Space {
 
     fn poll_interval(&self) -> Duration {
         let is_ample = self.context.health.available_bytes().is_some_and(|bytes| bytes >= AMPLE_BYTES_MIN)
-            && self.raised_at.is_none()
+            && self.clear_at.is_none()
             && self.context.member.cluster_members().voters_low_on_space().next().is_none();
         if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }
     }
@@ -206,17 +210,18 @@ impl Space {
         health.available_bytes.store(disk.free_bytes.saturating_sub(margin_bytes(&disk)), Ordering::Relaxed);
 
         let is_raised = member.keyspace().view().alarms().contains(&self.own);
-        self.raised_at = is_raised.then(|| self.raised_at.unwrap_or_else(Instant::now));
+        self.clear_at = is_raised.then(|| self.clear_at.unwrap_or_else(|| Instant::now() + ALARM_MIN));
 
         // A large value may be rejected while small ones fit. Require less usage, or the alarm would flap.
         let is_less = member.keyspace().view().live_bytes() < health.full_at_bytes.load(Ordering::Relaxed);
         let facts = Facts {
             disk,
             is_told: self.told.unwrap_or_else(|| member.cluster_members().is_low_on_space(member.id())),
-            is_just_told: self.told_short_at.is_some_and(|at| at.elapsed() < SHORT_MIN),
+            told_for: self.told_short_at.map(|at| at.elapsed()),
+            can_take_writes: member.cluster_members().can_take_writes(),
             is_raised,
             is_own: health.no_space_raised.load(Ordering::Relaxed),
-            is_just_raised: self.raised_at.is_some_and(|at| at.elapsed() < ALARM_MIN),
+            is_just_raised: self.clear_at.is_some_and(|at| Instant::now() < at),
             is_within_quota: is_less && is_within_quota(&self.context),
         };
 
@@ -266,6 +271,8 @@ impl Space {
                 if self.tell(false).await {
                     // The same if the state was published before a restart.
                     self.context.health.note_no_space();
+                    // The state has had its minimum duration. The alarm, perhaps first seen after a restart, adds none.
+                    self.clear_at = Some(Instant::now());
                     tracing::info!(free_bytes, "disk has free space again");
                 }
                 Ok(())
@@ -307,7 +314,8 @@ mod tests {
         Facts {
             disk,
             is_told: false,
-            is_just_told: false,
+            told_for: None,
+            can_take_writes: true,
             is_raised: false,
             is_own: true,
             is_just_raised: false,
@@ -328,7 +336,17 @@ mod tests {
         assert_eq!(decide(&told(63, 0)), Step::Rest, "not yet enough for the reserve too");
         assert_eq!(decide(&told(65, 0)), Step::TakeReserve);
         assert_eq!(decide(&told(49, 16)), Step::TellRoom);
-        assert_eq!(decide(&Facts { is_just_told: true, ..told(49, 16) }), Step::Rest, "what comes and goes is no news");
+    }
+
+    #[test]
+    fn free_space_is_published_sooner_while_writes_are_stopped() {
+        let after = |seconds, can_take_writes| {
+            let told_for = Some(Duration::from_secs(seconds));
+            decide(&Facts { is_told: true, told_for, can_take_writes, ..facts(49, 16) })
+        };
+
+        assert_eq!([after(9, true), after(10, true)], [Step::Rest, Step::TellRoom]);
+        assert_eq!([after(4, false), after(5, false)], [Step::Rest, Step::TellRoom]);
     }
 
     #[test]
