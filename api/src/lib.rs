@@ -50,7 +50,7 @@ pub mod internal {
     pub use crate::codec::{envelope::list_items, protobuf_typed::decode_typed};
     pub use crate::device_quota::{Accounting, EXTENDED_CLAIM};
     pub use crate::features::{Feature, Features, GateSettings};
-    pub use crate::release::{NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
+    pub use crate::release::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
     pub use crate::resource::releases::{Lifecycle, all_resources, group_versions_of, resources_of};
     pub use crate::schema::releases::field_since;
 }

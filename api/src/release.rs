@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 /// On a Node and on a master's lease: the newest release that its binary supports.
 pub const NEWEST_RELEASE_ANNOTATION: &str = "xebec.io/newest-kubernetes-version";
+/// The header in the response to a node's Lease renewal that has `Y` of the cluster's version `1.Y`.
+pub const MINOR_VERSION_HEADER: &str = "x-xebec-kubernetes-minor";
 
 /// A minor release of Kubernetes that can be served, such as `1.36`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,12 +5,19 @@ use serde_json::Value;
 use super::wire::{Reader, Wire, put_bytes, put_nested};
 use super::{Error, decode_protobuf, encode_protobuf, json};
 use crate::gvk::GroupVersionKind;
+use crate::schema::built_in_schema;
 
 /// The four bytes before every enveloped object.
 pub const MAGIC: &[u8; 4] = b"k8s\0";
 /// The media type of enveloped objects.
 pub const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
+/// `Unknown.raw`.
+const RAW: u32 = 2;
+/// An empty `contentEncoding` and `contentType`.
+const ENVELOPE_END: &[u8] = &[3 << 3 | 2, 0, 4 << 3 | 2, 0];
+/// Room in a new envelope for its tags and lengths, and for a resourceVersion.
+const SPARE_BYTES: usize = 48;
 /// `ObjectMeta.resourceVersion`.
 const RESOURCE_VERSION: u32 = 6;
 /// `metadata` in every kind that is stored.
@@ -91,17 +98,38 @@ fn utf8(bytes: &[u8]) -> Result<&str, Error> {
 
 /// Puts a bare message into an envelope.
 pub fn wrap(gvk: &GroupVersionKind, raw: &[u8]) -> Vec<u8> {
-    let api_version = gvk.api_version();
-    let mut identity = Vec::with_capacity(api_version.len() + gvk.kind.len() + 4);
-    put_bytes(&mut identity, 1, api_version.as_bytes());
-    put_bytes(&mut identity, 2, gvk.kind.as_bytes());
-    let mut out = Vec::with_capacity(raw.len() + identity.len() + 24);
-    out.extend_from_slice(MAGIC);
-    put_bytes(&mut out, 1, &identity);
-    put_bytes(&mut out, 2, raw);
-    put_bytes(&mut out, 3, b"");
-    put_bytes(&mut out, 4, b"");
+    let mut out = begin_envelope(&gvk.api_version(), &gvk.kind, raw.len());
+    put_bytes(&mut out, RAW, raw);
+    out.extend_from_slice(ENVELOPE_END);
     out
+}
+
+/// An envelope up to its message, with room for one of this size.
+fn begin_envelope(api_version: &str, kind: &str, raw_bytes: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(api_version.len() + kind.len() + raw_bytes + SPARE_BYTES);
+    out.extend_from_slice(MAGIC);
+    let type_meta = |out: &mut Vec<u8>| {
+        put_bytes(out, 1, api_version.as_bytes());
+        put_bytes(out, 2, kind.as_bytes());
+        Ok(())
+    };
+    put_nested(&mut out, 1, type_meta).expect("only its content can fail");
+    out
+}
+
+/// An envelope of the same kind as `like`, around the message that `write` appends.
+pub(super) fn rewrap(
+    like: &Unknown<'_>,
+    write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
+) -> Result<Vec<u8>, Error> {
+    let mut out = match built_in_schema().kind_id_in(like.api_version, like.kind) {
+        Some(_) => begin_envelope(like.api_version, like.kind, like.raw.len()),
+        // Parsing rejects an invalid `apiVersion`, and makes `v1` of `/v1`.
+        None => begin_envelope(&like.gvk()?.api_version(), like.kind, like.raw.len()),
+    };
+    put_nested(&mut out, RAW, write)?;
+    out.extend_from_slice(ENVELOPE_END);
+    Ok(out)
 }
 
 /// Encodes an object in its envelope: the stored form, and the body of protobuf requests and responses.
@@ -117,7 +145,8 @@ const BLANKS: [u8; 4] = *b" \t\n\r";
 /// Appends a nonce that every reader skips. A client that lost a write's response can then tell whether the stored object is its
 /// own: two clients may write the same content within one second.
 pub fn append_write_nonce(stored: &[u8], number: u32) -> Vec<u8> {
-    let mut signed = stored.to_vec();
+    let mut signed = Vec::with_capacity(stored.len() + SPARE_BYTES);
+    signed.extend_from_slice(stored);
     if stored.starts_with(MAGIC) {
         signed.push(NONCE_TAG);
         signed.extend(number.to_le_bytes());
@@ -193,22 +222,20 @@ fn required_bytes(message: &[u8], wanted: u32) -> Result<&[u8], Error> {
 /// only afterwards.
 pub fn set_resource_version(envelope: &[u8], revision: u64) -> Result<Vec<u8>, Error> {
     let unknown = decode_envelope(envelope)?;
-    let gvk = unknown.gvk()?;
     let text = if revision == 0 { String::new() } else { revision.to_string() };
-    let mut raw = Vec::with_capacity(unknown.raw.len() + 24);
-    let mut found = false;
-    copy_fields(unknown.raw, &mut raw, |number, bytes, out| {
-        if number != METADATA || found {
-            return Ok(false);
-        }
-        found = true;
-        put_nested(out, METADATA, |out| put_revision(bytes, &text, out))?;
-        Ok(true)
-    })?;
-    if !found {
-        return Err(Error::Protobuf("object without metadata"));
-    }
-    Ok(wrap(&gvk, &raw))
+
+    rewrap(&unknown, |raw| {
+        let mut found = false;
+        copy_fields(unknown.raw, raw, |number, bytes, out| {
+            if number != METADATA || found {
+                return Ok(false);
+            }
+            found = true;
+            put_nested(out, METADATA, |out| put_revision(bytes, &text, out))?;
+            Ok(true)
+        })?;
+        if found { Ok(()) } else { Err(Error::Protobuf("object without metadata")) }
+    })
 }
 
 fn put_revision(metadata: &[u8], text: &str, out: &mut Vec<u8>) -> Result<(), Error> {

@@ -6,6 +6,7 @@
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
 use super::protobuf_read::whole_or_float;
@@ -17,6 +18,7 @@ use crate::{field, meta, time};
 
 /// Unknown and duplicate fields reported for one object (`sigs.k8s.io/json` stops counting there, too).
 const STRICT_ERRORS_MAX: usize = 100;
+const USUAL_PATH_BYTES: usize = 128;
 
 /// A decoded object.
 #[derive(Clone, Debug, PartialEq)]
@@ -134,8 +136,8 @@ impl<'b> Context<'b> {
             schema,
             strict: Vec::new(),
             error: None,
-            path: String::new(),
-            fields: String::new(),
+            path: String::with_capacity(USUAL_PATH_BYTES),
+            fields: String::with_capacity(USUAL_PATH_BYTES),
             structure: "",
         }
     }
@@ -567,7 +569,9 @@ fn structure<'de, A: MapAccess<'de>>(
             Ok(field) => {
                 if object.is_empty() {
                     context.charge(Census::MAP)?;
-                } else if object.contains_key(field.name) {
+                }
+                let entry = object.entry(field.name);
+                if matches!(entry, Entry::Occupied(_)) {
                     context.report(StrictError::DuplicateField, field.name);
                 }
                 let length = push(&mut context.fields, field.name);
@@ -577,7 +581,7 @@ fn structure<'de, A: MapAccess<'de>>(
                 context.fields.truncate(length);
                 has_unset |= value.is_null() || is_omitted(ty, field, &value);
                 // Null stays for now, so that a second occurrence is noticed.
-                object.insert(field.name.to_owned(), value);
+                *entry.or_insert(Value::Null) = value;
             }
         }
     }

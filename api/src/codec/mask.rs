@@ -2,10 +2,10 @@
 
 use foldhash::{HashMap, HashMapExt as _};
 
-use super::envelope::copy_fields;
+use super::envelope::{copy_fields, rewrap};
 use super::protobuf_partial::open;
 use super::wire::{Reader, Wire, put_bytes, put_nested};
-use super::{DEPTH_MAX, Error, decode_envelope, wrap};
+use super::{DEPTH_MAX, Error, decode_envelope};
 use crate::schema::{Container, Field, Type, built_in_schema};
 
 /// Fields of the schema's types, wherever those types occur outside of maps.
@@ -167,9 +167,7 @@ fn rewrite(
     write: impl FnOnce(&Type, &[u8], &mut Vec<u8>) -> Result<(), Error>,
 ) -> Result<Vec<u8>, Error> {
     let (ty, raw) = open(envelope)?;
-    let mut out = Vec::with_capacity(raw.len());
-    write(ty, raw, &mut out)?;
-    Ok(wrap(&decode_envelope(envelope)?.gvk()?, &out))
+    rewrap(&decode_envelope(envelope)?, |out| write(ty, raw, out))
 }
 
 fn occurrences(message: &[u8]) -> Result<Vec<Occurrence<'_>>, Error> {

@@ -19,6 +19,7 @@ mod protobuf_partial;
 mod protobuf_read;
 pub(crate) mod protobuf_typed;
 mod protobuf_write;
+mod readable;
 mod scalar;
 mod stored_json;
 mod wire;
@@ -38,9 +39,10 @@ pub use json::{
     peek_type, strict_decoding_message, validate_fields,
 };
 pub use mask::{FieldMask, replace_at};
-pub use protobuf_partial::{check_readable, decode_at, decode_outline, decode_without, is_same_at, protobuf_to_json};
+pub use protobuf_partial::{decode_at, decode_outline, decode_without, is_same_at, protobuf_to_json};
 pub use protobuf_read::{decode_protobuf, decode_protobuf_within};
 pub use protobuf_write::encode_protobuf;
+pub use readable::check_readable;
 pub use stored_json::decode_stored_json;
 
 /// Deepest nesting of a protobuf message that is still read or written.

@@ -51,36 +51,6 @@ pub fn decode_at(envelope: &[u8], path: &[&str]) -> Result<Value, Error> {
     Ok(map.remove(*name).unwrap_or_default())
 }
 
-/// Checks that an enveloped object can be decoded, at a fraction of the cost. It rejects packed lists, which Go never writes.
-pub fn check_readable(envelope: &[u8]) -> Result<(), Error> {
-    let (ty, raw) = open(envelope)?;
-    check_message(built_in_schema(), ty, raw, DEPTH_MAX)
-}
-
-fn check_message(schema: &Schema, ty: &Type, bytes: &[u8], depth: usize) -> Result<(), Error> {
-    let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
-    let is_json = |text: &[u8]| serde_json::from_slice::<&RawValue>(text).is_ok();
-
-    let mut reader = Reader::new(bytes)?;
-    while let Some((number, wire)) = reader.next()? {
-        let Some(field) = ty.numbered(number) else { continue };
-        match (field.element, wire) {
-            _ if field.container == Container::Map => {
-                entry(schema, field.element, message(wire)?, Limits::trusted(depth))?;
-            }
-            (Element::Scalar(Scalar::String | Scalar::Bytes), Wire::Bytes(_)) => {}
-            (Element::Type(id), Wire::Bytes(bytes)) if schema.get(id).special.is_none() => {
-                check_message(schema, schema.get(id), bytes, depth)?;
-            }
-            (Element::Type(id), Wire::Bytes(bytes)) if field_set(schema.get(id), bytes).is_some_and(is_json) => {}
-            _ => {
-                element(schema, field.element, wire, None, Limits::trusted(depth))?;
-            }
-        }
-    }
-    Ok(())
-}
-
 /// Whether two enveloped objects have the same bytes at a path of field names; `false` if either cannot be read.
 pub fn is_same_at(first: &[u8], second: &[u8], path: &[&str]) -> bool {
     occurrences(first, path).is_some_and(|found| Some(found) == occurrences(second, path))
@@ -322,7 +292,7 @@ impl<'a> Writer<'a> {
 }
 
 /// The JSON text of a `FieldsV1`, if it is an object on one line: a watch delimits its events by lines.
-fn field_set<'a>(ty: &Type, bytes: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn field_set<'a>(ty: &Type, bytes: &'a [u8]) -> Option<&'a [u8]> {
     if ty.name != "meta.v1.FieldsV1" {
         return None;
     }
@@ -335,7 +305,10 @@ fn field_set<'a>(ty: &Type, bytes: &'a [u8]) -> Option<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{codec::encode_envelope, gvk::GroupVersionKind};
+    use crate::{
+        codec::{check_readable, encode_envelope},
+        gvk::GroupVersionKind,
+    };
     use serde_json::json;
 
     #[test]

@@ -190,7 +190,7 @@ fn varint(scalar: Scalar, number: u64) -> Value {
 
 fn text(bytes: &[u8]) -> String {
     // Go strings may hold anything; its JSON replaces what is not UTF-8.
-    String::from_utf8_lossy(bytes).into_owned()
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
 /// One value; `before` is what an earlier occurrence of the field left, which messages merge into.

@@ -2,6 +2,8 @@
 
 use super::{Error, MESSAGE_BYTES_MAX};
 
+const VARINT_BYTES_MAX: usize = 10;
+
 /// How a field's value is laid out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wire<'a> {
@@ -18,6 +20,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub(super) fn new(bytes: &'a [u8]) -> Result<Self, Error> {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(Error::TooLarge(bytes.len()));
@@ -57,6 +60,7 @@ impl<'a> Reader<'a> {
         Err(Error::Protobuf("integer overflow"))
     }
 
+    #[inline]
     fn take(&mut self, count: usize) -> Result<&'a [u8], Error> {
         let Some((taken, rest)) = self.rest.split_at_checked(count) else {
             return Err(Error::Protobuf("unexpected EOF"));
@@ -66,7 +70,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next field's number and value, `None` at the end.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next(&mut self) -> Result<Option<(u32, Wire<'a>)>, Error> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -101,6 +105,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips to the end of a group that has begun. Groups within are counted, not recursed into.
+    #[cold]
     fn skip_group(&mut self) -> Result<(), Error> {
         let mut depth = 1_usize;
         while depth > 0 {
@@ -122,6 +127,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+#[inline]
 pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -164,9 +170,16 @@ pub(super) fn put_nested(
         out[start] = length as u8;
         return Ok(());
     }
-    let mut prefix = Vec::with_capacity(5);
-    put_varint(&mut prefix, length as u64);
-    out.splice(start..=start, prefix);
+
+    // The length needs more than the byte that was left for it, so the content moves up.
+    let end = out.len();
+    put_varint(out, length as u64);
+    let mut prefix = [0; VARINT_BYTES_MAX];
+    let prefix = &mut prefix[..out.len() - end];
+    prefix.copy_from_slice(&out[end..]);
+    out.pop();
+    out.copy_within(start + 1..end, start + prefix.len());
+    out[start..start + prefix.len()].copy_from_slice(prefix);
     Ok(())
 }
 

@@ -159,10 +159,16 @@ pub struct Type {
     pub(crate) by_number: Box<[u16]>,
     /// For each protobuf number up to the highest, the index into `fields`.
     pub(crate) index_of_number: Box<[Option<u16>]>,
+    /// The [`name_hash`] of each field that is not inlined. A search reads these instead of the fields, which fill many cache lines.
+    name_hashes: Box<[Option<u8>]>,
     /// Indexes of the fields that Go may print though they are unset, and of inlined structs.
     pub(crate) printed: Box<[u16]>,
     /// The fields that the oldest release lacks, each with the release that added it.
     later_fields: Box<[(&'static str, Release)]>,
+}
+
+fn name_hash(name: &str) -> u8 {
+    (name.len() as u8).wrapping_mul(31).wrapping_add(name.bytes().next().unwrap_or(0))
 }
 
 /// A package of types.
@@ -209,6 +215,7 @@ impl Schema {
     }
 
     /// The type at a place.
+    #[inline]
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id.0 as usize]
     }
@@ -271,7 +278,10 @@ fn generic(kind: &str) -> Option<&'static str> {
 impl Type {
     /// The field of this JSON name, of this type or of a struct inlined into it.
     pub fn field(&self, name: &str) -> Option<&Field> {
-        self.fields.iter().find_map(|field| match (field.inline, field.element) {
+        let wanted = name_hash(name);
+        let candidates =
+            self.fields.iter().zip(&self.name_hashes).filter(|(_, hash)| hash.is_none_or(|hash| hash == wanted));
+        candidates.map(|(field, _)| field).find_map(|field| match (field.inline, field.element) {
             (false, _) => (field.name == name).then_some(field),
             (true, Element::Type(id)) => built_in_schema().get(id).field(name),
             (true, Element::Scalar(_)) => None,
@@ -284,6 +294,7 @@ impl Type {
     }
 
     /// The field with this number in protobuf.
+    #[inline]
     pub(crate) fn numbered(&self, number: u32) -> Option<&Field> {
         let index = (*self.index_of_number.get(number as usize)?)?;
         Some(&self.fields[usize::from(index)])

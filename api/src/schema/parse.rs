@@ -123,6 +123,11 @@ impl Building {
             name: self.name,
             special: self.special,
             atomic: self.atomic,
+            name_hashes: self
+                .fields
+                .iter()
+                .map(|field| (!field.inline).then(|| super::name_hash(field.name)))
+                .collect(),
             fields: self.fields.into_boxed_slice(),
             kinds: self.kinds.into_boxed_slice(),
             later_fields: self.later_fields.into_boxed_slice(),
