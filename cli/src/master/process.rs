@@ -21,9 +21,11 @@ use super::{
 };
 use crate::log;
 
-/// The binary's jemalloc options suit the store. The other children would fault their pages in again for each batch of requests,
-/// and their futures would miss the thread caches. Huge pages save them a tenth of their CPU time in a virtual machine.
-const BATCH_ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:5000,tcache_max:32768,thp:always,metadata_thp:always";
+/// With the binary's own jemalloc options, a child would fault its pages in again for each batch of requests, and its buffers
+/// would miss the thread caches.
+const ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:5000,tcache_max:32768";
+/// Huge pages save a tenth of the CPU time in a virtual machine. The store would pay for that with too much memory.
+const HUGE_PAGE_OPTIONS: &str = ",thp:always,metadata_thp:always";
 /// Also after a package upgrade has replaced the file, so that a master's processes are always of one version.
 const THIS_PROGRAM: &str = "/proc/self/exe";
 
@@ -50,8 +52,9 @@ impl Process {
         command.args(log::is_json().then_some("--json-log"));
         command.args(child.is_verbose(&assignment.master).then_some("--debug-log"));
         systemd.set_environment(&mut command);
-        if !matches!(child, Child::Store) && env::var_os("MALLOC_CONF").is_none() {
-            command.env("MALLOC_CONF", BATCH_ALLOCATOR_OPTIONS);
+        if env::var_os("MALLOC_CONF").is_none() {
+            let huge_pages = if child == Child::Store { "" } else { HUGE_PAGE_OPTIONS };
+            command.env("MALLOC_CONF", [ALLOCATOR_OPTIONS, huge_pages].concat());
         }
 
         let process = command.stdin(OwnedFd::from(input)).spawn()?;

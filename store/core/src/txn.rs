@@ -55,7 +55,7 @@ pub(crate) struct Evaluation<'v> {
     overlaid: usize,
     revision: Revision,
     next_sub: u32,
-    /// The last compared key and its version before the command. Most transactions then write that key.
+    /// The first compared key and its version before the command. Most transactions then write that key.
     compared: Option<(Bytes, Option<KeyValue>)>,
     /// Only for read-only evaluation: every member must apply a committed command regardless of its free memory.
     charge: Option<&'v mut Charge<'v>>,
@@ -229,11 +229,13 @@ impl<'v> Evaluation<'v> {
         let at = self.before.current_revision();
         let mut holds = None;
         if let KeyRange::Key(key) = &compare.range {
-            let (_, version) = match &mut self.compared {
-                Some(compared) if compared.0 == key => compared,
-                other => other.insert((key.clone(), self.before.get(key, at)?)),
+            if self.compared.is_none() {
+                self.compared = Some((key.clone(), self.before.get(key, at)?));
+            }
+            holds = match &self.compared {
+                Some((compared, version)) if compared == key => version.as_ref().map(|kv| relates(compare, kv)),
+                _ => self.before.get(key, at)?.map(|kv| relates(compare, &kv)),
             };
-            holds = version.as_ref().map(|kv| relates(compare, kv));
         } else {
             self.before.scan(&compare.range, at, &mut |kv| {
                 if *holds.insert(relates(compare, &kv)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

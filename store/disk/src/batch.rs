@@ -13,7 +13,7 @@ use crate::options::Column;
 use crate::state::{LOG_KEPT_NAME, MEMBERSHIP_NAME, RECORD_PREFIX, STATE_NAME, State};
 
 /// Initial capacity: the typical size of one entry's writes under load.
-const USUAL_BYTES: usize = 16 << 10;
+const USUAL_BYTES: usize = 32 << 10;
 
 /// Collects applied commands into one atomic write.
 pub(crate) struct Batch<'d> {

@@ -1,6 +1,7 @@
 //! Non-blocking reads from memory. They cover most of a cluster's steady-state writes.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -19,12 +20,14 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 pub struct CacheOnlyView<'v> {
     view: &'v View,
     read_bytes: Cell<usize>,
+    /// Keys that were not found, which takes a look into every table. An API server's creates all compare the same absent key.
+    absent: RefCell<BTreeSet<Vec<u8>>>,
 }
 
 impl View {
     /// A non-blocking version of this view.
     pub fn cache_only(&self) -> CacheOnlyView<'_> {
-        CacheOnlyView { view: self, read_bytes: Cell::new(0) }
+        CacheOnlyView { view: self, read_bytes: Cell::new(0), absent: RefCell::default() }
     }
 }
 
@@ -50,6 +53,10 @@ impl CacheOnlyView<'_> {
         if let Some(kv) = self.view.database().value_cache().get(key, self.current_revision()) {
             return Ok(Some(kv));
         }
+        if self.absent.borrow().contains(key) {
+            return Ok(None);
+        }
+
         let parse = |found: &[u8]| {
             let current = encoding::parse_current(found)?;
             let CurrentValue::AtHand(value) = current.value else { return Ok(None) };
@@ -60,7 +67,11 @@ impl CacheOnlyView<'_> {
             Some(Some(kv)) => Ok(Some(kv)),
             // The value is stored in `by_revision`.
             Some(None) => Err(DiskError::WouldWait),
-            None => Ok(None),
+            None => {
+                self.read_bytes.set(self.read_bytes.get() + key.len());
+                self.absent.borrow_mut().insert(key.to_vec());
+                Ok(None)
+            }
         }
     }
 }

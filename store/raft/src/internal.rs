@@ -21,3 +21,9 @@ pub fn latencies(member: &Member) -> Latencies {
 pub async fn poll_tick(member: &Member, period: Duration) {
     member.0.node.timer().grid.tick(period).await;
 }
+
+/// On a leader, the time since it started or a peer returned, whichever was later; zero if it is alone.
+pub fn since_a_member_returned(member: &Member) -> Duration {
+    let in_contact = member.peer_counts().into_iter().filter(|(_, counts)| counts.is_in_contact());
+    in_contact.map(|(_, counts)| counts.in_contact_for()).min().unwrap_or_default()
+}

@@ -70,8 +70,6 @@ const MISSED_HEARTBEAT_PART: u32 = 5;
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Pause before resending a rejected snapshot. openraft would resend it immediately and in full.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-/// Approximate size of a request without its entries.
-const FIXED_BYTES: usize = 128;
 
 /// openraft's network factory.
 #[derive(Clone)]
@@ -267,13 +265,6 @@ async fn probe(timer: &ElectionTimer, client: &mut RaftClient<PeerChannel>) -> R
     within(timer, async { client.append(stream::empty()).await.map(drop).map_err(|status| failure(&status)) }).await
 }
 
-fn append_frame(request: &AppendEntriesRequest<TypeConfig>) -> Result<Frame, wire::WireError> {
-    let mut body =
-        Vec::with_capacity(FIXED_BYTES + request.entries.iter().map(wire::entry_weight_bytes).sum::<usize>());
-    wire::encode_into(request, &mut body)?;
-    Ok(Frame { format: u32::from(wire::FORMAT), body: body.into() })
-}
-
 /// Decodes the response to a Raft RPC.
 pub(crate) fn reply<T: DeserializeOwned>(response: Result<Response<Frame>, Status>) -> Rpc<T> {
     let frame = response.map_err(|status| failure(&status))?.into_inner();
@@ -355,7 +346,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                         last.store(entry.log_id.index, Ordering::Relaxed);
                     }
                     peers.tell_commit(request.leader_commit.as_ref());
-                    append_frame(&request)
+                    frame(&request)
                 })
                 .inspect_ok(move |frame| sent.sent(frame.body.len()))
                 .take_while(|frame| {

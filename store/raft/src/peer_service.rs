@@ -51,8 +51,6 @@ use crate::{
 
 /// While new acknowledgements follow each other faster than this, duplicate ones are suppressed.
 const ANSWERS_APART_MIN: Duration = Duration::from_millis(40);
-/// Approximate size of an outcome without key-values.
-const OUTCOME_BYTES: usize = 32;
 
 /// The peer services of a member.
 #[derive(Clone)]
@@ -329,7 +327,7 @@ impl PeerService {
         })?;
 
         let outcomes = answer.await.map_err(|failure| status(once_queued(failure)))?;
-        let outcomes = wire::encode_each(outcomes.iter(), |_| OUTCOME_BYTES);
+        let outcomes = wire::encode_each(&outcomes);
         let outcomes = outcomes.map_err(|error| Status::internal(error.to_string()))?;
         Ok(ProposeResponse { outcomes })
     }

@@ -80,7 +80,13 @@ impl HeartbeatResponse {
     }
 }
 
+/// Measuring a value costs less than copying a buffer that it has outgrown.
+fn encoded_bytes<T: Serialize>(value: &T) -> Result<usize, WireError> {
+    Ok(size_of_val(&FORMAT) + bincode::serialized_size(value)? as usize)
+}
+
 pub(crate) fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), WireError> {
+    out.reserve(encoded_bytes(value)?);
     out.push(FORMAT);
     Ok(bincode::serialize_into(out, value)?)
 }
@@ -91,21 +97,8 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, WireError> {
     Ok(out)
 }
 
-/// Encodes values into one shared buffer and returns a slice for each. `weight_bytes` estimates a value's size.
-pub(crate) fn encode_each<'v, T: Serialize + 'v>(
-    values: impl Iterator<Item = &'v T> + Clone,
-    weight_bytes: impl Fn(&T) -> usize,
-) -> Result<Vec<Bytes>, WireError> {
-    let mut out = Vec::with_capacity(values.clone().map(weight_bytes).sum());
-    let mut ends = Vec::new();
-    for value in values {
-        encode_into(value, &mut out)?;
-        ends.push(out.len());
-    }
-    let mut out = Bytes::from(out);
-    let mut begun = 0;
-    let parts = ends.into_iter().map(|end| out.split_to(end - std::mem::replace(&mut begun, end)));
-    Ok(parts.collect())
+pub(crate) fn encode_each<T: Serialize>(values: &[T]) -> Result<Vec<Bytes>, WireError> {
+    values.iter().map(|value| encode(value).map(Bytes::from)).collect()
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
@@ -196,7 +189,7 @@ mod tests {
     #[test]
     fn values_that_are_encoded_together_are_read_one_by_one() {
         let revisions = [1, 300, i64::MAX].map(Revision);
-        let parts = encode_each(revisions.iter(), |_| 1).unwrap();
+        let parts = encode_each(&revisions).unwrap();
         let read: Vec<Revision> = parts.iter().map(|part| decode(part).unwrap()).collect();
         assert_eq!(read, revisions);
         assert_eq!(parts[1], encode(&revisions[1]).unwrap());

@@ -15,7 +15,7 @@ use hyper_util::{
 };
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, BufReader},
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
@@ -40,6 +40,8 @@ const FILES_RESERVED: u64 = 1_024 + 150;
 const FULL_REMINDER: Duration = Duration::from_secs(60);
 /// HTTP/2 windows, in bytes.
 const WINDOW_BYTES: u32 = 1 << 20;
+/// Bytes of one system call. TLS alone would read a log entry or a batch 4 KiB at a time.
+const READ_BYTES: usize = 32 * 1024;
 /// Bounds of [`ConnectionLimits::resets_max`], in streams of one connection.
 const RESETS_MAX_LOWEST: usize = 1_024;
 const RESETS_MAX_HIGHEST: usize = 10_000;
@@ -225,7 +227,7 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
         return speak(wire, service.plain, service.limits, stop).await;
     };
 
-    match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(wire)).await {
+    match timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(BufReader::with_capacity(READ_BYTES, wire))).await {
         Ok(Ok(stream)) => {
             if service.checks_origin
                 && let Err(error) = check_origin(&stream).await
@@ -259,9 +261,9 @@ async fn begins_tls(wire: &Wire) -> io::Result<bool> {
 }
 
 /// Checks the client certificate's SANs, if there is one, against the remote address. A Unix socket counts as loopback.
-async fn check_origin(stream: &TlsStream<Wire>) -> Result<(), SanMismatch> {
+async fn check_origin(stream: &TlsStream<BufReader<Wire>>) -> Result<(), SanMismatch> {
     let (wire, session) = stream.get_ref();
-    let (Either::Left(wire), Some([certificate, ..])) = (wire, session.peer_certificates()) else {
+    let (Either::Left(wire), Some([certificate, ..])) = (wire.get_ref(), session.peer_certificates()) else {
         return Ok(());
     };
     let address = wire.peer_addr()?.ip();
@@ -269,7 +271,7 @@ async fn check_origin(stream: &TlsStream<Wire>) -> Result<(), SanMismatch> {
 }
 
 /// The common name of the verified client certificate, if there is one.
-fn common_name(stream: &TlsStream<Wire>) -> Option<CommonName> {
+fn common_name(stream: &TlsStream<BufReader<Wire>>) -> Option<CommonName> {
     let certificate = stream.get_ref().1.peer_certificates()?.first()?;
     match Identity::from_der(certificate) {
         Ok(identity) => Some(CommonName(identity.common_name.into())),

@@ -22,6 +22,7 @@ const ATTRIBUTES: &str = "member/";
 const INCARNATION: &str = "incarnation/";
 const LOW_ON_SPACE: &str = "short-of-room/";
 const REMOVED: &str = "removed/";
+const PREFIXES: [&str; 4] = [ATTRIBUTES, INCARNATION, LOW_ON_SPACE, REMOVED];
 
 /// A member as clients see it (etcd `Member`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -221,10 +222,11 @@ pub(crate) fn removal_writes(before: &StoredMembership, after: &StoredMembership
 
 /// Whether applying these entries may change the member list.
 pub(crate) fn concerns<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> bool {
+    let is_read = |name: &str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     entries.any(|entry| match &entry.payload {
         openraft::EntryPayload::Membership(_) => true,
         openraft::EntryPayload::Normal(batch) => {
-            batch.0.iter().any(|command| matches!(command, Command::SetClusterRecord { .. }))
+            batch.0.iter().any(|command| matches!(command, Command::SetClusterRecord { name, .. } if is_read(name)))
         }
         openraft::EntryPayload::Blank => false,
     })

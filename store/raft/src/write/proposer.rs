@@ -181,7 +181,7 @@ async fn propose_at(
     deadline: Instant,
 ) -> Result<Vec<Outcome>, Failure> {
     let malformed = |error: wire::WireError| Failure::Final(RequestFailure::Malformed(error.to_string()));
-    let encoded = wire::encode_each(commands.iter(), wire::weight_bytes).map_err(malformed)?;
+    let encoded = wire::encode_each(commands).map_err(malformed)?;
     let request = ProposeRequest { format: u32::from(wire::FORMAT), commands: encoded };
     let response = watched(node, leader, deadline, node.ask(leader, request)).await?;
     response.outcomes.iter().map(|outcome| wire::decode(outcome).map_err(malformed)).collect()

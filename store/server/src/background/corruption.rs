@@ -20,17 +20,25 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
 use xebec_store_disk::{DiskError, Scrub, View};
-use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, internal::poll_tick, periodic_yield};
+use xebec_store_raft::{
+    COMPARISON_RECORD, MemberId, blocking,
+    internal::{poll_tick, since_a_member_returned},
+    periodic_yield,
+};
 
 use crate::context::Context;
 use comparison::{Choice, Comparison, Published, Reading, Verdict, compare_digests, compare_readings};
 
 /// Interval between rounds. A round of three members costs four small log entries.
 const CHOICE_INTERVAL: Duration = Duration::from_secs(5);
-/// Rounds skipped in a row while nothing is written, which leaves one per minute.
+/// Rounds skipped in a row while little is written, which leaves one per minute.
 const CHOICES_PASSED_OVER_MAX: u32 = 11;
-/// Bytes that each member hashes per round: a few milliseconds of CPU every five seconds. A small keyspace is covered
-/// in every round. A GiB takes 85 minutes, plus 20 seconds per thousand versions from before the last compaction.
+/// Revisions that are worth a round. The heartbeats of an idle Kubernetes cluster cost less than checking them every time would.
+const ROUND_REVISIONS_MIN: i64 = 1_000;
+/// For this long after a member's return any write is worth one: files are most often changed while their member is down.
+const AFTER_RETURN: Duration = Duration::from_secs(60);
+/// Bytes that each member hashes per round: a few milliseconds of CPU. A small keyspace is covered
+/// in every round. A GiB takes 1,024 rounds, plus four per thousand versions from before the last compaction.
 const HASH_RANGE_BYTES: u64 = 1024 * 1024;
 /// How long hashing yields to other threads. All members hash at the same time, so every quorum is affected.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(100);
@@ -131,13 +139,14 @@ pub(super) async fn step_down(context: &Context) {
     }
 }
 
-/// On the leader, starts a round if anything was written or enough rounds were skipped. Returns the new number of
+/// On the leader, starts a round if enough was written or enough rounds were skipped. Returns the new number of
 /// skipped rounds.
 async fn choose(context: &Context, passed_over: u32) -> u32 {
     let view = context.member.keyspace().view();
     let revision = view.current_revision().0;
     let last: Option<Choice> = read(&view, COMPARISON_RECORD);
-    let is_news = last.as_ref().is_none_or(|last| last.revision < revision);
+    let since_return = since_a_member_returned(&context.member);
+    let is_news = last.as_ref().is_none_or(|last| is_worth_a_round(revision - last.revision, since_return));
     if !context.member.leads() || (!is_news && passed_over < CHOICES_PASSED_OVER_MAX) {
         return passed_over.saturating_add(1);
     }
@@ -147,6 +156,10 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
         log_read_error(blocking(move || view.hash_range(from, HASH_RANGE_BYTES, periodic_yield(YIELD_TIME_MAX))).await);
     record(context, COMPARISON_RECORD.to_owned(), &Choice { revision, stretch }).await;
     0
+}
+
+fn is_worth_a_round(new_revisions: i64, since_return: Duration) -> bool {
+    new_revisions >= if since_return < AFTER_RETURN { 1 } else { ROUND_REVISIONS_MIN }
 }
 
 /// Unwraps a read and logs its error. The keyspace has already recorded any corruption: see [`damage`](super::damage).
@@ -302,4 +315,17 @@ async fn record(context: &Context, name: String, value: &impl Serialize) -> bool
         tracing::debug!(%error, "failed to publish a consistency check record; retrying");
     }
     matches!(recorded, Ok(Ok(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_writes_start_a_round_only_after_a_member_has_returned() {
+        assert!(is_worth_a_round(1, Duration::ZERO));
+        assert!(!is_worth_a_round(0, Duration::ZERO));
+        assert!(!is_worth_a_round(ROUND_REVISIONS_MIN - 1, AFTER_RETURN));
+        assert!(is_worth_a_round(ROUND_REVISIONS_MIN, AFTER_RETURN));
+    }
 }
