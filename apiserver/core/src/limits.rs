@@ -99,7 +99,12 @@ impl Extent {
 /// # Errors
 /// 400 if it is too deep, 413 if it is too large.
 pub fn check_object(object: &Value, old: Option<&Value>) -> Result<(), Status> {
-    let extent = Extent::of(object);
+    check_measured(object, Extent::of(object), old)
+}
+
+/// [`check_object`] for a caller that needs the object's extent too.
+#[doc(hidden)]
+pub fn check_measured(object: &Value, extent: Extent, old: Option<&Value>) -> Result<(), Status> {
     if extent.bytes > BODY_BYTES_MAX {
         return Err(Status::request_entity_too_large(&format!(
             "the object exceeds the limit of {BODY_BYTES_MAX} bytes"

@@ -4,6 +4,7 @@
 
 mod defaults;
 mod dispatcher;
+mod rule;
 mod schema;
 
 pub use defaults::default_configuration;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use xebec_api::meta;
 
 use super::default_configuration;
-use crate::User;
+use super::rule::Rule;
 use crate::rbac::Attributes;
 
 /// The level and schema names that always exist, and always with their default spec.
@@ -17,7 +17,16 @@ const MANDATORY: [&str; 2] = ["exempt", "catch-all"];
 pub struct Configuration {
     levels: Vec<Value>,
     /// Those whose level exists, by precedence and then name.
-    schemas: Vec<Value>,
+    schemas: Vec<Schema>,
+}
+
+/// A FlowSchema, parsed once because every request is matched against most of them.
+#[derive(Debug)]
+struct Schema {
+    object: Value,
+    /// Its index among the levels.
+    level: usize,
+    rules: Vec<Rule>,
 }
 
 /// Where a request belongs.
@@ -47,12 +56,17 @@ impl Configuration {
             }
         }
 
-        schemas.retain(|schema| level_of(schema, &levels).is_some());
         let order = |schema: &Value| {
             let name = meta::name(schema);
             (name != "exempt", meta::i64_at(schema, &["spec", "matchingPrecedence"]), name.to_owned())
         };
         schemas.sort_by_cached_key(order);
+
+        let parse = |object: Value| {
+            let rules = meta::list_at(&object, &["spec", "rules"]).iter().map(Rule::parse).collect();
+            Some(Schema { level: level_of(&object, &levels)?, rules, object })
+        };
+        let schemas = schemas.into_iter().filter_map(parse).collect();
         Self { levels, schemas }
     }
 
@@ -63,10 +77,10 @@ impl Configuration {
 
     /// The first schema that matches the request, or `catch-all`.
     pub fn classify(&self, asked: &Attributes<'_>) -> Classification<'_> {
-        let matches = |schema: &&Value| meta::list_at(schema, &["spec", "rules"]).iter().any(|one| matches(one, asked));
-        let schema = self.schemas.iter().find(matches);
-        let schema = schema.or_else(|| self.schemas.iter().find(|schema| meta::name(schema) == "catch-all"));
-        let schema = schema.expect("the mandatory schemas are always there");
+        let resource = asked.combined_resource();
+        let found = self.schemas.iter().find(|schema| schema.rules.iter().any(|rule| rule.matches(asked, &resource)));
+        let found = found.or_else(|| self.schemas.iter().find(|schema| meta::name(&schema.object) == "catch-all"));
+        let Schema { object: schema, level, .. } = found.expect("the mandatory schemas are always there");
 
         let distinguisher = match meta::str_at(schema, &["spec", "distinguisherMethod", "type"]) {
             "ByUser" => asked.user.name.as_str(),
@@ -76,8 +90,7 @@ impl Configuration {
         let mut hasher = DefaultHasher::new();
         (meta::name(schema), distinguisher).hash(&mut hasher);
 
-        let level = level_of(schema, &self.levels).expect("schemas without a level were dropped");
-        Classification { schema, level, flow: hasher.finish() }
+        Classification { schema, level: &self.levels[*level], flow: hasher.finish() }
     }
 }
 
@@ -92,57 +105,15 @@ pub fn dangling_condition(schema: &Value, levels: &[Value]) -> Value {
     json!({"type": "Dangling", "status": status, "reason": reason, "message": message})
 }
 
-fn level_of<'a>(schema: &Value, levels: &'a [Value]) -> Option<&'a Value> {
+fn level_of(schema: &Value, levels: &[Value]) -> Option<usize> {
     let name = meta::str_at(schema, &["spec", "priorityLevelConfiguration", "name"]);
-    levels.iter().find(|level| meta::name(level) == name)
-}
-
-fn matches(rule: &Value, asked: &Attributes<'_>) -> bool {
-    if !meta::list_at(rule, &["subjects"]).iter().any(|subject| is_subject(subject, asked.user)) {
-        return false;
-    }
-
-    let has = |rule: &Value, key: &str, wanted: &str| {
-        meta::list_at(rule, &[key]).iter().any(|one| one == "*" || one == wanted)
-    };
-    if !asked.resource_request {
-        let covers = |pattern: &Value| match pattern.as_str().and_then(|pattern| pattern.strip_suffix('*')) {
-            Some(prefix) => asked.path.starts_with(prefix),
-            None => pattern == asked.path,
-        };
-        let mut rules = meta::list_at(rule, &["nonResourceRules"]).iter();
-        return rules
-            .any(|one| has(one, "verbs", asked.verb) && meta::list_at(one, &["nonResourceURLs"]).iter().any(covers));
-    }
-
-    let resource = asked.combined_resource();
-    meta::list_at(rule, &["resourceRules"]).iter().any(|one| {
-        let in_scope = match asked.namespace {
-            "" => meta::bool_at(one, &["clusterScope"]),
-            namespace => has(one, "namespaces", namespace),
-        };
-        in_scope
-            && has(one, "verbs", asked.verb)
-            && has(one, "apiGroups", asked.api_group)
-            && has(one, "resources", &resource)
-    })
-}
-
-fn is_subject(subject: &Value, user: &User) -> bool {
-    let named = |key: &str, wanted: &str| ["*", wanted].contains(&meta::str_at(subject, &[key, "name"]));
-    match meta::kind(subject) {
-        "User" => named("user", &user.name),
-        "Group" => user.groups.iter().any(|group| named("group", group)),
-        "ServiceAccount" => user.service_account().is_some_and(|(namespace, name)| {
-            meta::str_at(subject, &["serviceAccount", "namespace"]) == namespace && named("serviceAccount", name)
-        }),
-        _ => false,
-    }
+    levels.iter().position(|level| meta::name(level) == name)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::User;
 
     fn level_of_request(configuration: &Configuration, user: &str, group: &str, resource: &str) -> String {
         let user = User::new(user, &[group, "system:authenticated"]);

@@ -153,8 +153,13 @@ pub fn track_update<'a>(
         if writer.subresource == SCALE {
             own.keep_time_of(previous.as_ref());
         }
-        own.fields = previous.map(|previous| previous.fields).unwrap_or_default();
-        own.fields.extend(&changed);
+        own.fields = match previous {
+            Some(mut previous) => {
+                previous.fields.extend(&changed);
+                previous.fields
+            }
+            None => changed,
+        };
         entries.push(own);
     }
 

@@ -246,7 +246,10 @@ impl FieldSet {
             // Without a schema, a value's own type decides.
             let below =
                 |value: &Value| element.strip_prefix("f:").map_or(walk_item(walk), |key| walk_key(walk, key, value));
-            let paths_in = |value: &Value| Self::of_changes(value, &Value::Null, below(value)).0;
+            let paths_in = |value: &Value| match value {
+                Value::Object(_) | Value::Array(_) => Self::of_changes(value, &Value::Null, below(value)).0,
+                _ => Self::default(),
+            };
             let node = match (new, old) {
                 ([], _) => {
                     let below = if let [old] = old { paths_in(old) } else { Self::default() };
@@ -316,15 +319,15 @@ impl FieldSet {
     /// Removes the path of these field names, and with `recursive` everything below it.
     pub(super) fn remove(&mut self, fields: &[&str], recursive: bool) {
         let Some((first, rest)) = fields.split_first() else { return };
-        let element = ["f:", first].concat();
-        let Some(node) = self.0.get_mut(&element) else { return };
+        let is_first = |(element, _): &(&String, _)| element.strip_prefix("f:") == Some(first);
+        let Some((_, node)) = self.0.iter_mut().find(is_first) else { return };
         match rest {
             [] if recursive => *node = Node::default(),
             [] => node.member = false,
             _ => node.below.remove(rest, recursive),
         }
         if node.is_empty() {
-            self.0.remove(&element);
+            self.0.remove(&["f:", first].concat());
         }
     }
 
@@ -356,12 +359,14 @@ impl FieldSet {
 
     /// Reads FieldsV1.
     pub fn from_value(fields: &Value) -> Self {
-        let entries = fields.as_object().into_iter().flatten().filter(|(key, _)| *key != ".");
-        let nodes = entries.map(|(key, value)| {
+        // Collecting would copy and sort them first, here and in `into_value`.
+        let mut set = Self::default();
+        for (key, value) in fields.as_object().into_iter().flatten().filter(|(key, _)| *key != ".") {
             let leaf = value.as_object().is_none_or(Map::is_empty);
-            (key.clone(), Node { member: leaf || value.get(".").is_some(), below: Self::from_value(value) })
-        });
-        Self(nodes.collect())
+            set.0
+                .insert(key.clone(), Node { member: leaf || value.get(".").is_some(), below: Self::from_value(value) });
+        }
+        set
     }
 
     /// Writes FieldsV1.
@@ -370,15 +375,17 @@ impl FieldSet {
     }
 
     pub(super) fn into_value(self) -> Value {
-        let entries = self.0.into_iter().map(|(key, Node { member, below })| {
+        let mut entries = Map::new();
+        // From the last, so that each search for a place ends at its first comparison.
+        for (key, Node { member, below }) in self.0.into_iter().rev() {
             let needs_dot = member && !below.is_empty();
             let mut value = below.into_value();
             if needs_dot {
                 value["."] = json!({});
             }
-            (key, value)
-        });
-        Value::Object(entries.collect())
+            entries.insert(key, value);
+        }
+        Value::Object(entries)
     }
 
     /// [`Self::difference`], or with `recursive` [`Self::recursive_difference`], in place: it costs the size of `other`.

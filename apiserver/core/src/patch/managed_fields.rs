@@ -73,24 +73,36 @@ impl Entry {
 
 /// A copy of an object without its managed fields, which are half of what copying it would cost.
 pub fn without_managed_fields(object: &Value) -> Value {
-    without_managed_fields_reusing(object, Value::Null)
+    without_managed_fields_reusing(object, Value::Null, |_| false)
 }
 
-/// [`without_managed_fields`], which takes the top-level fields that `similar` has in common with `object` from there:
+/// [`without_managed_fields`], which takes the top-level fields and the metadata that `similar` has in common with `object` from there:
 /// comparing is several times cheaper than copying and dropping.
-pub(crate) fn without_managed_fields_reusing(object: &Value, mut similar: Value) -> Value {
+pub(crate) fn without_managed_fields_reusing(
+    object: &Value,
+    mut similar: Value,
+    is_left_out: impl Fn(&str) -> bool,
+) -> Value {
     let Some(map) = object.as_object() else { return object.clone() };
-    let copy = |(key, value): (&String, &Value)| match value.as_object() {
-        Some(metadata) if key == PATH[0] => {
-            let kept = metadata.iter().filter(|(key, _)| *key != PATH[1]);
-            (key.clone(), kept.map(|(key, value)| (key.clone(), value.clone())).collect())
+
+    let mut copy = Map::new();
+    for (key, value) in map.iter().filter(|(key, _)| !is_left_out(key)) {
+        let mut other = similar.get_mut(key).map(Value::take).unwrap_or_default();
+        if let Some(metadata) = value.as_object().filter(|_| key == PATH[0]) {
+            let mut kept = if let Value::Object(kept) = other { kept } else { Map::new() };
+            kept.retain(|key, value| key != PATH[1] && metadata.get(key) == Some(value));
+            for (key, value) in metadata.iter().rev() {
+                if key != PATH[1] && !kept.contains_key(key) {
+                    kept.insert(key.clone(), value.clone());
+                }
+            }
+            other = Value::Object(kept);
+        } else if other != *value {
+            other = value.clone();
         }
-        _ => {
-            let same = similar.get_mut(key).filter(|other| *other == value);
-            (key.clone(), same.map_or_else(|| value.clone(), Value::take))
-        }
-    };
-    map.iter().map(copy).collect()
+        copy.insert(key.clone(), other);
+    }
+    Value::Object(copy)
 }
 
 /// The set without the paths that have no owner.

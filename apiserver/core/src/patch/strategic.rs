@@ -74,7 +74,7 @@ fn merge_map(mut original: Object, patch: &Object, schema: Schema) -> Result<Obj
         if key == DIRECTIVE || key == RETAIN_KEYS || key.starts_with(DELETE_PREFIX) || key.starts_with(ORDER_PREFIX) {
             continue;
         }
-        let order = patch.get(&format!("{ORDER_PREFIX}{key}"));
+        let order = value.as_array().and_then(|_| patch.get(&[ORDER_PREFIX, key].concat()));
         merge_field(&mut original, key, value, order, field_of(schema, key))?;
     }
 
@@ -219,7 +219,7 @@ fn merge_list(
         merged[place] = match (item, merged[place].take()) {
             (Value::Object(patch), existing) if key.is_some() => {
                 let existing = if let Value::Object(map) = existing { map } else { Object::new() };
-                Value::Object(merge_map(existing, &without(patch, DIRECTIVE), field.and_then(Field::element_type))?)
+                Value::Object(merge_map(existing, patch, field.and_then(Field::element_type))?)
             }
             _ => item.clone(),
         };

@@ -32,7 +32,8 @@ impl<'a> WriteRules<'a> {
         let written: Vec<_> = paths.map(|path| (meta::remove(&mut sent, &path), path)).collect();
         let resized = (subresource == "resize").then(|| sent.take());
 
-        let mut new = without_managed_fields_reusing(stored, sent);
+        let is_replaced = |field: &str| written.iter().any(|(_, path)| *path == [field]);
+        let mut new = without_managed_fields_reusing(stored, sent, is_replaced);
         for (value, path) in written {
             match value {
                 Some(value) if !value.is_null() => meta::set(&mut new, &path, value),
