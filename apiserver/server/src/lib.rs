@@ -12,6 +12,7 @@ mod app;
 mod audit;
 mod authn;
 mod authz;
+mod backlog;
 mod bulk;
 mod cache;
 mod cluster_version;

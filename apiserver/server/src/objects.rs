@@ -251,7 +251,7 @@ impl Objects {
 
     /// Key of an object.
     pub fn key(&self, served: &ServedResource, namespace: &str, name: &str) -> String {
-        self.prefix_of(served) + &served.local_key(namespace, name)
+        [&self.prefix, "/", &served.storage_path, "/", &served.local_key(namespace, name)].concat()
     }
 
     /// Reads an object from the store.
@@ -322,11 +322,20 @@ impl Objects {
 
     /// The cache of a resource.
     pub fn cache(&self, served: &Arc<ServedResource>) -> Arc<Cache> {
+        if let Some(cache) = served.cache.get().and_then(Weak::upgrade) {
+            return cache;
+        }
+
         let decode = || -> Decode {
             let served = Arc::clone(served);
             Arc::new(move |_, stored, revision| decode_entry(&served, stored, revision))
         };
-        self.caches.cache(&self.prefix_of(served), decode)
+        let cache = self.caches.cache(&self.prefix_of(served), decode);
+        // That of a custom resource ends with its CRD.
+        if served.descriptor.custom.is_none() {
+            served.cache.get_or_init(|| Arc::downgrade(&cache));
+        }
+        cache
     }
 
     /// An object as the cache knows it, or, if it does not, as the store does.

@@ -1,14 +1,14 @@
 //! The served resources: built-in ones from the resource table, and custom ones, each with its rules and storage form.
 
 use crate::api_resource::ApiResource;
-use crate::cache::Entry;
+use crate::cache::{Cache, Entry};
 use crate::http::to_json;
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt as _};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_api::internal::{Features, GateSettings, Lifecycle, Release, all_resources};
@@ -42,6 +42,8 @@ pub struct ServedResource {
     pub retired: CancellationToken,
     /// Distinguishes it from other resources, and from itself under an earlier CRD.
     number: u64,
+    /// The watch cache of a built-in resource, once it has been asked for. A write consults several.
+    pub cache: OnceLock<Weak<Cache>>,
 }
 
 impl ServedResource {
@@ -64,6 +66,7 @@ impl ServedResource {
             lifecycle,
             retired: CancellationToken::new(),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
+            cache: OnceLock::new(),
         }
     }
 
@@ -80,6 +83,7 @@ impl ServedResource {
             lifecycle: Lifecycle { since: Release::OLDEST, deprecated: None },
             retired,
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
+            cache: OnceLock::new(),
         }
     }
 
@@ -264,33 +268,35 @@ pub struct Served {
 pub struct Registry {
     served: watch::Sender<Served>,
     all: Vec<Arc<ServedResource>>,
-    by_name: HashMap<String, Arc<ServedResource>>,
-    preferred: HashMap<String, Arc<ServedResource>>,
+    /// By plural, which few resources share.
+    reachable: HashMap<&'static str, Vec<Arc<ServedResource>>>,
+    /// By plural, one of each group.
+    preferred: HashMap<&'static str, Vec<Arc<ServedResource>>>,
 }
 
 impl Registry {
     /// The built-in resources.
     pub fn built_in() -> Self {
         let mut all = Vec::new();
-        let mut by_name = HashMap::new();
-        let mut preferred: HashMap<String, Arc<ServedResource>> = HashMap::new();
+        let mut reachable: HashMap<_, Vec<_>> = HashMap::new();
+        let mut preferred: HashMap<_, Vec<Arc<ServedResource>>> = HashMap::new();
         for (resource, lifecycle) in all_resources() {
             let served = Arc::new(ServedResource::of(resource, *lifecycle));
             all.push(Arc::clone(&served));
-            by_name.insert(format!("{}/{}/{}", resource.group, resource.version, resource.plural), Arc::clone(&served));
+            reachable.entry(resource.plural).or_default().push(Arc::clone(&served));
 
             // Caches decode what is stored, so that the storage version is the one to read in.
             let is_storage = resource.storage_gvk() == resource.gvk();
-            let slot = preferred
-                .entry(format!("{}/{}", resource.group, resource.plural))
-                .or_insert_with(|| Arc::clone(&served));
-            if is_storage {
-                *slot = served;
+            let of_groups = preferred.entry(resource.plural).or_default();
+            match of_groups.iter_mut().find(|other| other.api.group == resource.group) {
+                Some(other) if is_storage => *other = served,
+                Some(_) => {}
+                None => of_groups.push(served),
             }
         }
 
         let served = watch::Sender::new(Served { features: Features::of(Release::OLDEST), revision: 0 });
-        Self { served, all, by_name, preferred }
+        Self { served, all, reachable, preferred }
     }
 
     /// Applies `--feature-gates` and `--emulated-version`. No version in the store replaces the latter.
@@ -298,7 +304,7 @@ impl Registry {
         // The control loops honour DeviceTaintRules while this version is served.
         let newest = Features { release: Release::NEWEST, settings };
         if !newest.is_on("DRADeviceTaints") || !newest.is_on("DRADeviceTaintRules") {
-            self.by_name.remove("resource.k8s.io/v1/devicetaintrules");
+            self.disable("resource.k8s.io", "v1", "devicetaintrules");
         }
 
         let features = Features { release: emulated.unwrap_or(Release::OLDEST), settings };
@@ -337,9 +343,15 @@ impl Registry {
     /// Takes resources out of the API. The server itself still reads their stored objects.
     pub fn without(mut self, disabled: &[&Resource]) -> Self {
         for resource in disabled {
-            self.by_name.remove(&format!("{}/{}/{}", resource.group, resource.version, resource.plural));
+            self.disable(resource.group, resource.version, resource.plural);
         }
         self
+    }
+
+    fn disable(&mut self, group: &str, version: &str, plural: &str) {
+        if let Some(all) = self.reachable.get_mut(plural) {
+            all.retain(|served| served.api.group != group || served.api.version != version);
+        }
     }
 
     /// The resources that clients can reach.
@@ -363,13 +375,17 @@ impl Registry {
 
     /// The resource of a URL.
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<ServedResource>> {
-        let served = self.by_name.get(&[group, "/", version, "/", plural].concat())?;
+        let served = self
+            .reachable
+            .get(plural)?
+            .iter()
+            .find(|served| served.api.group == group && served.api.version == version)?;
         (served.lifecycle.since == Release::OLDEST || served.lifecycle.since <= self.features().release)
             .then_some(served)
     }
 
     /// A resource in the version in which it is stored.
     pub fn preferred(&self, group: &str, plural: &str) -> Option<&Arc<ServedResource>> {
-        self.preferred.get(&[group, "/", plural].concat())
+        self.preferred.get(plural)?.iter().find(|served| served.api.group == group)
     }
 }

@@ -14,14 +14,13 @@ use xebec_apiserver_core::request::{RequestInfo, Verb};
 /// The tick of Lease renewals: a tenth of a kubelet's default interval.
 const RENEWAL_TICK: Duration = Duration::from_secs(1);
 
-/// Waits for the tick of renewals, if the request is one. It holds no seat yet.
-pub async fn delay_renewal(info: &RequestInfo, user: &User) {
-    if is_renewal(info, user) {
-        tokio::time::sleep(until_tick(RENEWAL_TICK)).await;
-    }
+/// Waits for the tick of renewals. The request must hold no seat yet.
+pub async fn until_renewals_are_due() {
+    tokio::time::sleep(until_tick(RENEWAL_TICK)).await;
 }
 
-fn is_renewal(info: &RequestInfo, user: &User) -> bool {
+/// Whether a node writes its own Lease.
+pub fn is_renewal(info: &RequestInfo, user: &User) -> bool {
     matches!(info.verb, Verb::Update | Verb::Patch)
         && info.resource == "leases"
         && info.namespace == "kube-node-lease"

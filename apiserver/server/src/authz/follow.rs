@@ -1,10 +1,11 @@
 //! Keeps RBAC and the node authorizer current from the watch caches.
 
 use super::Authorizer;
-use crate::cache::{Cache, Cursor, Entry, Event, NODE_NAME, Snapshot};
+use crate::cache::{Cache, Cursor, Entry, Event, NODE_NAME};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
 use serde_json::Value;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -57,6 +58,9 @@ const POD_FIELDS_UNREAD: [&str; 22] = [
 /// Timeout of one wait for a cache to sync; the wait is retried.
 const FILL_WAIT: Duration = Duration::from_secs(5);
 
+/// The objects that the authorizer has been given.
+type Keys = HashSet<Arc<str>>;
+
 pub(super) async fn follow(authorizer: Arc<Authorizer>, objects: Arc<Objects>) {
     let followers = FOLLOWED.into_iter().map(|(group, resource)| {
         let served = objects.registry.preferred(group, resource).expect("what authorization depends on is built in");
@@ -67,14 +71,14 @@ pub(super) async fn follow(authorizer: Arc<Authorizer>, objects: Arc<Objects>) {
 
 async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, cache: Arc<Cache>) {
     let resource = served.api.plural.as_str();
-    let mut known = Snapshot::default();
+    let mut known = Keys::new();
     let mut is_unread = true;
 
     loop {
         while !cache.wait(1, FILL_WAIT).await {}
         let (snapshot, _, cursor) = cache.snapshot_and_cursor();
 
-        for key in known.keys().filter(|key| !snapshot.contains_key(*key)) {
+        for key in known.iter().filter(|key| !snapshot.contains_key(*key)) {
             let (namespace, name) = split(key);
             authorizer.remove(resource, namespace, name);
         }
@@ -85,13 +89,13 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, ca
         if std::mem::take(&mut is_unread) {
             authorizer.unread.fetch_sub(1, Ordering::AcqRel);
         }
-        known = snapshot;
+        known = snapshot.into_iter().map(|(key, _)| key).collect();
         drain(&authorizer, &served, cursor, &mut known).await;
     }
 }
 
 /// Applies events until the cursor has missed some; the caller then starts again from a snapshot.
-async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cursor, known: &mut Snapshot) {
+async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cursor, known: &mut Keys) {
     while let Ok(batch) = cursor.next().await {
         for event in batch.events {
             apply_event(authorizer, served, &event, known);
@@ -100,11 +104,13 @@ async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cur
     }
 }
 
-fn apply_event(authorizer: &Authorizer, served: &ServedResource, event: &Event, known: &mut Snapshot) {
+fn apply_event(authorizer: &Authorizer, served: &ServedResource, event: &Event, known: &mut Keys) {
     match &event.current {
         Some(entry) => {
-            let applied = known.insert(Arc::clone(&event.key), Arc::clone(entry));
-            if !applied.is_some_and(|applied| served.descriptor.is("", "Pod") && grants_the_same(&applied, entry)) {
+            if event.previous.is_none() {
+                known.insert(Arc::clone(&event.key));
+            }
+            if !(served.descriptor.is("", "Pod") && grants_the_same(event.previous.as_deref(), entry)) {
                 authorizer.apply(&served.api.plural, &read(served, entry));
             }
         }
@@ -116,8 +122,10 @@ fn apply_event(authorizer: &Authorizer, served: &ServedResource, event: &Event, 
     }
 }
 
-/// Most changes of a pod are of its status alone.
-fn grants_the_same(old: &Entry, new: &Entry) -> bool {
+/// Most changes of a pod are of its status alone. One without a node grants nothing.
+fn grants_the_same(old: Option<&Entry>, new: &Entry) -> bool {
+    let Some(old) = old.filter(|old| old.field(NODE_NAME).is_some()) else { return new.field(NODE_NAME).is_none() };
+
     let encoded = old.known_protobuf().zip(new.known_protobuf());
     encoded.is_some_and(|(old, new)| POD_FIELDS.iter().all(|path| codec::is_same_at(old, new, path)))
 }

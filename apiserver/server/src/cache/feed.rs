@@ -204,7 +204,11 @@ async fn apply(cache: &Cache, events: Vec<StoreEvent>) {
 
     let mut state = cache.state.lock();
     for (revision, key, current) in changes {
-        let previous = state.snapshot.get(&key).cloned();
+        // The map keeps its first key, which the event and the index then share.
+        let (key, previous) = match state.snapshot.get_key_value(&key) {
+            Some((key, previous)) => (Arc::clone(key), Some(Arc::clone(previous))),
+            None => (key, None),
+        };
         if cache.is_projection && projection::is_unchanged(previous.as_deref(), current.as_deref()) {
             continue;
         }

@@ -1,8 +1,10 @@
 //! The watch cache's index, by which a selective list or watch costs only what it selects.
 
 use super::Entry;
-use std::collections::{BTreeSet, HashMap};
-use std::hash::{BuildHasher as _, RandomState};
+use foldhash::HashMap;
+use foldhash::quality::RandomState;
+use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 use std::sync::{Arc, LazyLock};
 
 /// The field by which kubelets select their pods.
@@ -15,7 +17,7 @@ pub struct IndexKey(u64);
 
 impl IndexKey {
     fn new(parts: (u8, &str, &str)) -> Self {
-        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
         Self(HASHER.hash_one(parts))
     }
 

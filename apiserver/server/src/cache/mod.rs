@@ -147,6 +147,10 @@ impl Cache {
 
     /// Waits until everything up to `revision` is in the cache (1: until it is filled); `false` after `limit`.
     pub async fn wait(&self, revision: i64, limit: Duration) -> bool {
+        if self.has_reached(revision) {
+            return true;
+        }
+
         let mut changes = self.revision.subscribe();
         let deadline = Instant::now() + limit;
         loop {

@@ -2,7 +2,8 @@
 
 use super::index::Index;
 use super::{Entry, Event, IndexKey, Snapshot};
-use std::collections::{HashMap, VecDeque};
+use foldhash::HashMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -71,8 +72,7 @@ impl Window {
 
     pub(super) fn push(&mut self, event: Event) {
         debug_assert!(event.revision >= self.revision, "events come in order");
-        // The map keeps its first key, which the index then shares.
-        let key = self.snapshot.get_key_value(&event.key).map_or(&event.key, |(key, _)| key).clone();
+        let key = Arc::clone(&event.key);
         self.index.update(&key, event.previous.as_deref(), event.current.as_deref());
         match &event.current {
             Some(entry) => self.snapshot.insert(key, Arc::clone(entry)),

@@ -197,7 +197,8 @@ impl Encryption {
                 Transformer::Local(cipher) => {
                     cipher.decrypt(key, data).map(|value| (value, false)).ok_or(ProviderError::Corrupt)
                 }
-                Transformer::Kms(kms) => kms.decrypt(key, data).await,
+                // Boxed, to keep the call's state out of every read's future.
+                Transformer::Kms(kms) => Box::pin(kms.decrypt(key, data)).await,
             };
             match result {
                 Ok((value, is_stale)) => {

@@ -2,6 +2,7 @@
 
 use super::Exchange;
 use super::max_in_flight::MaxInFlight;
+use crate::backlog::Backlog;
 use crate::flags::Flags;
 use crate::http::{FairThrottle, Throttle};
 use arc_swap::ArcSwap;
@@ -151,11 +152,16 @@ impl Fairness {
     }
 
     /// Runs a request's handler. When the CPUs are busy, elections and the server's own tasks go first.
-    pub async fn execute<F: Future>(&self, permit: &Permit, handler: Pin<&mut F>) -> F::Output {
+    pub async fn execute<F: Future>(
+        &self,
+        permit: &Permit,
+        backlog: Option<&Backlog>,
+        handler: Pin<&mut F>,
+    ) -> F::Output {
         match permit.line {
             Line::LeaderElection => handler.await,
-            Line::Heartbeats => self.heartbeat_throttle.run(handler).await,
-            Line::OfUser(line) => self.throttle.run(line, handler).await,
+            Line::Heartbeats => self.heartbeat_throttle.run_in(backlog, handler).await,
+            Line::OfUser(line) => self.throttle.run(line, backlog, handler).await,
         }
     }
 }
@@ -208,7 +214,7 @@ mod tests {
         let command = Flags::augment_args(Command::new("apiserver").no_binary_name(true));
         let matches = command.get_matches_from(["--client-ca-file=c", "--etcd-servers=s"]);
         let fairness = Fairness::new(&Flags::from_arg_matches(&matches).unwrap());
-        let request = async |line| fairness.execute(&Permit::without_seat(line), pin!(async {})).await;
+        let request = async |line| fairness.execute(&Permit::without_seat(line), None, pin!(async {})).await;
         let runs = async |line| tokio::time::timeout(QUEUE_WAIT_MAX, request(line)).await.is_ok();
 
         // Polled only once, so they keep their places.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use xebec_api::Status;
+use xebec_api::internal::MINOR_VERSION_HEADER;
 use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
 use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
 
@@ -118,7 +119,10 @@ async fn as_user(
         return Box::pin(nonresource::leadership(app, &user, request.method(), election, query)).await;
     }
 
-    waiting(recorder, ticks::delay_renewal(info, &user)).await;
+    let is_renewal = ticks::is_renewal(info, &user);
+    if is_renewal {
+        waiting(recorder, ticks::until_renewals_are_due()).await;
+    }
 
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
@@ -128,9 +132,14 @@ async fn as_user(
     }
     app.authorizer.check(&user, info, query, recorder).await?;
 
+    let backlog = (!request.method().is_safe()).then_some(&*app.objects.store.backlog);
     let handler = std::pin::pin!(router::route(exchange, user, request));
-    let mut reply = app.fairness.execute(&seat, handler).await?;
+    let mut reply = app.fairness.execute(&seat, backlog, handler).await?;
     seat.describe(reply.headers_mut());
+    if is_renewal {
+        // So that nodes need not poll `/version`.
+        reply.headers_mut().insert(MINOR_VERSION_HEADER, app.objects.registry.features().release.minor().into());
+    }
     Ok(reply)
 }
 

@@ -230,8 +230,9 @@ impl ResourceRequest {
     /// Checks the limits of the object to be written, and reserves the memory that its write takes: YAML aliases and
     /// patches make a large object from a small body.
     pub fn check_limits(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
-        limits::check_object(object, old)?;
-        self.memory.reserve_for(Extent::of(object))
+        let extent = Extent::of(object);
+        limits::check_measured(object, extent, old)?;
+        self.memory.reserve_for(extent)
     }
 
     /// The rules of its kind in the cluster's release.

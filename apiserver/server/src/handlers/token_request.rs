@@ -7,6 +7,7 @@ use crate::authn::{Audiences, Binding, Claims, ObjectName};
 use crate::http::Reply;
 use http::StatusCode;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta, time};
 use xebec_apiserver_core::admission::{Operation, Options};
 
@@ -148,9 +149,10 @@ async fn bind(
     // A node asks for a pod that it has just seen. If that is gone by now, authentication rejects the token.
     let is_nodes_pod = kind == "Pod" && request.ctx.user.node_name().is_some();
     let cached = if is_nodes_pod { objects.cache(served).get(&served.local_key(namespace, name)) } else { None };
-    let found = match cached.map(|entry| entry.outline()).filter(|pod| meta::uid(pod) == uid && is_bound(pod)) {
+    let cached = cached.map(|entry| objects.admission_objects.get(served, &entry));
+    let found = match cached.filter(|pod| meta::uid(pod) == uid && is_bound(pod)) {
         Some(pod) => Some(pod),
-        None => objects.get_outline(served, namespace, name).await?,
+        None => objects.get_outline(served, namespace, name).await?.map(Arc::new),
     };
     let found = found.ok_or_else(|| Status::not_found(&group_resource, name))?;
     if !uid.is_empty() && uid != meta::uid(&found) {

@@ -1,5 +1,6 @@
 //! What /metrics shows, under upstream's names and labels.
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -8,7 +9,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 use std::borrow::Cow;
-use std::collections::HashSet;
 use std::time::Duration;
 
 /// In seconds. The SLO rules of kube-prometheus select the buckets 1, 5 and 30.
@@ -47,6 +47,12 @@ struct ResponseLabels {
     request: RequestLabels,
 }
 
+struct Series {
+    requests: Counter,
+    /// The whole durations, and those of the SLI.
+    durations: Option<(Histogram, Histogram)>,
+}
+
 type Durations = Family<RequestLabels, Histogram, fn() -> Histogram>;
 type Gauges<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 
@@ -55,8 +61,8 @@ pub struct Metrics {
     registry: Registry,
     requests: Family<ResponseLabels, Counter>,
     terminations: Family<ResponseLabels, Counter>,
-    /// The label sets of `requests`, which a family cannot list.
-    series: Mutex<HashSet<ResponseLabels>>,
+    /// The series of each label set of `requests`. A family cannot list them, and is slower to search.
+    series: Mutex<HashMap<ResponseLabels, Series>>,
     durations: Durations,
     sli_durations: Durations,
     build: Gauges<3>,
@@ -150,21 +156,28 @@ impl Metrics {
 
     /// Counts a request.
     pub fn observe(&self, request: RequestLabels, outcome: &Outcome) {
-        if let Some(duration) = outcome.duration {
-            self.durations.get_or_create(&request).observe(duration.as_secs_f64());
-            self.sli_durations.get_or_create(&request).observe(duration.saturating_sub(outcome.waited).as_secs_f64());
-        }
-
         let labels =
             ResponseLabels { code: outcome.code, dry_run: if outcome.is_dry_run { "All" } else { "" }, request };
-        let before = self.requests.get_or_create(&labels).inc();
-        if before == 0 {
-            self.series.lock().insert(labels.clone());
-        }
-
         // An eviction's 429 is its disruption budget's.
         if matches!(outcome.code, 429 | 504) && labels.request.subresource != "eviction" {
             self.terminations.get_or_create(&labels).inc();
+        }
+
+        let mut all = self.series.lock();
+        let series = match all.get_mut(&labels) {
+            Some(series) => series,
+            None => {
+                let requests = self.requests.get_or_create(&labels).clone();
+                all.entry(labels.clone()).or_insert(Series { requests, durations: None })
+            }
+        };
+        series.requests.inc();
+
+        if let Some(duration) = outcome.duration {
+            let of = |family: &Durations| family.get_or_create(&labels.request).clone();
+            let (whole, sli) = series.durations.get_or_insert_with(|| (of(&self.durations), of(&self.sli_durations)));
+            whole.observe(duration.as_secs_f64());
+            sli.observe(duration.saturating_sub(outcome.waited).as_secs_f64());
         }
     }
 
@@ -179,7 +192,7 @@ impl Metrics {
     /// Drops the series of the resources that are not served any more.
     pub fn retain_resources(&self, is_served: impl Fn(&RequestLabels) -> bool) {
         let is_gone = |labels: &ResponseLabels| !labels.request.resource.is_empty() && !is_served(&labels.request);
-        for labels in self.series.lock().extract_if(is_gone) {
+        for (labels, _) in self.series.lock().extract_if(|labels, _| is_gone(labels)) {
             self.requests.remove(&labels);
             self.terminations.remove(&labels);
             self.durations.remove(&labels.request);

@@ -4,6 +4,7 @@
 //! or of a heartbeat would come only once a second. Throttled futures wait here instead, and enter the queue a few at a
 //! time.
 
+use crate::backlog::Backlog;
 use std::hash::{BuildHasher as _, RandomState};
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -26,7 +27,12 @@ impl Default for Throttle {
 impl Throttle {
     /// Runs `future`. It takes no place while it waits for something else.
     pub async fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        poll_with_permit(|| self.0.acquire(), pin!(future)).await
+        self.run_in(None, pin!(future)).await
+    }
+
+    /// As [`Self::run`]. While `future` waits here, it counts in `backlog`.
+    pub async fn run_in<F: Future>(&self, backlog: Option<&Backlog>, future: Pin<&mut F>) -> F::Output {
+        poll_with_permit(|| self.0.acquire(), backlog, future).await
     }
 }
 
@@ -52,22 +58,31 @@ impl FairThrottle {
         self.hasher.hash_one((user, is_event)) as usize % USER_LINES
     }
 
-    /// As [`Throttle::run`], for a user of this line.
-    pub async fn run<F: Future>(&self, line: usize, future: Pin<&mut F>) -> F::Output {
+    /// As [`Throttle::run_in`], for a user of this line.
+    pub async fn run<F: Future>(&self, line: usize, backlog: Option<&Backlog>, future: Pin<&mut F>) -> F::Output {
         let acquire = || async { (self.by_user[line].acquire().await, self.all.0.acquire().await) };
-        poll_with_permit(acquire, future).await
+        poll_with_permit(acquire, backlog, future).await
     }
 }
 
-async fn poll_with_permit<A: Future, F: Future>(acquire: impl Fn() -> A, mut future: Pin<&mut F>) -> F::Output {
+async fn poll_with_permit<A: Future, F: Future>(
+    acquire: impl Fn() -> A,
+    backlog: Option<&Backlog>,
+    mut future: Pin<&mut F>,
+) -> F::Output {
     loop {
+        let mut turn = backlog.map(Backlog::enter);
         let permit = acquire().await;
         // The permit is held across a turn of all other tasks; held only during the poll, it would limit nothing.
         tokio::task::yield_now().await;
+
+        if let Some(turn) = &mut turn {
+            turn.begin();
+        }
         if let Poll::Ready(output) = futures::poll!(&mut future) {
             return output;
         }
-        drop(permit);
+        drop((permit, turn));
         futures::pending!();
     }
 }
@@ -86,7 +101,7 @@ mod tests {
         let request = |line| {
             let throttle = Arc::clone(&throttle);
             let done = Arc::clone(&done);
-            async move { throttle.run(line, pin!(async { done.fetch_add(1, Ordering::Relaxed) })).await }
+            async move { throttle.run(line, None, pin!(async { done.fetch_add(1, Ordering::Relaxed) })).await }
         };
 
         let backlog: tokio::task::JoinSet<_> = (0..100 * places).map(|_| request(0)).collect();

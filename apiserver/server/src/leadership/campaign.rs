@@ -33,7 +33,7 @@ const RENEW_AFTER: Duration = Duration::from_millis(1_750);
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 /// Pause before a candidate is told that the store is full. It would campaign again at once.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
-/// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
+/// Interval at which a candidate reads the election itself, if neither a watch nor a failure detector would report a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
@@ -190,10 +190,11 @@ impl Candidate<'_> {
             if watch.is_none() {
                 watch = self.store.watch(&Fence::prefix(name), revision + 1).await.ok();
             }
-            // A leader need not poll: its leadership ends with its lease, which the next renewal reports.
-            let polls = !leads || watch.is_none();
+            // The watch may stall. A leadership ends with its lease, which the leader's renewals and the others' detectors read.
+            let polls = watch.is_none() || (!leads && failure_detector.is_none());
             tokio::select! {
                 () = tokio::time::sleep(ticks::until_tick(POLL_INTERVAL)), if polls => {}
+                () = until_ended(&mut failure_detector) => failure_detector = None,
                 is_open = next(&mut watch) => if !is_open {
                     watch = None;
                     tokio::time::sleep(ALIVE_INTERVAL).await;
@@ -229,6 +230,17 @@ impl Candidate<'_> {
         }
         Ok(page.kvs.into_iter().min_by_key(|kv| kv.create_revision).map(|leader| (leader, page.revision)))
     }
+}
+
+/// Waits until the failure detector has revoked the leader's lease or found it gone, and the watch has had time to report that.
+async fn until_ended(failure_detector: &mut Option<(Holder, AbortOnDropHandle<()>)>) {
+    let Some((_, task)) = failure_detector else { return std::future::pending().await };
+    if !task.is_finished()
+        && let Err(error) = task.await
+    {
+        tracing::error!(%error, "the failure detector has failed; starting it again");
+    }
+    tokio::time::sleep(ALIVE_INTERVAL).await;
 }
 
 /// Waits for a change among the candidates; `false`: the watch has ended.

@@ -48,7 +48,7 @@ pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, own: S
     }
 }
 
-/// `read_age` gives the time since the lease was renewed, or `None` if it is gone, which the candidates' watch reports.
+/// `read_age` gives the time since the lease was renewed, or `None` if it is gone.
 async fn wait_for_silence<Read>(timeouts: &Timeouts, read_age: impl Fn() -> Read)
 where
     Read: Future<Output = Result<Option<Duration>, StoreError>>,
@@ -57,6 +57,10 @@ where
     loop {
         let asked = Instant::now();
         let age = read_age().await;
+        if matches!(age, Ok(None)) {
+            return;
+        }
+
         let silence = timeouts.silence();
         if age.is_err() || asked.elapsed() > silence / 2 {
             answered_since = Instant::now();
@@ -140,5 +144,11 @@ mod tests {
         assert!(tokio::time::timeout(Duration::from_millis(20), &mut death).await.is_err());
         drop((listener, held));
         tokio::time::timeout(Duration::from_secs(10), death).await.expect("in time").expect("it is noticed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lease_that_is_gone_is_noticed_without_the_watch() {
+        let timeouts = Timeouts::default();
+        assert!(tokio::time::timeout(AGE_POLL_MIN, wait_for_silence(&timeouts, async || Ok(None))).await.is_ok());
     }
 }

@@ -45,7 +45,8 @@ where
     let mut request = Request::new(message);
     request.set_timeout(limit);
 
-    match tokio::time::timeout(limit, call(request)).await {
+    // Boxed: a call's state has kilobytes, and would be copied with the future of every request that might make one.
+    match tokio::time::timeout(limit, Box::pin(call(request))).await {
         Ok(response) => response.map(Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("request timed out")),
     }

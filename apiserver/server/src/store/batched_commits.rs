@@ -1,16 +1,18 @@
 //! Transactions that are sent to one endpoint in one call (ADR 0114).
 //!
-//! They gather only while the runtime has more of them to compute,
-//! never for a timer or for another call: on an idle server each goes at once, and a stalled call holds up no later one.
+//! They gather behind the call in flight, and behind the [writes that wait for a CPU](crate::backlog). On an idle server each goes
+//! at once.
 
 use super::Timeouts;
 use super::attempt::{Attempt, send_alone, within_timeout};
 use super::client::MESSAGE_BYTES_MAX;
+use crate::backlog::Backlog;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -21,12 +23,14 @@ use xebec_proto::xebec::batch::v1::{BatchTxnRequest, TxnResult};
 
 /// A store receives messages of 512 KiB whatever its `--max-request-bytes`, so no transaction fails for another's size.
 const BATCH_BYTES_MAX: usize = 500 * 1024;
-/// Turns of the runtime for which a batch may keep growing.
-const GATHERING_TURNS_MAX: usize = 8;
+/// A call that takes longer meets a slow disk or link, or is stalled, and the next one goes beside it.
+const EARLIER_CALL_WAIT_MAX: Duration = Duration::from_millis(50);
 
 pub(super) struct BatchedCommits {
     channel: Channel,
     timeouts: Arc<Timeouts>,
+    backlog: Arc<Backlog>,
+    in_flight: tokio::sync::Mutex<()>,
     /// At most one for each request in flight.
     waiting: Mutex<Vec<Waiter>>,
     /// Set once the endpoint turns out to be etcd, or an earlier release.
@@ -39,8 +43,15 @@ struct Waiter {
 }
 
 impl BatchedCommits {
-    pub(super) fn new(channel: Channel, timeouts: Arc<Timeouts>) -> Arc<Self> {
-        Arc::new(Self { channel, timeouts, waiting: Default::default(), lacks_batches: AtomicBool::new(false) })
+    pub(super) fn new(channel: Channel, timeouts: Arc<Timeouts>, backlog: Arc<Backlog>) -> Arc<Self> {
+        Arc::new(Self {
+            channel,
+            timeouts,
+            backlog,
+            in_flight: Default::default(),
+            waiting: Default::default(),
+            lacks_batches: AtomicBool::new(false),
+        })
     }
 
     /// Sends the transaction with the others that are ready, unless the caller is cancelled before.
@@ -58,25 +69,22 @@ impl BatchedCommits {
         received.await.unwrap_or_else(|_| Attempt::Lost(Status::internal("a batch ended without a result")))
     }
 
-    async fn while_growing(&self) {
-        let length = || self.waiting.lock().len();
-        for _ in 0..GATHERING_TURNS_MAX {
-            let before = length();
-            tokio::task::yield_now().await;
-            if length() == before {
-                return;
-            }
-        }
-    }
-
     async fn gather_and_send(self: Arc<Self>) {
-        self.while_growing().await;
+        // Single calls would gain nothing by gathering.
+        let _in_flight = if self.lacks_batches.load(Ordering::Relaxed) { None } else { self.gather().await };
 
         let mut waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.retain(|waiter| !waiter.result.is_closed());
 
         let batches = split(waiting, |waiter| waiter.txn.encoded_len());
         join_all(batches.into_iter().map(|batch| self.send(batch))).await;
+    }
+
+    /// Waits for this call's turn. The next one waits behind the guard.
+    async fn gather(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let in_flight = tokio::time::timeout(EARLIER_CALL_WAIT_MAX, self.in_flight.lock()).await;
+        self.backlog.until_empty().await;
+        in_flight.ok()
     }
 
     async fn send(&self, batch: Vec<Waiter>) {
@@ -255,5 +263,12 @@ mod tests {
         assert_eq!(store.batches[0].waiting.lock().len(), 1);
 
         assert_eq!(revisions(&[store.commit_at(&create("/r/a"), Timing::WithConcurrent).await]).len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_commit_passes_a_stalled_call() {
+        let (_running, store) = RunningStore::start().await;
+        let _stalled = store.batches[0].gather().await.unwrap();
+        assert_eq!(revisions(&commit_together(&store, &[create("/r/a")]).await).len(), 1);
     }
 }

@@ -62,6 +62,8 @@ impl BatchedReads {
 
     async fn read_next(self: Arc<Self>) {
         let _in_flight = self.in_flight.lock().await;
+        self.store.backlog.until_empty().await;
+
         let mut waiting = Vec::from_iter(std::mem::take(&mut *self.next.lock()));
         futures::future::join_all(waiting.chunks_mut(KEYS_MAX).map(|batch| self.read(batch))).await;
     }

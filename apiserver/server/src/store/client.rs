@@ -12,6 +12,7 @@ use super::batched_commits::BatchedCommits;
 use super::epoch::Epoch;
 use super::txn::{found, op};
 use super::{NO_SPACE, RANGE_SPAN, StoreError, Timeouts};
+use crate::backlog::Backlog;
 use crate::encryption::Encryption;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
@@ -103,6 +104,8 @@ pub struct Store {
     seen: AtomicI64,
     /// They follow the store's latencies.
     pub timeouts: Arc<Timeouts>,
+    /// The requests that may soon add to a batch.
+    pub backlog: Arc<Backlog>,
     /// Encryption at rest, applied to every value that is written or read.
     pub encryption: Arc<Encryption>,
 }
@@ -143,8 +146,13 @@ impl Store {
 
         let epoch = Epoch::new(&config.identity);
         let timeouts = Arc::<Timeouts>::default();
+        let backlog = Arc::<Backlog>::default();
         Ok(Self {
-            batches: endpoints.iter().map(|channel| BatchedCommits::new(channel.clone(), timeouts.clone())).collect(),
+            batches: endpoints
+                .iter()
+                .map(|channel| BatchedCommits::new(channel.clone(), timeouts.clone(), backlog.clone()))
+                .collect(),
+            backlog,
             timeouts,
             endpoints,
             preferred: AtomicUsize::new(0),
@@ -271,7 +279,7 @@ impl Store {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<Page, StoreError> {
-        let mut page = self.range_encrypted(request).await?;
+        let mut page = Box::pin(self.range_encrypted(request)).await?;
         for kv in &mut page.kvs {
             kv.decrypt(&self.encryption).await?;
         }

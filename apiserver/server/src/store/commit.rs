@@ -156,7 +156,7 @@ impl Store {
                             now,
                             "this server's epoch went backwards; the store may have been restored"
                         );
-                        self.epoch.move_on(self, epoch, tries.deadline).await?;
+                        Box::pin(self.epoch.move_on(self, epoch, tries.deadline)).await?;
                     }
                     continue;
                 }
@@ -171,11 +171,11 @@ impl Store {
                 return Err(given_up(lost, &status));
             }
             if lost {
-                let until = self.epoch.move_on(self, epoch, tries.deadline).await.map_err(|error| unsettled(&error))?;
-                let write_outcome = self
-                    .write_outcome(witness, since, until, tries.deadline)
-                    .await
-                    .map_err(|error| unsettled(&error))?;
+                // Boxed, to keep their state out of every commit's future.
+                let until = Box::pin(self.epoch.move_on(self, epoch, tries.deadline)).await;
+                let until = until.map_err(|error| unsettled(&error))?;
+                let write_outcome = Box::pin(self.write_outcome(witness, since, until, tries.deadline)).await;
+                let write_outcome = write_outcome.map_err(|error| unsettled(&error))?;
                 tracing::debug!(
                     key = witness.key,
                     since,
@@ -197,7 +197,7 @@ impl Store {
     async fn attempt(&self, request: TxnRequest, timing: Timing) -> (usize, Attempt) {
         let (index, channel) = self.channel();
         match timing {
-            Timing::Now => (index, send_alone(&self.timeouts, channel, request).await),
+            Timing::Now => (index, Box::pin(send_alone(&self.timeouts, channel, request)).await),
             Timing::WithConcurrent => (index, self.batches[index].attempt(request).await),
         }
     }

@@ -4,8 +4,6 @@ use super::StoreError;
 use super::attempt::within_timeout;
 use super::client::{Store, refusal};
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use xebec_proto::etcdserverpb::lease_client::LeaseClient;
 use xebec_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
@@ -50,16 +48,11 @@ impl Store {
     pub async fn lease_renew(&self, id: i64, timeout: Duration) -> Result<bool, StoreError> {
         let (index, channel) = self.channel();
         let renewal = async {
-            let (sender, receiver) = mpsc::channel(1);
-            sender
-                .send(LeaseKeepAliveRequest { id })
-                .await
-                .map_err(|_| Status::unavailable("keep-alive stream closed"))?;
-            let response = LeaseClient::new(channel).lease_keep_alive(ReceiverStream::new(receiver)).await?;
+            let request = futures::stream::iter([LeaseKeepAliveRequest { id }]);
+            let response = LeaseClient::new(channel).lease_keep_alive(request).await?;
             self.timeouts.observe(Latencies::read(response.metadata()).as_ref());
 
             let answer = response.into_inner().message().await?;
-            drop(sender);
             Ok::<_, Status>(answer.is_some_and(|answer| answer.ttl > 0))
         };
 

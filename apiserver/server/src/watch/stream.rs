@@ -27,8 +27,8 @@ const BOOKMARK_TICK: Duration = Duration::from_secs(11);
 /// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 
-/// Writing an event to a connection costs far more than its bytes. So a watch that every node has goes to the end of this line
-/// after each batch. The busier the server is, the more events share its next write; an idle server adds no delay.
+/// Writing an event to a connection costs far more than its bytes. So a watch that every node has goes behind the backlog of writes
+/// after each batch, and to the end of this line. The busier the server is, the more events share its next write; an idle server adds no delay.
 static FAN_OUT: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 /// The label and field selectors of a watch.
@@ -135,6 +135,10 @@ impl Watcher {
     /// At least one frame; `None` at the end.
     async fn next_frames(&mut self) -> Option<Vec<Frame>> {
         if self.plan.takes_turns && self.plan.cursor.is_unrestricted() {
+            let backlog = &self.plan.objects.store.backlog;
+            if !backlog.is_empty() {
+                backlog.until_empty().await;
+            }
             FAN_OUT.run(std::future::ready(())).await;
         }
 

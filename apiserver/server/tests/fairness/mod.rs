@@ -39,6 +39,21 @@ async fn a_flood_of_slow_requests_keeps_no_node_from_renewing_its_lease() {
 }
 
 #[tokio::test]
+async fn the_response_to_a_renewal_has_the_clusters_version() {
+    let world = World::new();
+    let admin = world.client(&world.server().await, Some("admin"));
+    let node = admin.as_user("system:node:n1", &["system:nodes"]);
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    node.create(leases, &json!({"metadata": {"name": "n1"}})).await;
+
+    let patch = json!({"spec": {"holderIdentity": "n1"}}).to_string();
+    let renewed = node.send(Method::PATCH, &format!("{leases}/n1"), "application/merge-patch+json", patch.into()).await;
+
+    let reported = renewed.headers()[xebec_api::internal::MINOR_VERSION_HEADER].to_str().expect("digits");
+    assert_eq!(admin.get("/version").await.1["minor"], reported);
+}
+
+#[tokio::test]
 async fn a_stored_flow_schema_takes_effect_once_its_level_exists() {
     let world = World::new();
     let url = world.server().await;
