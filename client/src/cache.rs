@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Api, Resource};
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -330,19 +331,22 @@ impl<K: Cached> Cache<K> {
     }
 
     fn change(&self, key: ObjectKey, new: Option<Arc<K>>, feeds: &[Feed<K>]) {
-        // The caller holds the lock of the feeds, so nothing else changes the object meanwhile.
-        let old = self.get(&key);
-
         let mut store = self.0.store.write();
-        let shared_key =
-            store.objects.get_key_value(&key).map_or_else(|| Arc::new(key.clone()), |(key, _)| Arc::clone(key));
+        let entry = store.objects.entry(Arc::new(key.clone()));
+        let shared_key = Arc::clone(entry.key());
+        let old = match (entry, new.clone()) {
+            (Entry::Occupied(mut entry), Some(object)) => Some(entry.insert(object)),
+            (Entry::Occupied(entry), None) => Some(entry.remove()),
+            (Entry::Vacant(entry), Some(object)) => {
+                entry.insert(object);
+                None
+            }
+            (Entry::Vacant(_), None) => None,
+        };
+
         for index in store.indexes.values_mut() {
             index.update(&shared_key, old.as_deref(), new.as_deref());
         }
-        match &new {
-            Some(object) => store.objects.insert(shared_key, Arc::clone(object)),
-            None => store.objects.remove(&key),
-        };
         if let (None, Some(json)) = (&new, &mut store.json) {
             json.remove(&key);
         }

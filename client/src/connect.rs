@@ -26,8 +26,11 @@ use crate::identity::{FileIdentity, IdentityError, NoIdentity};
 use crate::rate_limit::{Bucket, RateLimit};
 use crate::service_account::ServiceAccountToken;
 
-/// Time between HTTP/2 pings, and how long one may stay unanswered until the connection counts as dead.
+/// How long an HTTP/2 ping may stay unanswered until the connection counts as dead.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The silence after which a ping is sent, in ping timeouts. A node's timeout is the time between its renewals, which so keep
+/// its connection from needing pings.
+const PING_AFTER_TIMEOUTS: f64 = 1.25;
 /// The [ping timeout](Connection::with_ping_timeout) of the scheduler and the controllers. Their server is most often the one of
 /// their own master, and a lost connection can cost them a list of all pods.
 pub const CONTROL_LOOP_PING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -289,7 +292,7 @@ fn http_client(dial: Dial, ping_timeout: Duration) -> Arc<Pool> {
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-        .http2_keep_alive_interval(ping_timeout)
+        .http2_keep_alive_interval(ping_timeout.mul_f64(PING_AFTER_TIMEOUTS))
         .http2_keep_alive_timeout(ping_timeout)
         .build(dial.for_new_pool());
     Pool::new(http)

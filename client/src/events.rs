@@ -21,8 +21,8 @@ use crate::{bulk, failure};
 
 /// Events waiting to be written; beyond it the oldest is dropped and counted.
 pub const PENDING_EVENTS_MAX: usize = 1_000;
-/// Writes in flight: two bulk requests. A repetition waits for the event that it repeats.
-const WRITES_AT_ONCE_MAX: usize = 2 * bulk::wire::WRITES_MAX;
+/// Writes in flight: eight bulk requests. A repetition waits for the event that it repeats.
+const WRITES_AT_ONCE_MAX: usize = 8 * bulk::wire::WRITES_MAX;
 /// The pauses before each retry of a write that met an overloaded or failing API server. They outlast a failover.
 const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(4), Duration::from_secs(15)];
 /// Events remembered for counting repetitions (client-go `maxLruCacheEntries`).
@@ -124,7 +124,8 @@ struct SpamFilter(HashMap<String, Instant>);
 impl SpamFilter {
     fn allows(&mut self, event: &PendingEvent, now: Instant) -> bool {
         let ObjectReference { kind, namespace, name, uid, .. } = &event.regarding;
-        let key = format!("{:?}", (kind, namespace, name, uid, event.kind));
+        let [kind, namespace, name, uid] = [kind, namespace, name, uid].map(|part| part.as_deref().unwrap_or_default());
+        let key = [kind, namespace, name, uid, event.kind.as_str()].join("\0");
         if self.0.len() >= REMEMBERED_EVENTS_MAX && !self.0.contains_key(&key) {
             // The objects with the most events stay, if they are few.
             self.0.retain(|_, full_at| *full_at > now + SPAM_INTERVAL * (SPAM_BURST / 2));

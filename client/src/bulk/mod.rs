@@ -6,4 +6,4 @@ mod write;
 
 pub(crate) use pool::{Pool, ResponseBody};
 pub(crate) use write::send;
-pub use write::write;
+pub use write::{write, write_undecoded};

@@ -50,6 +50,7 @@ pub enum FrameError {
 /// Appends a frame.
 pub fn put_frame(out: &mut BytesMut, head: &impl Serialize, body: &[u8]) {
     let head = serde_json::to_vec(head).expect("a head has only text and numbers");
+    out.reserve(LENGTHS_BYTES + head.len() + body.len());
     for part in [&head[..], body] {
         out.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::header::ACCEPT;
-use http::{HeaderValue, Request};
+use http::{HeaderValue, Request, Response};
 use kube::client::Body;
 use kube::core::Status;
 use serde_json::Value;
@@ -13,18 +13,22 @@ use crate::list_watch::PROTOBUF_OR_JSON;
 
 /// Sends a write, perhaps in a bulk request. Returns the object in protobuf, or else in JSON.
 pub(crate) async fn send(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Bytes> {
+    request.extensions_mut().insert(MayShareRequest);
+    write_undecoded(client, request).await.map(Response::into_body)
+}
+
+/// Sends a write. The response has the object in protobuf, or else in JSON.
+pub async fn write_undecoded(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Response<Bytes>> {
     // In protobuf, the API server responds with the bytes that it has stored.
     request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
-    request.extensions_mut().insert(MayShareRequest);
 
-    let response = client.send(request.map(Body::from)).await?;
-    let code = response.status();
-    let body = response.into_body().collect_bytes().await?;
-    if !code.is_success() {
-        return Err(kube::Error::Api(status_of(&body, code.as_u16()).boxed()));
+    let (head, body) = client.send(request.map(Body::from)).await?.into_parts();
+    let body = body.collect_bytes().await?;
+    if !head.status.is_success() {
+        return Err(kube::Error::Api(status_of(&body, head.status.as_u16()).boxed()));
     }
 
-    Ok(body)
+    Ok(Response::from_parts(head, body))
 }
 
 /// Sends a write, perhaps in a bulk request. The object that it returns may have only its `metadata`.

@@ -90,7 +90,7 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let hollow = flags.hollow.is_some();
-    // A hung master is left after two heartbeats at most, which leaves two more before the Lease ends.
+    // Watches leave a hung master after about two heartbeats, and heartbeats after one.
     let heartbeat_period = node_object::heartbeat_period(flags.node_lease_duration_seconds);
     let connection = identity.connection.with_ping_timeout(heartbeat_period);
     let client = connection.client()?;
@@ -136,7 +136,7 @@ pub(crate) async fn run(
     let objects: Arc<dyn ObjectSource> = if hollow && !flags.hollow_nodes.hollow_watches {
         Arc::new(NoObjects)
     } else {
-        Arc::new(ApiObjects::new(connection.separate().client()?))
+        Arc::new(ApiObjects::with_overflow(client.clone(), connection.separate().client()?))
     };
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
 

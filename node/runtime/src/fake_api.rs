@@ -21,6 +21,8 @@ pub(crate) struct FakeApi {
     pub(crate) forbids_all: bool,
     /// What `/version` reports, to everybody.
     pub(crate) git_version: Option<&'static str>,
+    /// The headers of responses that have an object.
+    pub(crate) headers: http::HeaderMap,
     pub(crate) watches: Vec<mpsc::UnboundedSender<Result<String, Infallible>>>,
 }
 
@@ -70,6 +72,8 @@ impl FakeApi {
             }
             None => (404, json!({"status": "Failure", "reason": "NotFound", "code": 404})),
         };
-        Response::builder().status(code).body(body.to_string().into()).unwrap()
+        let mut response = Response::builder().status(code).body(body.to_string().into()).unwrap();
+        *response.headers_mut() = self.headers.clone();
+        response
     }
 }

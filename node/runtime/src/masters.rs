@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeSet,
+    hash::{BuildHasher as _, RandomState},
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     time::Duration,
@@ -92,13 +93,21 @@ pub(crate) async fn balance(
             listener.try_clone().and_then(TcpListener::from_std).map_err(|error| Error::io("balancer", error))?;
         tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            ended = balancer::serve(handle, backends.iter().copied().collect(), stop.clone()), if !backends.is_empty() => {
+            ended = balancer::serve(handle, shuffled(&backends), stop.clone()), if !backends.is_empty() => {
                 return Ok(ended?);
             }
             next = next_backends(&backends, &servers, own, &mut listed) => backends = next,
         }
         tracing::info!(masters = ?backends, "list of masters changed");
     }
+}
+
+/// Nearly all of a node's requests share its first connection, which must not reach the same master from every node.
+fn shuffled(backends: &Addresses) -> Vec<SocketAddr> {
+    let hasher = RandomState::new();
+    let mut order = Vec::from_iter(backends.iter().copied());
+    order.sort_by_key(|address| hasher.hash_one(address));
+    order
 }
 
 /// Waits until there is a new address, or one has been missing for [`REMOVAL_DELAY`].

@@ -12,7 +12,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use kube::api::Api;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_api::internal::Release;
 use xebec_client::Cache;
@@ -62,8 +62,14 @@ pub async fn run(
     runtime: Arc<dyn Runtime>,
     stop: CancellationToken,
 ) {
-    let updater =
-        NodeUpdater { client, config, nodes, runtime: Reporter::new(runtime), cluster_release: Mutex::new(None) };
+    let updater = NodeUpdater {
+        client,
+        config,
+        nodes,
+        runtime: Reporter::new(runtime),
+        cluster_release: Mutex::new(None),
+        release_reported: Notify::new(),
+    };
     let work = async {
         updater.register().await;
         tokio::join!(updater.keep_status(), updater.keep_lease(), updater.keep_newest_release());
@@ -83,6 +89,8 @@ struct NodeUpdater {
     runtime: Reporter,
     /// `None` until it is read, and if this agent does not know it.
     cluster_release: Mutex<Option<Release>>,
+    /// Notified when the response to a renewal has reported the cluster's version.
+    release_reported: Notify,
 }
 
 impl NodeUpdater {

@@ -25,10 +25,10 @@ pub(crate) struct HedgedClient {
 }
 
 impl HedgedClient {
-    /// It shares no connection with other clients, so that their traffic cannot delay a heartbeat.
+    /// It begins on `connection`, which then needs no pings. If other traffic delays a heartbeat there, it moves to one of its own.
     pub(crate) fn connect(connection: &Connection, hedge_delay: Duration) -> Result<Self, ConnectError> {
         let client = || connection.separate().client();
-        Ok(Self::new([client()?, client()?, client()?], hedge_delay))
+        Ok(Self::new([connection.client()?, client()?, client()?], hedge_delay))
     }
 
     pub(super) fn new(clients: [kube::Client; CONNECTIONS], hedge_delay: Duration) -> Self {

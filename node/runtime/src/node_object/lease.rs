@@ -12,16 +12,37 @@ use k8s_openapi::{
 };
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
-use xebec_client::{failure, internal::with_causes, jitter};
+use xebec_client::{
+    failure,
+    internal::{with_causes, write_undecoded},
+    jitter,
+};
 
 use super::{JITTER, NodeUpdater, RETRY};
 
 /// Namespace of heartbeats.
 const LEASES: &str = "kube-node-lease";
+/// Renewals use only every second tick of the API server: each tick with any costs the store a few log entries.
+const TICK_SECONDS: u64 = 2;
+/// How long before its tick a renewal is sent.
+const TICK_LEAD: Duration = Duration::from_millis(30);
+/// A shorter pause is not aligned: with clocks that differ, the renewal may wait another second at the server.
+const ALIGNED_PAUSE_MIN: Duration = Duration::from_secs(8);
 
 /// The time between two renewals of a Lease that lasts this long.
 pub(crate) fn heartbeat_period(lease_seconds: u32) -> Duration {
     Duration::from_secs(lease_seconds.into()) / 4
+}
+
+/// Extends a pause until just before a tick, for which the API server would hold the renewal anyway (ADR 0112). Those of many
+/// nodes then wake it once.
+fn aligned(pause: Duration, now: Timestamp) -> Duration {
+    if pause < ALIGNED_PAUSE_MIN {
+        return pause;
+    }
+
+    let arrival = now.as_duration().unsigned_abs() + pause + TICK_LEAD;
+    pause + (Duration::from_secs((arrival.as_secs() + 1).next_multiple_of(TICK_SECONDS)) - arrival)
 }
 
 impl NodeUpdater {
@@ -43,7 +64,8 @@ impl NodeUpdater {
             }
 
             failing = outcome.is_err();
-            tokio::time::sleep(jitter(if failing { RETRY.min(period) } else { period }, JITTER)).await;
+            let pause = jitter(if failing { RETRY.min(period) } else { period }, JITTER);
+            tokio::time::sleep(aligned(pause, Timestamp::now())).await;
         }
     }
 
@@ -52,9 +74,11 @@ impl NodeUpdater {
         let now = MicroTime(Timestamp::now());
         let patch = json!({"spec": {"renewTime": now, "holderIdentity": self.config.name,
             "leaseDurationSeconds": self.config.lease_seconds}});
-        match api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+        let leases = kube::core::Request::new(api.resource_url());
+        let request = leases.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch));
+        match write_undecoded(&client, request.map_err(kube::Error::BuildRequest)?).await {
             Err(error) if failure::is_not_found(&error) => {}
-            outcome => return outcome.map(drop),
+            outcome => return outcome.map(|response| self.note_reported_release(response.headers())),
         }
 
         // The Node owns its Lease, so that both are deleted together.
@@ -80,5 +104,18 @@ impl NodeUpdater {
             }),
         };
         api.create(&PostParams::default(), &lease).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_pause_ends_just_before_a_tick() {
+        let now = Timestamp::from_millisecond(100_020).unwrap();
+        for (pause, expected) in [(9_000, 9_950), (9_940, 9_950), (9_960, 11_950), (500, 500)] {
+            assert_eq!(aligned(Duration::from_millis(pause), now), Duration::from_millis(expected));
+        }
     }
 }

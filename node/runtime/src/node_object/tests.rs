@@ -74,6 +74,34 @@ async fn a_node_follows_the_clusters_version_and_restores_its_annotation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_reads_the_version_only_while_its_renewals_do_not_report_it() {
+    let (api, client) = FakeApi::start();
+    let bare = json!({"metadata": {"name": "n"}});
+    let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n";
+    api.lock().objects.extend(["/api/v1/nodes", "/api/v1/nodes/n", lease].map(|path| (path.into(), bare.clone())));
+    api.lock().objects.insert("/version".into(), json!({"minor": Release::OLDEST.minor().to_string()}));
+    api.lock().headers.insert(xebec_api::internal::MINOR_VERSION_HEADER, Release::NEWEST.minor().into());
+
+    let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(bare).unwrap()]);
+    let runtime = Arc::new(HollowRuntime::default());
+    let mut running = Box::pin(run(config(), hedged(&client, &client), nodes, runtime, CancellationToken::new()));
+    let mut versions_written = async || {
+        assert!(tokio::time::timeout(VERSION_PERIOD * 2, &mut running).await.is_err());
+        let patches = std::mem::take(&mut api.lock().patches);
+        let written = patches.iter().filter_map(|patch| patch.pointer("/status/nodeInfo/kubeletVersion").cloned());
+        let mut versions = Vec::from_iter(written);
+        versions.dedup();
+        versions
+    };
+
+    assert_eq!(versions_written().await.last(), Some(&json!(Release::NEWEST.version())));
+    assert_eq!(versions_written().await, [json!(Release::NEWEST.version())]);
+
+    api.lock().headers.clear();
+    assert_eq!(versions_written().await.last(), Some(&json!(Release::OLDEST.version())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deleted_node_is_not_registered_again() {
     // The creation succeeds, and every later request finds no Node.
     let (api, client) = FakeApi::start();

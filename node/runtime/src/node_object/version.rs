@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use xebec_api::internal::{NEWEST_RELEASE_ANNOTATION, Release};
+use xebec_api::internal::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release};
 use xebec_client::{ObjectKey, internal::with_causes, jitter};
 use xebec_node_core::internal::declared_features;
 
@@ -56,7 +56,15 @@ impl NodeUpdater {
                     VERSION_RETRY
                 }
             };
-            tokio::time::sleep(jitter(pause, JITTER)).await;
+            while tokio::time::timeout(jitter(pause, JITTER), self.release_reported.notified()).await.is_ok() {}
+        }
+    }
+
+    /// Takes the cluster's version from the response to a renewal, which saves the next read. Older and stock servers send none.
+    pub(super) fn note_reported_release(&self, headers: &http::HeaderMap) {
+        if let Some(minor) = headers.get(MINOR_VERSION_HEADER).and_then(|minor| minor.to_str().ok()?.parse().ok()) {
+            *self.cluster_release.lock() = Release::of_minor(minor);
+            self.release_reported.notify_one();
         }
     }
 

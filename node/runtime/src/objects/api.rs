@@ -73,9 +73,15 @@ pub(super) async fn bounded<T>(
 impl ApiObjects {
     /// Reads through `client`, which should have a connection of its own: each object in use takes one of its streams.
     pub fn new(client: kube::Client) -> Self {
+        Self::with_overflow(client.clone(), client)
+    }
+
+    /// Reads through `client`. Its master has sent the pod, and so authorizes the pod's objects sooner than another would. Watches
+    /// that would take too many of its streams use `overflow`.
+    pub(crate) fn with_overflow(client: kube::Client, overflow: kube::Client) -> Self {
         Self {
-            config_maps: Watches::new(client.clone()),
-            secrets: Watches::new(client.clone()),
+            config_maps: Watches::new(client.clone(), overflow.clone()),
+            secrets: Watches::new(client.clone(), overflow),
             client,
             pods: Mutex::default(),
         }

@@ -15,8 +15,10 @@ use super::{
 };
 use crate::cluster_ca;
 
-/// Watches of one kind. Those of both kinds leave streams of their connection for requests. Further objects are read at each use.
+/// Watches of one kind. Those of both kinds fit into the streams of one connection. Further objects are read at each use.
 const WATCHES_MAX: usize = 450;
+/// Watches of one kind on the agent's own connection, for which a server or a proxy may allow only 100 streams.
+const SHARED_WATCHES_MAX: usize = 24;
 /// Time for a read that has a cached copy to fall back on.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,12 +37,14 @@ struct Watch<K> {
 
 pub(super) struct Watches<K> {
     client: kube::Client,
+    /// Has another connection, which is dialed when it is first used.
+    overflow: kube::Client,
     by_key: Mutex<HashMap<ObjectKey, Arc<Watch<K>>>>,
 }
 
 impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
-    pub(super) fn new(client: kube::Client) -> Self {
-        Self { client, by_key: Mutex::default() }
+    pub(super) fn new(client: kube::Client, overflow: kube::Client) -> Self {
+        Self { client, overflow, by_key: Mutex::default() }
     }
 
     /// The object, if it exists. A pod's first read goes to the API server, so that it sees every write that preceded the pod,
@@ -88,14 +92,15 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
             return None;
         }
 
-        let watch = by_key.entry(key.clone()).or_insert_with(|| Arc::new(self.start(key)));
+        let client = if by_key.len() < SHARED_WATCHES_MAX { &self.client } else { &self.overflow };
+        let watch = by_key.entry(key.clone()).or_insert_with(|| Arc::new(Self::start(client, key)));
         watch.readers.lock().entry(pod_uid.to_owned()).or_insert(Reader { changes, trusts_cache: is_new });
         Some(watch.clone())
     }
 
-    fn start(&self, key: &ObjectKey) -> Watch<K> {
+    fn start(client: &kube::Client, key: &ObjectKey) -> Watch<K> {
         let stop = CancellationToken::new();
-        let api = Api::<K>::namespaced(self.client.clone(), &key.namespace);
+        let api = Api::<K>::namespaced(client.clone(), &key.namespace);
         let cache = Cache::builder(api).fields(&format!("metadata.name={}", key.name)).start(stop.clone());
 
         let watch = Watch { cache, readers: Arc::default(), _stop: stop.drop_guard() };
@@ -115,5 +120,28 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
             readers.remove(pod_uid);
             !readers.is_empty()
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::ConfigMap;
+
+    use super::*;
+    use crate::fake_api::FakeApi;
+
+    #[tokio::test]
+    async fn only_the_first_watches_share_the_agents_connection() {
+        let (shared, client) = FakeApi::start();
+        let (separate, overflow) = FakeApi::start();
+        let watches = Watches::<ConfigMap>::new(client, overflow);
+
+        for number in 0..=SHARED_WATCHES_MAX {
+            watches.get(&ObjectKey::new("d", number.to_string()), "pod", watch::Sender::default()).await.unwrap();
+        }
+        while shared.lock().watches.len() + separate.lock().watches.len() <= SHARED_WATCHES_MAX {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(separate.lock().watches.len(), 1);
     }
 }
