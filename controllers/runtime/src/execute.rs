@@ -4,6 +4,7 @@ use futures::{StreamExt, stream};
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 use xebec_client::{
     EventType, ObjectKey, Recorder, failure,
     internal::{bulk_wire, server_message},
@@ -19,6 +20,8 @@ use crate::{
 
 /// Writes of one key in flight at once: a full bulk request.
 const WRITES_AT_ONCE_MAX: usize = bulk_wire::WRITES_MAX;
+/// Writes of one controller in flight at once. By default the API server queues 300 requests of a flow, and rejects more.
+const CONTROLLER_WRITES_AT_ONCE_MAX: usize = 6 * WRITES_AT_ONCE_MAX;
 /// Upstream's writes under its own name, which GitOps tools are told to ignore.
 const AGGREGATION_CONTROLLER: &str = "clusterrole-aggregation-controller";
 /// Life of a ServiceAccount token in a Secret, seconds: such tokens are meant to last as long as the Secret.
@@ -80,6 +83,7 @@ pub(crate) struct Executor {
     field_manager: Option<&'static str>,
     recorder: Recorder,
     authority: Option<Arc<Authority>>,
+    writes: Arc<Semaphore>,
 }
 
 /// What came of a list of actions.
@@ -133,6 +137,7 @@ impl Executor {
             field_manager: (controller == AGGREGATION_CONTROLLER).then_some(AGGREGATION_CONTROLLER),
             recorder,
             authority,
+            writes: Arc::new(Semaphore::new(CONTROLLER_WRITES_AT_ONCE_MAX)),
         })
     }
 
@@ -308,6 +313,7 @@ impl Executor {
         // The deletion of a collection responds with all its objects.
         let writes_one_object = request.method() == Method::POST || (request.method() != Method::GET && name.is_some());
         if writes_one_object {
+            let _permit = self.writes.acquire().await;
             xebec_client::internal::write(client, request).await
         } else {
             client.request(request).await

@@ -81,7 +81,7 @@ pub(crate) fn by_controller<K: Object>(object: &K) -> Vec<String> {
 
 /// The values of the [`LABEL`] index for these labels.
 pub(crate) fn label_keys(namespace: &str, labels: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = String> {
-    labels.into_iter().flatten().map(move |(key, value)| format!("{namespace}/{key}={value}"))
+    labels.into_iter().flatten().map(move |(key, value)| [namespace, "/", key, "=", value].concat())
 }
 
 pub(crate) fn by_label(pod: &CachedPod) -> Vec<String> {

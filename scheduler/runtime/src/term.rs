@@ -23,8 +23,8 @@ use crate::metrics::Metrics;
 use crate::state::{Retry, State};
 
 const COMPONENT: &str = "scheduler";
-/// Bindings and status writes in flight at a time.
-const WRITES_MAX: usize = 64;
+/// Bindings and status writes in flight at a time. With their Events they fit into the seats and queues of one flow.
+const WRITES_MAX: usize = 128;
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
