@@ -98,7 +98,6 @@ async fn a_controller_is_not_woken_by_what_it_does_not_read() {
 
         let cost = case.when(started.clone()).ignores_it().run(4).await;
 
-        let by_the_cache_itself = 1;
-        assert_eq!(cost.cache_reads, by_the_cache_itself + node_reads, "{controller}");
+        assert_eq!(cost.cache_reads, node_reads, "{controller}");
     }
 }
