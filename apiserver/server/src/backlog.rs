@@ -73,7 +73,7 @@ impl Drop for Turn<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::{Instant, advance};
 
     async fn time_until_empty(backlog: &Backlog) -> Duration {
         let begun = Instant::now();
@@ -93,7 +93,7 @@ mod tests {
 
         let cancelled = backlog.enter();
         let cancel = async move {
-            sleep(WAIT_MAX / 5).await;
+            advance(WAIT_MAX / 5).await;
             drop(cancelled);
         };
         assert_eq!(tokio::join!(time_until_empty(&backlog), cancel).0, WAIT_MAX / 5);
