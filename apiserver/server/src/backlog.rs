@@ -43,6 +43,8 @@ impl Backlog {
                 turn_ended.await;
             }
         };
+
+        // Expiry is no failure: the caller goes on with what has gathered.
         tokio::time::timeout(WAIT_MAX, emptied).await.unwrap_or_default();
     }
 

@@ -88,7 +88,9 @@ pub(crate) fn without_managed_fields_reusing(
     let mut copy = Map::new();
     for (key, value) in map.iter().filter(|(key, _)| !is_left_out(key)) {
         let mut other = similar.get_mut(key).map(Value::take).unwrap_or_default();
-        if let Some(metadata) = value.as_object().filter(|_| key == PATH[0]) {
+        if key == PATH[0]
+            && let Some(metadata) = value.as_object()
+        {
             let mut kept = if let Value::Object(kept) = other { kept } else { Map::new() };
             kept.retain(|key, value| key != PATH[1] && metadata.get(key) == Some(value));
             for (key, value) in metadata.iter().rev() {
