@@ -26,8 +26,10 @@ fn main() {
     let commit = env::var("XEBEC_COMMIT").ok().or_else(commit_of_checkout);
     println!("cargo::rustc-env=BUILT_COMMIT={}", commit.as_deref().unwrap_or("unknown commit"));
 
-    // GNU ld, the linker on arm64, takes from an archive only what is needed so far, and LZ4's comes before a prebuilt RocksDB.
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
+        // GNU ld, the linker on arm64, takes from an archive only what is needed so far, and LZ4's comes before a prebuilt RocksDB.
         println!("cargo::rustc-link-arg-bins=-Wl,--undefined=LZ4_createStream,--undefined=LZ4_createStreamHC");
+        // Full RELRO, which .cargo/config.toml keeps rustc from asking for.
+        println!("cargo::rustc-link-arg-bins=-Wl,-z,relro,-z,now");
     }
 }

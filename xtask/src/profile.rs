@@ -106,7 +106,8 @@ pub fn options() -> Result<Vec<String>> {
 
     let counts = shared_copy(&root().join(PGO_PROFILE))?;
     let flags = rustflags(format!("-Cprofile-use={}", counts.display()), &WITH_PROFILE);
-    Ok(vec!["--config".to_owned(), format!("build.rustflags={}", serde_json::to_string(&flags)?)])
+    // Cargo adds these to the target's flags in .cargo/config.toml, beside which it would ignore `build.rustflags`.
+    Ok(vec!["--config".to_owned(), format!("target.'cfg(all())'.rustflags={}", serde_json::to_string(&flags)?)])
 }
 
 fn rustflags(first: String, of_llvm: &[&str]) -> Vec<String> {
