@@ -16,6 +16,12 @@ pub mod external_jwt {
     include!(concat!(env!("OUT_DIR"), "/internal/v1.rs"));
 }
 
+/// The stream of Raft heartbeats, from `internal/heartbeat.proto`.
+pub mod heartbeat {
+    #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]
+    include!(concat!(env!("OUT_DIR"), "/internal/xebec.heartbeat.v1.rs"));
+}
+
 /// OpenTelemetry's export of traces, from `internal/otlp.proto`.
 pub mod otlp {
     #![allow(clippy::all, clippy::unwrap_used, missing_docs, rustdoc::all)]

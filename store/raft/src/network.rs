@@ -28,9 +28,12 @@ use openraft::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 use xebec_failpoints::internal::AvailabilityBug;
-use xebec_proto::xebec::peer::v1::{Frame, raft_client::RaftClient};
+use xebec_proto::{
+    internal::heartbeat::Heartbeat,
+    xebec::peer::v1::{Frame, raft_client::RaftClient},
+};
 
 use crate::{
     metrics::traffic::PeerCounts,
@@ -42,7 +45,7 @@ use crate::{
     timing::ElectionTimer,
     transport::{
         channel::PeerChannel,
-        heartbeat_headers::{FollowerHeaders, LeaderHeaders},
+        heartbeats::{HeartbeatSender, micros},
         peers::{Peers, Purpose},
     },
     types::{AppendResult, MemberId, MemberNode, TypeConfig, Vote, position},
@@ -93,6 +96,7 @@ pub(crate) struct PeerClient {
     node: MemberNode,
     purpose: Purpose,
     counts: Arc<PeerCounts>,
+    heartbeats: HeartbeatSender,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -125,6 +129,7 @@ impl Network {
             node: node.clone(),
             purpose,
             counts: self.peers.traffic().with(to),
+            heartbeats: HeartbeatSender::default(),
         }
     }
 }
@@ -148,33 +153,32 @@ impl PeerClient {
     }
 
     /// Sends a heartbeat, and waits for its response however late it is.
-    async fn heartbeat(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Rpc<HeartbeatResponse> {
-        let mut client = self.client()?;
-        let mut request = Request::new(self.request(rpc)?);
-        let lacks_quorum = self.leader_contact.lacks_quorum() && !AvailabilityBug::LeaderBlocksVotes.is_enabled();
-        let quorum_sync = self.leader_contact.quorum_sync();
-        LeaderHeaders { election_timeout: self.timer.measured(), quorum_sync, lacks_quorum }
-            .write(request.metadata_mut());
+    async fn heartbeat(&mut self, rpc: &AppendEntriesRequest<TypeConfig>) -> Rpc<HeartbeatResponse> {
+        let heartbeat = Heartbeat {
+            body: self.request(rpc)?.body,
+            election_timeout_micros: micros(self.timer.measured()),
+            quorum_sync_micros: micros(self.leader_contact.quorum_sync()),
+            lacks_quorum: self.leader_contact.lacks_quorum() && !AvailabilityBug::LeaderBlocksVotes.is_enabled(),
+        };
 
-        let mut response = pin!(within(&self.timer, async {
-            let response = client.heartbeat(request).await;
-            if let Ok(response) = &response {
-                self.counts.set_sync_time(FollowerHeaders::read(response.metadata()).sync);
+        let sent = self.heartbeats.send(&self.peers, self.to, &self.node, heartbeat);
+        let mut ack = pin!(within(&self.timer, async { sent.await.map_err(|status| failure(&status)) }));
+        let ack = loop {
+            match timeout(self.timer.timeout() / MISSED_HEARTBEAT_PART, &mut ack).await {
+                Ok(ack) => break ack?,
+                Err(late) => heartbeat_failed(self.to, &self.counts, &late),
             }
-            self.reply(response)
-        }));
-        loop {
-            match timeout(self.timer.timeout() / MISSED_HEARTBEAT_PART, &mut response).await {
-                Ok(response) => return response,
-                Err(late) => self.heartbeat_failed(&late),
-            }
-        }
+        };
+
+        self.counts.received(ack.body.len());
+        self.counts.set_sync_time(Duration::from_micros(ack.sync_micros));
+        wire::decode(&ack.body).map_err(|error| NetworkError::new(&error).into())
     }
+}
 
-    fn heartbeat_failed(&self, error: &dyn std::error::Error) {
-        if self.counts.heartbeat_failed() {
-            tracing::warn!(member = format!("{:x}", self.to), %error, "peer became inactive");
-        }
+fn heartbeat_failed(to: MemberId, counts: &PeerCounts, error: &dyn std::error::Error) {
+    if counts.heartbeat_failed() {
+        tracing::warn!(member = format!("{to:x}"), %error, "peer became inactive");
     }
 }
 
@@ -295,7 +299,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn append_entries(&mut self, rpc: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Rpc<Appended> {
         self.peers.tell_commit(rpc.leader_commit.as_ref());
         let begun = Instant::now();
-        let response = self.heartbeat(&rpc).await.inspect_err(|error| self.heartbeat_failed(error))?;
+        let response =
+            self.heartbeat(&rpc).await.inspect_err(|error| heartbeat_failed(self.to, &self.counts, error))?;
 
         let unexpected = || failure(&Status::internal("the response does not match the heartbeat"));
         let result = response.into_result(rpc.prev_log_id).ok_or_else(unexpected)?;

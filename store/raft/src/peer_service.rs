@@ -1,7 +1,7 @@
 //! The server side of the peer protocol: the gRPC services on a member's peer port.
 //!
-//! `Raft` carries replication, heartbeats, votes, snapshots and the multiplexed requests of `peer_rpc`. `Leader`
-//! carries leader transfers and membership changes. Both check the caller's headers first; the bootstrap service is
+//! `Raft` carries replication, votes, snapshots and the multiplexed requests of `peer_rpc`. `Leader` carries leader
+//! transfers and membership changes. Both, and `Heartbeats`, check the caller's headers first; the bootstrap service is
 //! mounted without that check.
 //!
 //! - FAILED_PRECONDITION means "no effect, retry elsewhere". It must never be returned for a proposal that was queued
@@ -18,14 +18,20 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap, service::interceptor::InterceptedService};
 use xebec_failpoints::{Failpoint, is_enabled};
-use xebec_proto::xebec::peer::v1::{
-    Answer, Frame, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest, LeaseRenewResponse,
-    MoveLeaderRequest, MoveLeaderResponse, ProposeRequest, ProposeResponse, Question, ReadIndexRequest,
-    ReadIndexResponse, SnapshotPart, TermResponse, answer,
-    leader_server::{Leader, LeaderServer},
-    question,
-    raft_server::{Raft, RaftServer},
-    roster_server::RosterServer,
+use xebec_proto::{
+    internal::heartbeat::{
+        Heartbeat, HeartbeatAck,
+        heartbeats_server::{Heartbeats, HeartbeatsServer},
+    },
+    xebec::peer::v1::{
+        Answer, Frame, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest, LeaseRenewResponse,
+        MoveLeaderRequest, MoveLeaderResponse, ProposeRequest, ProposeResponse, Question, ReadIndexRequest,
+        ReadIndexResponse, SnapshotPart, TermResponse, answer,
+        leader_server::{Leader, LeaderServer},
+        question,
+        raft_server::{Raft, RaftServer},
+        roster_server::RosterServer,
+    },
 };
 use xebec_store_core::{Command, LeaseId, LogPosition};
 
@@ -41,7 +47,7 @@ use crate::{
     storage::{disk_space::SNAPSHOT_WAIT_MAX, log_store::wait_for_space},
     transport::{
         channel::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
-        heartbeat_headers::{FollowerHeaders, LeaderHeaders},
+        heartbeats::micros,
         peer_rpc::{REQUESTS_IN_FLIGHT_MAX, refusal},
     },
     types::{AppendResult, MemberId, TypeConfig, log_id},
@@ -77,7 +83,10 @@ impl PeerService {
         };
         let raft = RaftServer::new(Self(member.0.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let leader = LeaderServer::new(Self(member.0.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let heartbeats = HeartbeatsServer::new(Self(member.0.clone()));
+
         tonic::service::Routes::new(InterceptedService::new(raft, check.clone()))
+            .add_service(InterceptedService::new(heartbeats, check.clone()))
             .add_service(InterceptedService::new(leader, check))
             .add_service(RosterServer::new(BootstrapService(member.0.bootstrap.clone())))
     }
@@ -176,30 +185,11 @@ impl Raft for PeerService {
         Ok(Response::new(Box::pin(answers.buffer_unordered(REQUESTS_IN_FLIGHT_MAX))))
     }
 
+    /// From a leader of release 0.3.
     async fn heartbeat(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let node = &self.0.node;
         self.counts(request.metadata()).received(request.get_ref().body.len());
-        let headers = LeaderHeaders::read(request.metadata());
-        let request: AppendEntriesRequest<TypeConfig> = read(request.get_ref())?;
-        node.leader_contact().note_heartbeat(&request.vote, headers.lacks_quorum);
-
-        let result = node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
-        let response = HeartbeatResponse::from(result);
-        match response {
-            HeartbeatResponse::Success => {
-                node.timer().set_announced(headers.election_timeout);
-                node.leader_contact().set_quorum_sync(headers.quorum_sync);
-            }
-            // A heartbeat names only an entry that this member has synced.
-            HeartbeatResponse::Conflict => tracing::error!(
-                "this member has lost log entries that it acknowledged, as after a return to an older disk image; catching up"
-            ),
-            HeartbeatResponse::PartialSuccess(_) | HeartbeatResponse::HigherVote(_) => {}
-        }
-
-        let mut response = write(&response)?;
-        FollowerHeaders { sync: node.sync_time() }.write(response.metadata_mut());
-        Ok(response)
+        let ack = self.acknowledge(Heartbeat { body: request.into_inner().body, ..Heartbeat::default() }).await?;
+        Ok(Response::new(Frame { format: u32::from(wire::FORMAT), body: ack.body }))
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -248,6 +238,60 @@ impl Raft for PeerService {
     }
 }
 
+#[tonic::async_trait]
+impl Heartbeats for PeerService {
+    type ExchangeStream = Pin<Box<dyn Stream<Item = Result<HeartbeatAck, Status>> + Send>>;
+
+    async fn exchange(&self, request: Request<Streaming<Heartbeat>>) -> Result<Response<Self::ExchangeStream>, Status> {
+        let service = self.clone();
+        let from = id_in(request.metadata(), FROM_KEY).unwrap_or(0);
+        let counts = self.counts(request.metadata());
+
+        let acks = request.into_inner().and_then(move |heartbeat| {
+            counts.received(heartbeat.body.len());
+            let service = service.clone();
+            async move {
+                service.check_not_removed(from)?;
+                service.acknowledge(heartbeat).await
+            }
+        });
+        Ok(Response::new(Box::pin(acks)))
+    }
+}
+
+impl PeerService {
+    async fn acknowledge(&self, heartbeat: Heartbeat) -> Result<HeartbeatAck, Status> {
+        let node = &self.0.node;
+        let request: AppendEntriesRequest<TypeConfig> =
+            wire::decode(&heartbeat.body).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        node.leader_contact().note_heartbeat(&request.vote, heartbeat.lacks_quorum);
+
+        let result = node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
+        let response = HeartbeatResponse::from(result);
+        match response {
+            HeartbeatResponse::Success => {
+                node.timer().set_announced(Duration::from_micros(heartbeat.election_timeout_micros));
+                node.leader_contact().set_quorum_sync(Duration::from_micros(heartbeat.quorum_sync_micros));
+            }
+            // A heartbeat names only an entry that this member has synced.
+            HeartbeatResponse::Conflict => tracing::error!(
+                "this member has lost log entries that it acknowledged, as after a return to an older disk image; catching up"
+            ),
+            HeartbeatResponse::PartialSuccess(_) | HeartbeatResponse::HigherVote(_) => {}
+        }
+
+        Ok(HeartbeatAck { body: write(&response)?.into_inner().body, sync_micros: micros(node.sync_time()) })
+    }
+
+    /// A stream outlasts the check of its headers. The peer's next one is rejected with the reason.
+    fn check_not_removed(&self, from: MemberId) -> Result<(), Status> {
+        if self.0.node.cluster_members().is_removed(from) {
+            return Err(Status::unavailable("the calling member was removed"));
+        }
+        Ok(())
+    }
+}
+
 /// Maps failures to statuses for peers. FailedPrecondition means "no effect, retry elsewhere".
 fn status(failure: RequestFailure) -> Status {
     let text = failure.to_string();
@@ -282,10 +326,7 @@ fn not_leader() -> Status {
 impl PeerService {
     /// Serves a request of member `from`. An error closes the stream, with all other requests on it.
     async fn answer(&self, from: MemberId, question: Question) -> Result<Answer, Status> {
-        if self.0.node.cluster_members().is_removed(from) {
-            // The peer's next stream is rejected with the reason.
-            return Err(Status::unavailable("the calling member was removed"));
-        }
+        self.check_not_removed(from)?;
 
         let about = match question.about {
             Some(question::About::Term(_)) => {

@@ -31,8 +31,8 @@ use crate::{
 /// Concurrent DNS lookups per peer URL, so that a hung one blocks no others. Lookups use the blocking threads of Raft's
 /// runtime, which commits also need.
 const LOOKUPS_PER_URL_MAX: usize = 1;
-/// Silence after which a peer connection is sent a ping.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Silence after which a peer connection is sent a ping. An idle Kubernetes cluster writes every 2 s.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(2_500);
 /// HTTP/2 window of peer connections, in bytes.
 const WINDOW_BYTES: u32 = 8 << 20;
 

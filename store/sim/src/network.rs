@@ -44,7 +44,7 @@ pub type HostId = usize;
 /// A partition this long breaks the connections across it, as keep-alive probes would.
 const SILENCE_MICROS_MAX: u64 = 2_000_000;
 /// Paths whose calls are streams.
-const STREAMS: [&str; 5] = ["/Append", "/Ask", "/InstallSnapshot", "/Watch", "/LeaseKeepAlive"];
+const STREAMS: [&str; 6] = ["/Append", "/Ask", "/Exchange", "/InstallSnapshot", "/Watch", "/LeaseKeepAlive"];
 
 /// Which of a host's ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -107,9 +107,14 @@ impl Peers {
         self.commit_told.fetch_max(committed.map_or(0, |id| id.index), Ordering::SeqCst);
     }
 
+    /// The applied membership.
+    pub fn members(&self) -> Arc<ClusterMembers> {
+        self.members_watch.borrow().clone()
+    }
+
     /// A channel to a peer, at its address in the applied membership or else at `node`.
-    fn channel(&self, to: MemberId, node: &MemberNode, purpose: Purpose) -> Result<PeerChannel, String> {
-        let cluster_members = self.members_watch.borrow().clone();
+    pub fn channel(&self, to: MemberId, node: &MemberNode, purpose: Purpose) -> Result<PeerChannel, String> {
+        let cluster_members = self.members();
         let node = cluster_members.node(to).unwrap_or(node);
         let mut channels = self.channels.lock();
         let channel = match channels.get(&(to, purpose)) {

@@ -17,8 +17,11 @@ fn repetition(path: &str, payload: &Payload) -> Option<(String, Bytes)> {
         Payload::Open { whole: Some(whole), .. } if REPEATABLE.iter().any(|name| path.ends_with(name)) => {
             Some((path.to_owned(), whole.clone()))
         }
-        // A stream has no duplicates, but an earlier stream may still deliver what a later one already has. A heartbeat
-        // is the same message as a unary call, and may carry entries.
+        // A stream has no duplicates, but an earlier stream may still deliver what a later one already has.
+        Payload::RequestPiece(Piece::Frame(frame)) if path.ends_with("Heartbeats/Exchange") => {
+            Some((path.to_owned(), frame.data_ref()?.clone()))
+        }
+        // `Raft.Heartbeat` takes the same message as a unary call, and it may carry entries.
         Payload::RequestPiece(Piece::Frame(frame)) => {
             Some((format!("{}/Heartbeat", path.strip_suffix("/Append")?), frame.data_ref()?.clone()))
         }
