@@ -3,7 +3,7 @@ use crate::txn::{Evaluated, Evaluation, accepted};
 use crate::{
     Alarm, AlarmKind, AlarmResponse, ClusterTime, Command, CompactResponse, Event, Lease, LeaseCheckpoint,
     LeaseDeadline, LeaseGrant, LeaseGrantResponse, LeaseRevoke, LeaseRevokeResponse, Overlay, ReadView, RequestError,
-    Response, Revision, ViewError, Write, validate,
+    Response, Revision, ViewError, Write, recent_reads::RecentReads, validate,
 };
 
 /// Commands whose keys are [prefetched](ReadView::prefetch) together. The data must stay in the CPU cache until it is
@@ -45,7 +45,8 @@ pub fn apply_all<'c>(
     view: &dyn ReadView,
     commands: impl IntoIterator<Item = &'c Command>,
 ) -> Result<Vec<Applied>, ViewError> {
-    let mut overlay = Overlay::new(view);
+    let recent_reads = RecentReads::default();
+    let mut overlay = Overlay::with_recent_reads(view, &recent_reads);
     let commands: Vec<&Command> = commands.into_iter().collect();
     let mut all = Vec::with_capacity(commands.len());
     for commands in commands.chunks(PREFETCHED_COMMANDS_MAX) {

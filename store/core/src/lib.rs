@@ -29,6 +29,7 @@ mod nesting;
 mod overlay;
 mod position;
 mod range;
+mod recent_reads;
 mod response;
 mod spans;
 mod txn;

@@ -4,7 +4,10 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use crate::auth::AuthState;
-use crate::{Alarm, ClusterTime, KeyRange, KeyValue, Lease, LeaseId, ReadView, Revision, ViewError, Visit, Write};
+use crate::{
+    Alarm, ClusterTime, KeyRange, KeyValue, Lease, LeaseId, ReadView, Revision, ViewError, Visit, Write,
+    recent_reads::RecentReads,
+};
 
 /// Uncommitted writes on top of a view, so that later operations see earlier ones within a transaction or a commit
 /// batch.
@@ -21,6 +24,7 @@ pub struct Overlay<'v> {
     alarms: Option<BTreeSet<Alarm>>,
     records: BTreeMap<String, Option<Bytes>>,
     auth: Option<AuthState>,
+    recent_reads: Option<&'v RecentReads>,
 }
 
 impl<'v> Overlay<'v> {
@@ -37,7 +41,13 @@ impl<'v> Overlay<'v> {
             alarms: None,
             records: BTreeMap::new(),
             auth: None,
+            recent_reads: None,
         }
+    }
+
+    /// An empty overlay that reads the base's current versions through `recent_reads`.
+    pub(crate) fn with_recent_reads(base: &'v dyn ReadView, recent_reads: &'v RecentReads) -> Overlay<'v> {
+        Overlay { recent_reads: Some(recent_reads), ..Overlay::new(base) }
     }
 
     /// Applies one write.
@@ -119,9 +129,13 @@ impl ReadView for Overlay<'_> {
     }
 
     fn get(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, ViewError> {
-        match self.keys.get(key).and_then(|versions| version_at(versions, at)) {
-            Some(version) => Ok(version.cloned()),
-            None => self.base.get(key, self.base_revision(at)),
+        if let Some(version) = self.keys.get(key).and_then(|versions| version_at(versions, at)) {
+            return Ok(version.cloned());
+        }
+
+        match self.recent_reads {
+            Some(recent_reads) if at >= self.base.current_revision() => recent_reads.get(self.base, key),
+            _ => self.base.get(key, self.base_revision(at)),
         }
     }
 

@@ -1,7 +1,6 @@
 //! Non-blocking reads from memory. They cover most of a cluster's steady-state writes.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -20,14 +19,12 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 pub struct CacheOnlyView<'v> {
     view: &'v View,
     read_bytes: Cell<usize>,
-    /// Keys that were not found, which takes a look into every table. An API server's creates all compare the same absent key.
-    absent: RefCell<BTreeSet<Vec<u8>>>,
 }
 
 impl View {
     /// A non-blocking version of this view.
     pub fn cache_only(&self) -> CacheOnlyView<'_> {
-        CacheOnlyView { view: self, read_bytes: Cell::new(0), absent: RefCell::default() }
+        CacheOnlyView { view: self, read_bytes: Cell::new(0) }
     }
 }
 
@@ -53,9 +50,6 @@ impl CacheOnlyView<'_> {
         if let Some(kv) = self.view.database().value_cache().get(key, self.current_revision()) {
             return Ok(Some(kv));
         }
-        if self.absent.borrow().contains(key) {
-            return Ok(None);
-        }
 
         let parse = |found: &[u8]| {
             let current = encoding::parse_current(found)?;
@@ -67,11 +61,7 @@ impl CacheOnlyView<'_> {
             Some(Some(kv)) => Ok(Some(kv)),
             // The value is stored in `by_revision`.
             Some(None) => Err(DiskError::WouldWait),
-            None => {
-                self.read_bytes.set(self.read_bytes.get() + key.len());
-                self.absent.borrow_mut().insert(key.to_vec());
-                Ok(None)
-            }
+            None => Ok(None),
         }
     }
 }
