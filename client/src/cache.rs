@@ -16,8 +16,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -69,17 +69,32 @@ struct Store<K> {
     json: Option<HashMap<ObjectKey, Arc<str>>>,
 }
 
+type KeysByValue = HashMap<String, BTreeSet<Arc<ObjectKey>>>;
+
 struct Index<K> {
     values_of: IndexFn<K>,
-    keys: HashMap<String, BTreeSet<Arc<ObjectKey>>>,
+    /// Built at the first lookup. A standby makes none until it leads.
+    keys: OnceLock<KeysByValue>,
+}
+
+impl<K> Store<K> {
+    fn index(&self, name: &str) -> Option<&KeysByValue> {
+        let index = self.indexes.get(name)?;
+        Some(index.keys.get_or_init(|| {
+            let mut keys = KeysByValue::new();
+            for (key, object) in &self.objects {
+                reindex(&mut keys, key, None, Some(isolated(key, &|| (index.values_of)(object))));
+            }
+            keys
+        }))
+    }
 }
 
 impl<K> Index<K> {
     fn update(&mut self, key: &Arc<ObjectKey>, old: Option<&K>, new: Option<&K>) {
+        let Some(keys) = self.keys.get_mut() else { return };
         let values = |object: &K| isolated(key, &|| (self.values_of)(object));
-        let old = old.map(values);
-        let new = new.map(values);
-        reindex(&mut self.keys, key, old, new);
+        reindex(keys, key, old.map(values), new.map(values));
     }
 }
 
@@ -113,13 +128,7 @@ impl<K: Cached> Cache<K> {
 
     /// [`CacheBuilder::index`] for a cache that runs already.
     pub fn add_index(&self, name: &'static str, values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static) {
-        let mut index = Index { values_of: Box::new(values), keys: HashMap::new() };
-
-        let mut store = self.0.store.write();
-        for (key, object) in &store.objects {
-            index.update(key, None, Some(object));
-        }
-        store.indexes.insert(name, index);
+        self.0.store.write().indexes.insert(name, Index { values_of: Box::new(values), keys: OnceLock::new() });
     }
 
     /// The object of this key.
@@ -181,7 +190,7 @@ impl<K: Cached> Cache<K> {
     /// The objects an index holds under `value`, ordered by key. Empty for an index that was not declared.
     pub fn indexed(&self, index: &'static str, value: &str) -> Vec<Arc<K>> {
         self.read(|store| {
-            let keys = store.indexes.get(index).and_then(|index| index.keys.get(value));
+            let keys = store.index(index).and_then(|index| index.get(value));
             keys.into_iter().flatten().filter_map(|key| store.objects.get(key).cloned()).collect()
         })
     }
@@ -190,7 +199,7 @@ impl<K: Cached> Cache<K> {
     #[doc(hidden)]
     pub fn intersection(&self, terms: &[(&'static str, String)]) -> Vec<Arc<K>> {
         self.read(|store| {
-            let sets = terms.iter().map(|(index, value)| store.indexes.get(index)?.keys.get(value));
+            let sets = terms.iter().map(|(index, value)| store.index(index)?.get(value));
             let sets: Vec<_> = sets.collect::<Option<_>>().unwrap_or_default();
             let Some(rarest) = sets.iter().min_by_key(|keys| keys.len()) else { return Vec::new() };
 
@@ -203,7 +212,7 @@ impl<K: Cached> Cache<K> {
     #[doc(hidden)]
     pub fn index_values(&self, index: &'static str) -> BTreeSet<String> {
         let store = self.0.store.read();
-        store.indexes.get(index).into_iter().flat_map(|index| index.keys.keys().cloned()).collect()
+        store.index(index).into_iter().flat_map(|index| index.keys().cloned()).collect()
     }
 
     /// How many objects have been read so far.
@@ -215,7 +224,7 @@ impl<K: Cached> Cache<K> {
     /// The keys of [`Self::indexed`].
     pub fn indexed_keys(&self, index: &'static str, value: &str) -> Vec<ObjectKey> {
         let store = self.0.store.read();
-        let keys = store.indexes.get(index).and_then(|index| index.keys.get(value));
+        let keys = store.index(index).and_then(|index| index.get(value));
         keys.into_iter().flatten().map(|key| ObjectKey::clone(key)).collect()
     }
 
@@ -223,7 +232,7 @@ impl<K: Cached> Cache<K> {
     #[doc(hidden)]
     pub fn indexed_count(&self, index: &'static str, value: &str) -> usize {
         let store = self.0.store.read();
-        store.indexes.get(index).and_then(|index| index.keys.get(value)).map_or(0, |keys| keys.len())
+        store.index(index).and_then(|index| index.get(value)).map_or(0, |keys| keys.len())
     }
 
     /// How many objects there are.
@@ -379,12 +388,7 @@ fn same_version<K: Resource>(old: &K, new: &K) -> bool {
     version.is_some() && *version == new.meta().resource_version && old.meta().uid == new.meta().uid
 }
 
-fn reindex(
-    index: &mut HashMap<String, BTreeSet<Arc<ObjectKey>>>,
-    key: &Arc<ObjectKey>,
-    old: Option<Vec<String>>,
-    new: Option<Vec<String>>,
-) {
+fn reindex(index: &mut KeysByValue, key: &Arc<ObjectKey>, old: Option<Vec<String>>, new: Option<Vec<String>>) {
     if old == new {
         return;
     }
@@ -473,5 +477,22 @@ mod tests {
         }
         assert_eq!(cache.len(), 2);
         assert_eq!(queue.len(), 2);
+    }
+
+    #[test]
+    fn an_index_costs_nothing_until_its_first_lookup() {
+        let cache = Cache::fixed([pod("a", "x", "1", "")]);
+        let calls = Arc::new(AtomicU64::new(0));
+        let counted = calls.clone();
+        cache.add_index("node", move |pod| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            by_node(pod)
+        });
+
+        cache.apply(pod("a", "x", "2", "n1"));
+        assert_eq!(calls.load(Ordering::Relaxed), 0);
+
+        assert_eq!([cache.indexed_count("node", "n1"), cache.indexed_count("node", "n2")], [1, 0]);
+        assert_eq!(calls.load(Ordering::Relaxed), 1);
     }
 }
