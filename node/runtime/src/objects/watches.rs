@@ -21,6 +21,8 @@ const WATCHES_MAX: usize = 450;
 const SHARED_WATCHES_MAX: usize = 24;
 /// Time for a read that has a cached copy to fall back on.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for a new watch's list, after which the object is read beside it.
+const FIRST_LIST_WAIT_MAX: Duration = Duration::from_secs(1);
 
 struct Reader {
     changes: watch::Sender<()>,
@@ -55,10 +57,19 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
         pod_uid: &str,
         changes: watch::Sender<()>,
     ) -> Result<Option<Arc<K>>, ObjectError> {
-        let watch = self.register(key, pod_uid, changes);
-        let Some(watch) = watch.filter(|watch| watch.cache.is_synced()) else {
+        let Some(watch) = self.register(key, pod_uid, changes) else {
             return self.fetch(key, REQUEST_TIMEOUT).await;
         };
+
+        // For the pod that has started the watch, its list is that read. If the list fails, a GET tells why.
+        let trusts_cache = watch.readers.lock().get(pod_uid).is_some_and(|reader| reader.trusts_cache);
+        let is_synced = match trusts_cache {
+            true => tokio::time::timeout(FIRST_LIST_WAIT_MAX, watch.cache.synced()).await.is_ok(),
+            false => watch.cache.is_synced(),
+        };
+        if !is_synced {
+            return self.fetch(key, REQUEST_TIMEOUT).await;
+        }
 
         // Nearly every pod mounts the CA bundle, and its creator has not just written that.
         if key.name == cluster_ca::BUNDLE
@@ -67,7 +78,6 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
             return Ok(Some(bundle));
         }
 
-        let trusts_cache = watch.readers.lock().get(pod_uid).is_some_and(|reader| reader.trusts_cache);
         if !trusts_cache && let Ok(fetched) = self.fetch(key, CONFIRM_TIMEOUT).await {
             let version =
                 |object: &Option<Arc<K>>| object.as_ref().map(|object| object.meta().resource_version.clone());
