@@ -2,7 +2,7 @@
 
 use super::recent_json::RECENT_JSON;
 use super::{Cache, Event, Snapshot, projection};
-use crate::store::{Store, StoreError, StoreEvent, StoreWatch, Timeouts, WatchItem, prefix_end};
+use crate::store::{Store, StoreError, StoreEvent, StoreWatch, WatchItem, prefix_end};
 use crate::ticks::until_tick;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -19,8 +19,11 @@ pub(super) const HISTORY_REVISIONS: i64 = 1000;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Pause before reading again a collection in which an object cannot be decrypted.
 const DECRYPT_RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The tick on which a watch is sent a progress request. All caches share it, so the store is woken once.
-const QUIET_MAX: Duration = Duration::from_secs(10);
+/// The tick on which a quiet watch is sent a progress request, in time for its clients' bookmarks. All caches share it, so the
+/// store is woken once.
+const QUIET_MAX: Duration = Duration::from_secs(30);
+/// The same once requests have failed over from the watch's member, which may have stalled. It divides [`QUIET_MAX`].
+const QUIET_MAX_AFTER_FAILOVER: Duration = Duration::from_secs(10);
 
 /// Why a watch is over.
 pub(super) enum Ended {
@@ -140,7 +143,7 @@ pub(super) async fn follow(cache: &Cache, store: &Store) -> Ended {
     if cache.is_exact() {
         watch.request_progress();
     }
-    let ended = pump(cache, &mut watch, &store.timeouts).await;
+    let ended = pump(cache, &mut watch, store).await;
     if matches!(ended, Ended::Broken(StoreError::Unavailable(_))) {
         store.watch_failed(&watch);
     }
@@ -148,16 +151,20 @@ pub(super) async fn follow(cache: &Cache, store: &Store) -> Ended {
 }
 
 /// A watch that does not respond to a progress request within the tolerated silence counts as broken.
-async fn pump(cache: &Cache, watch: &mut StoreWatch, timeouts: &Timeouts) -> Ended {
+async fn pump(cache: &Cache, watch: &mut StoreWatch, store: &Store) -> Ended {
+    let timeouts = &store.timeouts;
     let mut is_asked = cache.is_exact();
     let mut due = Instant::now() + if is_asked { timeouts.silence() } else { QUIET_MAX };
+    let mut quiet_until = due;
 
     loop {
         tokio::select! {
             // After a stall of this process, a response that has arrived counts before the timer.
             biased;
             item = watch.next() => {
-                (is_asked, due) = (false, Instant::now() + until_tick(QUIET_MAX));
+                is_asked = false;
+                due = Instant::now() + until_tick(QUIET_MAX_AFTER_FAILOVER);
+                quiet_until = Instant::now() + until_tick(QUIET_MAX);
                 match item {
                     Ok(WatchItem::Events(events)) => apply(cache, events).await,
                     Ok(WatchItem::Progress(revision)) => advance(cache, revision),
@@ -174,6 +181,10 @@ async fn pump(cache: &Cache, watch: &mut StoreWatch, timeouts: &Timeouts) -> End
                 if !cache.is_exact() {
                     // A response would be unreliable; the store's periodic progress notifications have to do.
                     due = Instant::now() + QUIET_MAX;
+                    continue;
+                }
+                if Instant::now() < quiet_until && !store.has_failed_over_from(watch) {
+                    due = quiet_until.min(due + QUIET_MAX_AFTER_FAILOVER);
                     continue;
                 }
             }

@@ -102,6 +102,11 @@ impl Store {
         })
     }
 
+    /// Whether requests now go to another member than this watch's.
+    pub fn has_failed_over_from(&self, watch: &StoreWatch) -> bool {
+        self.channel().0 != watch.endpoint
+    }
+
     /// Fails over from the endpoint of a watch that stalled or failed.
     pub fn watch_failed(&self, watch: &StoreWatch) {
         self.turn_from(watch.endpoint);
