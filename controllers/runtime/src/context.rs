@@ -65,6 +65,7 @@ pub(crate) struct Term {
     pub(crate) rule_tallies: HashMap<String, device_taint::Tally>,
     pub(crate) daemon_backoffs: HashMap<ObjectKey, daemonset::Backoff>,
     pub(crate) released_ranges: node_cidr::Released,
+    pub(crate) offered_ranges: node_cidr::Offered,
     /// The UID of each Node that has had its RegisteredNode Event.
     pub(crate) registered_nodes: HashMap<ObjectKey, String>,
     /// The last known state of each Node that has attachments, which outlives its deletion.
@@ -96,6 +97,7 @@ impl Term {
             rule_tallies: HashMap::new(),
             daemon_backoffs: HashMap::new(),
             released_ranges: node_cidr::Released::default(),
+            offered_ranges: node_cidr::Offered::default(),
             registered_nodes: HashMap::new(),
             attached_nodes: HashMap::new(),
             job_backoffs: HashMap::new(),

@@ -79,6 +79,7 @@ impl Independent {
             // The owner's finalizer goes in a later reconcile, once the graph has no dependent left.
             "garbage-collector-controller" => &[(ChangeOwners, ANY_RESOURCE)],
             "node-lifecycle-controller" => &[(Change, "nodes"), (ChangeStatus, "pods")],
+            "node-ipam-controller" => &[(Change, "nodes")],
             "namespace-controller" => &[(ChangeStatus, "namespaces")],
             "serviceaccount-controller" => &[(Create, "serviceaccounts")],
             "node-lb-controller" | "service-lb-controller" => &[(ChangeStatus, "services")],
@@ -170,7 +171,10 @@ pub(crate) fn stages(actions: Vec<Action>, independent: Independent) -> Vec<Vec<
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
+    use k8s_openapi::api::{
+        batch::v1::Job,
+        core::v1::{Node, Pod},
+    };
     use serde_json::{from_value, json};
 
     use super::*;
@@ -202,5 +206,13 @@ mod tests {
             shape("persistentvolume-binder-controller"),
             [[1, 0, 1], [1, 0, 1], [1, 0, 1], [1, 0, 1], [2, 1, 2]]
         );
+    }
+
+    #[test]
+    fn no_node_waits_for_the_pod_cidr_of_another() {
+        let node = |name| from_value::<Node>(json!({"metadata": {"name": name}})).unwrap();
+        let patches = ["a", "b"].map(|name| Action::patch(&node(name), json!({"spec": {}})));
+
+        assert_eq!(stages(patches.into(), Independent::of("node-ipam-controller")).len(), 1);
     }
 }

@@ -31,6 +31,7 @@ impl Observed {
             mask: self.mask,
             secondary,
             released,
+            offered: internal::Offered::default(),
         }
     }
 }

@@ -4,10 +4,11 @@
 //! no other state. A node gets a range of every configured IP family or none, in one patch.
 //!
 //! - A range never overlaps another node's, or the Service range.
+//! - A node is offered the same ranges until it is seen to have some, so the patches do not depend on each other.
 //! - Ranges of deleted nodes are allocated last, because routes to them and pods in them may remain.
 //! - An oversized range does not count as taken, so that a node that set its own cannot exhaust the cluster's.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -43,6 +44,27 @@ impl Released {
     }
 }
 
+/// The ranges of the last reconcile's patches, by node name. One that seems to have failed may still be applied.
+#[derive(Clone, Debug, Default)]
+pub struct Offered(BTreeMap<String, Vec<IpNet>>);
+
+impl Offered {
+    /// What the result of [`reconcile`] offers.
+    #[must_use]
+    pub fn by(actions: &[Action]) -> Self {
+        let offer = |action: &Action| {
+            let Action::Patch { target, body, .. } = action else { return None };
+            Some((target.name.clone(), serde_json::from_value(body["spec"]["podCIDRs"].clone()).ok()?))
+        };
+        Self(actions.iter().filter_map(offer).collect())
+    }
+
+    /// This node's offer, unless another node has given itself a part of it.
+    fn open_to(&self, node: &Node, claimed: &[IpNet]) -> Option<&Vec<IpNet>> {
+        self.0.get(meta::name(node)).filter(|ranges| !ranges.iter().any(|range| overlaps(range, claimed)))
+    }
+}
+
 /// What is seen of all nodes. The nodes themselves are the state of the allocation, so that a new leader knows it.
 #[derive(Debug)]
 pub struct Observed {
@@ -58,6 +80,8 @@ pub struct Observed {
     pub secondary: Option<(IpNet, u8)>,
     /// Ranges that are given out only when no other is free.
     pub released: Released,
+    /// Ranges that are kept for the nodes that they were offered to.
+    pub offered: Offered,
 }
 
 /// Gives the lowest free range to every node without one, oldest node first.
@@ -70,7 +94,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     };
     let mut taken: Vec<IpNet> = observed.nodes.iter().flat_map(|node| pod_cidr::claimed(node)).filter(counts).collect();
     taken.extend(observed.services);
-    let taken = IpNet::aggregate(&taken);
+    let claimed = IpNet::aggregate(&taken);
 
     let mut without: Vec<_> = observed
         .nodes
@@ -83,6 +107,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         .collect();
     without.sort_by_key(|node| (meta::created(&***node), meta::name(&***node).to_owned()));
 
+    taken.extend(without.iter().filter_map(|node| observed.offered.open_to(node, &claimed)).flatten());
+    let taken = IpNet::aggregate(&taken);
+
     let Some(mut families) =
         families.map(|(all, mask)| observed.released.candidates(all, mask)).collect::<Option<Vec<_>>>()
     else {
@@ -92,7 +119,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let mut actions = Vec::new();
     for node in without {
         let free = families.iter_mut().map(|ranges| ranges.find(|range| !overlaps(range, &taken)));
-        let free: Option<Vec<IpNet>> = free.collect();
+        let free: Option<Vec<IpNet>> = observed.offered.open_to(node, &claimed).cloned().or_else(|| free.collect());
         let Some(free) = free else {
             let message = format!("Node {} status is now: CIDRNotAvailable", meta::name(&**node));
             actions.push(Action::normal(&**node, "CIDRNotAvailable", message));
@@ -131,6 +158,7 @@ mod tests {
             mask: 24,
             secondary: None,
             released: Released::default(),
+            offered: Offered::default(),
         };
         let text = |action: Action| match action {
             Action::Patch { target, body, .. } => {
@@ -180,6 +208,7 @@ mod tests {
                 mask: 24,
                 secondary: None,
                 released: released.clone(),
+                offered: Offered::default(),
             };
             let actions = reconcile(&observed);
             assert_eq!(
@@ -196,5 +225,34 @@ mod tests {
         let expected =
             ["b", "c"].map(|name| format!("event CIDRNotAvailable: Node {name} status is now: CIDRNotAvailable"));
         assert_eq!(ranges(nodes, "10.1.0.0/24", None), expected);
+    }
+
+    #[test]
+    fn an_offered_range_is_kept_until_its_node_is_gone_or_another_has_it() {
+        let mut offered = Offered::default();
+        let mut offers = |nodes| {
+            let cluster = "10.1.0.0/16".parse().unwrap();
+            let released = Released::default();
+            let observed = Observed {
+                nodes,
+                cluster,
+                services: None,
+                mask: 24,
+                secondary: None,
+                released,
+                offered: offered.clone(),
+            };
+
+            offered = Offered::by(&reconcile(&observed));
+            Vec::from_iter(offered.0.iter().map(|(name, ranges)| format!("{name} {}", ranges[0])))
+        };
+
+        assert_eq!(offers(vec![node("b", None), node("c", None)]), ["b 10.1.0.0/24", "c 10.1.1.0/24"]);
+
+        // The patch of c may have been applied, though the cache does not show it.
+        let nodes = vec![node("c", None), node("d", None), node("e", None)];
+        assert_eq!(offers(nodes), ["c 10.1.1.0/24", "d 10.1.0.0/24", "e 10.1.2.0/24"]);
+
+        assert_eq!(offers(vec![node("a", Some("10.1.1.0/24")), node("c", None)]), ["c 10.1.0.0/24"]);
     }
 }

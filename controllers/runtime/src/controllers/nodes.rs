@@ -251,6 +251,7 @@ pub(crate) static NODE_IPAM: Controller = Controller {
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
         let Some(cluster) = context.settings.cluster_cidr else { return Vec::new() };
+        let offered = context.term.lock().offered_ranges.clone();
         let observed = node_cidr::Observed {
             nodes: context.informers.nodes.list(),
             cluster,
@@ -258,8 +259,12 @@ pub(crate) static NODE_IPAM: Controller = Controller {
             mask: context.settings.node_mask,
             secondary: context.settings.secondary_cidr,
             released: context.term.lock().released_ranges.clone(),
+            offered,
         };
-        node_cidr::reconcile(&observed)
+
+        let actions = node_cidr::reconcile(&observed);
+        context.term.lock().offered_ranges = node_cidr::Offered::by(&actions);
+        actions
     }),
     concurrent: false,
 };

@@ -208,8 +208,15 @@ fn nodes(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     let secondary = Some(("fd00::/48".parse().expect("a range"), 64));
     let mut released = node_cidr::Released::default();
     released.add(&cluster.first());
-    let observed =
-        node_cidr::Observed { nodes: cluster.all(), cluster: range, services: None, mask: 24, secondary, released };
+    let observed = node_cidr::Observed {
+        nodes: cluster.all(),
+        cluster: range,
+        services: None,
+        mask: 24,
+        secondary,
+        released,
+        offered: node_cidr::Offered::default(),
+    };
     cluster.check("node CIDR", || node_cidr::reconcile(&observed));
     cluster.check("cloud routes", || cloud_manager::route::stale(&observed.nodes, &Default::default(), &[range]));
 
