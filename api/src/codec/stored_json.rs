@@ -1,8 +1,10 @@
 //! JSON that is already stored. An object may lie deeper than the 128 levels that requests are parsed to, since its
 //! `managedFields` are added after parsing, and must stay readable and deletable all the same.
 
-use serde::Deserialize as _;
-use serde_json::Value;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
 
 use super::Error;
 
@@ -14,7 +16,7 @@ const STORED_DEPTH_MAX: usize = 256;
 /// # Errors
 /// [`Error::Syntax`], or [`Error::TooDeep`] beyond 256 levels.
 pub fn decode_stored_json(bytes: &[u8]) -> Result<Value, Error> {
-    if let Ok(value) = serde_json::from_slice(bytes) {
+    if let Ok(Literal(value)) = serde_json::from_slice(bytes) {
         return Ok(value);
     }
     if depth(bytes) > STORED_DEPTH_MAX {
@@ -22,8 +24,68 @@ pub fn decode_stored_json(bytes: &[u8]) -> Result<Value, Error> {
     }
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     deserializer.disable_recursion_limit();
-    let value = Value::deserialize(&mut deserializer).and_then(|value| deserializer.end().map(|()| value));
+    let value = Literal::deserialize(&mut deserializer).and_then(|Literal(value)| deserializer.end().map(|()| value));
     value.map_err(|error| Error::Syntax(error.to_string()))
+}
+
+/// A `Value` in which every key is text. `Value`'s own parser takes `$serde_json::private::RawValue` for an instruction to parse
+/// that key's value again, and users may write any key.
+struct Literal(Value);
+
+impl<'de> Deserialize<'de> for Literal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(LiteralVisitor).map(Self)
+    }
+}
+
+struct LiteralVisitor;
+
+impl<'de> Visitor<'de> for LiteralVisitor {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(Literal(item)) = items.next_element()? {
+            list.push(item);
+        }
+        Ok(Value::Array(list))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut map = Map::new();
+        while let Some((key, Literal(value))) = entries.next_entry()? {
+            map.insert(key, value);
+        }
+        Ok(Value::Object(map))
+    }
 }
 
 fn depth(json: &[u8]) -> usize {
@@ -55,5 +117,13 @@ mod tests {
         assert!(decode_stored_json(nested(STORED_DEPTH_MAX).as_bytes()).is_ok());
         assert!(matches!(decode_stored_json(nested(100_000).as_bytes()), Err(Error::TooDeep)));
         assert!(matches!(decode_stored_json(b"{"), Err(Error::Syntax(_))));
+    }
+
+    #[test]
+    fn every_key_is_read_as_it_was_written() {
+        for value in serde_json::json!(["[1]", "no JSON", null, true, -1, u64::MAX, 0.1, [{}]]).as_array().unwrap() {
+            let object = serde_json::json!({"spec": {"$serde_json::private::RawValue": value}});
+            assert_eq!(decode_stored_json(object.to_string().as_bytes()).unwrap(), object);
+        }
     }
 }

@@ -35,7 +35,7 @@ pub async fn write_undecoded(client: &kube::Client, mut request: Request<Vec<u8>
 pub async fn write(client: &kube::Client, request: Request<Vec<u8>>) -> kube::Result<Value> {
     let body = send(client, request).await?;
     if !body.starts_with(codec::MAGIC) {
-        return serde_json::from_slice(&body).map_err(kube::Error::SerdeError);
+        return codec::decode_stored_json(&body).map_err(|error| kube::Error::Service(error.into()));
     }
 
     // The metadata has the same form in every kind, so one that only a newer API server knows can be read too.

@@ -59,7 +59,16 @@ fn read_operation(operation: &Value, object: &Value) -> Result<PatchOperation, P
         }
     }
 
-    serde_json::from_value(operation).map_err(|error| PatchError::DoesNotApply(error.to_string()))
+    // The value bypasses serde, which would interpret a key that serde_json reserves for itself.
+    let value = operation.get_mut("value").map(Value::take).unwrap_or_default();
+    let mut read = serde_json::from_value(operation).map_err(|error| PatchError::DoesNotApply(error.to_string()))?;
+    match &mut read {
+        PatchOperation::Add(add) => add.value = value,
+        PatchOperation::Replace(replace) => replace.value = value,
+        PatchOperation::Test(test) => test.value = value,
+        PatchOperation::Remove(_) | PatchOperation::Move(_) | PatchOperation::Copy(_) => {}
+    }
+    Ok(read)
 }
 
 fn is_missing_key(object: &Value, path: &str) -> bool {
@@ -189,5 +198,13 @@ mod tests {
         assert!(matches!(json_patch(&object, &json!({"op": "add"})), Err(PatchError::Malformed(_))));
         let many = Value::Array(vec![json!({"op": "test", "path": "/a", "value": 1}); JSON_PATCH_OPERATIONS_MAX + 1]);
         assert_eq!(json_patch(&object, &many), Err(PatchError::TooManyOperations(JSON_PATCH_OPERATIONS_MAX + 1)));
+    }
+
+    #[test]
+    fn a_value_keeps_the_key_that_serde_json_reserves() {
+        let value = json!({"$serde_json::private::RawValue": "[1]"});
+        let patch = ["add", "replace", "test"].map(|op| json!({"op": op, "path": "/a", "value": value}));
+
+        assert_eq!(json_patch(&json!({}), &json!(patch)).unwrap(), json!({"a": value}));
     }
 }

@@ -151,10 +151,8 @@ impl WebhookClient {
         if !response.status().is_success() {
             return Err(failed(&format!("the server responded with {}", response.status())));
         }
-        let parsed = serde_json::from_slice(response.body());
-        parsed.map_err(|error| {
-            failed(&format!("the response is not JSON (line {}, column {})", error.line(), error.column()))
-        })
+        let parsed = xebec_api::codec::decode_untyped(response.body());
+        parsed.map(|decoded| decoded.value).map_err(|error| failed(&format!("the response is not JSON: {error}")))
     }
 
     /// As [`Self::send`], following redirects to https URLs. For requests without credentials.

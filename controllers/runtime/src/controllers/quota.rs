@@ -98,7 +98,8 @@ fn count<'a>(
     async move {
         let read = |path: String| async move {
             let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
-            executor.client.request::<Value>(request).await
+            let list = executor.client.request_text(request).await?;
+            xebec_api::codec::decode_stored_json(list.as_bytes()).map_err(|error| kube::Error::Service(error.into()))
         };
 
         let quotas = Resource::of::<k8s_openapi::api::core::v1::ResourceQuota>();
