@@ -21,10 +21,9 @@ use super::{
 };
 use crate::log;
 
-/// With the binary's own jemalloc options, a child would fault its pages in again for each batch of requests, its buffers
-/// would miss the thread caches, and each decoded pod would empty and refill them.
-const ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:5000,tcache_max:32768,\
-    tcache_gc_incr_bytes:2097152,lg_tcache_nslots_mul:3,tcache_nslots_small_max:1024";
+/// With the binary's own jemalloc options, a child would fault its pages in again for each batch of requests, and its buffers
+/// would miss the thread caches.
+const ALLOCATOR_OPTIONS: &str = "dirty_decay_ms:5000,tcache_max:32768";
 /// Huge pages save a tenth of the CPU time in a virtual machine. The store would pay for that with too much memory.
 const HUGE_PAGE_OPTIONS: &str = ",thp:always,metadata_thp:always";
 /// Also after a package upgrade has replaced the file, so that a master's processes are always of one version.
