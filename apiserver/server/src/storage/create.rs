@@ -25,15 +25,33 @@ pub(super) enum Creation {
     CommitFailed(Status),
 }
 
+/// An object for another attempt, which is rare. As JSON it is one allocation, where a clone is hundreds.
+struct RetryCopy(Vec<u8>);
+
+impl RetryCopy {
+    fn of(object: &Value) -> Self {
+        Self(serde_json::to_vec(object).expect("a Value has only strings as keys"))
+    }
+
+    fn object(&self) -> Result<Value, Status> {
+        xebec_api::codec::decode_stored_json(&self.0).map_err(|error| Status::bad_request(error.to_string()))
+    }
+}
+
 /// Stores a new object; 409 if its name is taken.
 pub async fn create_object(
     request: &ResourceRequest,
     object: Value,
     options: &WriteOptions,
 ) -> Result<Written, Status> {
-    let creation = match create_speculatively(request, &object, options).await? {
-        Some(creation) => creation,
-        None => try_create(request, object, options, None).await?,
+    let creation = if !options.dry_run && hooks(&request.served.descriptor).is_created_speculatively {
+        let copy = RetryCopy::of(&object);
+        match create_speculatively(request, object, options).await? {
+            Some(creation) => creation,
+            None => try_create(request, copy.object()?, options, None).await?,
+        }
+    } else {
+        try_create(request, object, options, None).await?
     };
 
     match creation {
@@ -46,15 +64,11 @@ pub async fn create_object(
 /// An attempt that saves the read of the admission revision. `None` if it has stored nothing, and so proves nothing.
 async fn create_speculatively(
     request: &ResourceRequest,
-    object: &Value,
+    object: Value,
     options: &WriteOptions,
 ) -> Result<Option<Creation>, Status> {
-    if options.dry_run || !hooks(&request.served.descriptor).is_created_speculatively {
-        return Ok(None);
-    }
-
     let speculation = request.freshness.speculate(&request.app.objects, &request.served).await?;
-    let creation = try_create(request, object.clone(), options, speculation.check.as_ref()).await;
+    let creation = try_create(request, object, options, speculation.check.as_ref()).await;
     Ok(creation.ok().filter(|creation| !matches!(creation, Creation::NameTaken(_))))
 }
 
@@ -80,16 +94,17 @@ pub(super) async fn try_create(
     check_name(&object, &request.info.name)?;
 
     let generates_name = meta::name(&object).is_empty();
+    let copy = generates_name.then(|| RetryCopy::of(&object));
     for attempt in 0..NAME_ATTEMPTS_MAX {
-        let mut new = if generates_name || default_labels.is_some() { object.clone() } else { object.take() };
+        let mut new = if default_labels.is_some() { object.clone() } else { object.take() };
         request.rules().before_create(&mut new, namespace, &request.ctx, attempt)?;
         if let Some(default_labels) = default_labels {
             default_labels(&mut new, &object);
         }
         request.recorder.warn_all(request.rules().warnings(&new, None));
-        match insert(request, &admission, new, options, crd_exists.as_ref(), assumed).await? {
-            Creation::NameTaken(_) if generates_name => {}
-            creation => return Ok(creation),
+        match (insert(request, &admission, new, options, crd_exists.as_ref(), assumed).await?, &copy) {
+            (Creation::NameTaken(_), Some(copy)) => object = copy.object()?,
+            (creation, _) => return Ok(creation),
         }
     }
 
