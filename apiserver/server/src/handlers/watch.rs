@@ -90,8 +90,6 @@ fn takes_turns(request: &ResourceRequest) -> bool {
     request.ctx.user.node_name().is_some()
         // A container's variables are built once, from the Services that its node has when the pod arrives.
         && !request.served.descriptor.is("", "Service")
-        // A WebSocket that waits for its client does not poll the watch, which would keep its turn meanwhile.
-        && !is_websocket(&request.headers)
 }
 
 /// Whether the watch asks for differences; 400 for those that are not served.

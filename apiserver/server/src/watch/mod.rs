@@ -5,6 +5,7 @@ mod frame;
 mod gzip;
 mod socket;
 mod stream;
+mod turns;
 
 pub use frame::{FrameEncoder, Framing, Render, RenderStatus};
 pub use gzip::compressed;

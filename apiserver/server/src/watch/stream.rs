@@ -5,15 +5,16 @@
 
 use super::differences;
 use super::frame::{EventType, Frame, FrameEncoder};
+use super::turns::Turn;
 use crate::cache::{Cursor, Entry, Event};
-use crate::http::{Body, Throttle, coalesce, fallible_body, paced};
+use crate::http::{Body, coalesce, fallible_body, paced};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
 use crate::ticks::until_tick;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{StreamExt as _, stream};
-use std::sync::{Arc, LazyLock};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use xebec_api::Status;
@@ -26,10 +27,6 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(55);
 const BOOKMARK_TICK: Duration = Duration::from_secs(11);
 /// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
-
-/// Writing an event to a connection costs far more than its bytes. So a watch that every node has goes behind the backlog of writes
-/// after each batch, and to the end of this line. The busier the server is, the more events share its next write; an idle server adds no delay.
-static FAN_OUT: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 /// The label and field selectors of a watch.
 pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
@@ -80,6 +77,8 @@ struct Watcher {
     /// When the last bookmark is due; `None` once it is sent.
     last_bookmark: Option<Instant>,
     bookmarked: i64,
+    /// Taken with its last batch, if it takes turns.
+    turn: Option<Turn>,
     /// Whether it only sends the events that are left.
     is_draining: bool,
     ended: bool,
@@ -122,7 +121,8 @@ pub fn body(mut plan: WatchPlan) -> Body {
         _ => None,
     };
 
-    let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, is_draining: false, ended: false };
+    let watcher =
+        Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, turn: None, is_draining: false, ended: false };
     let changes = stream::unfold(Box::new(watcher), |mut watcher| async move {
         let frames = watcher.next_frames().await?;
         let chunks: Vec<_> = coalesce(frames.into_iter().flatten()).map(Ok).collect();
@@ -134,14 +134,6 @@ pub fn body(mut plan: WatchPlan) -> Body {
 impl Watcher {
     /// At least one frame; `None` at the end.
     async fn next_frames(&mut self) -> Option<Vec<Frame>> {
-        if self.plan.takes_turns && self.plan.cursor.is_unrestricted() {
-            let backlog = &self.plan.objects.store.backlog;
-            if !backlog.is_empty() {
-                backlog.until_empty().await;
-            }
-            FAN_OUT.run(std::future::ready(())).await;
-        }
-
         while !self.ended {
             if self.is_draining && self.plan.cursor.seen().is_some() {
                 return None;
@@ -157,7 +149,12 @@ impl Watcher {
                     }
                 },
                 batch = self.plan.cursor.next() => match batch {
-                    Ok(batch) => self.frames(batch.events).await,
+                    Ok(mut batch) => {
+                        if self.plan.takes_turns && self.plan.cursor.is_unrestricted() {
+                            batch.events.extend(self.events_until_its_turn().await);
+                        }
+                        self.frames(batch.events).await
+                    }
                     Err(lost) => {
                         Err(Status::expired(format!("too old resource version: the watch fell behind ({})", lost.oldest)))
                     }
@@ -177,6 +174,23 @@ impl Watcher {
             }
         }
         None
+    }
+
+    /// Lets writes and other threads have the CPU first, and returns the events that have arrived meanwhile.
+    async fn events_until_its_turn(&mut self) -> Vec<Arc<Event>> {
+        // A watch that has more than a batch to send would only fall further behind.
+        if let Some(turn) = self.turn.take().filter(|_| self.plan.cursor.seen().is_some()) {
+            turn.until_due().await;
+
+            let backlog = &self.plan.objects.store.backlog;
+            if !backlog.is_empty() {
+                backlog.until_empty().await;
+            }
+        }
+        self.turn = Some(Turn::take());
+
+        // A cursor that is lost says so again at its next read.
+        self.plan.cursor.next().now_or_never().and_then(Result::ok).map(|batch| batch.events).unwrap_or_default()
     }
 
     async fn frames(&mut self, mut events: Vec<Arc<Event>>) -> Result<Vec<Frame>, Status> {
