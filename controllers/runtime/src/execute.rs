@@ -200,7 +200,8 @@ impl Executor {
                     Err(error) => done.fail(&step, error),
                 }
             }
-            size = size.saturating_mul(2);
+            // Upstream only doubles. Each small batch costs a request, a commit and an update of the endpoints on every node.
+            size = size.saturating_mul(2).max(WRITES_AT_ONCE_MAX);
         }
     }
 

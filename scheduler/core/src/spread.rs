@@ -176,7 +176,8 @@ pub(crate) fn soft_costs(
     let keys: Vec<_> = if by_default { Vec::new() } else { constraints.iter().map(|each| each.key).collect() };
     let is_scored = |node: &NodeInfo| node.domains.has_all(&keys);
     let mut costs: Vec<Option<f64>> = nodes.iter().map(|node| is_scored(node).then_some(0.0)).collect();
-    for constraint in &constraints {
+    // A key that no node has, such as the zone in many clusters, adds to no cost.
+    for constraint in constraints.iter().filter(|constraint| constraint.key != TopologyKey::default()) {
         let domains = constraint.pods_by_domain(snapshot, pod, &keys);
         let scored = nodes.iter().filter(|node| is_scored(node));
         let count = match constraint.key_name.as_str() {

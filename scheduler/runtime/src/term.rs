@@ -25,6 +25,8 @@ use crate::state::{Retry, State};
 const COMPONENT: &str = "scheduler";
 /// Bindings and status writes in flight at a time. With their Events they fit into the seats and queues of one flow.
 const WRITES_MAX: usize = 128;
+/// Time for which queued pods are decided in a row. The nodes then stay in the CPU's cache, and the bindings share a bulk request.
+const TURN_MAX: Duration = Duration::from_millis(10);
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -69,8 +71,8 @@ impl Term {
                 }
             }
             match self.state.next() {
-                Ok((name, snapshot)) => {
-                    if let Some((write, is_slow)) = self.attempt(&name, snapshot, &cancel) {
+                Ok(first) => {
+                    for (write, is_slow) in self.attempt_several(first, WRITES_MAX - writes.len(), &cancel) {
                         if is_slow { &mut waits } else { &mut writes }.spawn(write);
                     }
                     // Decisions are computation: others on this thread get their turn between them.
@@ -86,6 +88,20 @@ impl Term {
                 return;
             }
         }
+    }
+
+    /// Attempts `first`, and the pods that are queued behind it, for one turn.
+    fn attempt_several(
+        &self,
+        first: (String, Snapshot),
+        pods_max: usize,
+        cancel: &CancellationToken,
+    ) -> Vec<(BoxFuture<'static, ()>, bool)> {
+        let started = Instant::now();
+        let queued = std::iter::from_fn(|| if started.elapsed() < TURN_MAX { self.state.next().ok() } else { None });
+
+        let pods = std::iter::once(first).chain(queued).take(pods_max);
+        pods.filter_map(|(name, snapshot)| self.attempt(&name, snapshot, cancel)).collect()
     }
 
     /// Decides about one pod, and returns the writes that are left to do, and whether they wait for volumes or devices.
