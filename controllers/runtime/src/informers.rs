@@ -368,8 +368,8 @@ impl Informers {
     }
 
     /// Waits until the caches show what the API server shows now: a new leader that decided on less would repeat what
-    /// its predecessor did last. Gives up after a bound, for the caches are then behind for another reason.
-    pub(crate) async fn catch_up_with_store(&self, client: &kube::Client) {
+    /// its predecessor did last. Gives up after a bound, for the caches are then behind for another reason, and returns `false`.
+    pub(crate) async fn catch_up_with_store(&self, client: &kube::Client) -> bool {
         let newest = [
             Resource::of::<CachedPod>(),
             Resource::of::<ReplicaSet>(),
@@ -380,19 +380,26 @@ impl Informers {
         .map(|resource| async move {
             for _ in 0..LATEST_ATTEMPTS_MAX {
                 match latest(client, &resource).await {
-                    Ok(newest) => return newest,
+                    Ok(newest) => return self.catch_up(newest.as_slice(), STORE_CATCH_UP_MAX).await,
                     Err(error) => {
                         tracing::debug!(%resource, error = with_causes(&error), "failed to read the latest resourceVersion");
                     }
                 }
             }
-            None
+            false
         });
 
-        let writes: Vec<PendingWrite> = futures::future::join_all(newest).await.into_iter().flatten().collect();
-        if !self.catch_up(&writes, STORE_CATCH_UP_MAX).await {
-            tracing::warn!("informer caches lag behind the API server; starting the controllers anyway");
+        let are_current = !futures::future::join_all(newest).await.contains(&false);
+        if !are_current {
+            tracing::warn!("informer caches may lag behind the API server; starting the controllers anyway");
         }
+        are_current
+    }
+
+    /// The same for Nodes alone.
+    pub(crate) async fn catch_up_with_nodes(&self, client: &kube::Client) -> Result<bool, kube::Error> {
+        let newest = latest(client, &Resource::of::<Node>()).await?;
+        Ok(self.catch_up(newest.as_slice(), STORE_CATCH_UP_MAX).await)
     }
 
     fn listen(&self) {

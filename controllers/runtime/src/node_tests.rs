@@ -3,10 +3,15 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use xebec_client::Recorder;
 
 use crate::{
     context::Term,
+    controllers::nodes::NODE_IPAM,
+    engine::ControllerLoop,
     engine_tests::{run_dry, start},
+    execute::Executor,
     fake::{Fake, REFUSED},
 };
 
@@ -150,4 +155,28 @@ async fn a_node_whose_heartbeats_the_cache_lacks_is_not_marked() {
     fake.hold(true);
     pass(&fake, 50, &["alive"]).await;
     assert_eq!(fake.of("nodes").iter().map(is_unreachable).collect::<Vec<_>>(), [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_lagging_cache_gives_out_no_range_twice() {
+    let fake = Fake::new();
+    put_nodes(&fake, &["a", "b"]);
+    let cluster = start(&fake, &[]);
+    cluster.context.informers.nodes.synced().await;
+
+    fake.hold(true);
+    let spec = json!({ "podCIDR": "10.244.0.0/24", "podCIDRs": ["10.244.0.0/24"] });
+    fake.put("nodes", "", json!({ "metadata": { "name": "b" }, "spec": spec }));
+    let are_current = cluster.context.informers.catch_up_with_store(&fake.client()).await;
+    cluster.context.term.lock().may_miss_ranges = !are_current;
+
+    let stop = CancellationToken::new();
+    let recorder = Recorder::start(fake.client(), "test", "test", stop.clone());
+    let executor = Executor::new(NODE_IPAM.name, |_| Ok::<_, ()>(fake.client()), recorder, None).unwrap();
+    tokio::spawn(ControllerLoop::new(&NODE_IPAM, &cluster.context).lead(executor, 1, stop));
+    pass(&fake, 40, &[]).await;
+    assert_eq!(fake.of("nodes")[0]["spec"], Value::Null);
+
+    fake.hold(false);
+    fake.wait_for("the next range", |fake| fake.of("nodes")[0]["spec"]["podCIDR"] == "10.244.1.0/24").await;
 }

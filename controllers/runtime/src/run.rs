@@ -177,8 +177,9 @@ impl ControllerManager {
         let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
 
         // The previous leader's last writes must be in the caches before anything is decided.
-        self.context.informers.catch_up_with_store(&client).await;
+        let are_current = self.context.informers.catch_up_with_store(&client).await;
         *self.context.term.lock() = Term::starting_now();
+        self.context.term.lock().may_miss_ranges = !are_current;
 
         let mut tasks = JoinSet::new();
         let mut inline = Vec::new();

@@ -126,10 +126,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             continue;
         };
 
-        let body = json!({
-            "metadata": { "resourceVersion": node.metadata.resource_version },
-            "spec": { "podCIDR": free[0], "podCIDRs": free },
-        });
+        // No precondition, as upstream: a joining Node changes often, and validation protects a range that is set.
+        let body = json!({ "spec": { "podCIDR": free[0], "podCIDRs": free } });
         actions.push(Action::patch(&**node, body));
     }
     actions

@@ -10,7 +10,7 @@ mod device_taints;
 mod devices;
 mod disruption;
 mod network;
-mod nodes;
+pub(crate) mod nodes;
 mod policies;
 mod quota;
 mod sets;
