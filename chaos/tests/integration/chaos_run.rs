@@ -1,11 +1,13 @@
 //! Chaos runs on a store and a control plane with all checkers, and cleanup after an interrupted run.
 
 use std::{
+    collections::BTreeSet,
     env,
     ffi::{OsStr, OsString},
     fs,
     path::Path,
     process::Command,
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -69,6 +71,8 @@ fn binary() -> Result<OsString> {
 }
 
 fn flags(out: &Path, arguments: &[&str]) -> Result<CommandLine> {
+    LazyLock::force(&LEFT_BEFORE);
+
     let binary = binary()?;
     let given = arguments.iter().map(OsStr::new);
     let own = [OsStr::new("--binary"), &binary, OsStr::new("--out"), out.as_os_str()];
@@ -170,17 +174,32 @@ async fn an_interrupted_start_fails_and_leaves_nothing_behind() -> Result<()> {
 fn nothing_is_left(out: &Path) -> Result<()> {
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     ensure!(!mounts.contains(&out.display().to_string()), "a disk is left: {mounts}");
-    let hosts = String::from_utf8(Command::new("ip").args(["netns", "list"]).output()?.stdout)?;
+
+    let left = &leftovers()? - &*LEFT_BEFORE;
+    ensure!(left.is_empty(), "left behind: {left:?}");
+    Ok(())
+}
+
+/// What runs that were killed have left before the first of these tests. Only the next run in the same slot removes that.
+static LEFT_BEFORE: LazyLock<BTreeSet<String>> = LazyLock::new(|| leftovers().unwrap());
+
+/// The hosts, cgroups and directories of the slots that no run holds.
+fn leftovers() -> Result<BTreeSet<String>> {
+    let mut left = BTreeSet::new();
     for number in RUNS {
         for (lock, name) in [("xebec-chaos", "xchaos"), ("xebec-chaos-plane", "xplane")] {
             let lock = fs::File::create(env::temp_dir().join(format!("{lock}-{number}.lock")))?;
             let Ok(_held) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else { continue };
 
             let name = format!("{name}{number}");
-            ensure!(!hosts.contains(&format!("{name}-")), "hosts are left: {hosts}");
-            ensure!(cgroups::find(&format!("{name}-m1-cpu")).is_empty(), "a cgroup of {name} is left");
-            ensure!(!Path::new("/var/lib/xebec").join(&name).exists(), "the directory of {name} is left");
+            let hosts = String::from_utf8(Command::new("ip").args(["netns", "list"]).output()?.stdout)?;
+            let parts = [
+                ("hosts", hosts.contains(&format!("{name}-"))),
+                ("a cgroup", !cgroups::find(&format!("{name}-m1-cpu")).is_empty()),
+                ("the directory", Path::new("/var/lib/xebec").join(&name).exists()),
+            ];
+            left.extend(parts.iter().filter(|(_, is_left)| *is_left).map(|(part, _)| format!("{part} of {name}")));
         }
     }
-    Ok(())
+    Ok(left)
 }
