@@ -88,7 +88,7 @@ pub struct Flags {
     #[arg(long, default_value_t = 12_500)]
     pub terminated_pod_gc_threshold: usize,
     /// Number of objects that each controller reconciles concurrently.
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = 5)]
     pub concurrent_syncs: usize,
     /// Controllers to run: `*` for all that are on by default, `name` to add, `-name` to leave out.
     #[arg(long, value_delimiter = ',', default_value = "*")]
