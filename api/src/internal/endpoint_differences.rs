@@ -5,7 +5,10 @@
 
 use std::collections::HashMap;
 
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::api::{
+    core::v1::ObjectReference,
+    discovery::v1::{Endpoint, EndpointConditions, EndpointSlice},
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +36,39 @@ enum Run {
     /// Those of the old version from the first index up to the second.
     Keep(usize, usize),
     Add(Box<Endpoint>),
+    AddReady(Box<ReadyPod>),
+}
+
+/// The usual endpoint in under half of its bytes: the address, name, UID, node and zone of a ready pod in the slice's namespace.
+#[derive(Debug, Serialize, Deserialize)]
+struct ReadyPod(String, String, String, String, Option<String>);
+
+impl ReadyPod {
+    /// `None` unless it says all that the endpoint does.
+    fn of(endpoint: &Endpoint, slice: &ObjectMeta) -> Option<Self> {
+        let Endpoint { mut addresses, target_ref, node_name, zone, .. } = endpoint.clone();
+        let target = target_ref?;
+        let pod = Self(addresses.pop()?, target.name?, target.uid?, node_name?, zone);
+        (pod.endpoint(slice) == *endpoint).then_some(pod)
+    }
+
+    fn endpoint(&self, slice: &ObjectMeta) -> Endpoint {
+        let Self(address, name, uid, node, zone) = self;
+        Endpoint {
+            addresses: vec![address.clone()],
+            conditions: Some(EndpointConditions { ready: Some(true), serving: Some(true), terminating: Some(false) }),
+            node_name: Some(node.clone()),
+            target_ref: Some(ObjectReference {
+                kind: Some("Pod".to_owned()),
+                namespace: slice.namespace.clone(),
+                name: Some(name.clone()),
+                uid: Some(uid.clone()),
+                ..ObjectReference::default()
+            }),
+            zone: zone.clone(),
+            ..Endpoint::default()
+        }
+    }
 }
 
 impl Difference {
@@ -47,7 +83,10 @@ impl Difference {
             match (kept, endpoints.last_mut()) {
                 (Some(index), Some(Run::Keep(_, end))) if *end == index => *end += 1,
                 (Some(index), _) => endpoints.push(Run::Keep(index, index + 1)),
-                (None, _) => endpoints.push(Run::Add(Box::new(endpoint.clone()))),
+                (None, _) => endpoints.push(match ReadyPod::of(endpoint, &old.metadata) {
+                    Some(pod) => Run::AddReady(Box::new(pod)),
+                    None => Run::Add(Box::new(endpoint.clone())),
+                }),
             }
         }
 
@@ -76,6 +115,7 @@ impl Difference {
             match run {
                 Run::Keep(start, end) => endpoints.extend_from_slice(old.endpoints.get(*start..*end)?),
                 Run::Add(endpoint) => endpoints.push(Endpoint::clone(endpoint)),
+                Run::AddReady(pod) => endpoints.push(pod.endpoint(&old.metadata)),
             }
         }
 
@@ -116,6 +156,26 @@ mod tests {
             json!({"metadata": {"name": "s", "resourceVersion": "2", "generation": 2}, "base": "1",
                 "endpoints": [{"keep": [0, 40]}, {"add": changed}, {"keep": [41, 100]}]})
         );
+    }
+
+    #[test]
+    fn a_ready_pod_is_sent_in_short_unless_its_endpoint_says_more() {
+        let sent = |endpoint: &serde_json::Value| {
+            let mut new = slice(2, []);
+            new.endpoints.push(serde_json::from_value(endpoint.clone()).unwrap());
+
+            let sent = json!(Difference::between(&slice(1, []), new.clone()));
+            assert_eq!(Difference::deserialize(&sent).unwrap().apply(&slice(1, [])), Some(new));
+            sent["endpoints"][0].clone()
+        };
+
+        let mut endpoint = json!({"addresses": ["10.0.0.1"], "nodeName": "n", "zone": "z",
+            "conditions": {"ready": true, "serving": true, "terminating": false},
+            "targetRef": {"kind": "Pod", "name": "p", "uid": "u"}});
+        assert_eq!(sent(&endpoint), json!({"addReady": ["10.0.0.1", "p", "u", "n", "z"]}));
+
+        endpoint["hostname"] = json!("web-0");
+        assert_eq!(sent(&endpoint), json!({"add": endpoint}));
     }
 
     #[test]
