@@ -49,7 +49,7 @@ impl Backlog {
     }
 
     /// Whether no write waits for a CPU.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) == 0
     }
 }

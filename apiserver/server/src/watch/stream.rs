@@ -13,7 +13,7 @@ use crate::registry::ServedResource;
 use crate::ticks::until_tick;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
@@ -139,6 +139,11 @@ impl Watcher {
                 return None;
             }
 
+            // Before it waits for events, which would wake it for nothing meanwhile.
+            if let Some(turn) = self.turn.take() {
+                turn.until_due().await;
+            }
+
             let frames = tokio::select! {
                 biased;
                 end = &mut self.end, if !self.is_draining => match end {
@@ -149,9 +154,11 @@ impl Watcher {
                     }
                 },
                 batch = self.plan.cursor.next() => match batch {
-                    Ok(mut batch) => {
-                        if self.plan.takes_turns && self.plan.cursor.is_unrestricted() {
-                            batch.events.extend(self.events_until_its_turn().await);
+                    Ok(batch) => {
+                        // A watch that has more than a batch to send would only fall further behind.
+                        let cursor = &self.plan.cursor;
+                        if self.plan.takes_turns && cursor.is_unrestricted() && cursor.seen().is_some() {
+                            self.turn = Some(Turn::take());
                         }
                         self.frames(batch.events).await
                     }
@@ -174,23 +181,6 @@ impl Watcher {
             }
         }
         None
-    }
-
-    /// Lets writes and other threads have the CPU first, and returns the events that have arrived meanwhile.
-    async fn events_until_its_turn(&mut self) -> Vec<Arc<Event>> {
-        // A watch that has more than a batch to send would only fall further behind.
-        if let Some(turn) = self.turn.take().filter(|_| self.plan.cursor.seen().is_some()) {
-            turn.until_due().await;
-
-            let backlog = &self.plan.objects.store.backlog;
-            if !backlog.is_empty() {
-                backlog.until_empty().await;
-            }
-        }
-        self.turn = Some(Turn::take());
-
-        // A cursor that is lost says so again at its next read.
-        self.plan.cursor.next().now_or_never().and_then(Result::ok).map(|batch| batch.events).unwrap_or_default()
     }
 
     async fn frames(&mut self, mut events: Vec<Arc<Event>>) -> Result<Vec<Frame>, Status> {

@@ -1,36 +1,31 @@
-//! The line in which the watches that every node has wait for a CPU (ADR 0131).
+//! The turns in which the watches that every node has get a CPU (ADR 0131).
 //!
-//! Writing to a connection costs far more than an event's bytes. So a watch enters this line with each batch, and sends its next
-//! one when it has left it. The line advances each time that the kernel has run the other threads that wait for a CPU: a master's
-//! store and control loops need the same cores, and the runtime cannot see that. With a free core that takes no time. Without
-//! one, the events that arrive meanwhile share a write.
+//! Writing to a connection costs far more than an event's bytes. So a watch joins the next turn with each batch, and sends another
+//! when that turn is due. Before it is, the kernel runs the other threads that wait for a CPU, once for each watch that has
+//! joined: a master's store and control loops need the same cores, and the runtime cannot see that. With a free core that takes no
+//! time. Without one, the events that arrive meanwhile share a write, and the writes run in a row while their code is in the cache.
 
 use std::{
-    sync::{LazyLock, mpsc},
+    sync::{Arc, LazyLock, mpsc},
     thread,
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
-/// Watches that leave the line together, for each core.
-const WATCHES_PER_CORE: usize = 2;
-/// After this time a watch leaves the line however busy the machine is, which also bounds the line's length.
+/// After this time a turn is due however busy the machine is. It is kube-proxy's least time between two syncs.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-static LINE: LazyLock<Mutex<Line>> = LazyLock::new(|| {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    Mutex::new(Line::start(WATCHES_PER_CORE * cores, WAIT_MAX, thread::yield_now))
-});
+static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::start(WAIT_MAX, thread::yield_now));
 
-/// A watch's place in the line.
+/// When a watch may send its next batch.
 #[derive(Clone, Default)]
 pub(super) struct Turn(CancellationToken);
 
 impl Turn {
     pub(super) fn take() -> Self {
-        LINE.lock().enter()
+        TURNS.join()
     }
 
     pub(super) async fn until_due(self) {
@@ -38,23 +33,34 @@ impl Turn {
     }
 }
 
-struct Line {
-    /// Each turn, since when it waits. It is due when its guard is dropped.
-    waiting: mpsc::Sender<(Instant, DropGuard)>,
-    last: Turn,
-    watches_per_turn: usize,
-    places_left: usize,
+#[derive(Default)]
+struct NextTurn {
+    turn: Turn,
+    watches: usize,
 }
 
-impl Line {
-    fn start(watches_per_turn: usize, wait_max: Duration, let_others_run: impl Fn() + Send + 'static) -> Self {
-        let (waiting, turns) = mpsc::channel::<(Instant, DropGuard)>();
+struct Turns {
+    next: Arc<Mutex<NextTurn>>,
+    /// When the first watch has joined the next turn, so it holds at most one message.
+    opened: mpsc::Sender<Instant>,
+}
+
+impl Turns {
+    fn start(wait_max: Duration, let_others_run: impl Fn() + Send + 'static) -> Self {
+        let (opened, openings) = mpsc::channel();
+        let turns = Self { next: Arc::default(), opened };
+
+        let next = Arc::clone(&turns.next);
         let advance = move || {
-            for (since, guard) in turns {
-                if since.elapsed() < wait_max {
+            for since in openings {
+                let mut yields = 0;
+                while yields < next.lock().watches && since.elapsed() < wait_max {
                     let_others_run();
+                    yields += 1;
                 }
-                drop(guard);
+
+                let due = std::mem::take(&mut *next.lock());
+                due.turn.0.cancel();
             }
         };
 
@@ -62,19 +68,18 @@ impl Line {
         if let Err(error) = thread::Builder::new().name("watch-turns".into()).spawn(advance) {
             tracing::warn!(%error, "failed to start a thread; the watches of nodes take no turns");
         }
-        Self { waiting, last: Turn::default(), watches_per_turn, places_left: 0 }
+        turns
     }
 
-    fn enter(&mut self) -> Turn {
-        if self.places_left == 0 {
-            self.last = Turn::default();
-            self.places_left = self.watches_per_turn;
-            // Without the thread, the guard comes back, and the turn is due at once.
-            drop(self.waiting.send((Instant::now(), self.last.0.clone().drop_guard())));
-        }
+    fn join(&self) -> Turn {
+        let mut next = self.next.lock();
+        next.watches += 1;
 
-        self.places_left -= 1;
-        self.last.clone()
+        // Without the thread, there is only this turn, and it is due from now on.
+        if next.watches == 1 && self.opened.send(Instant::now()).is_err() {
+            next.turn.0.cancel();
+        }
+        next.turn.clone()
     }
 }
 
@@ -83,26 +88,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_few_watches_leave_the_line_each_time_that_the_others_have_run() {
-        let (have_run, others) = mpsc::channel();
-        let mut line = Line::start(2, Duration::MAX, move || others.recv().unwrap());
-        let [first, second, third] = [(); 3].map(|()| line.enter());
-        assert!(!first.0.is_cancelled());
+    async fn more_watches_let_the_others_run_more_often_and_are_due_together() {
+        let (have_run, others) = mpsc::sync_channel(0);
+        let turns = Turns::start(Duration::MAX, move || others.recv().unwrap());
+        let [first, second] = [(); 2].map(|()| turns.join());
 
+        have_run.send(()).unwrap();
+        assert!(!first.0.is_cancelled());
         have_run.send(()).unwrap();
         first.until_due().await;
-        assert!(second.0.is_cancelled() && !third.0.is_cancelled());
+        assert!(second.0.is_cancelled());
 
+        let later = turns.join();
+        assert!(!later.0.is_cancelled());
         have_run.send(()).unwrap();
-        third.until_due().await;
+        later.until_due().await;
     }
 
     #[tokio::test]
     async fn a_watch_that_has_waited_long_enough_yields_to_nobody() {
         let (yielded, yields) = mpsc::channel();
-        let mut line = Line::start(1, Duration::ZERO, move || yielded.send(()).unwrap());
+        let turns = Turns::start(Duration::ZERO, move || yielded.send(()).unwrap());
 
-        line.enter().until_due().await;
+        turns.join().until_due().await;
         assert_eq!(yields.try_iter().count(), 0);
     }
 }
