@@ -149,12 +149,7 @@ fn search_order<'a>(snapshot: &'a Snapshot, pod: &PodInfo) -> impl Iterator<Item
     let ids = snapshot.nodes.known();
     let count = ids.len() as u64;
     let start = tie_break(&pod.uid)("") >> 1;
-    let stride = NODE_STRIDE.checked_rem(count).unwrap_or(0);
-
-    // Without a division, which would cost as much as a filter.
-    let step = move |position: &u64| Some((position + stride).checked_sub(count).unwrap_or(position + stride));
-    let positions = std::iter::successors(start.checked_rem(count), step).take(ids.len());
-    positions.map(|position| snapshot.nodes.get(ids[position as usize]))
+    (0..count).map(move |step| snapshot.nodes.get(ids[((start + step * NODE_STRIDE) % count) as usize]))
 }
 
 /// The filters of one pod, with what they share between nodes computed once.
