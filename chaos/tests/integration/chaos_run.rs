@@ -181,7 +181,7 @@ fn nothing_is_left(out: &Path) -> Result<()> {
 }
 
 /// What runs that were killed have left before the first of these tests. Only the next run in the same slot removes that.
-static LEFT_BEFORE: LazyLock<BTreeSet<String>> = LazyLock::new(|| leftovers().unwrap());
+static LEFT_BEFORE: LazyLock<BTreeSet<String>> = LazyLock::new(|| leftovers().expect("the slots can be listed"));
 
 /// The hosts, cgroups and directories of the slots that no run holds.
 fn leftovers() -> Result<BTreeSet<String>> {
