@@ -60,6 +60,7 @@ pub mod internal {
     pub use crate::bulk::{wire as bulk_wire, write, write_undecoded};
     pub use crate::endpoint_slices::watch_endpoint_slices;
     pub use crate::error_text::{server_message, with_causes};
+    pub use crate::list_watch::watch_timeout_seconds;
     pub use crate::node_pods::{patch_pod_status, watch_node_pods};
     pub use crate::relay::{LINGER_MAX, relay};
 }

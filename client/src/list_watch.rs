@@ -19,9 +19,10 @@ use crate::cache::LIST_PAGE_OBJECTS;
 
 /// The Accept header of a client that prefers protobuf.
 pub(crate) const PROTOBUF_OR_JSON: &str = "application/vnd.kubernetes.protobuf,application/json";
-/// When the server ends a watch. The client gives up on a silent one a little later.
-const WATCH_SECONDS: u32 = 290;
-const SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+/// Longest life of a watch, and twice the shortest: as a kubelet's watch of a ConfigMap, of which a node has dozens.
+const LIFETIME_MAX: Duration = Duration::from_hours(1);
+/// Time without an event or a bookmark after which a watch is resumed with a new request. Servers send a bookmark every minute.
+const SILENCE_MAX: Duration = Duration::from_mins(5);
 /// Far above any object that a store accepts, even in JSON with every byte escaped.
 const EVENT_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The length before each protobuf event.
@@ -173,7 +174,7 @@ impl ListWatch {
         let params = WatchParams {
             label_selector: self.label_selector.clone(),
             field_selector: self.field_selector.clone(),
-            timeout: Some(WATCH_SECONDS),
+            timeout: Some(watch_timeout_seconds()),
             ..WatchParams::default()
         };
         let mut request = self.url.watch(&params, resource_version).map_err(kube::Error::BuildRequest)?;
@@ -198,6 +199,11 @@ impl ListWatch {
         }
         Ok(response)
     }
+}
+
+/// The `timeoutSeconds` of a new watch. It is random, so that the watches that a failover has moved do not all end together.
+pub fn watch_timeout_seconds() -> u32 {
+    u32::try_from(crate::jitter(LIFETIME_MAX, 0.5).as_secs()).expect("it is at most an hour")
 }
 
 fn is_protobuf(response: &Response<Body>) -> bool {
@@ -277,8 +283,15 @@ impl EventDecoder {
 
 #[cfg(test)]
 mod tests {
+    use std::{collections::BTreeSet, convert::Infallible};
+
     use super::*;
+    use futures::{StreamExt as _, stream};
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
     use serde_json::{Value, json};
+    use tokio::{sync::mpsc, time::Instant};
+    use tokio_stream::wrappers::IntervalStream;
     use xebec_api::meta;
 
     fn encode(is_protobuf: bool, name: &str, object: &Value) -> Vec<u8> {
@@ -288,6 +301,58 @@ mod tests {
         let event =
             codec::encode_watch_event(name, &codec::encode_envelope(&meta::gvk(object).unwrap(), object).unwrap());
         [&u32::try_from(event.len()).unwrap().to_be_bytes()[..], &event].concat()
+    }
+
+    /// Pods, whose watches get one bookmark a minute for this many minutes and then stay silent; and the watches' queries.
+    fn pods_with_bookmarks(minutes: usize) -> (ListWatch, mpsc::UnboundedReceiver<String>) {
+        let (asked, queries) = mpsc::unbounded_channel();
+        let server = tower::service_fn(move |request: Request<Body>| {
+            asked.send(request.uri().query().unwrap().to_owned()).unwrap();
+
+            let minute = Duration::from_mins(1);
+            let ticks = IntervalStream::new(tokio::time::interval_at(Instant::now() + minute, minute));
+            let bookmarks = ticks.take(minutes).map(|_| {
+                let line = encode(false, "BOOKMARK", &json!({"metadata": {"resourceVersion": "7"}}));
+                Ok::<_, Infallible>(Frame::data(Bytes::from(line)))
+            });
+            std::future::ready(Ok::<_, Infallible>(Response::new(StreamBody::new(bookmarks.chain(stream::pending())))))
+        });
+
+        let pods = ListWatch {
+            client: kube::Client::new(server, "default"),
+            url: kube::core::Request::new("/api/v1/pods"),
+            label_selector: None,
+            field_selector: None,
+            prefers_protobuf: false,
+            differences: None,
+        };
+        (pods, queries)
+    }
+
+    #[tokio::test]
+    async fn watches_that_begin_together_end_apart_and_after_half_an_hour() {
+        let (pods, mut queries) = pods_with_bookmarks(0);
+
+        let mut timeouts = BTreeSet::new();
+        for _ in 0..100 {
+            pods.watch("1").await.unwrap();
+            let query = queries.recv().await.unwrap();
+            let seconds = query.split('&').find_map(|pair| pair.strip_prefix("timeoutSeconds="));
+            timeouts.insert(seconds.unwrap().parse::<u32>().unwrap());
+        }
+
+        assert!(timeouts.len() > 50, "{timeouts:?}");
+        assert!(timeouts.iter().all(|seconds| (1800..=3600).contains(seconds)), "{timeouts:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_lasts_while_it_gets_bookmarks_and_is_given_up_when_silent() {
+        let (pods, _queries) = pods_with_bookmarks(20);
+        let mut watch = pods.watch("1").await.unwrap();
+        let begun = Instant::now();
+
+        while watch.next().await.unwrap().is_some() {}
+        assert_eq!(begun.elapsed(), Duration::from_mins(20) + SILENCE_MAX);
     }
 
     #[test]

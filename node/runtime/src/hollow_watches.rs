@@ -9,15 +9,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{api::ListParams, client::Body};
 use serde_json::Value;
 use xebec_api::{internal::endpoint_differences, typed::network_policy};
-use xebec_client::{cache::LIST_PAGE_OBJECTS, internal::with_causes};
+use xebec_client::{
+    cache::LIST_PAGE_OBJECTS,
+    internal::{watch_timeout_seconds, with_causes},
+};
 
 use crate::peers;
 
 const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 /// Pause before the next list or watch.
 const RETRY: Duration = Duration::from_secs(2);
-/// The parameters with which a cache watches.
-const WATCH_QUERY: &str = "watch=true&timeoutSeconds=290&allowWatchBookmarks=true";
 /// Size beyond which a [`Tail`] drops all before its last whole event.
 const TAIL_BYTES_MAX: usize = 32 * 1024;
 
@@ -77,7 +78,9 @@ async fn list(client: &kube::Client, path: &str) -> kube::Result<Option<String>>
 
 /// Reads a watch to its end, and returns the resourceVersion to resume from.
 async fn watch(client: &kube::Client, path: &str, since: &str) -> kube::Result<Option<String>> {
-    let mut request = Request::get(format!("{path}?{WATCH_QUERY}&resourceVersion={since}"));
+    // The parameters with which a cache watches.
+    let query = format!("watch=true&timeoutSeconds={}&allowWatchBookmarks=true", watch_timeout_seconds());
+    let mut request = Request::get(format!("{path}?{query}&resourceVersion={since}"));
     if path == SLICES {
         request = request.header(endpoint_differences::HEADER, endpoint_differences::NAME);
     }
