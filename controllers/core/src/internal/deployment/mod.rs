@@ -5,7 +5,7 @@
 //!
 //! After adopting and releasing ReplicaSets, a reconcile takes the first case that applies:
 //!
-//! 1. Being deleted: only the status is updated.
+//! 1. Being deleted: nothing is created or scaled. The new ReplicaSet still gets its revision, annotations and `minReadySeconds`.
 //! 2. Paused, or `replicas` changed: the ReplicaSets are scaled in proportion, and the rollout does not advance.
 //! 3. `Recreate`: the old ReplicaSets are scaled to zero, and the new one grows only after their pods have terminated.
 //! 4. `RollingUpdate`: the new ReplicaSet grows, or else the old ones shrink.
@@ -70,6 +70,7 @@ fn step(observed: &Observed) -> Vec<Action> {
     let mut rollout = Rollout::new(observed, spec, &claimed.owned);
     rollout.actions = claimed.actions;
     if meta::is_deleting(deployment) {
+        rollout.settle_revisions(false);
         return rollout.finish_with_counts_only();
     }
 

@@ -243,6 +243,24 @@ fn min_ready_seconds_can_be_unset_again() {
 }
 
 #[test]
+fn a_terminating_deployment_updates_its_new_set_but_creates_and_scales_none() {
+    let mut world = World::new(2, rolling(1, 0));
+    world.settle();
+    world.deployment.metadata.deletion_timestamp = Some(meta::wire_time(world.now));
+
+    world.deployment.metadata.annotations.get_or_insert_default().insert("team".to_owned(), "shop".to_owned());
+    world.change(|spec| (spec.min_ready_seconds, spec.replicas) = (Some(3), Some(5)));
+    world.step_deployment();
+    let set = world.sets.values().next().unwrap();
+    assert_eq!(set.spec.as_ref().unwrap().min_ready_seconds, Some(3));
+    assert_eq!(meta::annotation(set, "team"), Some("shop"));
+
+    world.roll_out("two");
+    world.step_deployment();
+    assert_eq!(world.sizes(), [2]);
+}
+
+#[test]
 fn history_is_kept_to_its_limit() {
     let mut world = World::new(1, rolling(1, 0));
     for image in ["a", "b", "c", "d", "e"] {
