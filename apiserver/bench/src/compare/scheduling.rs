@@ -5,15 +5,16 @@ use std::{collections::HashMap, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::CancellationToken;
+use xebec_cached_pod::CachedPod;
+use xebec_client::{Cache, SharedCaches};
 
 use super::{
     Figure,
     side::{CLIENTS, PODS, Side},
-    watches::count_lines,
 };
 use crate::{
-    api::{JSON, MERGE},
+    api::MERGE,
     load::{Length, drive},
     objects::{self, Constraint, ZONES},
 };
@@ -38,9 +39,13 @@ pub async fn run(side: &mut Side<'_>, constraint: Constraint) -> Result<Figure> 
     })
     .await?;
 
-    let events = side.api(0).stream(&format!("{PODS}?watch=true&fieldSelector=spec.nodeName%21%3D"), JSON).await?;
-    let (count, mut bound) = watch::channel(0);
-    let _counting = AbortOnDropHandle::new(tokio::spawn(count_lines(events, count)));
+    // A cache resumes its watch, which kube-apiserver ends if it falls behind a burst of bindings.
+    let stop = CancellationToken::new();
+    let cache = SharedCaches::default().cached_pods(&side.api(0).0, &stop);
+    let _watching = stop.drop_guard();
+    tokio::time::timeout(TIMEOUT, cache.synced()).await.context("failed to list the pods")?;
+
+    let mut bound = count_bindings(&cache);
     let mut until_bound = async |pods: usize| -> Result<usize> {
         let reached = tokio::time::timeout(TIMEOUT, bound.wait_for(|bound| *bound >= pods)).await;
         Ok(*reached.context("pods stay pending")?.context("the watch of pods ended")?)
@@ -57,6 +62,17 @@ pub async fn run(side: &mut Side<'_>, constraint: Constraint) -> Result<Figure> 
 
     check(&side.api(0).get(PODS).await?, constraint)?;
     Ok(figure)
+}
+
+fn count_bindings(pods: &Cache<CachedPod>) -> watch::Receiver<usize> {
+    let (count, bindings) = watch::channel(0);
+    pods.on_change(move |change| {
+        let is_bound = |pod: Option<&CachedPod>| pod.is_some_and(CachedPod::is_bound);
+        if is_bound(change.new.as_deref()) && !is_bound(change.old.as_deref()) {
+            count.send_modify(|count| *count += 1);
+        }
+    });
+    bindings
 }
 
 /// Checks that all pods of a list are bound, within their constraint.

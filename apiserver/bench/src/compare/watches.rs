@@ -63,7 +63,7 @@ pub async fn fan_out(side: &Side<'_>, time: Duration) -> Result<Figure> {
 }
 
 /// Adds the number of events in a JSON watch to `count`, until the watch ends.
-pub async fn count_lines(mut events: Body, count: watch::Sender<usize>) {
+async fn count_lines(mut events: Body, count: watch::Sender<usize>) {
     while let Some(Ok(frame)) = events.frame().await {
         let lines = frame.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
         count.send_modify(|count| *count += lines);
