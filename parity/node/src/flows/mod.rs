@@ -6,6 +6,7 @@
 
 mod plan;
 mod side;
+mod source_ports;
 mod traffic;
 
 use std::{

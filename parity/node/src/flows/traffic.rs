@@ -14,6 +14,7 @@ use super::{
     health,
     plan::{Frontend, Plan, Route, SERVICE_PORT},
     side::Side,
+    source_ports::SourcePorts,
 };
 use crate::{
     api::{self, Api, text},
@@ -24,9 +25,6 @@ use crate::{
 /// New flows on each route. One of four endpoints is missed once in 2,500 times, and a difference is observed again.
 const ATTEMPTS: usize = 32;
 const TIMEOUT: Duration = Duration::from_millis(1_500);
-/// The kernel takes a UDP socket with a recently used port for an open flow, so each side counts through a range of its own.
-const SOURCE_PORTS: u16 = 1_200;
-const SOURCE_PORT_MIN: u16 = 11_000;
 
 pub(super) struct Traffic<'a> {
     side: &'a Side,
@@ -34,20 +32,13 @@ pub(super) struct Traffic<'a> {
     service: Value,
     /// For each route: a flow that stays open, and its last outcome.
     open: Vec<Option<(Flow, String)>>,
-    first_port: u16,
-    ports_used: u16,
+    source_ports: SourcePorts,
 }
 
 impl<'a> Traffic<'a> {
     /// `slot` is unique among those that run at once.
     pub(super) fn new(side: &'a Side, slot: u16) -> Self {
-        Self {
-            side,
-            service: Value::Null,
-            open: Vec::new(),
-            first_port: SOURCE_PORT_MIN + slot * SOURCE_PORTS,
-            ports_used: 0,
-        }
+        Self { side, service: Value::Null, open: Vec::new(), source_ports: SourcePorts::new(slot) }
     }
 
     pub(super) async fn apply(&mut self, api: &Api, plan: &Plan) -> Result<()> {
@@ -146,11 +137,7 @@ impl<'a> Traffic<'a> {
     }
 
     fn connect(&mut self, plan: &Plan, target: SocketAddr) -> io::Result<Flow> {
-        if !plan.is_udp {
-            return Flow::tcp(target, TIMEOUT);
-        }
-        self.ports_used = (self.ports_used + 1) % SOURCE_PORTS;
-        Flow::udp(self.first_port + self.ports_used, target, TIMEOUT)
+        if plan.is_udp { self.source_ports.connect(target, TIMEOUT) } else { Flow::tcp(target, TIMEOUT) }
     }
 
     fn target(&self, plan: &Plan, frontend: Frontend) -> Result<SocketAddr> {
