@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Upstream's controllers of these kinds miss some changes until the next one, or wait out a longer back-off.
-pub const RESYNCED_KINDS: [&str; 6] =
+const RESYNCED_KINDS: [&str; 6] =
     ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
 
 /// Parts of the names that only one side uses.
@@ -21,6 +21,18 @@ const KNOWN_NAMES: [&str; 5] = [
     "FailedUpdate of a StatefulSet",
     "namespace-controller writes a Endpoint",
 ];
+
+/// The objects whose events wake the stock controllers.
+pub fn resynced(objects: &Objects) -> impl Iterator<Item = &Value> {
+    // Upstream may compare a claim's `Unused` condition with a stale cache, and looks again only at an event of a pod.
+    let pods = objects.of("Pod").filter(|pod| names_a_claim(pod));
+    RESYNCED_KINDS.iter().flat_map(|kind| objects.of(kind)).chain(pods).map(|object| &**object)
+}
+
+fn names_a_claim(pod: &Value) -> bool {
+    let mut volumes = meta::list_at(pod, &["spec", "volumes"]).iter();
+    volumes.any(|volume| volume["persistentVolumeClaim"].is_object() || volume["ephemeral"].is_object())
+}
 
 pub fn is_known_name(name: &str) -> bool {
     KNOWN_NAMES.iter().any(|known| name.contains(known))

@@ -185,7 +185,7 @@ impl Driver {
     /// Wakes the controllers that miss changes upstream.
     pub fn resync(&mut self) {
         self.refresh();
-        for object in known_differences::RESYNCED_KINDS.iter().flat_map(|kind| self.objects.of(kind)) {
+        for object in known_differences::resynced(&self.objects) {
             self.api.lock().touch(object);
         }
     }
