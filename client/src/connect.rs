@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tower::{BoxError, ServiceBuilder};
+use xebec_pki::internal::RotatingPool;
 
 use crate::bulk::{Pool, ResponseBody};
 use crate::dial::{Dial, Server};
@@ -52,7 +53,7 @@ pub struct ConnectOptions {
     pub servers: Vec<String>,
     /// Authorities the servers' certificates must come from, PEM. Read again about once a minute.
     pub ca_file: Option<PathBuf>,
-    /// Client certificate, PEM. Read again when it changes.
+    /// Client certificate, PEM. When it changes, later requests use new connections.
     pub cert_file: Option<PathBuf>,
     /// Its key, PEM.
     pub key_file: Option<PathBuf>,
@@ -245,12 +246,28 @@ fn tls_config(options: &ConnectOptions, config: &kube::Config) -> Result<ClientC
         None => config.rustls_client_config().map_err(|error| ConnectError::Settings(Box::new(error)))?,
     };
 
-    if let (Some(cert), Some(key)) = (&options.cert_file, &options.key_file) {
-        tls.client_auth_cert_resolver = Arc::new(FileIdentity::open(cert.clone(), key.clone())?);
+    if let Some((cert, key)) = certificate_files(options, &config.auth_info) {
+        tls.client_auth_cert_resolver = Arc::new(FileIdentity::open(cert, key)?);
+        // A resumed session would keep the certificate that it began with.
+        tls.resumption = rustls::client::Resumption::disabled();
     }
     tls.alpn_protocols =
         if options.http1_only { vec![b"http/1.1".to_vec()] } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
     Ok(tls)
+}
+
+/// The files of the client certificate and its key, if that is where they come from. As in client-go, those that a kubeconfig
+/// names are followed too.
+fn certificate_files(options: &ConnectOptions, user: &AuthInfo) -> Option<(PathBuf, PathBuf)> {
+    if let (Some(cert), Some(key)) = (&options.cert_file, &options.key_file) {
+        return Some((cert.clone(), key.clone()));
+    }
+
+    let is_embedded = user.client_certificate_data.is_some() || user.client_key_data.is_some();
+    if is_embedded || user.exec.is_some() || options.tls.is_some() {
+        return None;
+    }
+    Some((user.client_certificate.as_ref()?.into(), user.client_key.as_ref()?.into()))
 }
 
 fn parse_url(url: &str) -> Result<Uri, ConnectError> {
@@ -287,15 +304,17 @@ fn user_agent(component: &str) -> String {
 }
 
 fn http_client(dial: Dial, ping_timeout: Duration) -> Arc<Pool> {
-    let http = Builder::new(TokioExecutor::new())
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
         .http2_keep_alive_interval(ping_timeout.mul_f64(PING_AFTER_TIMEOUTS))
-        .http2_keep_alive_timeout(ping_timeout)
-        .build(dial.for_new_pool());
-    Pool::new(http)
+        .http2_keep_alive_timeout(ping_timeout);
+
+    let tls = dial.tls();
+    Pool::new(RotatingPool::new(&tls, move || builder.build(dial.clone().for_new_pool())))
 }
 
 static REQUESTS: xebec_metrics::Counter =

@@ -87,6 +87,10 @@ impl Dial {
         }
     }
 
+    pub(crate) fn tls(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.tls)
+    }
+
     /// A dialer for the same servers, with changed TLS settings.
     pub(crate) fn with_tls(&self, change: impl FnOnce(&mut ClientConfig)) -> Self {
         let mut tls = ClientConfig::clone(&self.tls);

@@ -23,6 +23,7 @@ mod reload;
 mod renewal;
 mod revocation;
 mod revoked_clients;
+mod rotating_pool;
 mod seal;
 mod signer;
 mod tls;
@@ -53,6 +54,8 @@ pub use unverified::{self_signed_server_config, unverified_client_config, unveri
 pub mod internal {
     pub use crate::ecdsa::{PROVIDER, is_self_signed};
     pub use crate::revoked_clients::{REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser};
+    pub use crate::rotating_pool::RotatingPool;
+    pub use crate::tls::present_certificate_files;
 }
 
 use std::path::PathBuf;

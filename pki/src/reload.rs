@@ -1,5 +1,5 @@
 //! Hot reload: a renewed certificate, key, CA bundle or revocation list applies from the next handshake. Established
-//! connections are not affected.
+//! connections are not affected; `rotating_pool.rs` replaces those of a client.
 
 use std::{
     fmt, fs,

@@ -125,12 +125,23 @@ fn client_config_of(
         // Not dangerous: it is rustls's own verifier, rebuilt when the CAs change.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match own {
-        Some((cert, key)) => builder.with_client_cert_resolver(Arc::new(ReloadingKey::load(cert, key)?)),
-        None => builder.with_no_client_auth(),
-    };
+    let mut config = builder.with_no_client_auth();
     config.alpn_protocols = alpn.to_vec();
+    if let Some((cert, key)) = own {
+        present_certificate_files(&mut config, cert, key)?;
+    }
     Ok(Arc::new(config))
+}
+
+/// Makes each new connection present the certificate that is in the files at that time.
+///
+/// # Errors
+/// A file is missing or malformed, or the key is not the certificate's.
+pub fn present_certificate_files(config: &mut ClientConfig, cert: &Path, key: &Path) -> Result<(), Error> {
+    config.client_auth_cert_resolver = Arc::new(ReloadingKey::load(cert, key)?);
+    // A resumed session keeps the certificate that it began with, and can be resumed again without end.
+    config.resumption = rustls::client::Resumption::disabled();
+    Ok(())
 }
 
 /// A client configuration without a client certificate that trusts the authorities in `ca_pem`.

@@ -9,7 +9,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
 };
 
-use crate::{Authority, CertificateRequest, TlsPolicy, reload::ReloadingKey};
+use crate::{Authority, CertificateRequest, TlsPolicy, tls::present_certificate_files};
 
 /// A client configuration that accepts any certificate whose key the server holds. For four uses only: fetching a chain
 /// that is checked against a hash before anything is sent; probes, which upstream does not verify either (kubernetes
@@ -33,7 +33,7 @@ pub fn unverified_client_config_with(
     let mut config = ClientConfig::clone(&unverified_client_config());
     config.alpn_protocols = alpn.to_vec();
     if let Some((cert, key)) = own {
-        config.client_auth_cert_resolver = Arc::new(ReloadingKey::load(cert, key)?);
+        present_certificate_files(&mut config, cert, key)?;
     }
     Ok(Arc::new(config))
 }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use xebec_apiserver_core::kubeconfig::{self, Cluster, Credentials};
+use xebec_pki::internal::present_certificate_files;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Attempts of one request that fails with a connection error, 429 or 5xx.
@@ -150,7 +151,11 @@ fn tls_config(directory: &Path, cluster: &Cluster, user: &Credentials) -> Result
 
     let certificate = pem("client-certificate", &user.client_certificate, &user.client_certificate_data)?;
     let key = pem("client-key", &user.client_key, &user.client_key_data)?;
-    if !certificate.is_empty() || !key.is_empty() {
+    if !user.client_certificate.is_empty() && !user.client_key.is_empty() {
+        let certificate = directory.join(&user.client_certificate);
+        let followed = present_certificate_files(&mut config, &certificate, &directory.join(&user.client_key));
+        followed.map_err(|error| format!("client-certificate: {error}"))?;
+    } else if !certificate.is_empty() || !key.is_empty() {
         let chain: Result<_, _> = CertificateDer::pem_slice_iter(&certificate).collect();
         let chain = chain.map_err(|_| "client-certificate is not PEM")?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|_| "client-key is missing or not PEM")?;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tower::BoxError;
+use xebec_pki::internal::RotatingPool;
 
 use super::wire::{self, RequestHead, ResponseHead};
 use crate::dial::Dial;
@@ -40,7 +41,7 @@ pub(super) struct MayShareRequest;
 pub(crate) type ResponseBody = Either<Incoming, Full<Bytes>>;
 
 pub(crate) struct Pool {
-    http: HttpClient<Dial, Body>,
+    http: RotatingPool<HttpClient<Dial, Body>>,
     /// At most one write for each caller that has arrived during this turn.
     waiting: Mutex<Vec<Batch>>,
     rejected_at: Mutex<Option<Instant>>,
@@ -63,7 +64,7 @@ enum Outcome {
 }
 
 impl Pool {
-    pub(crate) fn new(http: HttpClient<Dial, Body>) -> Arc<Self> {
+    pub(crate) fn new(http: RotatingPool<HttpClient<Dial, Body>>) -> Arc<Self> {
         Arc::new(Self { http, waiting: Mutex::default(), rejected_at: Mutex::default() })
     }
 
@@ -82,7 +83,7 @@ impl Pool {
                 Outcome::Failed(error) => return Err(Box::new(error)),
             };
         }
-        Ok(self.http.request(request).await?.map(Either::Left))
+        Ok(self.http.get().request(request).await?.map(Either::Left))
     }
 
     fn may_share(&self, request: &Request<Body>) -> bool {
@@ -147,7 +148,7 @@ impl Pool {
     /// Gives each caller its response as that arrives. Returns the outcome for those that got none.
     async fn exchange(&self, batch: &mut Batch) -> Result<Outcome, BoxError> {
         let request = batch.request()?;
-        let (head, mut body) = batch.while_awaited(self.http.request(request)).await??.into_parts();
+        let (head, mut body) = batch.while_awaited(self.http.get().request(request)).await??.into_parts();
 
         // A server without bulk requests authorizes the path as any other, and most clients may not post to it.
         if matches!(head.status.as_u16(), 403..=405) {

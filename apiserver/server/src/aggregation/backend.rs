@@ -176,5 +176,6 @@ fn tls_of(spec: &Value, proxy_client: &Arc<ClientConfig>) -> Result<Arc<ClientCo
     let bundle = STANDARD.decode(meta::str_at(spec, &["caBundle"]))?;
     let mut config = tls::verifying(&bundle)?;
     config.client_auth_cert_resolver = Arc::clone(&proxy_client.client_auth_cert_resolver);
+    config.resumption = proxy_client.resumption.clone();
     Ok(Arc::new(config))
 }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use xebec_api::meta;
 use xebec_apiserver_core::egress::Endpoint;
 use xebec_apiserver_core::limits::BODY_BYTES_MAX;
+use xebec_pki::internal::RotatingPool;
 
 /// Largest response to [`WebhookClient::post`], in bytes: a patch in base64 that replaces the largest object.
 const RESPONSE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
@@ -85,7 +86,7 @@ pub enum ClientConfigError {
 /// A client of one webhook. It follows redirects only on request.
 #[derive(Clone)]
 pub struct WebhookClient {
-    client: Client<Connector, Full<Bytes>>,
+    client: Arc<RotatingPool<Client<Connector, Full<Bytes>>>>,
     url: String,
     balancer: Option<Arc<Balancer>>,
 }
@@ -101,7 +102,8 @@ impl WebhookClient {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
 
         let is_plain_http = url.starts_with("http://");
-        let client = builder.build(Connector { egress: egress.clone(), service, config, is_plain_http });
+        let connector = Connector { egress: egress.clone(), service, config: Arc::clone(&config), is_plain_http };
+        let client = Arc::new(RotatingPool::new(&config, move || builder.build(connector.clone())));
         Self { client, url, balancer: None }
     }
 
@@ -208,14 +210,14 @@ impl WebhookClient {
     async fn request(&self, request: Request<Bytes>) -> Result<Response<Incoming>, legacy::Error> {
         let retries = if self.balancer.is_some() { SERVICE_RETRIES_MAX } else { 0 };
         for _ in 0..retries {
-            match self.client.request(request.clone().map(Full::new)).await {
+            match self.client.get().request(request.clone().map(Full::new)).await {
                 Err(error) if !error.is_connect() => {
                     tracing::debug!(%error, url = self.url, "failed to call a Service; retrying");
                 }
                 response => return response,
             }
         }
-        self.client.request(request.map(Full::new)).await
+        self.client.get().request(request.map(Full::new)).await
     }
 }
 

@@ -1,6 +1,8 @@
 //! The client against servers on the loopback.
 #![allow(clippy::unwrap_used, reason = "clippy's exemption of tests leaves out what they share")]
 
+mod renewal;
+
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Request, Response, StatusCode};
