@@ -11,8 +11,9 @@
 
 pub mod codec;
 pub mod cron;
-mod deprecated;
+pub mod declared_features;
 mod device_quota;
+pub mod endpoint_differences;
 pub mod feature_gates;
 mod features;
 pub mod field;
@@ -33,24 +34,10 @@ pub mod time;
 pub mod typed;
 pub mod version;
 
-#[allow(deprecated)]
-pub use deprecated::facts;
+pub use device_quota::{Accounting, EXTENDED_CLAIM};
+pub use features::{Feature, Features, GateSettings};
 pub use gvk::{GroupKind, GroupResource, GroupVersion, GroupVersionKind, GroupVersionResource, ParseGroupVersionError};
 pub use int_or_string::IntOrString;
 pub use quantity::Quantity;
+pub use release::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
 pub use status::Status;
-
-/// For Xebec's own crates. These change without notice.
-#[doc(hidden)]
-pub mod internal {
-    pub mod declared_features;
-    pub mod endpoint_differences;
-
-    pub use crate::codec::protobuf_fields::{Filter, Member, Message};
-    pub use crate::codec::{envelope::list_items, protobuf_typed::decode_typed};
-    pub use crate::device_quota::{Accounting, EXTENDED_CLAIM};
-    pub use crate::features::{Feature, Features, GateSettings};
-    pub use crate::release::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
-    pub use crate::resource::releases::{Lifecycle, all_resources, group_versions_of, resources_of};
-    pub use crate::schema::releases::field_since;
-}

@@ -30,7 +30,7 @@ use nix::{
     },
 };
 
-use crate::shell::{run, succeeds};
+use xebec_machine::shell::{run, succeeds};
 
 /// The queue's number in the namespace.
 const QUEUE: u16 = 78;

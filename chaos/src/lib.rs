@@ -5,7 +5,7 @@
 pub mod api;
 mod cpu_quota;
 mod delay;
-mod deprecated;
+mod deprecated_methods;
 pub mod etcd;
 pub mod faults;
 mod installed;
@@ -17,7 +17,3 @@ mod slowdown;
 pub mod stores;
 pub mod workload;
 pub mod workloads;
-
-#[allow(deprecated, reason = "keeps the released paths")]
-pub use deprecated::{cluster, images, kubectl, process, progress};
-pub use xebec_machine::{preflight, shell, usage as measure};

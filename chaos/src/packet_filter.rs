@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use xebec_cluster::Host;
 
-use crate::shell::run_with_input;
+use xebec_machine::shell::run_with_input;
 
 /// The nftables table that holds the rules.
 const TABLE: &str = "xebec_chaos";

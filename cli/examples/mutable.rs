@@ -1,7 +1,7 @@
 //! `xebec` with the bug that `XEBEC_PLANTED_BUG` names, for chaos runs to find, or with the crash points of
 //! `XEBEC_CRASH_POINTS`; without these variables it is `xebec` and nothing else. `cargo xtask failpoints` builds it.
 
-use xebec_failpoints::{VARIABLE, crash, internal::enable_named};
+use xebec_failpoints::{VARIABLE, crash, enable_named};
 
 /// As in `xebec`.
 #[global_allocator]

@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     #[command(flatten)]
-    Install(Box<xebec_installer::internal::Command>),
+    Install(Box<xebec_installer::commands::Command>),
     /// Create, prepare, list or delete the tokens with which machines join
     Token(commands::token::Token),
     #[command(flatten)]
@@ -39,7 +39,7 @@ enum Command {
         dir: PathBuf,
         /// Kubernetes version that the API server serves, from 1.35 to 1.37 [default: the newest]
         #[arg(long, value_name = "VERSION")]
-        emulated_version: Option<xebec_api::internal::Release>,
+        emulated_version: Option<xebec_api::Release>,
     },
     /// Print the script with which a shell completes commands and flags
     Completion {
@@ -120,7 +120,7 @@ pub fn main() {
     };
 
     if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
-        eprintln!("xebec: {}", xebec_client::internal::with_causes(error.as_ref()));
+        eprintln!("xebec: {}", xebec_client::error_text::with_causes(error.as_ref()));
         if error.chain().any(xebec_store::is_stuck) {
             eprintln!("xebec: failed to re-execute: {}", xebec_store::reexec());
         }
@@ -153,13 +153,11 @@ async fn perform(task: Task) -> Result<()> {
         Task::Master(flags) => master::run(*flags, stop).await,
         Task::MasterChild(flags) => master::child::run(flags, stop).await,
         Task::Store(flags) => Ok(xebec_store::command(*flags, stop).await?),
-        Task::Apiserver(flags) => Ok(xebec_apiserver::internal::run(flags.own, stop).await?),
-        Task::Scheduler(flags) => Ok(xebec_scheduler::internal::run(flags.own, SharedCaches::default(), stop).await?),
-        Task::Controllers(flags) => {
-            Ok(xebec_controllers::internal::run(flags.own, SharedCaches::default(), stop).await?)
-        }
+        Task::Apiserver(flags) => Ok(xebec_apiserver::run(flags.own, stop).await?),
+        Task::Scheduler(flags) => Ok(xebec_scheduler::run(flags.own, SharedCaches::default(), stop).await?),
+        Task::Controllers(flags) => Ok(xebec_controllers::run(flags.own, SharedCaches::default(), stop).await?),
         Task::CloudController(flags) => xebec_controllers::cloud_manager::run(flags.own, stop).await,
-        Task::Node(flags) => Ok(xebec_node::internal::run(flags.own, stop).await?),
+        Task::Node(flags) => Ok(xebec_node::run(flags.own, stop).await?),
         Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),
         Task::Chaos(flags) => flags.run(stop).await,

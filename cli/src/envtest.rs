@@ -3,7 +3,7 @@
 use std::{env, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_machine::{files::write_atomically, shell};
 
 const HEADER: &str = "#!/bin/sh\n# Written by `xebec envtest`.\n";

@@ -7,12 +7,13 @@ use clap::{Args, ValueEnum};
 use tokio_util::sync::CancellationToken;
 use xebec_installer::{
     commands::Location,
-    internal::{before_master_start, fall_back, wait_for_node_upgrade},
     machine::{
         Machine, NODE_BALANCER_PORT_BESIDE_MASTER,
         config::{CloudProvider, Config},
+        config_trial::{before_master_start, fall_back},
     },
     maintenance::{End, Maintenance},
+    wait_for_node_upgrade,
 };
 use xebec_installer_core::args::{self, ENCRYPTION_FLAG};
 
@@ -124,7 +125,7 @@ async fn run_node(machine: &Machine, stop: CancellationToken) -> Result<()> {
     let flags = node_flags(machine)?;
     let upgrade = wait_for_node_upgrade(machine, flags.balancer_listen);
     let agent_stop = stop.child_token();
-    let mut agent = Box::pin(xebec_node::internal::run(flags, agent_stop.clone()));
+    let mut agent = Box::pin(xebec_node::run(flags, agent_stop.clone()));
 
     tokio::select! {
         result = &mut agent => return Ok(result?),
@@ -204,13 +205,13 @@ fn add_unless_given(args: &mut Vec<String>, flag: &str, value: impl std::fmt::Di
     }
 }
 
-fn node_flags(machine: &Machine) -> Result<xebec_node::internal::Flags> {
+fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
     let installation = &machine.installation;
     let cluster = &machine.config.cluster;
     let node = installation.node.clone().context("this machine is not a node")?;
 
     let overrides = Overrides::new::<shared_flags::Node>("node", &machine.config.args.node)?;
-    let mut flags: xebec_node::internal::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_node::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {
         servers: node.servers,
         token: Some(node.token),

@@ -1,7 +1,7 @@
 //! The flags that several Kubernetes components have in common.
 
 use clap::Args;
-use xebec_apiserver::internal::VersionFlags;
+use xebec_apiserver::VersionFlags;
 use xebec_store::LogLevel;
 
 use crate::master::overrides::Overrides;
@@ -26,11 +26,11 @@ pub(crate) struct Component<F: Args, V: Args = VersionFlags<NoFlags>> {
 #[derive(Args, Debug)]
 pub(crate) struct NoFlags {}
 
-pub(crate) type Apiserver = Component<xebec_apiserver::internal::Flags, NoFlags>;
-pub(crate) type Scheduler = Component<xebec_scheduler::internal::Flags>;
-pub(crate) type Controllers = Component<xebec_controllers::internal::Flags>;
+pub(crate) type Apiserver = Component<xebec_apiserver::Flags, NoFlags>;
+pub(crate) type Scheduler = Component<xebec_scheduler::Flags>;
+pub(crate) type Controllers = Component<xebec_controllers::Flags>;
 pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags>;
-pub(crate) type Node = Component<xebec_node::internal::Flags>;
+pub(crate) type Node = Component<xebec_node::Flags>;
 
 impl<F: Args, V: Args> Component<F, V> {
     pub(crate) fn log_level(&self) -> LogLevel {

@@ -178,7 +178,6 @@ impl<K: Cached> Cache<K> {
     }
 
     /// The objects of a namespace whose names begin with `prefix`, ordered by name; costs only those.
-    #[doc(hidden)]
     pub fn name_prefix(&self, namespace: &str, prefix: &str) -> Vec<Arc<K>> {
         self.read(|store| {
             let from_first = store.objects.range(ObjectKey::new(namespace, prefix)..);
@@ -196,7 +195,6 @@ impl<K: Cached> Cache<K> {
     }
 
     /// The objects that are [indexed](Self::indexed) under every one of these values; costs the keys of the rarest.
-    #[doc(hidden)]
     pub fn intersection(&self, terms: &[(&'static str, String)]) -> Vec<Arc<K>> {
         self.read(|store| {
             let sets = terms.iter().map(|(index, value)| store.index(index)?.get(value));
@@ -209,14 +207,12 @@ impl<K: Cached> Cache<K> {
     }
 
     /// The values under which an index holds objects.
-    #[doc(hidden)]
     pub fn index_values(&self, index: &'static str) -> BTreeSet<String> {
         let store = self.0.store.read();
         store.index(index).into_iter().flat_map(|index| index.keys().cloned()).collect()
     }
 
     /// How many objects have been read so far.
-    #[doc(hidden)]
     pub fn reads(&self) -> u64 {
         self.0.reads.load(Ordering::Relaxed)
     }
@@ -229,7 +225,6 @@ impl<K: Cached> Cache<K> {
     }
 
     /// How many objects [`Self::indexed`] has.
-    #[doc(hidden)]
     pub fn indexed_count(&self, index: &'static str, value: &str) -> usize {
         let store = self.0.store.read();
         store.index(index).and_then(|index| index.get(value)).map_or(0, |keys| keys.len())

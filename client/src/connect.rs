@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tower::{BoxError, ServiceBuilder};
-use xebec_pki::internal::RotatingPool;
+use xebec_pki::RotatingPool;
 
 use crate::bulk::{Pool, ResponseBody};
 use crate::dial::{Dial, Server};
@@ -150,7 +150,6 @@ impl Connection {
     }
 
     /// For a command that ends at its first failed request. Its timeouts cannot grow with later attempts, so they start long.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_command(&self) -> Self {
         let dial = self.dial.with_connect_timeout(COMMAND_TIMEOUT);

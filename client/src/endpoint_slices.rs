@@ -3,7 +3,7 @@
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::{Api, Client};
 use tokio_util::sync::CancellationToken;
-use xebec_api::internal::endpoint_differences::{Difference, NAME};
+use xebec_api::endpoint_differences::{Difference, NAME};
 
 use crate::{Cache, ObjectKey};
 

@@ -159,7 +159,6 @@ impl Recorder {
     }
 
     /// A recorder with the same queue, whose Events have another source.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_component(&self, component: &str) -> Self {
         Self { shared: Arc::clone(&self.shared), component: component.into() }

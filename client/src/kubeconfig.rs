@@ -5,7 +5,7 @@ use std::{env, fs, io, path::Path};
 use kube::config::{Kubeconfig, KubeconfigError};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
-use xebec_yaml::internal::Configuration;
+use xebec_yaml::Configuration;
 
 /// Reads a kubeconfig file, or merges a list of them in the form of `KUBECONFIG`: as with kubectl, the first value wins and
 /// missing files are skipped.
@@ -25,7 +25,7 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let invalid = |problem: String| unreadable(io::Error::new(io::ErrorKind::InvalidData, problem));
 
     let bytes = fs::read(path).map_err(unreadable)?;
-    let text = xebec_yaml::internal::text(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let text = xebec_yaml::text(&bytes).map_err(|error| invalid(error.to_string()))?;
     let parsed = Kubeconfig::from_yaml(&text).or_else(|error| with_incomplete_contexts(&text).ok_or(error));
     let mut config = parsed.map_err(|error| {
         let KubeconfigError::Parse(cause) = &error else { return error };
@@ -44,7 +44,7 @@ fn first_mistake(content: &[u8]) -> Option<String> {
         Err(mistake) => return Some(mistake),
     };
     complete_contexts(&mut file.value);
-    let mistake = xebec_yaml::internal::decode::<Kubeconfig>(&file.value, "").err()?;
+    let mistake = xebec_yaml::decode::<Kubeconfig>(&file.value, "").err()?;
     Some(file.locate(&mistake.to_string()))
 }
 
@@ -55,8 +55,8 @@ fn with_incomplete_contexts(text: &str) -> Option<Kubeconfig> {
     complete_contexts(&mut config);
 
     // A second document would be lost.
-    let documents = xebec_yaml::internal::documents(text);
-    let count = documents.iter().filter(|(_, document)| !xebec_yaml::internal::is_blank(document)).count();
+    let documents = xebec_yaml::documents(text);
+    let count = documents.iter().filter(|(_, document)| !xebec_yaml::is_blank(document)).count();
     (count == 1).then(|| serde_json::from_value(config).ok())?
 }
 

@@ -8,7 +8,7 @@
 
 mod adaptive_timeout;
 pub mod balancer;
-mod bulk;
+pub mod bulk;
 pub mod cache;
 pub mod connect;
 pub mod connection_shares;
@@ -16,7 +16,7 @@ pub mod delegation;
 mod dial;
 pub mod dual_stack;
 mod endpoint_slices;
-mod error_text;
+pub mod error_text;
 pub mod events;
 pub mod failure;
 pub mod fence;
@@ -33,7 +33,7 @@ pub mod panics;
 pub mod queue;
 mod rate_limit;
 mod reflect;
-mod relay;
+pub mod relay;
 mod service_account;
 mod shared_caches;
 mod single_flight;
@@ -43,6 +43,7 @@ mod typed_protobuf;
 pub use balancer::BalancerFlags;
 pub use cache::Cache;
 pub use connect::{CONTROL_LOOP_PING_TIMEOUT, ConnectError, ConnectOptions, Connection};
+pub use endpoint_slices::watch_endpoint_slices;
 pub use events::{EventType, Recorder};
 pub use fence::Fence;
 pub use health::Health;
@@ -50,17 +51,9 @@ pub use jitter::jitter;
 pub use key::ObjectKey;
 pub use kubeconfig::read_kubeconfig;
 pub use leadership::{Campaign, run_while_leading};
+pub use list_watch::watch_timeout_seconds;
+pub use node_pods::{patch_pod_status, watch_node_pods};
 pub use queue::{Outcome, Queue};
 pub use rate_limit::RateLimit;
 pub use service_account::ServiceAccountToken;
 pub use shared_caches::SharedCaches;
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::bulk::{wire as bulk_wire, write, write_undecoded};
-    pub use crate::endpoint_slices::watch_endpoint_slices;
-    pub use crate::error_text::{server_message, with_causes};
-    pub use crate::list_watch::watch_timeout_seconds;
-    pub use crate::node_pods::{patch_pod_status, watch_node_pods};
-    pub use crate::relay::{LINGER_MAX, relay};
-}

@@ -12,8 +12,10 @@ use kube::client::Body;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::time::Duration;
-use xebec_api::codec::{self, CONTENT_TYPE_PROTOBUF};
-use xebec_api::internal::{endpoint_differences, list_items};
+use xebec_api::{
+    codec::{self, CONTENT_TYPE_PROTOBUF, envelope::list_items},
+    endpoint_differences,
+};
 
 use crate::cache::LIST_PAGE_OBJECTS;
 

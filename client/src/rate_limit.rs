@@ -23,7 +23,6 @@ pub struct RateLimit {
 
 impl RateLimit {
     /// With the values of a configuration file, which take precedence. Zero is unset there.
-    #[doc(hidden)]
     #[must_use]
     pub fn overridden(self, qps: Option<f64>, burst: Option<u32>) -> Self {
         Self {

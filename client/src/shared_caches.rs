@@ -28,7 +28,6 @@ impl SharedCaches {
     }
 
     /// All pods, with the fields that control loops read.
-    #[doc(hidden)]
     pub fn cached_pods(&self, client: &Client, stop: &CancellationToken) -> Cache<CachedPod> {
         let mut decoder = PodDecoder::default();
         let builder = Cache::builder(Api::all(client.clone())).protobuf(move |envelope| decoder.decode(envelope));
@@ -36,7 +35,6 @@ impl SharedCaches {
     }
 
     /// All Leases, without their JSON. Their renewals are all that an idle cluster's caches get.
-    #[doc(hidden)]
     pub fn leases(&self, client: &Client, stop: &CancellationToken) -> Cache<Lease> {
         self.get_or_start(|| Cache::builder(Api::all(client.clone())).protobuf(decode).start(stop.clone()))
     }

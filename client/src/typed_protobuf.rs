@@ -2,10 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use std::sync::LazyLock;
-use xebec_api::{
-    codec::{self, FieldMask},
-    internal::decode_typed,
-};
+use xebec_api::codec::{self, FieldMask, protobuf_typed::decode_typed};
 
 static MANAGED_FIELDS: LazyLock<FieldMask> =
     LazyLock::new(|| FieldMask::new(&[("meta.v1.ObjectMeta", &["managedFields"])]));

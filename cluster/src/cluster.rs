@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::{ClusterSpec, Host, kubectl::Kubectl, process::Slot};
+use crate::{ClusterSpec, Host, kubectl::Kubectl};
+use xebec_machine::process::Slot;
 
 /// A cluster under its directory, running or not.
 #[derive(Clone, Debug)]

@@ -9,13 +9,14 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Subcommand;
 use nix::fcntl::{Flock, FlockArg};
-use xebec_installer::internal::Release;
+use xebec_installer::Release;
 use xebec_machine::{entrance, kubectl, preflight};
 
 use crate::{
-    Cluster, ClusterSpec, Host, Placement, Role, State, create_token, example, kill_worker_host, kubernetes_version,
+    Cluster, ClusterSpec, Host, Placement, State, create_token, example, kill_worker_host, kubernetes_version,
     local_volumes, node_args, progress::Progress, start_host,
 };
+use xebec_installer::Role;
 
 /// The command line of `xebec cluster`.
 #[derive(Debug, clap::Args)]

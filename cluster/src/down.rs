@@ -6,10 +6,8 @@ use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
 use xebec_machine::cgroups;
 
-use crate::{
-    Cluster, Host, State, network, node_mounts,
-    process::{send, wait_for},
-};
+use crate::{Cluster, Host, State, network, node_mounts};
+use xebec_machine::process::{send, wait_for};
 
 /// Containers and their shims get this long to disappear after SIGKILL.
 const CONTAINERS_GONE_LIMIT: Duration = Duration::from_secs(30);

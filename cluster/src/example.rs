@@ -9,7 +9,8 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::{Cluster, admin::Admin, process::wait_for};
+use crate::{Cluster, admin::Admin};
+use xebec_machine::process::wait_for;
 
 const MANIFESTS: [&str; 3] = [
     include_str!("../../examples/guestbook/00-config.yaml"),

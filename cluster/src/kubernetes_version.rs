@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_installer::internal::Release;
+use xebec_installer::Release;
 use xebec_machine::{entrance, files::write_atomically};
 
 use crate::{Cluster, ClusterSpec, admin::Admin};

@@ -15,8 +15,6 @@ mod down;
 mod example;
 pub mod images;
 mod installed;
-#[doc(hidden)]
-pub mod internal;
 pub mod kubectl;
 mod kubernetes_version;
 mod leaders;
@@ -31,14 +29,19 @@ mod state;
 mod up;
 mod worker;
 
+pub use cleanup::with_cleanup;
 pub use cluster::Cluster;
 pub use command::{Command, CommandLine};
 pub use down::{down, kill_worker_host};
 pub use installed::install;
+pub use kubernetes_version::{INITIAL_VERSION_VARIABLE, require_version, set_initial_version};
+pub use local_volumes::enable_local_volumes;
+pub use node_args::set_node_args;
+pub use node_mounts::in_node;
+pub use spec::master;
 pub use spec::{ClusterSpec, Host, Placement};
 pub use state::State;
+pub use up::start_or_resume;
 pub use up::{create_token, join, join_routed, start_host, up};
 pub use worker::Worker;
-// These were released under this crate's name.
-pub use xebec_installer::{Role, commands, machine, maintenance};
-pub use xebec_machine::process;
+pub use worker::restart_agent;

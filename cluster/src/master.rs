@@ -3,7 +3,8 @@
 use anyhow::Result;
 use xebec_pki::{ClusterAuthorities, MasterNames};
 
-use crate::{Cluster, Host, kubernetes_version, local_volumes, process::Launch};
+use crate::{Cluster, Host, kubernetes_version, local_volumes};
+use xebec_machine::process::Launch;
 
 /// Time without a heartbeat after which a node is marked not ready; upstream's default is 50 s.
 pub(crate) const NODE_MONITOR_GRACE_PERIOD: &str = "8s";

@@ -8,14 +8,15 @@ use xebec_machine::{entrance, preflight, shell};
 use xebec_pki::ClusterAuthorities;
 
 use crate::{
-    Cluster, Host, Role, State, Worker,
+    Cluster, Host, State, Worker,
     admin::Admin,
     cleanup::with_cleanup,
     images, local_volumes, network, node_args,
-    process::{Launch, wait_for},
     progress::{Progress, Step},
     spec::{ROUTED_WORKER, WORKERS_MAX},
 };
+use xebec_installer::Role;
+use xebec_machine::process::{Launch, wait_for};
 
 /// Time for a master to become ready; generous, for loaded machines.
 const MASTERS_READY_LIMIT: Duration = Duration::from_secs(120);

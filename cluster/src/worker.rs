@@ -14,8 +14,8 @@ use crate::{
     images::PAUSE_IMAGE,
     network, node_args,
     node_mounts::{self, NodePaths},
-    process::{Launch, wait_for},
 };
+use xebec_machine::process::{Launch, wait_for};
 
 /// Time for containerd to start.
 const RUNTIME_START_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);

@@ -19,16 +19,6 @@ mod role;
 mod testing;
 mod wait;
 
+pub use node_upgrades::wait_for_node_upgrade;
 pub use role::Role;
-
-/// What only Xebec's own crates use. It may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use xebec_api::internal::Release;
-
-    pub use crate::{
-        commands::command_line::Command,
-        machine::config_trial::{before_master_start, fall_back},
-        node_upgrades::wait_for_node_upgrade,
-    };
-}
+pub use xebec_api::Release;

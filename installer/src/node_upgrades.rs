@@ -21,7 +21,7 @@ use kube::{
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::{process::Command, time::sleep};
-use xebec_installer_core::internal::node_upgrade::{NodeProgram, PROGRAM_ANNOTATION, REQUEST_ANNOTATION, Request};
+use xebec_installer_core::node_upgrade::{NodeProgram, PROGRAM_ANNOTATION, REQUEST_ANNOTATION, Request};
 
 use crate::{
     commands::join_node::node_client,

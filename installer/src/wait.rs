@@ -29,7 +29,7 @@ pub fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> impl
 
 /// A failure that may pass without any change on this machine. It reads as its cause does.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", xebec_client::internal::with_causes(.0.as_ref()))]
+#[error("{}", xebec_client::error_text::with_causes(.0.as_ref()))]
 struct Transient(anyhow::Error);
 
 /// Marks a failure that [`while_transient`] waits out.

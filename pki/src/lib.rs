@@ -9,7 +9,6 @@ mod certificate;
 mod client_ca;
 mod connect;
 mod csr;
-mod deprecated;
 mod discovery;
 mod ecdsa;
 mod identity;
@@ -34,29 +33,23 @@ pub use authority::{Authority, CertificateRequest, Issued, KeyAndRequest, SignOp
 pub use certificate::{CertificateSummary, certificate_pem};
 pub use client_ca::{ClientCa, server_config_for_client_cas, server_config_for_client_cas_with, with_client_cas};
 pub use connect::{TlsConnector, TlsIo, served_certificate};
-#[allow(deprecated, reason = "keeps the released name")]
-pub use deprecated::unvouched_server_config;
 pub use discovery::discover_ca;
+pub use ecdsa::{PROVIDER, is_self_signed};
 pub use identity::{Identity, spki_sha256};
 pub use keyring::{ENCRYPTION_FILE, KeyKind, Keyring, Phase};
 pub use master::{ClusterAuthorities, MasterNames};
 pub use origin::Origin;
 pub use policy::{TlsPolicy, TlsVersion};
 pub use renewal::MasterCertificates;
+pub use revoked_clients::{REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser};
+pub use rotating_pool::RotatingPool;
 pub use seal::{CipherError, random_key, seal, unseal};
+pub use tls::present_certificate_files;
 pub use tls::{
     ClientTls, ServerTls, client_config, client_config_from_pem, client_config_with, read_certificates, server_config,
     server_config_with, system_client_config,
 };
 pub use unverified::{self_signed_server_config, unverified_client_config, unverified_client_config_with};
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::ecdsa::{PROVIDER, is_self_signed};
-    pub use crate::revoked_clients::{REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser};
-    pub use crate::rotating_pool::RotatingPool;
-    pub use crate::tls::present_certificate_files;
-}
 
 use std::path::PathBuf;
 

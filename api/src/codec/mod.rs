@@ -10,22 +10,20 @@ mod base64;
 mod budget;
 mod canonical;
 mod census;
-pub(crate) mod envelope;
+pub mod envelope;
 mod error;
 mod json;
 mod mask;
-pub(crate) mod protobuf_fields;
+pub mod protobuf_fields;
 mod protobuf_partial;
 mod protobuf_read;
-pub(crate) mod protobuf_typed;
+pub mod protobuf_typed;
 mod protobuf_write;
 mod readable;
 mod scalar;
 mod stored_json;
 mod wire;
 
-#[allow(deprecated)]
-pub use crate::deprecated::sign;
 pub use budget::Budget;
 pub use canonical::{canonicalize, decode_owned, decode_owned_within};
 pub use census::Census;

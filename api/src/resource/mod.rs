@@ -4,7 +4,7 @@
 //! OpenAPI document.
 
 mod parse;
-pub(crate) mod releases;
+pub mod releases;
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;

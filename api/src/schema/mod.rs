@@ -4,7 +4,7 @@
 //! use, into slices of the embedded text, so that a name costs nothing but a pointer.
 
 mod parse;
-pub(crate) mod releases;
+pub mod releases;
 
 use std::sync::LazyLock;
 

@@ -76,7 +76,6 @@ pub fn named_ports(pod: &k8s_openapi::api::core::v1::Pod) -> BTreeMap<(&str, &st
 }
 
 /// [`named_ports`] for a caller that holds only the spec.
-#[doc(hidden)]
 pub fn named_ports_of_spec(spec: &k8s_openapi::api::core::v1::PodSpec) -> BTreeMap<(&str, &str), u16> {
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
 

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
-use xebec_api::GroupVersionKind;
-use xebec_api::codec;
-use xebec_api::internal::{Release, field_since};
+use xebec_api::schema::releases::field_since;
 use xebec_api::schema::{Container, Type, built_in_schema};
+use xebec_api::{GroupVersionKind, Release, codec};
 
 /// The directories of upstream's fixtures, with the minor version of each.
 const RELEASES: [(u32, &str); 3] = [

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use xebec_api::internal::{Release, field_since};
+use xebec_api::Release;
 use xebec_api::resource::resources;
+use xebec_api::schema::releases::field_since;
 use xebec_api::schema::{Field, ListType, built_in_schema};
 
 fn swagger() -> Option<Value> {

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
-use xebec_api::{internal::Release, meta};
+use xebec_api::{Release, meta};
 
 use crate::api::{Api, until};
 

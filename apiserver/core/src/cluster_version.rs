@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use xebec_api::internal::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, all_resources};
-use xebec_api::{meta, pod_resources};
+use xebec_api::resource::releases::all_resources;
+use xebec_api::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, meta, pod_resources};
 
 use crate::admission::newly_violated;
 use crate::default_changes::default_changes;

@@ -6,14 +6,10 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::time::Duration;
 use xebec_cel::CompileError;
-use xebec_yaml::internal::FieldError;
-
-#[allow(deprecated)]
-pub use crate::deprecated::string_errors::{decode, parse_duration};
+use xebec_yaml::FieldError;
 
 /// A mistake in a configuration. `path` names the field, as `jwt[0].issuer`, and is empty for the value as a whole.
 #[derive(Debug, PartialEq, thiserror::Error)]
-#[doc(hidden)]
 pub enum ConfigError {
     #[error("{path}{}{problem}", if path.is_empty() { "" } else { ": " })]
     Invalid { path: String, problem: String },
@@ -53,7 +49,6 @@ impl From<FieldError> for ConfigError {
 ///
 /// # Errors
 /// A message for the operator. It quotes no string of the document but the kind and field names: these files hold keys.
-#[doc(hidden)]
 pub fn decode_document<T: DeserializeOwned>(
     mut document: Value,
     kind: &str,
@@ -74,8 +69,8 @@ pub fn decode_document<T: DeserializeOwned>(
         ));
     }
 
-    xebec_yaml::internal::drop_null_fields(&mut document);
-    xebec_yaml::internal::decode(&document, "").map_err(ConfigError::from)
+    xebec_yaml::drop_null_fields(&mut document);
+    xebec_yaml::decode(&document, "").map_err(ConfigError::from)
 }
 
 /// The allowed values in a message: `16, 24 or 32`.
@@ -91,7 +86,6 @@ pub(crate) fn alternatives(values: &[impl Display]) -> String {
 ///
 /// # Errors
 /// The text is malformed or negative.
-#[doc(hidden)]
 pub fn duration(text: &str) -> Result<Duration, ConfigError> {
     let nanoseconds = xebec_api::time::parse_duration(text).ok().and_then(|nanoseconds| nanoseconds.try_into().ok());
     nanoseconds

@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use xebec_api::field::Path;
-use xebec_api::internal::Features;
 use xebec_api::pod_resources::qos_class;
-use xebec_api::{GroupVersionKind, meta};
+use xebec_api::{Features, GroupVersionKind, meta};
 
 use crate::patch::without_managed_fields;
 use crate::registry::write::WriteRules;

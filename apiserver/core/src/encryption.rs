@@ -134,7 +134,6 @@ impl EncryptionConfig {
     ///
     /// # Errors
     /// A message for the operator that contains no key.
-    #[doc(hidden)]
     pub fn from_document(document: Value) -> Result<Self, ConfigError> {
         let file: File =
             config_file::decode_document(document, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])?;

@@ -5,9 +5,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-#[allow(deprecated)]
-pub use crate::deprecated::string_errors::{parse, parse_for_audit};
-
 /// The server of the current context. Paths are relative to the file; `*_data` fields are base64 of PEM.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -84,7 +81,6 @@ struct Context {
 ///
 /// # Errors
 /// A message for the operator that contains no secret.
-#[doc(hidden)]
 pub fn connection(document: Value) -> Result<(Cluster, Credentials), ConfigError> {
     parse_with_schemes(document, &["https://"])
 }
@@ -93,7 +89,6 @@ pub fn connection(document: Value) -> Result<(Cluster, Credentials), ConfigError
 ///
 /// # Errors
 /// As [`connection`], or an http server has credentials.
-#[doc(hidden)]
 pub fn audit_connection(document: Value) -> Result<(Cluster, Credentials), ConfigError> {
     let (cluster, user) = parse_with_schemes(document, &["https://", "http://"])?;
     let credentials = [&user.token, &user.token_file, &user.client_certificate, &user.client_certificate_data];

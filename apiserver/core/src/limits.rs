@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 use xebec_api::Status;
-use xebec_api::codec::{self, Budget, Census, MAGIC};
+use xebec_api::codec::{self, Budget, Census};
 
 /// Deepest nesting of an object, in levels of maps and lists, its `managedFields` not counted.
 pub const OBJECT_DEPTH_MAX: usize = 100;
@@ -23,25 +23,12 @@ const VALUE_BYTES: usize = 64;
 /// Copies of an object that a write holds at its peak: sent, stored, patched, admitted, encoded, tracked.
 const COPIES: usize = 6;
 
-/// Checks that a body may be decoded, and estimates the memory that its request will take, in bytes. The YAML
-/// reader has limits of its own.
-///
-/// # Errors
-/// 413 if it has too many maps or values.
-#[deprecated(note = "decode within a `codec::Budget`")]
-#[allow(deprecated)]
-pub fn check_body(body: &[u8]) -> Result<usize, Status> {
-    let census = if body.starts_with(MAGIC) { Census::of_envelope(body) } else { Census::of_json(body) };
-    check_counts(census, 1)?;
-    Ok(Extent { depth: 0, bytes: body.len(), census }.write_memory_bytes())
-}
-
 /// Parses JSON that came inside a string, such as an annotation, within the limits of a body.
 pub(crate) fn parse_embedded_json(json: impl AsRef<[u8]>) -> Result<Value, codec::Error> {
     Ok(codec::decode_untyped_within(json.as_ref(), &Budget::new(Budget::BODY))?.value)
 }
 
-fn check_counts(census: Census, factor: usize) -> Result<(), Status> {
+pub fn check_counts(census: Census, factor: usize) -> Result<(), Status> {
     for (count, limit, what) in [(census.maps, BODY_MAPS_MAX, "maps"), (census.values, BODY_VALUES_MAX, "values")] {
         if count > limit * factor {
             let why = format!("the object exceeds the limit of {} {what}", limit * factor);
@@ -103,7 +90,6 @@ pub fn check_object(object: &Value, old: Option<&Value>) -> Result<(), Status> {
 }
 
 /// [`check_object`] for a caller that needs the object's extent too.
-#[doc(hidden)]
 pub fn check_measured(object: &Value, extent: Extent, old: Option<&Value>) -> Result<(), Status> {
     if extent.bytes > BODY_BYTES_MAX {
         return Err(Status::request_entity_too_large(&format!(
@@ -149,15 +135,6 @@ mod tests {
             |levels| json!({"metadata": {"managedFields": [nested(levels)]}, "spec": nested(OBJECT_DEPTH_MAX - 1)});
         assert_eq!(check_object(&with(OBJECT_DEPTH_MAX + 2), None), Ok(()));
         assert!(check_object(&with(STORED_DEPTH_MAX), None).is_err());
-    }
-
-    #[test]
-    #[allow(deprecated)]
-    fn a_body_of_tiny_values_is_rejected() {
-        let list = |item: &str, count: usize| format!("[{}]", vec![item; count].join(",")).into_bytes();
-        assert!(check_body(&list("{}", 1000)).expect("small") > 1000 * MAP_BYTES);
-        assert!(check_body(&list("{}", BODY_MAPS_MAX + 1)).expect_err("too many").message.ends_with("65536 maps"));
-        assert!(check_body(&list("0", BODY_VALUES_MAX + 1)).expect_err("too many").message.ends_with("500000 values"));
     }
 
     #[test]

@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::Release;
-use xebec_api::{meta, name_rules};
+use xebec_api::{Release, meta, name_rules};
 
 /// The finalizer that orphans dependents.
 pub const ORPHAN: &str = "orphan";

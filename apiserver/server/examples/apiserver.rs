@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(clap::Parser)]
 struct Cli {
     #[command(flatten)]
-    flags: xebec_apiserver::internal::Flags,
+    flags: xebec_apiserver::Flags,
 }
 
 #[tokio::main]
@@ -23,5 +23,5 @@ async fn main() -> Result<(), xebec_apiserver::Error> {
             stopped.cancel();
         }
     });
-    xebec_apiserver::internal::run(cli.flags, stop).await
+    xebec_apiserver::run(cli.flags, stop).await
 }

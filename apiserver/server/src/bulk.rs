@@ -21,7 +21,8 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_api::Status;
 use xebec_apiserver_core::request::Verb;
 use xebec_apiserver_core::{SYSTEM_MASTERS, User};
-use xebec_client::internal::bulk_wire::{self as wire, RequestHead, ResponseHead};
+use xebec_client::bulk::wire;
+use xebec_client::bulk::wire::{RequestHead, ResponseHead};
 
 pub use wire::PATH;
 

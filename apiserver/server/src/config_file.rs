@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use xebec_yaml::internal::Configuration;
+use xebec_yaml::Configuration;
 
 /// Interval at which a reloadable file is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

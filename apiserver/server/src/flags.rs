@@ -138,39 +138,39 @@ pub struct Flags {
     pub encryption: crate::encryption::EncryptionFlags,
     #[command(flatten)]
     #[serde(flatten)]
-    pub(crate) serving: ServingFlags,
+    pub serving: ServingFlags,
     /// Time after its last change at which an Event is deleted, such as 1h0m0s.
     #[arg(long, default_value = "1h", value_parser = duration)]
-    pub(crate) event_ttl: Duration,
+    pub event_ttl: Duration,
     /// Sign a pod's default token for a year, for programs that read it once. It still ends with its pod.
     #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
-    pub(crate) service_account_extend_token_expiration: bool,
+    pub service_account_extend_token_expiration: bool,
     /// Time at shutdown in which /readyz fails and requests are still served, such as 10s.
     #[arg(long, default_value = "0s", value_parser = xebec_duration::parse)]
     pub shutdown_delay_duration: Duration,
     /// Built-in API versions and resources to turn on or off, such as api/alpha=false,batch/v1/cronjobs=false.
     #[arg(long, value_name = "KEY=BOOL", value_delimiter = ',')]
-    pub(crate) runtime_config: Vec<Setting>,
+    pub runtime_config: Vec<Setting>,
     /// Queue requests by priority level. If false, those beyond the two --max-*-inflight limits get 429; 0 is no limit.
     #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
-    pub(crate) enable_priority_and_fairness: bool,
+    pub enable_priority_and_fairness: bool,
     /// How the endpoints of the `kubernetes` Service are maintained.
     #[arg(long, value_enum, default_value = "lease")]
-    pub(crate) endpoint_reconciler_type: EndpointReconciler,
+    pub endpoint_reconciler_type: EndpointReconciler,
     /// Do not verify the kubelets' serving certificates, which kubeadm leaves self-signed. Logs and exec can then be intercepted.
     #[arg(long, default_value = "false", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
-    pub(crate) kubelet_insecure_tls: bool,
+    pub kubelet_insecure_tls: bool,
     /// TracingConfiguration file: the OpenTelemetry collector that gets spans, and the share of requests that are sampled.
     #[arg(long, value_name = "FILE")]
-    pub(crate) tracing_config_file: Option<PathBuf>,
+    pub tracing_config_file: Option<PathBuf>,
     #[command(flatten)]
     #[serde(skip)]
-    pub(crate) version: crate::cluster_version::VersionFlags,
+    pub version: crate::cluster_version::VersionFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum EndpointReconciler {
+pub enum EndpointReconciler {
     /// They are the API servers that hold a lease.
     Lease,
     /// They are left alone.
@@ -214,7 +214,7 @@ const SERVICE_ACCOUNT: &str = "ServiceAccount";
 const DECLARED_FEATURES: &str = "NodeDeclaredFeatureValidator";
 const POD_RESIZE: &str = "PodResizeValidator";
 /// The admission plugins that can be off. Each name is accepted in every release, also before its plugin runs.
-pub(crate) const OPTIONAL_PLUGINS: [&str; 5] =
+pub const OPTIONAL_PLUGINS: [&str; 5] =
     [SERVICE_ACCOUNT, ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS, DECLARED_FEATURES, POD_RESIZE];
 /// The admission plugins that are on by default, by upstream's names.
 const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction ClusterTrustBundleAttest \
@@ -223,18 +223,18 @@ const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning Certific
     Priority ResourceQuota RuntimeClass ServiceAccount StorageObjectInUseProtection TaintNodesByCondition \
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
-pub(crate) fn built_in_plugin(name: &str) -> Result<String, &'static str> {
+pub fn built_in_plugin(name: &str) -> Result<String, &'static str> {
     let is_known = OPTIONAL_PLUGINS.contains(&name) || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
     is_known.then(|| name.to_owned()).ok_or("Xebec has no such admission plugin; an admission policy may replace it")
 }
 
 /// Parses a boolean flag of which one value can be honoured.
-pub(crate) fn only(text: &str, supported: bool, reason: &str) -> Result<bool, String> {
+pub fn only(text: &str, supported: bool, reason: &str) -> Result<bool, String> {
     if text.parse() == Ok(supported) { Ok(supported) } else { Err(format!("only {supported} is supported: {reason}")) }
 }
 
 /// Parses a positive duration in Go's syntax.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let nanos = xebec_api::time::parse_duration(text).map_err(|error| error.to_string())?;
     let nanos = u64::try_from(nanos).ok().filter(|nanos| *nanos > 0);
     nanos.map(Duration::from_nanos).ok_or_else(|| "the duration must be positive".into())

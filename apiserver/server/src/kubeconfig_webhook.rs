@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use xebec_apiserver_core::kubeconfig::{self, Cluster, Credentials};
-use xebec_pki::internal::present_certificate_files;
+use xebec_pki::present_certificate_files;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Attempts of one request that fails with a connection error, 429 or 5xx.

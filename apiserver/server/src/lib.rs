@@ -19,12 +19,11 @@ mod cluster_version;
 mod config_file;
 mod conversion;
 mod crd_registry;
-mod deprecated;
 mod egress;
 mod encryption;
 mod error;
 mod filters;
-mod flags;
+pub mod flags;
 mod handlers;
 mod http;
 mod kubeconfig_webhook;
@@ -49,16 +48,13 @@ mod ticks;
 mod watch;
 
 pub use aggregation::AggregationFlags;
-#[allow(deprecated)]
-pub use deprecated::{CommandLine, Flags, run, run_on};
+pub use audit::AuditFlags;
+pub use authn::AuthenticationFlags;
+pub use authz::AuthorizationFlags;
+pub use cluster_version::VersionFlags;
+pub use encryption::EncryptionFlags;
 pub use error::Error;
-
-/// The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        cluster_version::VersionFlags,
-        flags::Flags,
-        server::{run, run_on},
-    };
-}
+pub use flags::Flags;
+pub use runtime_config::Setting;
+pub use server::{run, run_on};
+pub use serving::ServingFlags;

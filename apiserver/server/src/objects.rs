@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
-use xebec_apiserver_core::internal::to_storage_version;
+use xebec_apiserver_core::conversion::stored_versions::to_storage_version;
 
 /// Time a reader of cached objects waits for a cache that has just been started.
 const FILL_WAIT: Duration = Duration::from_secs(2);

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_api::internal::{Features, GateSettings, Lifecycle, Release, all_resources};
+use xebec_api::resource::releases::{Lifecycle, all_resources};
 use xebec_api::resource::{REGISTRY, Resource, Storage};
-use xebec_api::{GroupVersionKind, Status, codec, meta, schema};
+use xebec_api::{Features, GateSettings, GroupVersionKind, Release, Status, codec, meta, schema};
 use xebec_apiserver_core::conversion::Conversion;
 use xebec_apiserver_core::custom::{ConversionWebhook, Kind};
 use xebec_apiserver_core::fields;
@@ -219,7 +219,7 @@ impl ServedResource {
     /// [`Self::typed`] for an object from the store. A custom resource gets the defaults of the version that it is `stored_in`.
     pub fn read_stored(&self, mut object: Value, stored_in: Option<&str>) -> Value {
         let Some(kind) = &self.descriptor.custom else { return self.typed(object) };
-        xebec_apiserver_core::internal::serve_stored(kind, &mut object, stored_in);
+        xebec_apiserver_core::custom::kind::serve_stored(kind, &mut object, stored_in);
         meta::set_gvk(&mut object, &self.descriptor.gvk);
         object
     }

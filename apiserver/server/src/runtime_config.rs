@@ -1,21 +1,22 @@
 //! `--runtime-config`: which built-in resources are served.
 
 use std::str::FromStr;
-use xebec_api::internal::{Release, resources_of};
+use xebec_api::Release;
 use xebec_api::resource::Resource;
+use xebec_api::resource::releases::resources_of;
 
 /// The keys that stand for many versions. `api/legacy` has stood for none since Kubernetes 1.0.
 const WILDCARDS: [&str; 5] = ["api/all", "api/ga", "api/beta", "api/alpha", "api/legacy"];
 
 /// One `key=true` or `key=false`.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub struct Setting {
     key: String,
     is_enabled: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SettingError {
+pub enum SettingError {
     #[error(
         "expected GROUP/VERSION[/RESOURCE] of a built-in group, or api/all, api/ga, api/beta or api/alpha; then =true or =false"
     )]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use xebec_pki::{TlsPolicy, TlsVersion};
 
 #[derive(Clone, Debug, Default, clap::Args, serde::Serialize)]
-pub(crate) struct ServingFlags {
+pub struct ServingFlags {
     /// Directory with apiserver.crt and apiserver.key, used without --tls-cert-file and --tls-private-key-file.
     #[arg(long)]
     cert_dir: Option<PathBuf>,

@@ -101,7 +101,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
     use tokio::time::{Instant, timeout};
-    use xebec_proto::internal::Latencies;
+    use xebec_proto::Latencies;
 
     /// With the default timeouts.
     const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);

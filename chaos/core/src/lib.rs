@@ -5,11 +5,8 @@
 
 pub mod checks;
 pub mod cycles;
-mod deprecated;
-mod export;
+pub mod export;
 pub mod history;
-#[doc(hidden)]
-pub mod internal;
 pub mod linear;
 pub mod live;
 pub mod report;

@@ -55,7 +55,7 @@ pub struct Violation {
 
 impl Violation {
     /// A violation that these operations show; the last of them is the one to blame. There is at least one.
-    pub(crate) fn of(anomaly: &str, explanation: String, operations: &[&Operation]) -> Self {
+    pub fn of(anomaly: &str, explanation: String, operations: &[&Operation]) -> Self {
         let last = operations.len() - 1;
         let bars = operations.iter().enumerate().map(|(at, operation)| operation.bar(at == last)).collect();
         Self { anomaly: anomaly.to_owned(), explanation, timeline: Timeline::new(bars) }

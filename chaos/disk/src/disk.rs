@@ -92,6 +92,12 @@ impl Disk {
         self.state.sync_all()
     }
 
+    /// Makes every sync take this much longer, without the variation of [`Conditions::sync_delay`], so that a measured limit
+    /// has one value.
+    pub fn set_constant_sync_delay(&self, delay: std::time::Duration) {
+        self.state.present.set_constant_sync_delay(delay);
+    }
+
     /// The power fails and comes back: the disk is mounted again, with what was synced. Nobody may use it meanwhile; kill its users first.
     ///
     /// # Errors

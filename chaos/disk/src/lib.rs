@@ -12,8 +12,6 @@ mod conditions;
 mod content;
 mod disk;
 mod filesystem;
-#[doc(hidden)]
-pub mod internal;
 mod state;
 mod tree;
 

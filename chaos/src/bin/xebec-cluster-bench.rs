@@ -8,13 +8,13 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use xebec_chaos::{
-    api::ApiClient,
-    measure::{cpu_time_with_children, resident_mib_with_children},
+use xebec_chaos::{api::ApiClient, workload::Writers};
+use xebec_cluster::{Cluster, ClusterSpec, Host, Placement};
+use xebec_machine::{
     preflight,
-    workload::Writers,
+    process::wait_for,
+    usage::{cpu_time_with_children, resident_mib_with_children},
 };
-use xebec_cluster::{Cluster, ClusterSpec, Host, Placement, process::wait_for};
 
 /// Measures a reference cluster of its own: start-up, idle cost, a Deployment's pods, failover.
 #[derive(Parser)]

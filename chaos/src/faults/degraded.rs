@@ -5,7 +5,6 @@ use std::{fmt, ops::RangeInclusive, time::Duration};
 
 use anyhow::Result;
 use rand::{RngExt as _, rngs::StdRng};
-use xebec_chaos_disk::internal::set_constant_sync_delay;
 use xebec_machine::process::children;
 
 use super::{ClusterState, Injection, names};
@@ -65,7 +64,7 @@ impl Degraded {
     pub(super) fn inject(&mut self, hosts: &Hosts) -> Result<()> {
         for (index, member) in hosts.members().iter().enumerate() {
             match self.slowdown {
-                Slowdown::Syncs(delay) => set_constant_sync_delay(member.disk()?, delay),
+                Slowdown::Syncs(delay) => member.disk()?.set_constant_sync_delay(delay),
                 Slowdown::RoundTrip(round_trip) => {
                     let others: Vec<usize> = self.members.iter().copied().filter(|other| *other != index).collect();
                     member.delay_from(hosts, &others, Latency::Constant(round_trip / 2))?;
@@ -80,7 +79,7 @@ impl Degraded {
         self.groups.clear();
         for member in hosts.members() {
             match self.slowdown {
-                Slowdown::Syncs(_) => set_constant_sync_delay(member.disk()?, Duration::ZERO),
+                Slowdown::Syncs(_) => member.disk()?.set_constant_sync_delay(Duration::ZERO),
                 Slowdown::RoundTrip(_) => member.remove_delay(),
                 Slowdown::Cpu { .. } => {}
             }

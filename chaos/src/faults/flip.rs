@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use xebec_cluster::process::last_lines;
+use xebec_machine::process::last_lines;
 
 use super::{ClusterState, FaultAction};
 use crate::stores::Hosts;

@@ -6,7 +6,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use xebec_chaos_core::history::{Action, Answer, Event};
-use xebec_cluster::internal::with_cleanup;
+use xebec_cluster::with_cleanup;
 
 use super::{
     ClusterState, Injection,

@@ -6,10 +6,8 @@ use anyhow::{Context as _, Result};
 use rand::{RngExt as _, rngs::StdRng};
 
 use super::{ClusterState, FaultAction, child::ChildFault};
-use crate::{
-    shell,
-    stores::{Hosts, Member},
-};
+use crate::stores::{Hosts, Member};
+use xebec_machine::shell;
 
 /// Files that a limited member may open beyond those that are open.
 const FILES_LEFT: u64 = 3;
@@ -146,7 +144,7 @@ impl Group {
             fs::write(dir.join(self.limit_file), "-1").or_else(|_| fs::write(dir.join(self.limit_file), "max"))?;
             fs::write(self.parent.join("cgroup.procs"), pid.to_string())?;
         }
-        xebec_cluster::process::wait_for(std::time::Duration::from_secs(5), "an empty cgroup", || {
+        xebec_machine::process::wait_for(std::time::Duration::from_secs(5), "an empty cgroup", || {
             Ok(fs::remove_dir(&dir).ok())
         })
     }

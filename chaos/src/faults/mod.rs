@@ -44,9 +44,6 @@ pub use requirements::{Requirement, plane_capabilities, store_capabilities};
 pub use restore::Restore;
 pub use rolling::Rolling;
 
-#[allow(deprecated, reason = "keeps the released paths")]
-pub use crate::deprecated::{Deed, FAULTS, Needs, Scene, means_here, means_of_plane};
-
 /// The state of the cluster that a fault is planned from.
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterState {

@@ -14,7 +14,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use rand::{RngExt as _, rngs::StdRng};
 use tokio::time::Instant;
-use xebec_cluster::{internal::with_cleanup, process::last_lines};
+use xebec_cluster::with_cleanup;
+use xebec_machine::process::last_lines;
 
 use super::{
     ClusterState, Injection, Replace,
@@ -23,9 +24,9 @@ use super::{
 };
 use crate::{
     etcd::Etcd,
-    shell,
     stores::{Hosts, Member},
 };
+use xebec_machine::shell;
 
 /// Time for the member to catch up or stop.
 const DECISION_MAX: Duration = Duration::from_secs(60);

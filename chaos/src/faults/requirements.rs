@@ -4,7 +4,8 @@ use nix::unistd::geteuid;
 use xebec_cluster::ClusterSpec;
 
 use super::{clock, limits};
-use crate::{delay, shell, stores::Program};
+use crate::{delay, stores::Program};
+use xebec_machine::shell;
 
 /// A requirement of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,9 +16,9 @@ use xebec_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use super::{ClusterState, FaultAction, membership::serving};
 use crate::{
     etcd::{Etcd, Failure, signed, unsigned},
-    shell,
     stores::{Hosts, Member},
 };
+use xebec_machine::shell;
 
 /// The history behind a snapshot may be compacted before it is read; then another one is taken.
 const SNAPSHOTS_MAX: u32 = 5;

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use nix::sched::{CloneFlags, unshare};
 use tokio_util::sync::CancellationToken;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_chaos_disk::{Disk, Names};
 use xebec_machine::process;
 

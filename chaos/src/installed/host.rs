@@ -21,10 +21,10 @@ use nix::{
     sys::signal::Signal,
 };
 use serde_json::{Value, json};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_chaos_clock::Clock;
 use xebec_chaos_disk::{Conditions, Disk, Names};
-use xebec_cluster::internal::INITIAL_VERSION_VARIABLE;
+use xebec_cluster::INITIAL_VERSION_VARIABLE;
 use xebec_machine::{
     files,
     process::{self, Launch, Slot},

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use tokio_util::sync::CancellationToken;
-use xebec_cluster::internal::with_cleanup;
+use xebec_cluster::with_cleanup;
 use xebec_machine::{preflight, shell};
 
 use super::{

@@ -19,6 +19,3 @@ pub use recovery::measure_recovery;
 pub use target::{Choice, Target};
 pub use workloads::{PLANE_WORKLOADS, PlaneWorkload, WorkloadContext, find};
 pub(crate) use workloads::{all as all_workloads, write_register};
-
-#[allow(deprecated, reason = "keeps the released paths")]
-pub use crate::deprecated::{KINDS, Stage, World};

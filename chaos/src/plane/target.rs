@@ -9,11 +9,10 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_chaos_disk::Disk;
 use xebec_cluster::{
-    Cluster, ClusterSpec, Host, Placement, images,
-    internal::{set_initial_version, start_or_resume, with_cleanup},
+    Cluster, ClusterSpec, Host, Placement, images, set_initial_version, start_or_resume, with_cleanup,
 };
 
 use crate::{

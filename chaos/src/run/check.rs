@@ -8,8 +8,10 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use xebec_chaos_core::{
-    internal::{self, check_all, faults_left_out, render},
-    report::Results,
+    checks::check_all,
+    export,
+    history::settings,
+    report::{Results, faults_left_out, render},
 };
 
 use super::options::{Export, RunOptions};
@@ -23,15 +25,15 @@ pub(super) fn check_folder(folder: &Path, options: &RunOptions) -> Result<(Resul
     let path = folder.join("history.jsonl");
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let (history, mut settings) =
-        internal::read(BufReader::new(file)).with_context(|| format!("{} is not a history", path.display()))?;
+        settings::read(BufReader::new(file)).with_context(|| format!("{} is not a history", path.display()))?;
     if let Some(outage_max) = options.outage_max {
         settings.outage_max = u64::try_from(outage_max.as_nanos())?;
     }
 
     for format in &options.export {
         let (name, text) = match format {
-            Export::Porcupine => ("porcupine.json", internal::porcupine(&history)),
-            Export::Elle => ("elle.edn", internal::elle(&history)),
+            Export::Porcupine => ("porcupine.json", export::porcupine(&history)),
+            Export::Elle => ("elle.edn", export::elle(&history)),
         };
         fs::write(folder.join(name), text).with_context(|| format!("failed to write {name}"))?;
     }

@@ -34,12 +34,12 @@ impl CommandLine {
     }
 
     /// With the defaults for all later flags.
-    pub(crate) fn of_released(flags: Flags) -> Self {
+    pub fn of_released(flags: Flags) -> Self {
         Self { flags, options: RunOptions::default(), installed: false, slow: SlowFlags::default() }
     }
 
     /// Boxed: compiled here once, and not into every program that waits for it.
-    pub(crate) fn boxed(self, stop: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
+    pub fn boxed(self, stop: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
         let Self { flags, options, installed, slow } = self;
         if installed {
             return installed::run(flags, slow, stop).boxed_local();

@@ -4,7 +4,7 @@ use std::{fs::File, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio_util::sync::CancellationToken;
-use xebec_chaos_core::{history::Header, internal::RunSettings};
+use xebec_chaos_core::history::{Header, settings::RunSettings};
 use xebec_chaos_disk::Names;
 
 use super::{

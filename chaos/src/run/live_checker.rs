@@ -6,7 +6,8 @@ use anyhow::{Context as _, Result};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::{
-    internal::{check_all, read},
+    checks::check_all,
+    history::settings::read,
     verdict::{Judgement, Verdict},
 };
 

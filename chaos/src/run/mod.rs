@@ -24,6 +24,3 @@ mod ticker;
 pub use command_line::CommandLine;
 pub use flags::{DiskNames, Flags};
 pub use recorder::{Counts, Recorder};
-
-#[allow(deprecated, reason = "keeps the released path")]
-pub use crate::deprecated::run;

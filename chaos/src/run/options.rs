@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
-use xebec_chaos_core::internal::RunSettings;
+use xebec_chaos_core::history::settings::RunSettings;
 
 use super::schedule::Timing;
 use crate::{own_command::OwnCommand, workloads::REQUEST_TIMEOUT};

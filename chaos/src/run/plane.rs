@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, bail};
 use rand::{SeedableRng as _, rngs::StdRng};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
-use xebec_chaos_core::internal::RunSettings;
-use xebec_cluster::internal::with_cleanup;
+use xebec_chaos_core::history::settings::RunSettings;
+use xebec_cluster::with_cleanup;
 
 use super::{
     Recorder,

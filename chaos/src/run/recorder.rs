@@ -13,8 +13,10 @@ use std::{
 };
 
 use xebec_chaos_core::{
-    history::{Event, Fault, FaultPhase, Header, Writer},
-    internal::{self, RunSettings},
+    history::{
+        Event, Fault, FaultPhase, Header, Writer,
+        settings::{self, RunSettings},
+    },
     live::Live,
 };
 
@@ -67,7 +69,7 @@ impl Recorder {
     }
 
     pub(super) fn begin(path: &Path, header: &Header, settings: &RunSettings) -> io::Result<Self> {
-        let writer = internal::writer(BufWriter::new(File::create(path)?), header, settings)?;
+        let writer = settings::writer(BufWriter::new(File::create(path)?), header, settings)?;
         let sink =
             Mutex::new(Sink { writer, error: None, live: Live::default(), active: Vec::new(), healed: HashMap::new() });
         let path = path.to_owned();

@@ -7,7 +7,7 @@ use rand::{SeedableRng as _, rngs::StdRng};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::Answer;
-use xebec_cluster::internal::with_cleanup;
+use xebec_cluster::with_cleanup;
 
 use super::{
     Flags, Recorder, cleanup::remove_keys, context::Run, live_checker::LiveChecker, nemesis::inject_faults,

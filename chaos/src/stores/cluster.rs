@@ -8,12 +8,8 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use xebec_chaos_disk::{Disk, Names};
-use xebec_cluster::{
-    ClusterSpec, Host,
-    internal::{master, with_cleanup},
-    network,
-    process::{Launch, Slot},
-};
+use xebec_cluster::{ClusterSpec, Host, master, network, with_cleanup};
+use xebec_machine::process::{Launch, Slot};
 
 use super::{Claim, Hosts, Identities, Member, OF_STORES};
 

@@ -9,10 +9,8 @@ use std::{
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
 use xebec_chaos_disk::{Disk, Loss};
-use xebec_cluster::{
-    Host,
-    process::{Launch, Slot},
-};
+use xebec_cluster::Host;
+use xebec_machine::process::{Launch, Slot};
 use xebec_pki::ClientTls;
 
 use super::Hosts;

@@ -16,8 +16,7 @@ use clap::Parser;
 use nix::fcntl::{Flock, FlockArg};
 use tokio_util::sync::CancellationToken;
 use xebec_chaos::run::CommandLine;
-use xebec_cluster::process::wait_for;
-use xebec_machine::cgroups;
+use xebec_machine::{cgroups, process::wait_for};
 
 /// Two runs of a development build at full load share two cores, so an election can take many times as long as usual.
 const SHARED_MACHINE: &str = "--outage-max=30s";

@@ -104,7 +104,7 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     let Err(error) = run_components(&flags, stop).await else { return Ok(()) };
 
     let name = flags.child.name();
-    eprintln!("xebec: {name} failed: {}", xebec_client::internal::with_causes(error.as_ref()));
+    eprintln!("xebec: {name} failed: {}", xebec_client::error_text::with_causes(error.as_ref()));
     process::exit(if failed_while_running(&error) { 1 } else { CANNOT_START })
 }
 
@@ -131,7 +131,7 @@ async fn run_components(flags: &Flags, stop: CancellationToken) -> Result<()> {
             components::check_data_dir(&master, &store)?;
             Ok(xebec_store::run(store, stop).await?)
         }
-        Child::Apiserver => Ok(xebec_apiserver::internal::run(components::apiserver(&master, &store)?, stop).await?),
+        Child::Apiserver => Ok(xebec_apiserver::run(components::apiserver(&master, &store)?, stop).await?),
         Child::ControlLoops => {
             let apiserver = components::apiserver(&master, &store)?;
             let loops = ControlLoops::configure(&master, &apiserver)?;
@@ -176,9 +176,9 @@ async fn send_heartbeats(socket: UnixDatagram) {
 async fn run_control_loops(components: ControlLoops, stop: CancellationToken) -> Result<()> {
     let caches = xebec_client::SharedCaches::default();
     let mut loops = JoinSet::new();
-    let scheduler = xebec_scheduler::internal::run(components.scheduler, caches.clone(), stop.clone());
+    let scheduler = xebec_scheduler::run(components.scheduler, caches.clone(), stop.clone());
     loops.spawn(async { scheduler.await.context("scheduler") });
-    let controllers = xebec_controllers::internal::run(components.controllers, caches.clone(), stop.clone());
+    let controllers = xebec_controllers::run(components.controllers, caches.clone(), stop.clone());
     loops.spawn(async { controllers.await.context("controllers") });
     if let Some(flags) = components.cloud_controller {
         let cloud_controller = xebec_controllers::cloud_manager::run(flags, stop.clone());
@@ -194,7 +194,7 @@ async fn run_control_loops(components: ControlLoops, stop: CancellationToken) ->
 }
 
 /// Spares the log a refused connection of every informer while the API server starts.
-async fn wait_for_port(apiserver: &xebec_apiserver::internal::Flags) {
+async fn wait_for_port(apiserver: &xebec_apiserver::Flags) {
     let deadline = Instant::now() + PORT_WAIT;
     while TcpStream::connect((apiserver.bind_address, apiserver.secure_port)).await.is_err()
         && Instant::now() < deadline

@@ -28,15 +28,15 @@ const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(30);
 #[cfg_attr(not(test), expect(dead_code, reason = "the supervisor only checks them"))]
 pub(super) struct Components {
     pub(super) store: xebec_store::Flags,
-    pub(super) apiserver: xebec_apiserver::internal::Flags,
+    pub(super) apiserver: xebec_apiserver::Flags,
     pub(super) loops: ControlLoops,
 }
 
 /// The flags of the components that share the third child.
 #[derive(Debug)]
 pub(super) struct ControlLoops {
-    pub(super) scheduler: xebec_scheduler::internal::Flags,
-    pub(super) controllers: xebec_controllers::internal::Flags,
+    pub(super) scheduler: xebec_scheduler::Flags,
+    pub(super) controllers: xebec_controllers::Flags,
     pub(super) cloud_controller: Option<cloud_manager::Flags>,
 }
 
@@ -58,7 +58,7 @@ impl Components {
 
 impl ControlLoops {
     /// Also writes their kubeconfig files.
-    pub(super) fn configure(master: &Flags, apiserver: &xebec_apiserver::internal::Flags) -> Result<Self> {
+    pub(super) fn configure(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<Self> {
         let scheduler = scheduler(master, apiserver)?;
         let controllers = controllers(master, apiserver)?;
         let has_cloud = !master.cloud_controller_arg.is_empty();
@@ -74,7 +74,7 @@ pub(crate) fn check(master: &Flags) -> Result<()> {
     apiserver(master, &store)?.check().context("args.apiserver")?;
 
     let scheduler = Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?.over_defaults()?;
-    xebec_scheduler::internal::check(&scheduler).context("args.scheduler")?;
+    xebec_scheduler::check(&scheduler).context("args.scheduler")?;
 
     if !master.cloud_controller_arg.is_empty() {
         let controllers = Overrides::new::<shared_flags::Controllers>("controllers", &[])?.over_defaults()?;
@@ -147,9 +147,9 @@ pub(super) fn store(
     Ok(flags)
 }
 
-pub(super) fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::internal::Flags> {
+pub(super) fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::Flags> {
     let overrides = Overrides::new::<shared_flags::Apiserver>("apiserver", &master.apiserver_arg)?;
-    let mut flags: xebec_apiserver::internal::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_apiserver::Flags = overrides.over_defaults()?;
     anyhow::ensure!(
         flags.shutdown_delay_duration <= SHUTDOWN_DELAY_MAX,
         "--apiserver-arg: shutdown-delay-duration is at most {SHUTDOWN_DELAY_MAX:?} in a master, which must stop in time"
@@ -209,9 +209,9 @@ pub(super) fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xe
     Ok(flags)
 }
 
-fn scheduler(master: &Flags, apiserver: &xebec_apiserver::internal::Flags) -> Result<xebec_scheduler::internal::Flags> {
+fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_scheduler::Flags> {
     let overrides = Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?;
-    let mut flags: xebec_scheduler::internal::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_scheduler::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {
         kubeconfig: write_kubeconfig(master, apiserver, "scheduler")?,
         leader_elect_identity: Some(master.name.clone()),
@@ -220,12 +220,9 @@ fn scheduler(master: &Flags, apiserver: &xebec_apiserver::internal::Flags) -> Re
     Ok(flags)
 }
 
-fn controllers(
-    master: &Flags,
-    apiserver: &xebec_apiserver::internal::Flags,
-) -> Result<xebec_controllers::internal::Flags> {
+fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_controllers::Flags> {
     let overrides = Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?;
-    let mut flags: xebec_controllers::internal::Flags = overrides.over_defaults()?;
+    let mut flags: xebec_controllers::Flags = overrides.over_defaults()?;
 
     let file = |name: &str| Some(master.cert_dir.join(name));
     set_unless_overridden!(flags, overrides, {
@@ -248,7 +245,7 @@ fn controllers(
     Ok(flags)
 }
 
-fn cloud_controller(master: &Flags, controllers: &xebec_controllers::internal::Flags) -> Result<cloud_manager::Flags> {
+fn cloud_controller(master: &Flags, controllers: &xebec_controllers::Flags) -> Result<cloud_manager::Flags> {
     let overrides = Overrides::new::<shared_flags::CloudController>("cloud-controller", &master.cloud_controller_arg)?;
     anyhow::ensure!(overrides.has("cloud_provider"), "--cloud-controller-arg: cloud-provider is required");
     let mut flags: cloud_manager::Flags = overrides.over_defaults()?;
@@ -275,7 +272,7 @@ fn bind_address(advertised: IpAddr) -> IpAddr {
 }
 
 /// Writes the kubeconfig with which a component reaches this master's API server, and returns its path.
-fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::internal::Flags, component: &str) -> Result<PathBuf> {
+fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::Flags, component: &str) -> Result<PathBuf> {
     let file = |name: &str| {
         let path = master.cert_dir.join(name);
         fs::canonicalize(&path).with_context(|| format!("failed to find {}", path.display()))

@@ -2,7 +2,7 @@
 
 mod pool;
 pub mod wire;
-mod write;
+pub mod write;
 
 pub(crate) use pool::{Pool, ResponseBody};
 pub(crate) use write::send;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tower::BoxError;
-use xebec_pki::internal::RotatingPool;
+use xebec_pki::RotatingPool;
 
 use super::wire::{self, RequestHead, ResponseHead};
 use crate::dial::Dial;

@@ -137,7 +137,7 @@ pub enum Action {
         /// The CertificateSigningRequest that gets the certificate.
         target: Target,
         /// What to put into the certificate.
-        order: Box<crate::internal::csr::SigningParameters>,
+        order: Box<crate::csr::SigningParameters>,
     },
     /// Put a ServiceAccount token, obtained from the API server, into a Secret.
     FillToken {

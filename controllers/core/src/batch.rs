@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::{action::Action, internal::replicaset::BURST_PODS_MAX};
+use crate::{action::Action, replicaset::BURST_PODS_MAX};
 
 /// Memory of a batch's bodies. The write that exceeds it is the last, so that every batch makes progress.
 const BYTES_MAX: usize = 8 << 20;

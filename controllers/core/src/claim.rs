@@ -15,8 +15,8 @@ use serde_json::json;
 use crate::{
     action::{Action, Target},
     meta::{self, Object},
-    selector,
 };
+use xebec_api::typed::selector;
 
 /// Which of the candidates belong to an owner, and what makes it so.
 #[derive(Debug)]

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use serde_json::json;
 
-use crate::{action::Action, meta, selector};
+use crate::{action::Action, meta};
+use xebec_api::typed::selector;
 
 /// Gives an aggregated role the rules of every role its selectors select, each once, ordered by selector, then name.
 #[must_use]

@@ -64,7 +64,6 @@ pub fn install(has_driver: bool, classes: &[Arc<StorageClass>]) -> Vec<Action> {
 
 /// Gives a claim without a class, which a pod waits for, the class with the annotation `local.xebec.io/default-on-use`. Unlike a
 /// default class, that leaves claims to volumes without a class, and to a default that is installed later.
-#[doc(hidden)]
 pub fn class_on_use(
     claim: &PersistentVolumeClaim,
     classes: &[Arc<StorageClass>],

@@ -31,8 +31,8 @@ use k8s_openapi::{
 use crate::{
     Action,
     cloud_manager::service::{ingress, is_target, wants_load_balancer},
-    internal::node::is_ready,
     meta,
+    node::is_ready,
 };
 
 /// The condition whose message lists the addresses that this controller wrote, or says why there are none.

@@ -14,7 +14,7 @@ use k8s_openapi::api::{core::v1::Service, networking::v1::ServiceCIDR};
 use serde_json::json;
 use xebec_api::typed::enums::ServiceCidrConditionType;
 
-use crate::{Action, internal::protection, meta};
+use crate::{Action, meta, protection};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const TERMINATING: &str = "Terminating";

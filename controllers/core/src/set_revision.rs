@@ -10,8 +10,9 @@ use serde_json::json;
 
 use crate::{
     action::Action,
-    internal::{deployment::template_hash, templates},
+    deployment::template_hash,
     meta::{self, Object},
+    templates,
 };
 
 /// Label of the revision a pod was made from.

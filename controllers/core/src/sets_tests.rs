@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::{
     action::Action,
-    internal::{daemonset, statefulset},
+    daemonset,
     meta::Object,
-    set_revision,
+    set_revision, statefulset,
     testing::{parse, printed},
 };
 

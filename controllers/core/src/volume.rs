@@ -31,8 +31,7 @@ use xebec_api::typed::{
     volume::{BOUND_BY_CONTROLLER, CLASS_BETA, held_by, mismatch},
 };
 
-use crate::internal::unused_claim::CONDITION as UNUSED;
-use crate::{action::Action, meta};
+use crate::{action::Action, meta, unused_claim::CONDITION as UNUSED};
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";

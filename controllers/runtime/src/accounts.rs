@@ -10,8 +10,7 @@ use std::{collections::HashMap, time::Duration};
 use http::Method;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use kube::{Api, Client, api::PostParams};
-use xebec_client::internal::with_causes;
-use xebec_client::{ConnectError, Connection, Fence, ServiceAccountToken};
+use xebec_client::{ConnectError, Connection, Fence, ServiceAccountToken, error_text::with_causes};
 
 use crate::engine::Controller;
 

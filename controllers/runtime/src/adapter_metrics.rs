@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use xebec_api::selector::LabelSelector;
 use xebec_client::failure;
-use xebec_controllers_core::internal::autoscaler::Unavailable;
+use xebec_controllers_core::autoscaler::Unavailable;
 
 use crate::discovery::DiscoveredResources;
 
@@ -90,7 +90,7 @@ impl AdapterMetrics<'_> {
 }
 
 fn unavailable(error: kube::Error) -> Unavailable {
-    xebec_client::internal::server_message(&error).into()
+    xebec_client::error_text::server_message(&error).into()
 }
 
 /// The metric's name, and its selector as the query's `parameter`.

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::internal::{
+use xebec_controllers_core::{
     autoscaler::ScaleHistory,
     csr, daemonset, device_taint, job,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},

@@ -13,9 +13,8 @@ use kube::{Client, ResourceExt, core::PartialObjectMeta};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
-use xebec_client::failure;
-use xebec_client::internal::server_message;
-use xebec_controllers_core::{Resource, internal::namespace::Remaining};
+use xebec_client::{error_text::server_message, failure};
+use xebec_controllers_core::{Resource, namespace::Remaining};
 
 use crate::group_versions::{self, GroupVersion};
 

@@ -5,11 +5,8 @@ use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
-use xebec_client::{
-    EventType, ObjectKey, Recorder, failure,
-    internal::{bulk_wire, server_message},
-};
-use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, internal::csr};
+use xebec_client::{EventType, ObjectKey, Recorder, bulk::wire as bulk_wire, error_text::server_message, failure};
+use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::{
@@ -43,13 +40,13 @@ pub(crate) struct PendingWrite {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// A conflict with another writer.
-    #[error("{action}: {}", xebec_client::internal::server_message(.source))]
+    #[error("{action}: {}", xebec_client::error_text::server_message(.source))]
     Outdated { action: String, source: Box<kube::Error> },
     /// The cached owner is stale.
     #[error("owner {0} is deleted or being deleted")]
     OwnerGone(Box<Target>),
     /// The API server rejected or could not be reached.
-    #[error("{action}: {}", xebec_client::internal::server_message(.source))]
+    #[error("{action}: {}", xebec_client::error_text::server_message(.source))]
     Request { action: String, failure: Option<Box<Failure>>, source: Box<kube::Error> },
     /// The CA failed to sign.
     #[error("{action}: {source}")]
@@ -315,7 +312,7 @@ impl Executor {
         let writes_one_object = request.method() == Method::POST || (request.method() != Method::GET && name.is_some());
         if writes_one_object {
             let _permit = self.writes.acquire().await;
-            xebec_client::internal::write(client, request).await
+            xebec_client::bulk::write(client, request).await
         } else {
             client.request(request).await
         }

@@ -114,17 +114,17 @@ pub struct Flags {
 }
 
 /// clap's own parser rejects the empty path that kubeadm passes when the CA's key is kept elsewhere.
-pub(crate) fn parse_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+pub fn parse_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
     Ok(text.into())
 }
 
-pub(crate) fn parse_non_negative(text: &str) -> Result<f64, String> {
+pub fn parse_non_negative(text: &str) -> Result<f64, String> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
     number.ok_or_else(|| format!("{text:?} is not a number of at least 0"))
 }
 
 /// Reads a duration as Go's command lines write it: `40s`, `1h30m`, `500ms`.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let nanos = xebec_api::time::parse_duration(text).map_err(|error| error.to_string())?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| "the duration must not be negative".to_owned())
 }

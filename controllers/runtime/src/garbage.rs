@@ -20,8 +20,7 @@ use kube::{
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use xebec_client::internal::with_causes;
-use xebec_client::{ObjectKey, failure};
+use xebec_client::{ObjectKey, error_text::with_causes, failure};
 use xebec_controllers_core::{
     Action, Resource,
     garbage::{self, Graph, Item},

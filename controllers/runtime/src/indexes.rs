@@ -13,16 +13,14 @@ use xebec_api::typed::{enums::ClaimPhase, volume::held_by};
 use xebec_cached_pod::CachedPod;
 use xebec_controllers_core::{
     cloud_manager::service::ingress,
-    internal::{
-        device_taint, disruption,
-        endpoint::{SERVICE_NAME, is_topology_aware},
-        ephemeral_volume, job,
-        later_kinds::{ClusterTrustBundle, DeviceTaintRule},
-        network_policy, protection,
-        resource_claim::{self, reservations},
-    },
+    device_taint, disruption,
+    endpoint::{SERVICE_NAME, is_topology_aware},
+    ephemeral_volume, job,
+    later_kinds::{ClusterTrustBundle, DeviceTaintRule},
     meta::{self, Object},
-    node_load_balancer, token,
+    network_policy, node_load_balancer, protection,
+    resource_claim::{self, reservations},
+    token,
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.

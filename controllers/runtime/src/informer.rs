@@ -13,8 +13,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use xebec_client::{Cache, ObjectKey, cache::Cached};
 use xebec_controllers_core::{
-    internal::templates,
     meta::{self, Object},
+    templates,
 };
 
 use crate::{

@@ -34,19 +34,14 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
 use xebec_cached_pod::CachedPod;
-use xebec_client::internal::with_causes;
-use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
+use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached, error_text::with_causes};
 use xebec_controllers_core::{
-    Action, Resource, bootstrap_signer,
-    internal::{
-        disruption,
-        endpoint::MANAGED_BY,
-        later_kinds::{ClusterTrustBundle, DeviceTaintRule},
-        legacy_token, node, protection, templates,
-    },
-    local_volume,
+    Action, Resource, bootstrap_signer, disruption,
+    endpoint::MANAGED_BY,
+    later_kinds::{ClusterTrustBundle, DeviceTaintRule},
+    legacy_token, local_volume,
     meta::{self, Object},
-    service_account, token, unknown_fields,
+    node, protection, service_account, templates, token, unknown_fields,
 };
 
 use crate::{

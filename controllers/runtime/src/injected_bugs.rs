@@ -2,12 +2,7 @@
 
 use serde_json::json;
 use xebec_api::{meta as json_meta, typed::enums::PodPhase};
-use xebec_controllers_core::{
-    Action,
-    internal::{pods, statefulset},
-    meta,
-    set_revision::REVISION_LABEL,
-};
+use xebec_controllers_core::{Action, meta, pods, set_revision::REVISION_LABEL, statefulset};
 use xebec_failpoints::control_loops::Bug;
 
 pub(crate) fn delete_unready_pods(observed: &statefulset::Observed, actions: &mut Vec<Action>) {

@@ -14,8 +14,7 @@ use std::{
 use kube::Client;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use xebec_client::internal::with_causes;
-use xebec_client::{Cache, cache::Cached, failure};
+use xebec_client::{Cache, cache::Cached, error_text::with_causes, failure};
 use xebec_controllers_core::meta::Object;
 
 use crate::informer::Informer;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use xebec_controllers_core::internal::unused_claim;
+use xebec_controllers_core::unused_claim;
 
 use crate::{
     engine_tests::{run_dry, start},

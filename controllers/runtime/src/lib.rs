@@ -13,7 +13,6 @@ pub mod cloud_manager;
 mod context;
 mod controllers;
 mod dependencies;
-mod deprecated;
 mod discovery;
 mod engine;
 #[cfg(test)]
@@ -22,7 +21,7 @@ mod execute;
 #[cfg(test)]
 mod fake;
 mod first_seen;
-mod flags;
+pub mod flags;
 mod garbage;
 mod group_versions;
 mod health;
@@ -48,13 +47,7 @@ mod wiring_tests;
 mod work_queue;
 mod write_events;
 
-#[allow(deprecated)]
-pub use deprecated::{Flags, run, run_limited};
+pub use flags::Flags;
+pub use run::run;
 pub use run::{ClientAs, ControllerManager, Error};
 pub use selection::check_selection;
-
-/// The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{flags::Flags, run::run};
-}

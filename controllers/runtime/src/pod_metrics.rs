@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use xebec_controllers_core::internal::autoscaler::Usage;
+use xebec_controllers_core::autoscaler::Usage;
 
 /// Age at which a node's metrics are fetched again: below an autoscaler's period, and long enough for several to share them.
 const FRESH: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use xebec_client::{
     Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, SharedCaches, health::SecureServingError,
     run_while_leading,
 };
-use xebec_controllers_core::internal::{csr, node::EvictionLimits};
+use xebec_controllers_core::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
 
 use crate::{
@@ -143,7 +143,6 @@ impl ControllerManager {
     ///
     /// # Errors
     /// The flags are invalid, or a file that they name is unusable.
-    #[doc(hidden)]
     pub fn new(
         flags: &Flags,
         caches: &SharedCaches,

@@ -144,7 +144,7 @@ impl Api {
         let request = Request::get(path).body(Vec::new()).map_err(|error| ApiError::bad_request(error.to_string()))?;
         self.upgrades.connect(request).await.map_err(|error| match error {
             kube::Error::Api(status) => ApiError::rejected(status.code, status.message),
-            other => ApiError::Unreachable(xebec_client::internal::with_causes(&other)),
+            other => ApiError::Unreachable(xebec_client::error_text::with_causes(&other)),
         })
     }
 

@@ -3,20 +3,31 @@
 
 #![forbid(unsafe_code)]
 
+pub mod abandon_restore;
 pub mod advice;
 pub mod args;
+pub mod audit_lines;
+pub mod backup_space;
+pub mod config_revisions;
+pub mod config_rollout;
+pub mod containerd;
 pub mod encryption;
-#[doc(hidden)]
-pub mod internal;
+pub mod hardening;
 pub mod kubeadm;
+pub mod manifest_sync;
 pub mod manifests;
 pub mod neighbor;
+pub mod node_upgrade;
 pub mod plan;
 pub mod plans;
 pub mod redaction;
+pub mod removed_manifests;
 pub mod report;
 pub mod restart;
 pub mod settings;
+pub mod shared_config;
+pub mod slowness;
 pub mod survey;
 #[cfg(test)]
 mod testing;
+pub mod virtual_ip;

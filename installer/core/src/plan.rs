@@ -26,7 +26,6 @@ impl<S> Plan<S> {
     }
 
     /// Requires a precondition that `--force` overrides; it then becomes a warning.
-    #[doc(hidden)]
     pub fn require(&mut self, precondition: Result<(), Refusal>, force: bool) -> Result<(), Refusal> {
         let Err(refusal) = precondition else { return Ok(()) };
         if !force {
@@ -39,7 +38,6 @@ impl<S> Plan<S> {
 }
 
 impl Refusal {
-    #[doc(hidden)]
     pub fn new(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { reason: reason.into(), remedy: remedy.into(), evidence: Vec::new(), is_forceable: false }
     }

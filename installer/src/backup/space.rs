@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use anyhow::{Result, ensure};
 use nix::sys::statvfs::statvfs;
-use xebec_installer_core::internal::backup_space::{Observation, decide};
+use xebec_installer_core::backup_space::{Observation, decide};
 
 use super::directory::Directory;
 use crate::machine::{Machine, store_client::StoreClient};

@@ -10,12 +10,10 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use xebec_installer_core::{
     advice::Advice,
+    config_rollout,
     encryption::readable_prefixes,
-    internal::{
-        config_rollout,
-        shared_config::{Difference, differences},
-    },
     settings::Settings,
+    shared_config::{Difference, differences},
 };
 
 use super::{

@@ -1,15 +1,13 @@
 //! `xebec config apply` and `xebec config rollback`. They ask for restarts and report the outcome; the masters
-//! [do the rest](xebec_installer_core::internal::config_rollout), also if the command is interrupted.
+//! [do the rest](xebec_installer_core::config_rollout), also if the command is interrupted.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use xebec_installer_core::{
-    internal::{
-        config_revisions::SharedConfig,
-        config_rollout::{self, Base, Masters, Observation, Step},
-    },
+    config_revisions::SharedConfig,
+    config_rollout::{self, Base, Masters, Observation, Step},
     plan::Plan,
     survey::{Member, Survey},
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 use xebec_installer_core::{
-    internal::config_revisions::{Change, Revision},
+    config_revisions::{Change, Revision},
     settings::Settings,
 };
 

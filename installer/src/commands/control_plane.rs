@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::Value;
-use xebec_installer_core::{args, internal::slowness};
+use xebec_installer_core::{args, slowness};
 
 use crate::{machine::Machine, wait::retry};
 

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use jiff::Timestamp;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::{
     plan::{Plan, Refusal},
     plans::from_kubeadm::{self, Observation, Step},

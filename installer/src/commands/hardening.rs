@@ -16,7 +16,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use xebec_client::{ConnectOptions, Connection};
-use xebec_installer_core::internal::hardening::{self, Finding, State};
+use xebec_installer_core::hardening::{self, Finding, State};
 
 use super::output::{OutputFlags, one_line};
 use crate::{

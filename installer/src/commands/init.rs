@@ -5,7 +5,7 @@ use std::{net::IpAddr, path::PathBuf};
 use anyhow::{Result, ensure};
 use clap::Args;
 use ipnet::IpNet;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::{
     args,
     plans::init::{self, Installed, Options, Step},

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use serde_json::json;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::{
     args::Move,
-    internal::config_revisions::SharedConfig,
+    config_revisions::SharedConfig,
     plan::Refusal,
     plans::join_master::{self, Observation, Step, unstarted_member},
     survey::Response,

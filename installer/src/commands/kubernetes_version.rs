@@ -11,7 +11,7 @@ use http::{Method, Request};
 use kube::Client;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::survey::Member;
 

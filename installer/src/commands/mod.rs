@@ -1,35 +1,34 @@
 //! The commands that install a cluster and keep it: `xebec init`, `join`, `status` and the others.
 
-mod certs;
-pub(crate) mod command_line;
-mod config;
+pub mod certs;
+mod command_line;
+pub mod config;
 mod config_apply;
 mod config_show;
 mod control_plane;
-mod deprecated;
 mod drain;
 mod from_kubeadm;
 mod hardening;
-mod init;
+pub mod init;
 mod install;
-mod join;
+pub mod join;
 mod join_master;
 pub(crate) mod join_node;
-mod kubeconfig;
+pub mod kubeconfig;
 mod kubernetes_version;
-mod member;
+pub mod member;
 mod node_flags;
 mod output;
 mod prepared;
 #[cfg(test)]
 mod released_tests;
-mod reset;
-mod restore;
+pub mod reset;
+pub mod restore;
 mod revoke;
 mod status;
-mod support_bundle;
+pub mod support_bundle;
 pub mod token;
-mod upgrade;
+pub mod upgrade;
 mod upgrade_nodes;
 
 use std::path::PathBuf;
@@ -38,8 +37,7 @@ use anyhow::Result;
 use clap::Args;
 
 use crate::machine::{CONFIG_DIR, config::Config};
-#[allow(deprecated, reason = "keeps the released names")]
-pub use deprecated::{Command, InstallerCommand};
+pub use command_line::Command;
 
 /// Checks a configuration's `args` against the components' flags, which this crate does not know.
 pub type CheckArgs = fn(&Config) -> Result<()>;

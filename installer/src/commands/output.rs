@@ -100,5 +100,5 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
 
 /// An error and its causes on one line, without what they repeat of each other.
 pub fn one_line(error: &anyhow::Error) -> String {
-    xebec_client::internal::with_causes(error.as_ref()).split_whitespace().collect::<Vec<_>>().join(" ")
+    xebec_client::error_text::with_causes(error.as_ref()).split_whitespace().collect::<Vec<_>>().join(" ")
 }

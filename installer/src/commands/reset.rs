@@ -12,7 +12,7 @@ use xebec_installer_core::{
     survey::Response,
 };
 use xebec_machine::{cgroups, mounts, preflight::is_root, shell};
-use xebec_proto::internal::cri::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
+use xebec_proto::cri::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 
 use super::{
     Location, member,

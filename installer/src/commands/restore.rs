@@ -16,11 +16,9 @@ use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use serde::de::IgnoredAny;
 use xebec_installer_core::{
+    abandon_restore::{self, Progress},
     args::Move,
-    internal::{
-        abandon_restore::{self, Progress},
-        config_rollout::Base,
-    },
+    config_rollout::Base,
     neighbor::Holder,
     plans::restore::{self, Observation, Source, Step},
     survey::Member,

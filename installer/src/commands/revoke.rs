@@ -13,11 +13,8 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use xebec_installer_core::{advice::CLOCK_SKEW_MAX, internal::config_rollout::require_settled};
-use xebec_pki::{
-    CertificateSummary, Identity,
-    internal::{REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser},
-};
+use xebec_installer_core::{advice::CLOCK_SKEW_MAX, config_rollout::require_settled};
+use xebec_pki::{CertificateSummary, Identity, REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser};
 
 use super::output::OutputFlags;
 use crate::{

@@ -17,7 +17,7 @@ use tokio::{
     net::TcpStream,
     process::Command,
 };
-use xebec_installer_core::{args, internal::audit_lines::without_audit_events, redaction};
+use xebec_installer_core::{args, audit_lines::without_audit_events, redaction};
 
 use super::{CheckArgs, Location, certs, config, join_node, status};
 use crate::{

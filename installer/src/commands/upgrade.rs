@@ -4,9 +4,9 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::{
-    internal::config_rollout::{self, MasterConfig},
+    config_rollout::{self, MasterConfig},
     plan::Plan,
     plans::upgrade::{self, Step},
     report::Report,

@@ -13,7 +13,7 @@ use kube::{
 use serde_json::{Value, json};
 use xebec_api::typed::enums::NodeConditionType;
 use xebec_installer_core::{
-    internal::node_upgrade::{
+    node_upgrade::{
         self, Batch, Binary, NodeProgram, PROGRAM_ANNOTATION, REQUEST_ANNOTATION, Request, UNCORDON,
         UPGRADING_ANNOTATION,
     },

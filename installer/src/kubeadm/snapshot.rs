@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::ConfigMap};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::encryption;
 use xebec_store_snapshot::{Database, SnapshotFile, read_versions};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::kubeadm::{Component, StaticPod};
 use xebec_pki::{CertificateSummary, Keyring};
 

@@ -14,7 +14,7 @@ use xebec_installer_core::{
     settings::{Settings, VIRTUAL_IP},
 };
 
-use xebec_yaml::internal::{documents, is_blank};
+use xebec_yaml::{documents, is_blank};
 
 use super::config::{Args, Config, FILE_NAME};
 use crate::files;
@@ -196,7 +196,7 @@ fn in_our_words(message: &str) -> String {
 pub fn read_text(path: &Path) -> Result<Option<String>> {
     let read = || match std::fs::read(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => anyhow::Ok(None),
-        bytes => Ok(Some(xebec_yaml::internal::text(&bytes?)?.into_owned())),
+        bytes => Ok(Some(xebec_yaml::text(&bytes?)?.into_owned())),
     };
     read().with_context(|| format!("failed to read {}", path.display()))
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use xebec_installer_core::internal::config_rollout::{Base, Failure};
+use xebec_installer_core::config_rollout::{Base, Failure};
 
 use super::{LAST_GOOD_FILE, config, config_file::read_text, named_files::NamedFiles};
 use crate::files;

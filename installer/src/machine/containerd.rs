@@ -1,12 +1,12 @@
-//! Configures a containerd that has [its distribution's defaults](xebec_installer_core::internal::containerd), on a machine that is
+//! Configures a containerd that has [its distribution's defaults](xebec_installer_core::containerd), on a machine that is
 //! about to become a node.
 
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
-use xebec_installer_core::internal::containerd::configuration;
+use xebec_installer_core::containerd::configuration;
 use xebec_machine::{preflight::is_root, shell};
-use xebec_proto::internal::cri::{ListPodSandboxRequest, VersionRequest};
+use xebec_proto::cri::{ListPodSandboxRequest, VersionRequest};
 
 use super::{Machine, preflight, service::has_systemd};
 use crate::{files, wait::retry};

@@ -16,8 +16,8 @@ use nix::{
 };
 use socket2::{Domain, Protocol, Socket, Type};
 use xebec_installer_core::{
-    internal::virtual_ip,
     neighbor::{self, Holder, Mac},
+    virtual_ip,
 };
 
 const ETH_P_ARP: u16 = 0x0806;

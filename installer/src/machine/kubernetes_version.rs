@@ -6,7 +6,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_installer_core::settings::Settings;
 
 use super::{Machine, store_client::StoreClient};
@@ -40,7 +40,6 @@ impl Machine {
     }
 
     /// The API server's flag and its value, for a master that has never served.
-    #[doc(hidden)]
     pub fn first_version_flag(&self) -> Option<(&str, &str)> {
         let master = self.installation.master.as_ref()?;
         let first = self.installation.first_version.as_ref()?;

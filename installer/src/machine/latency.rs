@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use tokio::net::TcpStream;
-use xebec_installer_core::{args, internal::slowness};
+use xebec_installer_core::{args, slowness};
 
 use super::{API_PORT, Machine, store_client::CONNECT_TIMEOUT};
 use crate::wait::within;

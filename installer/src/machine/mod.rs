@@ -3,7 +3,7 @@
 pub mod config;
 pub(crate) mod config_check;
 pub(crate) mod config_file;
-pub(crate) mod config_trial;
+pub mod config_trial;
 pub(crate) mod containerd;
 pub(crate) mod encryption;
 pub(crate) mod interface;

@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use xebec_installer_core::advice::CLOCK_SKEW_MAX;
 use xebec_machine::{preflight, shell};
 use xebec_pki::TlsConnector;
-use xebec_proto::internal::cri::{VersionRequest, runtime_service_client::RuntimeServiceClient};
+use xebec_proto::cri::{VersionRequest, runtime_service_client::RuntimeServiceClient};
 
 use super::{
     API_PORT, JOIN_PORT, KUBELET_PORT, Machine, NODE_BALANCER_PORT_BESIDE_MASTER, STORE_CLIENT_PORT, STORE_PEER_PORT,

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::process::Command;
-use xebec_installer_core::internal::node_upgrade::Binary;
+use xebec_installer_core::node_upgrade::Binary;
 
 /// The running binary, also after a package upgrade has replaced its file.
 pub const THIS_PROGRAM: &str = "/proc/self/exe";

@@ -15,9 +15,9 @@ pub const MASTER_TOKENS_PREFIX: &str = "/xebec/master-tokens/";
 pub const RESTART_REQUESTS_PREFIX: &str = "/xebec/restart-requests/";
 /// The cluster's [`Settings`](xebec_installer_core::settings::Settings).
 pub const SETTINGS_KEY: &str = "/xebec/settings";
-/// Followed by a master's name: the [`Digests`](xebec_installer_core::internal::shared_config::Digests) of its files.
+/// Followed by a master's name: the [`Digests`](xebec_installer_core::shared_config::Digests) of its files.
 pub const SHARED_CONFIG_PREFIX: &str = "/xebec/shared-config/";
-/// The [`Removals`](xebec_installer_core::internal::removed_manifests::Removals) from the manifests directories.
+/// The [`Removals`](xebec_installer_core::removed_manifests::Removals) from the manifests directories.
 pub const REMOVED_MANIFESTS_KEY: &str = "/xebec/removed-manifests";
 /// The [sealed](super::sealed) revisions of the shared configuration.
 pub const CONFIG_KEY: &str = "/xebec/config";

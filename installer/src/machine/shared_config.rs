@@ -7,12 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use xebec_installer_core::{
     args,
-    internal::{
-        config_revisions::{self, History, SharedConfig},
-        config_rollout::{MasterConfig, Masters},
-        shared_config::{Digests, is_shared_flag},
-    },
+    config_revisions::{self, History, SharedConfig},
+    config_rollout::{MasterConfig, Masters},
     report::Report,
+    shared_config::{Digests, is_shared_flag},
 };
 
 use super::{

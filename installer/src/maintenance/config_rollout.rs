@@ -1,4 +1,4 @@
-//! A master's part in a [change of the shared configuration](xebec_installer_core::internal::config_rollout): it judges its own
+//! A master's part in a [change of the shared configuration](xebec_installer_core::config_rollout): it judges its own
 //! trial, records an edit that has passed, and publishes what it runs. [`Follower`] takes the revisions of other masters.
 //!
 //! A master that restarts itself into changed files is on trial. It passes when it is ready, no child keeps restarting,
@@ -22,7 +22,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
-use xebec_installer_core::internal::{
+use xebec_installer_core::{
     config_revisions::{History, SharedConfig},
     config_rollout::{self, Action, Base, MasterConfig, Masters},
 };

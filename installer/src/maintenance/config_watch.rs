@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio::{process::Command, time::Instant};
-use xebec_installer_core::{args::ENCRYPTION_FLAG, internal::shared_config::differences, report::Program};
+use xebec_installer_core::{args::ENCRYPTION_FLAG, report::Program, shared_config::differences};
 
 use super::State;
 use crate::{

@@ -13,9 +13,9 @@ use jiff::Timestamp;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_installer_core::{
-    internal::shared_config::Digests,
     report::{Program, Report},
     settings::Settings,
+    shared_config::Digests,
     survey::Member,
 };
 

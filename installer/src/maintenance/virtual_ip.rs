@@ -21,10 +21,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, run_while_leading};
 use xebec_installer_core::{
-    internal::virtual_ip::Lifetime,
     neighbor::Holder,
     settings::VIRTUAL_IP,
     survey::{MemberStatus, Response},
+    virtual_ip::Lifetime,
 };
 
 use super::State;

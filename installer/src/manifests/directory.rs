@@ -10,7 +10,7 @@ use std::{
 use anyhow::ensure;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use xebec_installer_core::internal::manifest_sync::Digests;
+use xebec_installer_core::manifest_sync::Digests;
 
 use crate::{
     files,
@@ -118,7 +118,7 @@ impl Listing {
             self.bytes += metadata.len();
 
             let modified = metadata.modified()?.try_into().unwrap_or_default();
-            let text = xebec_yaml::internal::text(&fs::read(path)?)?.into_owned();
+            let text = xebec_yaml::text(&fs::read(path)?)?.into_owned();
             self.manifests.0.insert(name.to_owned(), ManifestFile { modified, text });
         }
         Ok(Vec::new())

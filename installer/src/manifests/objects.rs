@@ -26,7 +26,7 @@ pub enum ParseError {
 
 pub fn parse(text: &str) -> Result<Vec<Object>, ParseError> {
     let mut objects = Vec::new();
-    for (line, document) in xebec_yaml::internal::documents(text) {
+    for (line, document) in xebec_yaml::documents(text) {
         let mut value = match xebec_yaml::read(document.as_bytes()) {
             Ok(document) => document.value,
             Err(xebec_yaml::Error::Invalid { line: within, .. }) => {

@@ -1,10 +1,10 @@
-//! Carries out the [merge](xebec_installer_core::internal::manifest_sync) between a master's directory and the store's copy.
+//! Carries out the [merge](xebec_installer_core::manifest_sync) between a master's directory and the store's copy.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
-use xebec_installer_core::internal::manifest_sync::{self, Action, Index, Synced};
+use xebec_installer_core::manifest_sync::{self, Action, Index, Synced};
 
 use super::directory::{CONFLICT_EXTENSION, Listing, Manifests, path_of};
 use crate::{

@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
 use xebec_installer_core::{
-    internal::{
-        manifest_sync::Index,
-        removed_manifests::{Changes, Removal, Removals},
-    },
+    manifest_sync::Index,
     manifests::{self, ManifestsReport, Reports, Version},
+    removed_manifests::{Changes, Removal, Removals},
     report::Report,
 };
 

@@ -15,7 +15,6 @@ pub enum Bug {
     /// A Job counts a pod that still has its tracking finalizer.
     PodIsCountedBeforeRelease,
     /// A reconcile ends at its first failed action.
-    #[doc(hidden)]
     FailedActionEndsReconcile,
 }
 

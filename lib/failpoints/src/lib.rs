@@ -7,13 +7,15 @@
 
 #![forbid(unsafe_code)]
 
+mod availability;
 pub mod control_loops;
 pub mod crash;
 mod enabled;
 mod failpoint;
-#[doc(hidden)]
-pub mod internal;
 
+pub use availability::AvailabilityBug;
+#[cfg(feature = "failpoints")]
+pub use availability::enable_named;
 #[cfg(feature = "failpoints")]
 pub use enabled::enable;
 pub use enabled::{ARE_COMPILED_IN, VARIABLE, is_enabled};

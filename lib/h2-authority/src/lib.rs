@@ -10,7 +10,6 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod frames;
 mod hpack;
 

@@ -87,7 +87,6 @@ impl PublicKey {
     }
 
     /// Reads a SubjectPublicKeyInfo in DER.
-    #[doc(hidden)]
     pub fn from_spki(spki: &[u8]) -> Option<Self> {
         let (body, _) = der::read(spki, SEQUENCE)?;
         let (identifier, rest) = der::read(body, SEQUENCE)?;

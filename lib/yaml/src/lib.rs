@@ -15,14 +15,10 @@ mod scalar;
 #[cfg(test)]
 mod tests;
 
+pub use configuration::{Configuration, FieldError, decode, drop_null_fields};
+pub use files::{documents, is_blank, text};
 pub use indentation::is_indentable;
 use serde_json::Value;
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::configuration::{Configuration, FieldError, decode, drop_null_fields};
-    pub use crate::files::{documents, is_blank, text};
-}
 
 /// Deepest nesting of maps and lists, aliases expanded.
 pub const DEPTH_MAX: usize = 128;

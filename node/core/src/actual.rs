@@ -43,7 +43,7 @@ pub struct Container {
     pub restart_count: u32,
     /// See [`crate::labels::container_hash`]; empty if the runtime lost it.
     pub hash: String,
-    /// See [`crate::internal::resize::text`]; empty if the annotation is missing.
+    /// See [`crate::resize::text`]; empty if the annotation is missing.
     pub resources: String,
     /// Where it is in its life.
     pub state: State,

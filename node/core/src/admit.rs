@@ -7,10 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_api::typed::enums::TaintEffect;
 use xebec_api::typed::{selector, taint};
 
-use crate::{
-    internal::{extended_resources, security::Rejection},
-    pod, resources,
-};
+use crate::{extended_resources, pod, resources, security::Rejection};
 
 /// Why a pod is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,13 +10,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    actual::Actual,
-    cpu_set::CpuSet,
-    internal::{pod_level, resource_managers::Placement},
-    pod,
-    user_namespace::IdPool,
-};
+use crate::{actual::Actual, cpu_set::CpuSet, pod, pod_level, resource_managers::Placement, user_namespace::IdPool};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -31,7 +25,7 @@ struct Allocation {
     #[serde(skip_serializing_if = "Placement::is_empty")]
     placement: Placement,
     first_host_id: Option<u32>,
-    /// See [`crate::internal::plan::WorkerState::resized`].
+    /// See [`crate::plan::WorkerState::resized`].
     resized: BTreeMap<String, String>,
     has_been_resized: bool,
 }
@@ -107,13 +101,11 @@ impl Allocations {
     }
 
     /// The pod-level resources that a pod's cgroup has.
-    #[doc(hidden)]
     pub fn applied_pod_resources(&self, uid: &str) -> Option<ResourceRequirements> {
         self.pods.get(uid)?.applied_pod_resources.clone()
     }
 
     /// Records that the pod's cgroup has the pod-level resources of this spec.
-    #[doc(hidden)]
     pub fn set_applied_pod_resources(&mut self, pod: &Pod) {
         self.entry(pod::uid(pod)).applied_pod_resources = Some(pod_level::of(pod));
     }

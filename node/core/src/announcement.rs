@@ -6,7 +6,7 @@
 //! Only the holder's kernel knows the open connections, and it keeps them while its agent restarts. So a holder that returns
 //! soon resumes at once, and the interim holder gives the address back.
 //!
-//! An agent that is stopped also sends a [restart notice](crate::internal::restart_notice). The others then take over only if its
+//! An agent that is stopped also sends a [restart notice](crate::restart_notice). The others then take over only if its
 //! machine falls silent too, or if it does not return in time (ADR 0151).
 
 use std::{net::IpAddr, time::Duration};
@@ -88,7 +88,6 @@ impl Candidate {
     }
 
     /// For an agent that cannot know whether it was the holder. It then takes a silent address ahead of the other candidates.
-    #[doc(hidden)]
     pub fn presume_holder(&mut self) {
         self.is_presumed = true;
     }
@@ -125,7 +124,6 @@ impl Candidate {
     }
 
     /// Takes a restart notice, after [`Self::hear`] has taken its announcement.
-    #[doc(hidden)]
     pub fn hear_restart(&mut self, from: Mac, machine: IpAddr) {
         if self.predecessor.is_some_and(|(mac, _)| mac == from) {
             self.restarting = Some(machine);
@@ -133,14 +131,12 @@ impl Candidate {
     }
 
     /// The holder whose agent this node waits for, and its machine's address.
-    #[doc(hidden)]
     pub fn awaited(&self, now: Duration) -> Option<(Mac, IpAddr)> {
         let (mac, heard) = self.predecessor?;
         (!self.is_holder && now < heard + RESTART_MAX).then_some((mac, self.restarting?))
     }
 
     /// Takes a machine's reply for its own address.
-    #[doc(hidden)]
     pub fn hear_machine(&mut self, from: Mac, machine: IpAddr, now: Duration) {
         if self.awaited(now) == Some((from, machine)) {
             self.last = now;

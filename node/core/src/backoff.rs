@@ -52,7 +52,6 @@ impl Backoff {
     }
 
     /// Shortens the current delay of `key` to at most `delay_max` (KEP-5593).
-    #[doc(hidden)]
     pub fn limit(&mut self, key: &str, delay_max: SignedDuration) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.delay = entry.delay.min(delay_max);

@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     cpu_set::CpuSet,
-    internal::resource_managers::{CpuOptions, Topology},
+    resource_managers::{CpuOptions, Topology},
 };
 
 /// A machine's CPUs, and those that no container gets exclusively.
@@ -39,7 +39,6 @@ impl StaticPolicy {
     }
 
     /// A policy with options, for a machine with this topology.
-    #[doc(hidden)]
     pub fn on(topology: &Topology, reserved: CpuSet, options: CpuOptions) -> Self {
         let mut cores: Vec<CpuSet> = topology.cores.iter().cloned().collect();
         // On a hybrid processor, cores with one thread could otherwise leave a remainder that splits a larger core.
@@ -78,7 +77,6 @@ impl StaticPolicy {
 
     /// The CPUs of the containers that have none of their own. A strict reservation yields if no others are left: to the
     /// runtime, an empty set means all CPUs.
-    #[doc(hidden)]
     pub fn shared(&self, taken: &CpuSet) -> CpuSet {
         let unreserved = self.allocatable().without(taken);
         if self.options.strict_reservation && !unreserved.is_empty() { unreserved } else { self.all().without(taken) }
@@ -168,7 +166,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::internal::resource_managers::{Managers, Refusal};
+    use crate::resource_managers::{Managers, Refusal};
 
     fn assign(init: &[&str], regular: &[&str], taken: &str) -> Result<Vec<String>, Refusal> {
         let sets = |text: &str| text.split(' ').map(|set| set.parse().unwrap()).collect();

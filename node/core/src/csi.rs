@@ -17,7 +17,6 @@ pub mod capability {
     /// Volumes are staged once for a node before they are published for pods.
     pub const STAGE_UNSTAGE: i32 = 1;
     /// The driver measures its volumes.
-    #[doc(hidden)]
     pub const GET_VOLUME_STATS: i32 = 2;
     /// File systems can be expanded.
     pub const EXPAND_VOLUME: i32 = 3;

@@ -23,7 +23,6 @@ struct Assignment {
 }
 
 /// A plugin's response to `Allocate`. It serves the container's restarts, for which the plugin need not run.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Allocated {
@@ -115,7 +114,6 @@ impl Inventory {
     }
 
     /// The UIDs of the pods that have devices of a resource.
-    #[doc(hidden)]
     pub fn users(&self, resource: &str) -> BTreeSet<String> {
         self.assignments.iter().filter(|each| each.resource == resource).map(|each| each.pod_uid.clone()).collect()
     }
@@ -169,13 +167,11 @@ impl Inventory {
     }
 
     /// What the plugin has responded for a container's devices.
-    #[doc(hidden)]
     pub fn allocated(&self, pod_uid: &str, container: &str, resource: &str) -> Option<&Allocated> {
         self.assignments.iter().find(|each| each.is_of(pod_uid, container, resource))?.allocated.as_ref()
     }
 
     /// Records that response.
-    #[doc(hidden)]
     pub fn set_allocated(&mut self, pod_uid: &str, container: &str, resource: &str, allocated: Allocated) {
         if let Some(own) = self.assignments.iter_mut().find(|each| each.is_of(pod_uid, container, resource)) {
             own.allocated = Some(allocated);

@@ -7,9 +7,6 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-#[allow(deprecated)]
-pub use crate::deprecated::dns_failover::{ruleset, untracked_ruleset};
-
 /// Name of the nftables table.
 pub const TABLE: &str = "xebec-dns";
 /// A chain of it that has rules, and no hook.

@@ -2,8 +2,6 @@
 
 use ipnet::IpNet;
 
-#[allow(deprecated)]
-pub use crate::deprecated::egress_ruleset as ruleset;
 use crate::pod_network::DEVICE;
 
 /// Name of the nftables table.

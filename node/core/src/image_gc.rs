@@ -6,7 +6,6 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 
 /// An image that is newer than this stays: the pod it was pulled for may not have started yet.
-#[doc(hidden)]
 pub const AGE_MIN: SignedDuration = SignedDuration::from_mins(2);
 
 /// When images are collected, in percent of the file system.
@@ -34,7 +33,6 @@ pub struct Unused {
 impl Unused {
     /// Whether it has been unused for longer than `age_max` (KEP-4210). What happened before the agent saw it is not known, so
     /// the time counts from then at the earliest.
-    #[doc(hidden)]
     pub fn is_expired(&self, age_max: Duration, now: Timestamp) -> bool {
         let age = now.duration_since(self.used.unwrap_or(self.since));
         Duration::try_from(age).is_ok_and(|age| age > age_max)

@@ -23,7 +23,7 @@ pub const TERMINATION_MESSAGE_PATH: &str = "io.kubernetes.container.terminationM
 pub const TERMINATION_MESSAGE_POLICY: &str = "io.kubernetes.container.terminationMessagePolicy";
 /// Annotation: the pod's termination grace period in seconds, for pods whose object is gone.
 pub const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
-/// Annotation: the resources that the container was made with, see [`crate::internal::pod_level::container_record`].
+/// Annotation: the resources that the container was made with, see [`crate::pod_level::container_record`].
 pub const RESOURCES: &str = "xebec.io/resources";
 /// Annotation: the container's preStop hook as JSON, for pods whose object is gone.
 pub const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";

@@ -15,8 +15,6 @@ use xebec_api::typed::{
     selector,
 };
 
-#[allow(deprecated)]
-pub use crate::deprecated::policy_ruleset as ruleset;
 use crate::pod;
 
 /// Name of the nftables table.

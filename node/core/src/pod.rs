@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, ContainerStatus, Pod, PodSpec, Volume};
 use xebec_api::typed::enums::{PodPhase, QosClass};
 
-#[allow(deprecated)]
-pub use crate::deprecated::debugged;
-use crate::internal::restart_all;
+use crate::restart_all;
 
 /// The priority of `system-cluster-critical`.
 pub(crate) const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;

@@ -11,8 +11,6 @@ mod ownership;
 mod ruleset;
 mod table;
 
-#[allow(deprecated)]
-pub use crate::deprecated::{misdirected_flows, render, service_ports, stale_udp};
 pub(crate) use endpoints::serving_udp_endpoints;
 pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, truncated_services};
 pub use family::Family;

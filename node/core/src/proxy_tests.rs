@@ -1,5 +1,5 @@
 use super::*;
-use crate::internal::udp_flows::Frontends;
+use crate::udp_flows::Frontends;
 use serde_json::json;
 use std::io::Write;
 use std::process::{Command, Stdio};

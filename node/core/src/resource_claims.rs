@@ -8,7 +8,7 @@ use k8s_openapi::api::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{internal::extended_resources, pod};
+use crate::{extended_resources, pod};
 
 /// Why a pod cannot have a claim's devices, or not yet.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +27,6 @@ pub enum ClaimError {
     #[error("the device {0} is still prepared for another claim")]
     InUse(String),
     /// The claim was deleted and created again, and a pod of the old one is still stopping. Upstream's tests match this text.
-    #[doc(hidden)]
     #[error("old ResourceClaim with same name {name} and different UID {uid} still exists")]
     Replaced { name: String, uid: String },
 }
@@ -92,7 +91,6 @@ pub struct Device {
     /// What the container runtime is asked to inject, as `vendor/class=name`.
     pub cdi_ids: Vec<String>,
     /// Which share it is of a device that several claims can have.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_id: Option<String>,
 }

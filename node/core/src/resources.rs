@@ -11,7 +11,7 @@ use k8s_openapi::{
 use serde_json::{Value, json};
 use xebec_api::pod_resources;
 
-use crate::{internal::cgroup::CpuPeriod, pod};
+use crate::{cgroup::CpuPeriod, pod};
 
 /// Length of a CPU quota period, in microseconds.
 pub const CPU_PERIOD_MICROS: i64 = 100_000;

@@ -7,7 +7,7 @@ use k8s_openapi::{
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, codec, meta, name_rules};
 
-use crate::{internal::certificate_files, labels, pod, validate};
+use crate::{certificate_files, labels, pod, validate};
 
 /// The priority of each class that needs no lookup.
 const SYSTEM_PRIORITIES: [(&str, i32); 2] =

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use serde_json::{Map, Value, json};
 use xebec_api::typed::enums::{PodConditionType, PodPhase};
 
-use crate::internal::{
+use crate::{
     restart_all,
     status::{RESIZE_IN_PROGRESS, RESIZE_PENDING},
     termination::DISRUPTION_REASON,

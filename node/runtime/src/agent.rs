@@ -10,32 +10,31 @@ use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::Api;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, Connection, Recorder, internal::watch_node_pods};
+use xebec_client::{Cache, Connection, Recorder, watch_node_pods};
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
-    cni,
-    internal::security::HostSecurity,
-    pod,
+    cni, pod,
     pod_network::{Mode, Peer},
     resources,
+    security::HostSecurity,
 };
 
 use crate::{
-    DevicePlugins, Error,
+    DevicePlugins, Error, Flags,
     bootstrap::{self, CsrSpec, Identities},
     cgroups::CgroupOptions,
     credentials::NodeCredentials,
     cri::CriRuntime,
     dra,
     hollow::HollowRuntime,
-    internal::{Flags, HostKind, Settings, runtime::Runtime},
-    kubelet::{CtrImporter, ImageImporter, Kubelet, evict_under_pressure, rotate_logs},
+    kubelet::{CtrImporter, HostKind, ImageImporter, Kubelet, Settings, evict_under_pressure, rotate_logs},
     machine::{self, Machine},
     masters::Discovered,
     network::Network,
     node_object::{self, HedgedClient, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     restart::{self, Loops},
+    runtime::Runtime,
     server, shutdown,
     volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes, deletions},
 };
@@ -217,7 +216,7 @@ pub(crate) async fn run(
         loops.spawn("hollow watches", client.clone(), crate::hollow_watches::run);
     }
     if let Some(services) = services.clone() {
-        let slices = xebec_client::internal::watch_endpoint_slices(client.clone(), stop.clone());
+        let slices = xebec_client::watch_endpoint_slices(client.clone(), stop.clone());
         if let Some(masters) = masters {
             masters.follow(&slices);
         }

@@ -69,7 +69,7 @@ pub enum BootstrapError {
         reason: String,
     },
     /// The API server rejected.
-    #[error("certificate signing request: {}", xebec_client::internal::server_message(.0))]
+    #[error("certificate signing request: {}", xebec_client::error_text::server_message(.0))]
     Api(#[from] kube::Error),
     /// The API server does not know our token, or no longer.
     #[error(

@@ -3,7 +3,7 @@
 use std::{fs, io, mem, path::Path};
 
 use xebec_node_core::cdi::{self, CdiError, Edits, Spec};
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 /// Where drivers put their specs, by rising precedence.
 pub(crate) const SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];

@@ -10,12 +10,9 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::Mutex;
 use xebec_api::typed::enums::QosClass;
 use xebec_node_core::{
-    cgroup::{Driver, Limits, Name, QOS_CLASSES, Version},
+    cgroup::{Config, Driver, Limits, Name, Policy, QOS_CLASSES, Version},
     huge_pages::{self, PageSize},
-    internal::{
-        cgroup::{Config, Policy},
-        memory_qos::{MemoryControls, Parents, Protection},
-    },
+    memory_qos::{MemoryControls, Parents, Protection},
     pod,
 };
 
@@ -285,7 +282,7 @@ impl Cgroups {
 
 #[cfg(test)]
 mod tests {
-    use xebec_node_core::internal::cgroup::CpuPeriod;
+    use xebec_node_core::cgroup::CpuPeriod;
 
     use super::*;
 

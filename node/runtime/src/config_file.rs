@@ -9,7 +9,7 @@ use xebec_node_core::{
     resources,
 };
 
-use crate::{flags::GoDuration, internal::Flags, node_object::parse_taint};
+use crate::{Flags, flags::GoDuration, node_object::parse_taint};
 
 /// A field, the ID of its flag, and a function that copies the flag's value.
 type Field = (&'static str, &'static str, fn(&mut Flags, &Flags));
@@ -88,8 +88,8 @@ fn fixed() -> Value {
 }
 
 /// `flags` with the settings of the file, where the command line has none.
-pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
-    let document = xebec_yaml::internal::Configuration::parse(file)?;
+pub fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
+    let document = xebec_yaml::Configuration::parse(file)?;
     let fixed = fixed();
     let mut errors = Vec::new();
     let Some(config) = document.value.as_object().filter(|config| config.contains_key("kind")) else {
@@ -109,7 +109,7 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
                     feature_gates::check_flag(&flag_text(key, value)).err().map(|error| format!("{key}: {error}")),
                 );
             }
-            None if key == "tracing" && value.is_object() => match xebec_yaml::internal::decode(value, key) {
+            None if key == "tracing" && value.is_object() => match xebec_yaml::decode(value, key) {
                 Ok(config) => flags.tracing = Some(config),
                 Err(error) => errors.push(error.to_string()),
             },
@@ -179,7 +179,7 @@ fn parse(id: &str, value: &str) -> Result<Flags, String> {
 }
 
 /// The configuration in effect, for `/configz`.
-pub(crate) fn effective(flags: &Flags) -> Value {
+pub fn effective(flags: &Flags) -> Value {
     fn signals<T: ToString>(signals: &Signals<T>) -> Map<String, Value> {
         signals.0.iter().map(|(signal, value)| (signal.name().to_owned(), value.to_string().into())).collect()
     }

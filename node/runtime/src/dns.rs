@@ -27,8 +27,6 @@ use xebec_client::cache::Cache;
 use xebec_node_core::dns::Records;
 
 pub use self::forward::StubDomain;
-#[allow(deprecated)]
-pub use crate::deprecated::dns::{Options, run};
 use crate::routes;
 
 /// The port of cluster DNS and of its upstreams.
@@ -40,7 +38,7 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 /// The server's settings.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The address to answer on, `10.96.0.10` by custom.
     pub address: IpAddr,
     /// The port of the sockets; 0 takes a free one (tests).
@@ -88,7 +86,7 @@ pub struct Server {
 
 impl Server {
     /// Prepares the interface and listens.
-    pub(crate) async fn listen(settings: Settings) -> Result<Self, Error> {
+    pub async fn listen(settings: Settings) -> Result<Self, Error> {
         if let Some(interface) = &settings.interface {
             interface::assign(interface, settings.address)
                 .await

@@ -9,11 +9,11 @@ use xebec_node_core::{
     cgroup::Driver,
     eviction::{Policy, Signals, Threshold},
     image_gc,
-    internal::shutdown::Schedule,
+    shutdown::Schedule,
 };
 
 use crate::{
-    Error, hollow_watches::HollowFlags, internal::ImageCollector, manager_flags::ManagerConfig,
+    Error, hollow_watches::HollowFlags, kubelet::ImageCollector, manager_flags::ManagerConfig,
     resource_flags::ResourceFlags, server::LogAccess,
 };
 
@@ -22,14 +22,14 @@ use crate::{
 pub struct Flags {
     // First, because parsing removes each later field's value from the matches.
     #[command(flatten)]
-    pub(crate) given: Given,
+    pub given: Given,
     #[command(flatten)]
-    pub(crate) resources: ResourceFlags,
+    pub resources: ResourceFlags,
     #[command(flatten)]
-    pub(crate) hollow_nodes: HollowFlags,
+    pub hollow_nodes: HollowFlags,
     // Only the configuration file sets it.
     #[arg(skip)]
-    pub(crate) tracing: Option<xebec_traces::Config>,
+    pub tracing: Option<xebec_traces::Config>,
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub secondary: xebec_client::dual_stack::SecondaryFamily,
@@ -355,7 +355,7 @@ impl Flags {
 
 /// The IDs of the flags that the command line has, and that a configuration file therefore does not set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Given(pub(crate) Vec<String>);
+pub struct Given(pub Vec<String>);
 
 impl clap::FromArgMatches for Given {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {

@@ -19,9 +19,9 @@ use xebec_node_core::{
     labels,
     runtime_features::RuntimeFeatures,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
-use crate::internal::runtime::{
+use crate::runtime::{
     ContainerStats, ExecOutput, Fingerprint, ImageInfo, PodRef, Runtime, RuntimeError, StreamRequest, Usage,
 };
 

@@ -8,11 +8,8 @@ use http_body_util::BodyExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{api::ListParams, client::Body};
 use serde_json::Value;
-use xebec_api::{internal::endpoint_differences, typed::network_policy};
-use xebec_client::{
-    cache::LIST_PAGE_OBJECTS,
-    internal::{watch_timeout_seconds, with_causes},
-};
+use xebec_api::{endpoint_differences, typed::network_policy};
+use xebec_client::{cache::LIST_PAGE_OBJECTS, error_text::with_causes, watch_timeout_seconds};
 
 use crate::peers;
 
@@ -23,10 +20,10 @@ const RETRY: Duration = Duration::from_secs(2);
 const TAIL_BYTES_MAX: usize = 32 * 1024;
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct HollowFlags {
+pub struct HollowFlags {
     /// Let hollow nodes open the watches of real ones, and read the ConfigMaps, Secrets and tokens of their pods' volumes.
     #[arg(long, requires = "hollow")]
-    pub(crate) hollow_watches: bool,
+    pub hollow_watches: bool,
 }
 
 /// Watches for ever.

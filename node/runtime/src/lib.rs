@@ -1,7 +1,7 @@
 //! The node agent: a kubelet that runs pods through CRI v1, the service proxy, cluster DNS, and a hollow runtime whose
 //! pods are simulated.
 //!
-//! `internal::run` is the component's entry, `internal::Flags` its command line. The agent is fail-static: neither its own end
+//! [`run()`] is the component's entry, [`Flags`] its command line. The agent is fail-static: neither its own end
 //! nor the loss of every master touches a running container.
 
 #![forbid(unsafe_code)]
@@ -12,26 +12,23 @@ mod bootstrap;
 mod cdi;
 pub mod cgroups;
 mod cluster_ca;
-mod config_file;
+pub mod config_file;
 mod conntrack;
 pub mod credentials;
 pub mod cri;
-mod deprecated;
 mod device_plugins;
 pub mod dns;
 mod dra;
 #[cfg(test)]
 mod fake_api;
-mod flags;
+pub mod flags;
 mod grpc_socket;
 pub mod hollow;
 mod hollow_watches;
-#[doc(hidden)]
-pub mod internal;
 mod kernel;
 pub mod kubelet;
 mod logind;
-mod machine;
+pub mod machine;
 mod manager_flags;
 mod masters;
 mod metrics;
@@ -49,6 +46,7 @@ mod resource_flags;
 mod restart;
 pub mod routes;
 mod run;
+pub mod runtime;
 mod runtime_report;
 mod server;
 mod shutdown;
@@ -59,13 +57,9 @@ pub mod volumes;
 mod watchdog;
 
 pub use bootstrap::BootstrapError;
-#[allow(deprecated)]
-pub use deprecated::{
-    flags::{Flags, GivenFlags, run},
-    kubelet::ShutdownGrace,
-    runtime,
-};
 pub use device_plugins::DevicePlugins;
-pub use flags::GoDuration;
+pub use flags::{Flags, GoDuration};
+pub use hollow_watches::HollowFlags;
 pub use network_policy::Enforcer;
-pub use run::Error;
+pub use resource_flags::ResourceFlags;
+pub use run::{Error, run};

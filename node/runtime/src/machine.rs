@@ -6,13 +6,9 @@ use k8s_openapi::{
     api::core::v1::{NodeSwapStatus, NodeSystemInfo},
     apimachinery::pkg::api::resource::Quantity,
 };
-use xebec_node_core::{
-    cgroup::Limits,
-    internal::{resolv, security::HostSecurity},
-    resources,
-};
+use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity};
 
-use crate::{internal::Flags, kernel};
+use crate::{Flags, kernel};
 
 /// Version of the kubelet API we are compatible with.
 pub(crate) const KUBELET_VERSION: &str = xebec_api::version::VERSION;
@@ -209,7 +205,7 @@ pub fn security() -> HostSecurity {
 }
 
 /// The host's resolver configuration.
-pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
+pub const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The servers that systemd-resolved forwards to.
 const RESOLVED_UPLINK_CONF: &str = "/run/systemd/resolve/resolv.conf";
 

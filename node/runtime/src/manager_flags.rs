@@ -4,19 +4,14 @@ use std::path::Path;
 
 use xebec_node_core::{
     cpu_policy::StaticPolicy,
-    internal::resource_managers::{
+    resource_managers::{
         CpuOptions, MemoryPolicy, ReservedMemory, Scope, Topology, TopologyManager, TopologyOptions, TopologyPolicy,
         memory_amounts,
     },
     resources::{self, Amounts},
 };
 
-use crate::{
-    Error,
-    internal::{Flags, Settings},
-    machine::Machine,
-    topology,
-};
+use crate::{Error, Flags, kubelet::Settings, machine::Machine, topology};
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ManagerFlags {

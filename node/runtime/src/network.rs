@@ -30,16 +30,16 @@ use xebec_node_core::{
 
 use self::{checkpoint::Checkpoint, saved_cache::SavedCache};
 use crate::{
-    Enforcer,
+    Enforcer, Flags,
     announcer::Announcer,
     dns::{self, failover::Failover},
-    internal::{Flags, runtime::Runtime},
     machine,
     network_policy::Sources,
     nftables,
     proxy::{HealthServers, Proxy},
     restart::{Loops, after_panics},
     routes,
+    runtime::Runtime,
 };
 
 /// Time that rules and routes stay as they are after a start, before they are set from the checkpoints, which may be older.

@@ -14,11 +14,11 @@ use kube::api::Api;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_client::Cache;
 
 pub(crate) use self::{hedged_client::HedgedClient, lease::heartbeat_period, registration::parse_taint};
-use crate::{internal::runtime::Runtime, kubelet::NodeState, machine::Machine, runtime_report::Reporter};
+use crate::{kubelet::NodeState, machine::Machine, runtime::Runtime, runtime_report::Reporter};
 
 /// Time between two checks of a ready Node.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);

@@ -17,9 +17,9 @@ use xebec_node_core::{
     cpu_policy::StaticPolicy,
     cpu_set::CpuSet,
     devices::DeviceIds,
-    internal::resource_managers::{DeviceNodes, Devices, MemoryPolicy, NumaMask},
     pod,
     resource_claims::Device,
+    resource_managers::{DeviceNodes, Devices, MemoryPolicy, NumaMask},
     resources::Amounts,
 };
 

@@ -3,29 +3,25 @@
 use std::{fs, path::Path};
 
 use xebec_node_core::{
-    cgroup::Version,
+    cgroup::{CpuPeriod, Policy, Version},
     cpu_policy::StaticPolicy,
     cpu_set::CpuSet,
-    internal::{
-        cgroup::{CpuPeriod, Policy},
-        memory_qos::MemoryQos,
-    },
+    memory_qos::MemoryQos,
     resources,
     user_namespace::IdPool,
 };
 
 use crate::{
-    Error, GoDuration,
+    Error, Flags, GoDuration,
     dra::DynamicResources,
-    internal::{Flags, Settings},
     kernel,
-    kubelet::AllocationStore,
+    kubelet::{AllocationStore, Settings},
     machine::{self, Machine},
     manager_flags::{self, ManagerFlags},
 };
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct ResourceFlags {
+pub struct ResourceFlags {
     /// With `static`, a Guaranteed container that requests whole CPUs has them exclusively. It needs reserved CPUs.
     #[arg(long, value_name = "POLICY", default_value = "none", value_parser = ["none", "static"])]
     pub(crate) cpu_manager_policy: String,

@@ -23,9 +23,6 @@ use xebec_node_core::pod_network::{self, DEVICE, Hop, Mode, PROTOCOL, Peer};
 
 use crate::process;
 
-#[allow(deprecated)]
-pub use crate::deprecated::network::run_routes as run;
-
 /// Pause after a failed change.
 const RETRY: Duration = Duration::from_secs(2);
 /// Time between two looks for routes that another program has removed.
@@ -42,7 +39,7 @@ pub enum Error {
     Refused(#[from] rtnetlink::Error),
 }
 
-pub(crate) async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, nodes: Cache<Node>) {
+pub async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, nodes: Cache<Node>) {
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     nodes.on_change(move |change| {

@@ -8,10 +8,10 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::{ConnectError, ConnectOptions, Connection, balancer::BalancerError};
 
 use crate::{
+    Flags,
     agent::{self, Identity},
     bootstrap::{self, BootstrapError, CsrSpec, Identities},
     config_file,
-    internal::Flags,
     masters::{self, Discovered},
     watchdog::Watchdog,
 };

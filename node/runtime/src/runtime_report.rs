@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_node_core::runtime_features::RuntimeFeatures;
 
-use crate::internal::runtime::{ImageInfo, Runtime, RuntimeError};
+use crate::runtime::{ImageInfo, Runtime, RuntimeError};
 
 /// Time for which the runtime may be unreachable before its node is not ready. During a restart its containers keep running, and
 /// a node that is not ready takes them out of all Services (upstream `pkg/kubelet/kubelet.go`, `maxWaitForContainerRuntime`).

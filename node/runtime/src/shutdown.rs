@@ -5,7 +5,7 @@ use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 use futures::StreamExt as _;
 use tokio::process::Command;
 use xebec_machine::files::write_atomically;
-use xebec_node_core::internal::shutdown::Schedule;
+use xebec_node_core::shutdown::Schedule;
 
 use crate::{kubelet::Kubelet, logind::Logind, process};
 

@@ -9,7 +9,7 @@ use std::{
 use xebec_node_core::{
     cpu_set::CpuSet,
     huge_pages::PageSize,
-    internal::resource_managers::{NumaMask, NumaNode, Topology},
+    resource_managers::{NumaMask, NumaNode, Topology},
     resources::Amounts,
 };
 

@@ -1,7 +1,7 @@
 //! Which scenarios a command runs.
 
 use anyhow::{Result, ensure};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use crate::scenario::{Family, Obstacles, SETUP_STEPS, Scenario};
 

@@ -14,7 +14,7 @@ use xebec_machine::{
     shell,
 };
 use xebec_pki::TlsConnector;
-use xebec_proto::internal::cri::{self, runtime_service_client::RuntimeServiceClient};
+use xebec_proto::cri::{self, runtime_service_client::RuntimeServiceClient};
 
 use crate::stock;
 

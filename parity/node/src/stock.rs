@@ -7,7 +7,7 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use xebec_cluster::{Cluster, Host, internal::in_node};
+use xebec_cluster::{Cluster, Host, in_node};
 use xebec_machine::{
     process::{Launch, wait_for},
     shell,

@@ -1,9 +1,7 @@
 //! The features that a pod needs its node to declare (upstream plugin `nodedeclaredfeatures`, KEP-5328).
 
 use k8s_openapi::api::core::v1::PodSpec;
-use xebec_api::internal::declared_features::{
-    RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS, USER_NAMESPACES_HOST_NETWORK_SUPPORT,
-};
+use xebec_api::declared_features::{RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS, USER_NAMESPACES_HOST_NETWORK_SUPPORT};
 
 use crate::snapshot::Snapshot;
 

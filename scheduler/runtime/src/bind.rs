@@ -22,10 +22,10 @@ const POLL_MAX: Duration = Duration::from_secs(2);
 /// Why a pod was not bound to the node that was chosen for it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BindError {
-    #[error("{}", xebec_client::internal::server_message(.0))]
+    #[error("{}", xebec_client::error_text::server_message(.0))]
     Binding(kube::Error),
     /// A request for a volume, a volume claim or a resource claim failed.
-    #[error("{}", xebec_client::internal::server_message(.0))]
+    #[error("{}", xebec_client::error_text::server_message(.0))]
     Claim(kube::Error),
     #[error("provisioning failed for PVC {0:?}")]
     ProvisioningFailed(String),
@@ -69,7 +69,7 @@ pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &CachedPod, node
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(binding.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
-    xebec_client::internal::write(client, request).await.map(drop)
+    xebec_client::bulk::write(client, request).await.map(drop)
 }
 
 /// Binds a pod's claims before the pod itself. A volume that was taken meanwhile is a conflict, and the pod is scheduled again.

@@ -25,10 +25,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use xebec_cached_pod::CachedPod;
-use xebec_client::internal::with_causes;
 use xebec_client::{
     ObjectKey,
     cache::{Cache, Cached, Change},
+    error_text::with_causes,
     failure,
 };
 use xebec_scheduler_core::{

@@ -6,7 +6,6 @@
 #![forbid(unsafe_code)]
 
 mod bind;
-mod deprecated;
 mod devices;
 mod flags;
 mod metrics;
@@ -14,15 +13,6 @@ mod run;
 mod state;
 mod term;
 
-#[allow(deprecated)]
-pub use deprecated::{Flags, check, run, run_limited};
+pub use flags::Flags;
 pub use run::{Error, Scheduler};
-
-/// The complete forms of the items that `deprecated.rs` wraps, for Xebec's own crates. They change without notice.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::{
-        flags::Flags,
-        run::{check, run},
-    };
-}
+pub use run::{check, run};

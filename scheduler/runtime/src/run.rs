@@ -48,7 +48,7 @@ pub fn run(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> BoxFu
 }
 
 fn read_config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send + Sync>> {
-    let file = xebec_yaml::internal::Configuration::parse(&std::fs::read(path)?)?;
+    let file = xebec_yaml::Configuration::parse(&std::fs::read(path)?)?;
     Ok(Config::from_value(&file.value).map_err(|error| file.locate(&error.to_string()))?)
 }
 

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use xebec_cached_pod::CachedPod;
 use xebec_client::cache::Cache;
-use xebec_client::internal::with_causes;
+use xebec_client::error_text::with_causes;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_scheduler_core::internal::{ClaimPlan, Preparation, QueueingHint, profile_name};

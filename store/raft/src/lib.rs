@@ -11,14 +11,12 @@
 mod blocking;
 mod cluster;
 mod components;
-mod deprecated;
+mod deprecated_methods;
 mod error;
 mod failover;
 pub mod fuzzing;
 mod gc;
 mod inspect;
-#[doc(hidden)]
-pub mod internal;
 mod lease;
 mod member;
 mod membership;
@@ -46,7 +44,6 @@ pub use cluster::{
     members::{ClusterMembers, MemberInfo, low_disk_space_command},
     reconfiguration::{MembershipChange, MembershipOutcome, MembershipRefusal, ReconfigurationLimits, are_peer_urls},
 };
-pub use deprecated::*;
 pub use error::{RequestFailure, StartError};
 pub use inspect::LoggedEntry;
 pub use member::{Member, MemberStatus};
@@ -70,6 +67,7 @@ pub use storage::{
     reserve::{DiskSpace, Reserve},
     restore::{ETCDS_MEMBER_DIR, ETCDS_MEMBER_DIR_MOVING, RestoreError, RestoreRevisions, RestoredDataDir},
 };
+pub use timing::election_timeout_max;
 pub use transport::channel::{Dialer, PeerTransport, TransportError, transport};
 pub use types::{Batch, MemberId, MemberNode, Outcome, Outcomes, TypeConfig};
 pub use wire::weight_bytes as command_bytes;

@@ -1,10 +1,11 @@
 //! The public handle of a member. Each method delegates to one of its components.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::{runtime::Handle, sync::watch};
 use tokio_util::sync::CancellationToken;
+use xebec_proto::Latencies;
 use xebec_store_core::{ClusterTime, Command, LeaseId};
 use xebec_store_disk::Keyspace;
 use xebec_store_log::DurationCounts;
@@ -206,6 +207,30 @@ impl Member {
     #[must_use]
     pub fn peer_counts(&self) -> Vec<(MemberId, Arc<PeerCounts>)> {
         self.0.node.traffic().all().into_iter().filter(|(id, _)| *id != 0).collect()
+    }
+
+    /// The election timeout in effect.
+    #[must_use]
+    pub fn election_timeout(&self) -> Duration {
+        self.0.node.election_timeout()
+    }
+
+    /// This member's recent measurements.
+    #[must_use]
+    pub fn latencies(&self) -> Latencies {
+        self.0.node.latencies()
+    }
+
+    /// Waits for the next turn of a periodic check, at which the member's other checks are due too.
+    pub async fn poll_tick(&self, period: Duration) {
+        self.0.node.timer().grid.tick(period).await;
+    }
+
+    /// On a leader, the time since it started or a peer returned, whichever was later; zero if it is alone.
+    #[must_use]
+    pub fn since_a_member_returned(&self) -> Duration {
+        let in_contact = self.peer_counts().into_iter().filter(|(_, counts)| counts.is_in_contact());
+        in_contact.map(|(_, counts)| counts.in_contact_for()).min().unwrap_or_default()
     }
 
     /// Latency histogram of keyspace commits.

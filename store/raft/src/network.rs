@@ -29,10 +29,10 @@ use openraft::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Response, Status};
-use xebec_failpoints::internal::AvailabilityBug;
-use xebec_proto::{
-    internal::heartbeat::Heartbeat,
-    xebec::peer::v1::{Frame, raft_client::RaftClient},
+use xebec_failpoints::AvailabilityBug;
+use xebec_proto::xebec::{
+    heartbeat::v1::Heartbeat,
+    peer::v1::{Frame, raft_client::RaftClient},
 };
 
 use crate::{

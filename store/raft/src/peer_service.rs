@@ -18,12 +18,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap, service::interceptor::InterceptedService};
 use xebec_failpoints::{Failpoint, is_enabled};
-use xebec_proto::{
-    internal::heartbeat::{
+use xebec_proto::xebec::{
+    heartbeat::v1::{
         Heartbeat, HeartbeatAck,
         heartbeats_server::{Heartbeats, HeartbeatsServer},
     },
-    xebec::peer::v1::{
+    peer::v1::{
         Answer, Frame, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest, LeaseRenewResponse,
         MoveLeaderRequest, MoveLeaderResponse, ProposeRequest, ProposeResponse, Question, ReadIndexRequest,
         ReadIndexResponse, SnapshotPart, TermResponse, answer,

@@ -180,7 +180,7 @@ impl Context {
         }
         // The revision is committed, and the commit index will arrive shortly.
         let mut revisions = self.member.feed().revisions();
-        let latencies = xebec_store_raft::internal::latencies(&self.member);
+        let latencies = self.member.latencies();
         let limit = latencies.election_timeout + latencies.sync * CATCH_UP_SYNCS;
         if !matches!(timeout(limit, revisions.wait_for(|revision| revision.0 >= told)).await, Ok(Ok(_))) {
             // Without a leader the wait is unbounded, so later requests do not repeat it.
@@ -213,7 +213,7 @@ impl Context {
     /// A response whose metadata has this member's latencies, from which Xebec's clients take their timeouts.
     pub fn with_latencies<T>(&self, message: T) -> tonic::Response<T> {
         let mut response = tonic::Response::new(message);
-        xebec_store_raft::internal::latencies(&self.member).write(response.metadata_mut());
+        self.member.latencies().write(response.metadata_mut());
         response
     }
 

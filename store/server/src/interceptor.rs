@@ -99,7 +99,7 @@ async fn leaderless(context: Context) {
         if leaders.wait_for(Option::is_none).await.is_err() {
             return;
         }
-        let latencies = xebec_store_raft::internal::latencies(&context.member);
+        let latencies = context.member.latencies();
         let patience = latencies.election_timeout * LEADERLESS_TIMEOUTS + latencies.sync * ELECTION_SYNCS;
         match tokio::time::timeout(patience, leaders.wait_for(Option::is_some)).await {
             Ok(Ok(_)) => {}

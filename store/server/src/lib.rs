@@ -16,7 +16,6 @@ mod concurrency;
 mod context;
 mod convert;
 mod database_size;
-mod deprecated;
 mod discovery;
 mod downgrade;
 mod encode;
@@ -61,7 +60,6 @@ mod watch;
 mod watch_queue;
 mod watch_wire;
 
-pub use deprecated::*;
 pub use discovery::DiscoveryFlags;
 pub use flags::{
     BackgroundTaskFlags, ConnectionFlags, EtcdCompatFlags, FeatureGates, Flags, HttpFlags, LogFlags, LogFormat,

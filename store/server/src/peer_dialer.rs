@@ -19,7 +19,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use tonic::transport::Endpoint;
 use tower::Service;
 use xebec_pki::{ClientTls, TlsConnector, TlsIo};
-use xebec_store_raft::{Dialer, PeerTransport, internal::election_timeout_max, transport};
+use xebec_store_raft::{Dialer, PeerTransport, election_timeout_max, transport};
 use xebec_store_write_coalescing::CoalescingStream;
 
 use crate::{

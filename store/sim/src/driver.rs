@@ -149,11 +149,7 @@ fn spawn(arguments: &Arguments, seed: u64) -> Result<Child> {
 fn one(arguments: &Arguments) -> Result<()> {
     if arguments.verbose {
         let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
-        tracing_subscriber::fmt()
-            .with_timer(xebec_store_sim::internal::LogClock)
-            .with_ansi(false)
-            .with_env_filter(filter)
-            .init();
+        tracing_subscriber::fmt().with_timer(xebec_store_sim::LogClock).with_ansi(false).with_env_filter(filter).init();
     }
 
     let memory = PathBuf::from("/dev/shm");
@@ -187,7 +183,7 @@ fn one(arguments: &Arguments) -> Result<()> {
 
 #[cfg(feature = "failpoints")]
 fn enable_failpoint(name: &str) -> Result<()> {
-    anyhow::ensure!(xebec_failpoints::internal::enable_named(name), "no such bug: {name}");
+    anyhow::ensure!(xebec_failpoints::enable_named(name), "no such bug: {name}");
     Ok(())
 }
 

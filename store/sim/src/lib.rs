@@ -22,7 +22,4 @@ pub mod operator;
 pub mod simulation;
 pub mod trace;
 
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::log_clock::LogClock;
-}
+pub use log_clock::LogClock;

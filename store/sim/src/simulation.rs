@@ -129,7 +129,6 @@ pub fn run(plan: &Plan) -> Result<Outcome> {
 }
 
 /// Which faults a run has.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schedule {
     /// Short faults of every kind that overlap, and membership changes.
@@ -139,7 +138,6 @@ pub enum Schedule {
 }
 
 /// As [`run`], with this schedule.
-#[doc(hidden)]
 pub fn run_schedule(plan: &Plan, schedule: Schedule) -> Result<Outcome> {
     entropy::seed_this_thread(plan.seed);
     let directory = tempfile::Builder::new().prefix("xebec-sim-").tempdir_in(&plan.directory)?;

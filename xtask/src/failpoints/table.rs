@@ -1,6 +1,6 @@
 //! The bugs, and which runs find them.
 
-use xebec_failpoints::{Failpoint, internal::AvailabilityBug};
+use xebec_failpoints::{AvailabilityBug, Failpoint};
 
 /// What a chaos run works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

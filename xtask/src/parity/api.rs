@@ -12,7 +12,7 @@ use crate::{
 
 /// Relative to the checkout.
 const OWN_MANIFESTS: [&str; 4] = [
-    "lib/extreme-objects/src/ordinary.json",
+    "fuzz/extreme-objects/src/ordinary.json",
     "examples/guestbook",
     "examples/notebook/crds",
     "xtask/clients/go/dra-driver/workload.yaml",

@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use crate::{credentials::Credentials, objects::Constraint, version};
 use side::{Programs, Side};

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_client::Connection;
 
 use super::{Figure, Measured};

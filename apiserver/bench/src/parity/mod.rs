@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use xebec_api::{internal::Release, meta};
+use xebec_api::{Release, meta};
 
 use crate::{
     compare::side::{Programs, Side},

@@ -1,7 +1,7 @@
 //! The flags that give kube-apiserver the features that Xebec has: without the `missing` gates of `kubernetes.gates`, and
 //! with the `early` ones of `kubernetes.decisions`.
 
-use xebec_api::internal::{Feature, Features, Release};
+use xebec_api::{Feature, Features, Release};
 
 const DECISIONS: &str = include_str!("../../../../api/schema/kubernetes.decisions");
 

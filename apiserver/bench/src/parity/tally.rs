@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use super::response::{Aspect, Response};
 

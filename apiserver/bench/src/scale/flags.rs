@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum, value_parser};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use super::workload::Workload;
 

@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_cached_pod::CachedPod;
-use xebec_client::internal::watch_endpoint_slices;
+use xebec_client::watch_endpoint_slices;
 
 use super::{
     cluster::{Cluster, PING_TIMEOUT, STALL_MAX},

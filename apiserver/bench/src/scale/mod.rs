@@ -21,7 +21,7 @@ mod workload;
 use std::{path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use crate::{compare::side::Programs, version};
 use cluster::Cluster;

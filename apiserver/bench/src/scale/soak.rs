@@ -5,7 +5,7 @@ use std::{cell::Cell, collections::BTreeMap, path::Path, time::Duration};
 use anyhow::{Result, bail, ensure};
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use super::{
     cluster::{Cluster, STALL_MAX},

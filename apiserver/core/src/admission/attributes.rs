@@ -1,8 +1,7 @@
 //! Everything that admission knows about a request, and its form in an AdmissionReview and in CEL's `request`.
 
 use serde_json::{Value, json};
-use xebec_api::internal::Features;
-use xebec_api::{GroupVersionKind, GroupVersionResource};
+use xebec_api::{Features, GroupVersionKind, GroupVersionResource};
 
 use super::{Operation, Request};
 use crate::Recorder;
@@ -40,7 +39,6 @@ pub struct Attributes<'a> {
     /// Takes warnings and audit annotations.
     pub recorder: &'a Recorder,
     /// The cluster's release and feature gates.
-    #[doc(hidden)]
     pub features: Features,
 }
 

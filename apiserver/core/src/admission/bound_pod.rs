@@ -5,10 +5,9 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use xebec_api::internal::declared_features;
 use xebec_api::pod_resources::{amounts, of_pod};
 use xebec_api::status::Cause;
-use xebec_api::{Quantity, Status, meta};
+use xebec_api::{Quantity, Status, declared_features, meta};
 
 use super::{Operation, Request, Snapshot};
 
@@ -89,7 +88,7 @@ fn beyond_allocatable(pod: &Value, node: &Value) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use xebec_api::internal::{Features, Release};
+    use xebec_api::{Features, Release};
 
     use super::super::Plugins;
     use super::super::test_world::{World, with_attributes};

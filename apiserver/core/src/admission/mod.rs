@@ -7,7 +7,7 @@
 mod always_pull;
 mod attributes;
 mod bound_pod;
-pub(crate) mod claim_status;
+pub mod claim_status;
 mod connect;
 mod devices;
 mod external_ips;
@@ -21,7 +21,7 @@ mod permissions;
 mod plugin_tests;
 mod plugins;
 mod pod;
-pub(crate) mod pod_certificates;
+pub mod pod_certificates;
 mod pod_security;
 pub mod policy;
 pub mod quota;
@@ -35,8 +35,6 @@ use std::sync::Arc;
 use serde_json::Value;
 use xebec_api::{GroupResource, Status};
 
-#[allow(deprecated)]
-pub use crate::deprecated::{Right, required_rights, validate};
 pub use attributes::{Attributes, Options, Target};
 pub use connect::connect_options;
 pub use external_ips::deny_service_external_ips;

@@ -1,8 +1,7 @@
 //! The order of the built-in plugins, and those that flags turn on or off.
 
 use serde_json::Value;
-use xebec_api::Status;
-use xebec_api::internal::Features;
+use xebec_api::{Features, Status};
 
 use super::{
     Request, Snapshot, always_pull, bound_pod, devices, external_ips, limits, namespace, node, permissions, pod,
@@ -20,10 +19,8 @@ pub struct Plugins {
     /// Turns ServiceAccount off, for tests without the controller that creates the default accounts.
     pub skip_service_account: bool,
     /// Turns NodeDeclaredFeatureValidator off.
-    #[doc(hidden)]
     pub skip_declared_features: bool,
     /// Turns PodResizeValidator off.
-    #[doc(hidden)]
     pub skip_pod_resize: bool,
 }
 
@@ -58,7 +55,6 @@ impl Plugins {
     ///
     /// # Errors
     /// The Status that rejects the request.
-    #[doc(hidden)]
     pub fn run_validating(
         self,
         features: Features,

@@ -8,15 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use xebec_api::internal::{Accounting, Features};
 use xebec_api::pod_resources::{Amounts, add, amounts};
 use xebec_api::quota::{count_name, in_scope};
-use xebec_api::{GroupResource, Quantity, Status, meta};
+use xebec_api::{Accounting, Features, GroupResource, Quantity, Status, meta};
 
 use super::{Operation, Request};
-
-#[allow(deprecated)]
-pub use crate::deprecated::charge;
 
 /// Names that, once limited, every container has to state.
 const STATED: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
@@ -62,7 +58,6 @@ pub(crate) fn drop_unenforced_usage(quota: &mut Value, features: Features) {
 ///
 /// # Errors
 /// 403 where a quota has too little left, is not counted yet, or wants containers to say more.
-#[doc(hidden)]
 pub fn charged_quotas(
     accounting: &Accounting,
     request: &Request<'_>,
@@ -268,7 +263,7 @@ mod tests {
 
     #[test]
     fn an_implicit_name_is_counted_only_while_it_is_enforced() {
-        use xebec_api::internal::Release;
+        use xebec_api::Release;
 
         let used = json!({"pods": "1", "requests.deviceclass.resource.kubernetes.io/gpu": "1"});
         for (release, kept) in [(Release::OLDEST, json!({"pods": "1"})), (Release::NEWEST, used.clone())] {

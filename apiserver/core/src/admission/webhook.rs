@@ -54,7 +54,6 @@ pub enum Verdict {
 
 /// Why a webhook gave no verdict. Its failure policy then decides.
 #[derive(Debug, PartialEq, thiserror::Error)]
-#[doc(hidden)]
 pub enum AdmissionReviewError {
     #[error("webhook does not accept known AdmissionReview versions (v1, v1beta1)")]
     NoCommonVersion,
@@ -64,7 +63,6 @@ pub enum AdmissionReviewError {
 
 /// How a response breaks the protocol.
 #[derive(Debug, PartialEq, thiserror::Error)]
-#[doc(hidden)]
 pub enum ResponseError {
     #[error("webhook response was absent")]
     Absent,
@@ -113,7 +111,6 @@ impl Webhook {
     ///
     /// # Errors
     /// The webhook speaks no known version.
-    #[doc(hidden)]
     pub fn request_body(
         &self,
         attributes: &Attributes<'_>,
@@ -137,7 +134,6 @@ impl Webhook {
     ///
     /// # Errors
     /// What is malformed; the failure policy then decides.
-    #[doc(hidden)]
     pub fn read_response(
         &self,
         attributes: &Attributes<'_>,

@@ -10,9 +10,6 @@ use xebec_api::GroupVersion;
 
 use super::error::DocumentError;
 
-#[allow(deprecated)]
-pub use crate::deprecated::string_errors::resources;
-
 #[derive(Deserialize)]
 struct ResourceList {
     resources: Option<Vec<Resource>>,
@@ -36,7 +33,6 @@ struct Resource {
 ///
 /// # Errors
 /// The body is no APIResourceList.
-#[doc(hidden)]
 pub fn parse_resources(served: &GroupVersion, body: &[u8]) -> Result<Vec<Value>, DocumentError> {
     let list: ResourceList = serde_json::from_slice(body).map_err(DocumentError::ResourceList)?;
 

@@ -3,10 +3,7 @@
 
 pub mod availability;
 pub mod discovery;
-pub(crate) mod error;
-pub(crate) mod identity;
+pub mod error;
+pub mod identity;
 pub mod openapi;
 pub mod registration;
-
-#[allow(deprecated)]
-pub use crate::deprecated::string_errors::identity_headers;

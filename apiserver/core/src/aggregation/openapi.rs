@@ -8,9 +8,6 @@ use xebec_api::{GroupVersion, meta};
 
 use super::error::{DocumentError, SchemaError};
 
-#[allow(deprecated)]
-pub use crate::deprecated::string_errors::v2_share;
-
 const KINDS: &str = "x-kubernetes-group-version-kind";
 /// Sections of a v2 document that a `$ref` can point into.
 const SECTIONS: [&str; 2] = ["definitions", "parameters"];
@@ -21,7 +18,6 @@ const HASH_BYTES_MAX: usize = 128;
 ///
 /// # Errors
 /// A reference that leads nowhere, or a schema that kubectl could not parse.
-#[doc(hidden)]
 pub fn extract_v2(served: &GroupVersion, document: &Value) -> Result<Value, DocumentError> {
     let prefix = format!("/apis/{served}/");
     let paths = document["paths"].as_object().ok_or(DocumentError::NoPaths)?;

@@ -64,7 +64,6 @@ impl Event {
     }
 
     /// Records the verb of the constrained mode that allowed the impersonation.
-    #[doc(hidden)]
     pub fn set_impersonation_constraint(&mut self, constraint: &str) {
         self.fields["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
     }

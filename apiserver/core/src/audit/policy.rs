@@ -90,7 +90,6 @@ impl Policy {
     ///
     /// # Errors
     /// A message for the operator.
-    #[doc(hidden)]
     pub fn from_document(document: Value) -> Result<Self, ConfigError> {
         let policy: Self = config_file::decode_document(document, "Policy", &["audit.k8s.io/v1"])?;
         if policy.rules.is_empty() {

@@ -155,7 +155,6 @@ impl AuthenticationConfig {
     ///
     /// # Errors
     /// A message for the operator.
-    #[doc(hidden)]
     pub fn from_document(document: Value, reserved_issuers: &[String]) -> Result<Self, ConfigError> {
         let file: File = config_file::decode_document(document, "AuthenticationConfiguration", &API_VERSIONS)?;
         if file.jwt.len() > ISSUERS_MAX {

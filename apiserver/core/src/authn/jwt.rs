@@ -43,7 +43,6 @@ pub(super) enum Mapping {
 
 /// Why a token's claims are rejected.
 #[derive(Debug, PartialEq, thiserror::Error)]
-#[doc(hidden)]
 pub enum ClaimsError {
     #[error("the token is from another issuer")]
     Issuer,
@@ -76,7 +75,6 @@ impl JwtRules {
     ///
     /// # Errors
     /// Why the token is rejected.
-    #[doc(hidden)]
     pub fn authenticate(&self, claims: &Value, now: i64) -> Result<User, ClaimsError> {
         self.validate(claims, now as f64)?;
 

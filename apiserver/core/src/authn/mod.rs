@@ -1,7 +1,7 @@
 //! The pure parts of authentication.
 
 pub mod config;
-pub(crate) mod external_signer;
+pub mod external_signer;
 pub mod jwt;
 pub mod token_file;
 pub mod trust;

@@ -11,7 +11,6 @@ pub struct TokenFile(HashMap<[u8; 32], User>);
 /// An invalid line, counted from 1. `problem` is a fixed text, so that it cannot quote a token.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {problem}")]
-#[doc(hidden)]
 pub struct TokenFileError {
     line: usize,
     problem: &'static str,
@@ -22,7 +21,6 @@ impl TokenFile {
     ///
     /// # Errors
     /// The number of the first invalid line and the reason, without its content.
-    #[doc(hidden)]
     pub fn from_csv(text: &str) -> Result<Self, TokenFileError> {
         let mut users = HashMap::new();
         for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty()) {

@@ -62,7 +62,6 @@ impl WebhookConfig {
     ///
     /// # Errors
     /// A condition could not be evaluated.
-    #[doc(hidden)]
     pub fn applies_to(&self, spec: &Value) -> Result<bool, ConditionError> {
         let mut result = Ok(true);
         for condition in &self.match_conditions {

@@ -1,7 +1,7 @@
 //! Between the version of a kind that is served and the one that is stored, where they differ in more than their name.
 
 mod autoscaler_annotations;
-pub(crate) mod stored_versions;
+pub mod stored_versions;
 
 use serde_json::{Map, Value, json};
 use xebec_api::{GroupVersionKind, codec};

@@ -4,8 +4,8 @@
 use std::cell::Cell;
 
 use serde_json::{Number, Value};
+use xebec_api::Release;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::Release;
 use xebec_cel::formats;
 
 use super::limits::{ERRORS_MAX, cost_exceeded, path_key};

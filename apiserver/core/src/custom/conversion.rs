@@ -91,7 +91,6 @@ impl ConversionReview<'_> {
     ///
     /// # Errors
     /// The webhook accepts no version of ConversionReview that this server speaks.
-    #[doc(hidden)]
     pub fn request_body(&self) -> Result<Value, ConversionError> {
         let version = self.webhook.review_version.ok_or(ConversionError::NoCommonVersion)?;
         Ok(json!({"apiVersion": format!("{REVIEW_GROUP}/{version}"), "kind": "ConversionReview",
@@ -107,7 +106,6 @@ impl ConversionReview<'_> {
     ///
     /// # Errors
     /// Upstream's message for a response that reports a failure or breaks the protocol.
-    #[doc(hidden)]
     pub fn read_response(&self, review: Value) -> Result<Vec<Value>, ConversionError> {
         self.objects_of(review).map_err(|source| self.error(source))
     }

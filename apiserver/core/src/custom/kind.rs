@@ -6,8 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use xebec_api::codec::{self, Budget, StrictError};
 use xebec_api::field::{Error, ErrorType, Path};
-use xebec_api::internal::Release;
-use xebec_api::{GroupVersionKind, meta};
+use xebec_api::{GroupVersionKind, Release, meta};
 
 use super::columns::Column;
 use super::conversion::ConversionWebhook;
@@ -97,7 +96,6 @@ impl Kind {
     ///
     /// # Errors
     /// Returns Go's error message if a metadata field has the wrong type.
-    #[doc(hidden)]
     pub fn decode_object(&self, object: Value) -> Result<(Value, Vec<StrictError>), DecodeError> {
         let (mut object, unknown) = self.decode_with_nulls(object)?;
         if !self.preserves_unknown {

@@ -3,8 +3,7 @@
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::Release;
-use xebec_api::meta;
+use xebec_api::{Release, meta};
 
 use super::conform;
 use super::schema::{Additional, Schema};

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use xebec_api::internal::Release;
-use xebec_api::meta;
+use xebec_api::{Release, meta};
 use xebec_cel::formats;
 
 use crate::metadata::loose_finalizers;

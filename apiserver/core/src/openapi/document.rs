@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use xebec_api::GroupVersion;
-use xebec_api::internal::{Release, group_versions_of, resources_of};
+use xebec_api::resource::releases::{group_versions_of, resources_of};
 use xebec_api::resource::{Resource, Verb};
 use xebec_api::schema::{Container, Field, built_in_schema};
+use xebec_api::{GroupVersion, Release};
 
 use super::custom::{self, Defined, published};
 use super::descriptions::Descriptions;

@@ -5,7 +5,7 @@
 
 mod custom;
 mod descriptions;
-pub(crate) mod document;
+pub mod document;
 mod operation;
 mod parameters;
 mod paths;
@@ -14,8 +14,6 @@ mod schema;
 
 pub(crate) use descriptions::Descriptions;
 
-#[allow(deprecated)]
-pub use crate::deprecated::{v2_document, v3_document, v3_paths};
 pub use document::v3_index;
 pub use protobuf::v2_protobuf;
 

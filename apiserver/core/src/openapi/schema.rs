@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use xebec_api::internal::{Release, field_since, group_versions_of};
+use xebec_api::Release;
+use xebec_api::resource::releases::group_versions_of;
+use xebec_api::schema::releases::field_since;
 use xebec_api::schema::{Container, Element, Field, ListType, Scalar, Schema, Special, Type, built_in_schema};
 
 use super::Dialect;

@@ -1,9 +1,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use xebec_api::GroupVersion;
-use xebec_api::internal::Release;
 use xebec_api::resource::group_versions;
+use xebec_api::{GroupVersion, Release};
 
 use super::document::{v2_document, v3_document, v3_paths};
 use super::*;

@@ -1,7 +1,7 @@
 //! Server-side apply and the ownership of fields (KEP-555, structured-merge-diff `merge.Updater`).
 
 mod configuration;
-pub(crate) mod versions;
+pub mod versions;
 
 pub(crate) use configuration::merge_configuration;
 

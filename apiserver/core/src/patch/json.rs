@@ -127,7 +127,7 @@ fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
         // Unlike the RFC, upstream also reads a null field in a list's item as an absent one.
-        return xebec_yaml::internal::drop_null_fields(target);
+        return xebec_yaml::drop_null_fields(target);
     };
 
     if !target.is_object() {

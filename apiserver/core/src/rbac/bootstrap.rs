@@ -3,13 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use xebec_api::internal::Release;
-use xebec_api::meta;
+use xebec_api::{Release, meta};
 
 use super::rule::Rule;
-
-#[allow(deprecated)]
-pub use crate::deprecated::objects;
 
 const CLUSTER_ROLES: &str = include_str!("policy/cluster-roles.txt");
 const CONTROLLER_ROLES: &str = include_str!("policy/controller-roles.txt");
@@ -22,7 +18,6 @@ const READ: [&str; 3] = ["get", "list", "watch"];
 const WRITE: [&str; 5] = ["create", "delete", "deletecollection", "patch", "update"];
 
 /// A rule that a controller's role has exactly while a feature gate is on. The controller learns from it whether to act.
-#[doc(hidden)]
 pub struct SwitchedRule {
     /// The gate's name.
     pub gate: String,
@@ -32,7 +27,6 @@ pub struct SwitchedRule {
 
 /// Every bootstrap object of a release in the order of creation: ClusterRoles, ClusterRoleBindings, Roles, RoleBindings.
 /// Aggregated roles come with their rules filled in. The [`switched_rules`] are not among them.
-#[doc(hidden)]
 pub fn objects_of(release: Release) -> Vec<Value> {
     let mut roles = cluster_roles(release);
     let aggregated: Vec<_> = roles.iter().map(|role| aggregate(role, &roles)).collect();
@@ -47,7 +41,6 @@ pub fn objects_of(release: Release) -> Vec<Value> {
 }
 
 /// The rules that come and go with a feature gate.
-#[doc(hidden)]
 pub fn switched_rules() -> Vec<SwitchedRule> {
     let mut all = Vec::new();
     for text in controller_roles(Release::NEWEST) {
@@ -406,7 +399,7 @@ mod tests {
     #[test]
     fn a_switched_rule_names_a_gate_and_is_in_no_releases_role() {
         let [switched] = &switched_rules()[..] else { panic!("expected one rule") };
-        assert!(xebec_api::internal::Features::gates().any(|gate| gate == switched.gate));
+        assert!(xebec_api::Features::gates().any(|gate| gate == switched.gate));
 
         let controller = User::new("system:serviceaccount:kube-system:pvc-protection-controller", &[]);
         assert_eq!(meta::name(&switched.role), "system:controller:pvc-protection-controller");

@@ -15,6 +15,3 @@ pub use index::{RbacIndex, authorize};
 pub(crate) use node::needs_of as pod_references;
 pub use node::{NodeGraph, authorize_node_selecting};
 pub use rule::Rule;
-
-#[allow(deprecated)]
-pub use crate::deprecated::{authorize_node, escalation_check};

@@ -112,14 +112,12 @@ impl NodeGraph {
     }
 
     /// Records the node of a PodCertificateRequest.
-    #[doc(hidden)]
     pub fn apply_certificate_request(&mut self, request: &Value) {
         let key = (meta::namespace(request).to_owned(), meta::name(request).to_owned());
         self.certificate_requests.insert(key, meta::str_at(request, &["spec", "nodeName"]).to_owned());
     }
 
     /// Removes a PodCertificateRequest.
-    #[doc(hidden)]
     pub fn remove_certificate_request(&mut self, namespace: &str, name: &str) {
         self.certificate_requests.remove(&(namespace.to_owned(), name.to_owned()));
     }

@@ -65,7 +65,6 @@ impl ResourceDescriptor {
     ///
     /// # Errors
     /// Go's words for a value of the wrong type.
-    #[doc(hidden)]
     pub fn decode_object(&self, value: Value) -> Result<Decoded, DecodeError> {
         match &self.custom {
             Some(kind) => kind.decode_object(value).map(|(value, strict)| Decoded { value, strict }),

@@ -3,8 +3,7 @@
 //! The write pipeline names no kind: it asks this table.
 
 use serde_json::Value;
-use xebec_api::internal::{Features, Release};
-use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_api::{Features, GroupVersionKind, Release, Status, meta};
 
 use super::{ResourceDescriptor, prepare};
 use crate::admission::quota::drop_unenforced_usage;

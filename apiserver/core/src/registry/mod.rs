@@ -6,18 +6,16 @@
 
 mod api_service;
 pub mod deletion;
-pub(crate) mod descriptor;
-pub(crate) mod hooks;
+pub mod descriptor;
+pub mod hooks;
 mod patches;
 mod preconditions;
-pub(crate) mod prepare;
+pub mod prepare;
 mod strategies;
 mod strategy;
 mod subresource_fields;
-pub(crate) mod write;
+pub mod write;
 
-#[allow(deprecated)]
-pub use crate::deprecated::Row;
 pub use crate::metadata::{validate_metadata, validate_metadata_update};
 pub use descriptor::ResourceDescriptor;
 pub use preconditions::{check_resource_version, check_update_preconditions};

@@ -2,15 +2,14 @@
 //! `PrepareForUpdate` of upstream's strategies).
 
 use serde_json::{Value, json};
-use xebec_api::internal::Features;
-use xebec_api::meta;
 use xebec_api::pod_resources::qos_class;
+use xebec_api::{Features, meta};
 
 use crate::context::RequestContext;
 use crate::defaults::{POD_LEVEL_DEFAULTING, TEMPLATE_GENERATION, pod_level_resources};
 
 /// A new Pod is Pending, and has a QoS class by its resources.
-pub(crate) fn pod(pod: &mut Value, ctx: &RequestContext) {
+pub fn pod(pod: &mut Value, ctx: &RequestContext) {
     let class = qos_class(pod);
     pod["status"] = json!({"phase": "Pending", "qosClass": class});
     // Gated pods say so from the start (KEP-3521).
@@ -121,7 +120,7 @@ pub(super) fn certificate_lifetime(request: &mut Value) {
 }
 
 /// A new Namespace is Active and is finalized by the namespace controller.
-pub(crate) fn namespace(object: &mut Value, _: &RequestContext) {
+pub fn namespace(object: &mut Value, _: &RequestContext) {
     object["status"] = json!({"phase": "Active"});
     let mut finalizers = meta::list_at(object, &["spec", "finalizers"]).to_vec();
     if !finalizers.iter().any(|f| f == "kubernetes") {
@@ -131,12 +130,12 @@ pub(crate) fn namespace(object: &mut Value, _: &RequestContext) {
 }
 
 /// Only the `finalize` subresource changes `spec.finalizers`.
-pub(crate) fn namespace_update(new: &mut Value, old: &Value) {
+pub fn namespace_update(new: &mut Value, old: &Value) {
     meta::set(new, &["spec", "finalizers"], old["spec"]["finalizers"].clone());
 }
 
 /// Volumes and claims begin Pending.
-pub(crate) fn pending_phase(object: &mut Value, _: &RequestContext) {
+pub fn pending_phase(object: &mut Value, _: &RequestContext) {
     object["status"] = json!({"phase": "Pending"});
 }
 
@@ -230,7 +229,7 @@ pub(super) fn daemon_set_update(new: &mut Value, old: &Value) {
 }
 
 /// A CertificateSigningRequest names its requester: by the server's word, not the client's.
-pub(crate) fn csr(object: &mut Value, ctx: &RequestContext) {
+pub fn csr(object: &mut Value, ctx: &RequestContext) {
     let user = &ctx.user;
     for (key, value) in [
         ("username", json!(user.name)),
@@ -244,6 +243,6 @@ pub(crate) fn csr(object: &mut Value, ctx: &RequestContext) {
 }
 
 /// A request never changes after it was made.
-pub(crate) fn csr_update(new: &mut Value, old: &Value) {
+pub fn csr_update(new: &mut Value, old: &Value) {
     new["spec"] = old["spec"].clone();
 }

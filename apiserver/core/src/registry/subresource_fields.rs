@@ -2,7 +2,7 @@
 //! the object is the stored one.
 
 use serde_json::{Value, json};
-use xebec_api::internal::declared_features::IN_PLACE_POD_LEVEL_RESOURCES_VERTICAL_SCALING;
+use xebec_api::declared_features::IN_PLACE_POD_LEVEL_RESOURCES_VERTICAL_SCALING;
 use xebec_api::meta;
 
 use super::StatusRule;
@@ -121,8 +121,8 @@ mod tests {
     use super::*;
     use crate::registry::ResourceDescriptor;
     use std::collections::BTreeSet;
-    use xebec_api::internal::{Features, Release};
     use xebec_api::resource::{Verb, resources};
+    use xebec_api::{Features, Release};
 
     /// An object whose every leaf is `value`, with the fields of all kinds that have subresources.
     fn object(value: &str) -> Value {

@@ -1,8 +1,7 @@
 //! What becomes of an object between admission and the store: system fields, preparation and validation.
 
 use serde_json::Value;
-use xebec_api::internal::Features;
-use xebec_api::{Status, field, meta, name_rules};
+use xebec_api::{Features, Status, field, meta, name_rules};
 
 use super::descriptor::{ResourceDescriptor, default_status};
 use super::hooks::hooks;

@@ -1,10 +1,10 @@
 //! What a request asks for: its place in the URL space, its options and the media type it wants back.
 
-pub(crate) mod accept;
+pub mod accept;
 mod info;
 mod log_options;
 mod options;
-pub(crate) mod unsafe_deletion;
+pub mod unsafe_deletion;
 
 pub use accept::{
     MediaType, NegotiationError, Transform, Wanted, negotiate_discovery, negotiate_input, negotiate_output,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_api::schema::built_in_schema;
 
 use super::Column;

@@ -11,8 +11,7 @@ mod row_tests;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use xebec_api::internal::Release;
-use xebec_api::meta;
+use xebec_api::{Release, meta};
 
 use crate::conversion::Conversion;
 use crate::custom;
@@ -113,7 +112,6 @@ pub fn row(printer: Printer<'_>, object: &Value, now: Timestamp, include: Includ
 }
 
 /// What the parts of one Table have in common.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct TableWriter<'a> {
     /// The cluster's release.

@@ -1,8 +1,7 @@
 //! The cells that later releases print otherwise.
 
 use serde_json::{Value, json};
-use xebec_api::internal::Release;
-use xebec_api::meta;
+use xebec_api::{Release, meta};
 
 /// The index of `Kernel-Version` among a Node's columns.
 const KERNEL_COLUMN: usize = 8;

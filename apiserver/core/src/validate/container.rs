@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
-use xebec_api::internal::declared_features::RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS;
+use xebec_api::declared_features::RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS;
 use xebec_api::typed::enums::RestartPolicy;
 
 use super::cursor::{Cursor, lookup, text};

@@ -5,8 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::{Features, Release};
-use xebec_api::{Quantity, meta};
+use xebec_api::{Features, Quantity, Release, meta};
 
 use crate::limits::Extent;
 

@@ -10,10 +10,10 @@ use std::sync::LazyLock;
 
 use foldhash::{HashMap, HashMapExt as _};
 use serde_json::Value;
-use xebec_api::GroupVersionKind;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::{Feature, Features, Release, field_since};
+use xebec_api::schema::releases::field_since;
 use xebec_api::schema::{Container, Field, Type, built_in_schema};
+use xebec_api::{Feature, Features, GroupVersionKind, Release};
 
 use super::cursor::ERRORS_MAX;
 use super::rules::{Gate, rules_of};

@@ -21,13 +21,12 @@ mod container;
 mod crd_conversion;
 mod cursor;
 mod definition;
-mod deprecated;
 mod devices;
 mod downward_api;
 mod event;
 mod flow_control;
 mod formats;
-pub(crate) mod gated;
+pub mod gated;
 mod ingress;
 mod job;
 mod job_status;
@@ -58,8 +57,6 @@ pub(crate) use admission_registration::reserved_name_problem;
 pub(crate) use certificates::pem_blocks;
 pub(crate) use cluster::SYSTEM_PRIORITIES;
 pub use definition::{custom_resource_definition, custom_resource_definition_update};
-#[allow(deprecated)]
-pub use deprecated::*;
 pub(crate) use formats::RELAXED_SERVICE_NAMES;
 pub(crate) use gated::{drop_unserved, lost_fields};
 pub(crate) use ingress::ip_address_name;
@@ -68,9 +65,8 @@ pub(crate) use ratchet::ratchet;
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::{Features, Release};
-use xebec_api::meta;
 use xebec_api::schema::{Type, built_in_schema};
+use xebec_api::{Features, Release, meta};
 
 use cursor::{Cursor, Report};
 use rules::RuleError;
@@ -119,7 +115,12 @@ fn named_check(name: &'static str) -> Result<Check, RuleError> {
 }
 
 /// The features of the functions that take none.
-pub(crate) const OLDEST: Features = Features::of(Release::OLDEST);
+pub const OLDEST: Features = Features::of(Release::OLDEST);
+
+/// Validates the spec of a pod in canonical form by the oldest release's rules, and names its fields from `path` on.
+pub fn pod_spec_at(pod: &Value, path: &Path) -> Vec<Error> {
+    run(OLDEST, pod, &Value::Null, |_, pod| pod.with(&pod.value["spec"], path.clone()).validate_as("core.v1.PodSpec"))
+}
 
 /// Runs `check` on an object by its own `apiVersion` and `kind`. A kind outside the schema has no rules.
 fn run(features: Features, new: &Value, old: &Value, check: impl FnOnce(&'static Type, &Cursor<'_>)) -> Vec<Error> {

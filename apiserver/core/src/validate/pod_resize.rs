@@ -3,7 +3,7 @@
 //! Containers and sidecars can always be resized. The pod's own resources and the other init containers each have a gate.
 
 use serde_json::{Map, Value};
-use xebec_api::internal::declared_features::IN_PLACE_POD_VERTICAL_SCALING_INIT_CONTAINERS;
+use xebec_api::declared_features::IN_PLACE_POD_VERTICAL_SCALING_INIT_CONTAINERS;
 use xebec_api::meta;
 use xebec_api::pod_resources::qos_class;
 

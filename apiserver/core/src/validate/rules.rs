@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use foldhash::{HashMap, HashMapExt as _};
-use xebec_api::internal::{Features, Release};
 use xebec_api::schema::{Field, Type, built_in_schema};
+use xebec_api::{Features, Release};
 
 use super::{Check, named_check};
 
@@ -272,7 +272,8 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), Ru
 mod tests {
     use std::collections::BTreeSet;
 
-    use xebec_api::internal::{field_since, resources_of};
+    use xebec_api::resource::releases::resources_of;
+    use xebec_api::schema::releases::field_since;
     use xebec_api::schema::{Element, Scalar};
 
     use super::*;

@@ -1,8 +1,7 @@
 //! The verdicts of a stock API server on creates and updates, through the descriptor as the server uses it.
 
 use serde_json::{Value, json};
-use xebec_api::internal::{Features, Release};
-use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_api::{Features, GroupVersionKind, Release, Status, meta};
 
 use crate::context::{User, test_context};
 use crate::registry::write::WriteRules;

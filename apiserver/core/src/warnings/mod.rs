@@ -11,9 +11,8 @@ use base64::Engine as _;
 use ipnet::IpNet;
 use serde_json::Value;
 use xebec_api::field::Path;
-use xebec_api::internal::Release;
 use xebec_api::typed::enums::ReclaimPolicy;
-use xebec_api::{Quantity, meta, name_rules};
+use xebec_api::{Quantity, Release, meta, name_rules};
 
 /// Warnings collected for one object; a response has room for fewer.
 const WARNINGS_MAX: usize = 100;

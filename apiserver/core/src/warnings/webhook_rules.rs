@@ -3,8 +3,7 @@
 
 use serde_json::Value;
 use xebec_api::field::Path;
-use xebec_api::internal::Features;
-use xebec_api::{GroupResource, meta};
+use xebec_api::{Features, GroupResource, meta};
 
 use super::{Warnings, items};
 
@@ -56,7 +55,7 @@ fn excluded_in(rule: &Value) -> Vec<(&'static str, &'static str)> {
 mod tests {
     use super::*;
     use serde_json::json;
-    use xebec_api::internal::Release;
+    use xebec_api::Release;
 
     fn warnings(release: Release, resources: &[&str]) -> Vec<String> {
         let rule = json!({"apiGroups": ["authentication.k8s.io"], "resources": resources});

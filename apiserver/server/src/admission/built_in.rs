@@ -5,8 +5,8 @@ use super::webhooks::Reinvocation;
 use crate::handlers::ResourceRequest;
 use serde_json::Value;
 use xebec_api::{Status, meta};
+use xebec_apiserver_core::admission::pod_certificates::{check_certificate_start, unmounted_signer};
 use xebec_apiserver_core::admission::{self, Attributes, Operation, required_permissions};
-use xebec_apiserver_core::internal::{check_certificate_start, unmounted_signer};
 use xebec_apiserver_core::rbac;
 
 /// The mutating phase.

@@ -4,7 +4,7 @@ use crate::handlers::ResourceRequest;
 use serde_json::Value;
 use xebec_api::{GroupKind, Status};
 use xebec_apiserver_core::admission::Request;
-use xebec_apiserver_core::internal::{StatusPermission, claim_status_permissions};
+use xebec_apiserver_core::admission::claim_status::{StatusPermission, claim_status_permissions};
 
 const IDLE_RULE: &str =
     "this rule has no effect until Kubernetes 1.37 is served with the features DRADeviceTaints and DRADeviceTaintRules";

@@ -7,8 +7,9 @@ use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::{GroupVersionKind, GroupVersionResource, Status, codec, meta};
 use xebec_apiserver_core::admission::Target;
-use xebec_apiserver_core::internal::{DecodeError, WriteRules};
+use xebec_apiserver_core::custom::kind::DecodeError;
 use xebec_apiserver_core::limits;
+use xebec_apiserver_core::registry::write::WriteRules;
 
 /// A resource, and the kind that its subresource (or the resource itself) is exchanged as.
 pub fn target_of(served: &ServedResource, subresource: &str) -> Target {

@@ -17,8 +17,8 @@ use tokio::sync::{Notify, Semaphore};
 use xebec_api::{GroupVersion, Status, meta};
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::aggregation::availability;
+use xebec_apiserver_core::aggregation::identity::{HeaderError, auth_proxy_headers};
 use xebec_apiserver_core::aggregation::registration::Priority;
-use xebec_apiserver_core::internal::{HeaderError, auth_proxy_headers};
 
 /// Requests that wait for one server's response headers at once. They hold no seat of API Priority and Fairness, so that a slow
 /// server delays only its own API.

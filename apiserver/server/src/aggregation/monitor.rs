@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use xebec_api::{Status, meta, time};
 use xebec_apiserver_core::aggregation::availability::{Availability, check_service};
+use xebec_apiserver_core::aggregation::error::DocumentError;
 use xebec_apiserver_core::aggregation::{discovery, openapi};
-use xebec_apiserver_core::internal::DocumentError;
 use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 
 /// Interval of checks while they pass.

@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
-use xebec_apiserver_core::internal::{SignerViolation, check_key_id, signing_key_id, token_seconds_max};
+use xebec_apiserver_core::authn::external_signer::{SignerViolation, check_key_id, signing_key_id, token_seconds_max};
 use xebec_jwt::PublicKey;
 use xebec_pki::TlsConnector;
-use xebec_proto::internal::external_jwt::external_jwt_signer_client::ExternalJwtSignerClient;
-use xebec_proto::internal::external_jwt::{FetchKeysRequest, FetchKeysResponse, MetadataRequest, SignRequest};
+use xebec_proto::external_jwt::external_jwt_signer_client::ExternalJwtSignerClient;
+use xebec_proto::external_jwt::{FetchKeysRequest, FetchKeysResponse, MetadataRequest, SignRequest};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FETCH_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -213,7 +213,7 @@ fn key_set(response: FetchKeysResponse, now: Instant) -> Result<KeySet, SignerEr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use xebec_proto::internal::external_jwt::{Key, Timestamp};
+    use xebec_proto::external_jwt::{Key, Timestamp};
 
     #[test]
     fn an_incomplete_or_unreadable_response_replaces_no_key() {

@@ -14,9 +14,8 @@ use sha2::{Digest as _, Sha256};
 use xebec_api::Status;
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::authz::AccessRequest;
-use xebec_apiserver_core::internal::{
-    ImpersonationAttempt as Attempt, ImpersonationMode as Mode, Requirement, forbidden,
-};
+use xebec_apiserver_core::authz::access::forbidden;
+use xebec_apiserver_core::authz::impersonation::{Attempt, Mode, Requirement};
 
 const PREFIX: &str = "impersonate-";
 /// Users whose last mode is remembered.

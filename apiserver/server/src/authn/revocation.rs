@@ -7,7 +7,7 @@ use super::ClientCertificate;
 use crate::objects::Objects;
 use std::sync::{PoisonError, RwLock};
 use xebec_api::Status;
-use xebec_pki::internal::{REVOKED_CLIENTS_KEY, RevokedClients};
+use xebec_pki::{REVOKED_CLIENTS_KEY, RevokedClients};
 
 /// The list, and the store's revision at which it was read.
 #[derive(Default)]

@@ -6,9 +6,9 @@ use crate::kubeconfig_webhook::{KubeconfigWebhook, ReviewWebhook, WebhookError};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use xebec_apiserver_core::authz::config::{ConditionError, authorizer_chain};
 use xebec_apiserver_core::authz::{AccessRequest, AuthorizerConfig, Verdict, WebhookConfig};
 use xebec_apiserver_core::config_file::duration;
-use xebec_apiserver_core::internal::{ConditionError, authorizer_chain};
 
 /// Flags of authorization. None of them turns it off.
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]

@@ -16,8 +16,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use xebec_api::Status;
+use xebec_apiserver_core::authz::access::forbidden;
 use xebec_apiserver_core::authz::{AccessRequest, Effect, Verdict};
-use xebec_apiserver_core::internal::forbidden;
 use xebec_apiserver_core::rbac::{
     Attributes, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap, find_escalation,
     holds_only_foreign_lock,

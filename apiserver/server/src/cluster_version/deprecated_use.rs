@@ -4,7 +4,7 @@ use crate::registry::ServedResource;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_apiserver_core::{User, warnings};
 
 /// Beyond this, the client that has been silent for longest is forgotten.

@@ -9,9 +9,8 @@ use crate::post_start::{extend_policy, live_masters};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use xebec_api::Status;
-use xebec_api::internal::{Features, Release};
-use xebec_apiserver_core::internal::{feature_changes, master_blocker, node_blocker};
+use xebec_api::{Features, Release, Status};
+use xebec_apiserver_core::cluster_version::{feature_changes, master_blocker, node_blocker};
 use xebec_apiserver_core::request::Query;
 
 /// The path, as RBAC's `nonResourceURLs` name it.

@@ -1,6 +1,6 @@
 //! The flags that choose a component's Kubernetes version and features.
 
-use xebec_api::internal::{GateSettings, Release};
+use xebec_api::{GateSettings, Release};
 
 use crate::Error;
 
@@ -36,7 +36,7 @@ fn without_component(text: &str) -> &str {
     text.strip_prefix("kube=").unwrap_or(text)
 }
 
-fn emulated(text: &str) -> Result<Release, xebec_api::internal::UnknownRelease> {
+fn emulated(text: &str) -> Result<Release, xebec_api::UnknownRelease> {
     without_component(text).parse()
 }
 

@@ -6,9 +6,9 @@
 use crate::app::App;
 use crate::registry::ServedResource;
 use crate::store::{Compare, Kv, Txn};
-use xebec_api::Status;
-use xebec_api::internal::{Release, all_resources};
-use xebec_apiserver_core::internal::to_storage_version;
+use xebec_api::resource::releases::all_resources;
+use xebec_api::{Release, Status};
+use xebec_apiserver_core::conversion::stored_versions::to_storage_version;
 
 /// Its beta versions have another shape, which Xebec 0.3 misreads.
 const DEVICES_GROUP: &str = "resource.k8s.io";

@@ -18,8 +18,7 @@ pub use flags::VersionFlags;
 
 use crate::app::App;
 use crate::store::{Compare, Outcome, Txn};
-use xebec_api::Status;
-use xebec_api::internal::Release;
+use xebec_api::{Release, Status};
 
 /// Below the store's prefix. The value is text, such as `1.37`.
 const KEY: &str = "clusterversion";

@@ -8,9 +8,8 @@ use crate::store::{Kv, StoreError};
 use serde_json::Value;
 use std::cmp::Reverse;
 use std::sync::Arc;
-use xebec_api::internal::Features;
-use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::rehearse_object;
+use xebec_api::{Features, Status, meta};
+use xebec_apiserver_core::cluster_version::rehearse_object;
 
 /// A request ends after the page that reaches this many objects, well within its deadline.
 const OBJECTS_PER_REQUEST: usize = 2000;

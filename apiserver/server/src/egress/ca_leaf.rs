@@ -11,7 +11,7 @@ use rustls::pki_types::{
 use rustls::server::ParsedCertificate;
 use std::ops::Range;
 use x509_parser::oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS;
-use xebec_pki::internal::PROVIDER;
+use xebec_pki::PROVIDER;
 
 #[derive(Debug)]
 pub(super) struct CaLeaf<'a> {

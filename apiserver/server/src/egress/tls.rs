@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::sync::Arc;
-use xebec_pki::internal::PROVIDER;
+use xebec_pki::PROVIDER;
 
 /// How a server is verified, and which client certificate it gets, if any.
 #[derive(Clone)]

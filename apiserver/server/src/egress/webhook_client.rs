@@ -20,7 +20,7 @@ use std::time::Duration;
 use xebec_api::meta;
 use xebec_apiserver_core::egress::Endpoint;
 use xebec_apiserver_core::limits::BODY_BYTES_MAX;
-use xebec_pki::internal::RotatingPool;
+use xebec_pki::RotatingPool;
 
 /// Largest response to [`WebhookClient::post`], in bytes: a patch in base64 that replaces the largest object.
 const RESPONSE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use xebec_apiserver_core::encryption::Algorithm;
 use xebec_pki::TlsConnector;
-use xebec_proto::v2::key_management_service_client::KeyManagementServiceClient;
-use xebec_proto::v2::{DecryptRequest, DekSourceType, EncryptRequest, EncryptedObject, StatusRequest};
+use xebec_proto::kms::key_management_service_client::KeyManagementServiceClient;
+use xebec_proto::kms::{DecryptRequest, DekSourceType, EncryptRequest, EncryptedObject, StatusRequest};
 
 /// Interval of Status RPCs to a healthy plugin, and to one that failed.
 const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_secs(20);

@@ -4,8 +4,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
-use xebec_proto::v2::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
-use xebec_proto::v2::{
+use xebec_proto::kms::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
+use xebec_proto::kms::{
     DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, StatusRequest, StatusResponse,
 };
 

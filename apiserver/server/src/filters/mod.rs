@@ -17,8 +17,7 @@ use http::Request;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use xebec_api::Status;
-use xebec_api::internal::MINOR_VERSION_HEADER;
+use xebec_api::{MINOR_VERSION_HEADER, Status};
 use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
 use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
 

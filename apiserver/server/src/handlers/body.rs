@@ -9,12 +9,11 @@ use ::http::{HeaderMap, Request};
 use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::codec::{self, Budget, Census, Decoded};
-use xebec_api::internal::Release;
-use xebec_api::{GroupVersionKind, Status, meta};
-use xebec_apiserver_core::internal::later_fields;
+use xebec_api::{GroupVersionKind, Release, Status, meta};
 use xebec_apiserver_core::limits::Extent;
 use xebec_apiserver_core::registry::ResourceDescriptor;
 use xebec_apiserver_core::request::{FieldValidation, MediaType, negotiate_input};
+use xebec_apiserver_core::validate::gated::later_fields;
 
 /// Warnings sent for one request; upstream bounds them by size instead.
 const WARNINGS_MAX: usize = 64;

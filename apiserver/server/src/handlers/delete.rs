@@ -9,8 +9,8 @@ use crate::storage::{Deleted, delete_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
-use xebec_apiserver_core::internal::is_unsafe_deletion;
 use xebec_apiserver_core::registry::deletion;
+use xebec_apiserver_core::request::unsafe_deletion::is_unsafe_deletion;
 use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions, Verb};
 
 /// A collection is deleted in this many rounds, each of which waits for the store. So a small one goes in order, as upstream's does.

@@ -39,9 +39,9 @@ use std::sync::Arc;
 use xebec_api::Status;
 use xebec_api::selector::{FieldSelector, LabelSelector, Operator};
 use xebec_apiserver_core::fields as core_fields;
-use xebec_apiserver_core::internal::WriteRules;
 use xebec_apiserver_core::limits::{self, Extent};
 use xebec_apiserver_core::rbac::Attributes;
+use xebec_apiserver_core::registry::write::WriteRules;
 use xebec_apiserver_core::request::{
     ListOptions, MediaType, NegotiationError, OptionsError, Query, RequestInfo, Transform, Verb, Wanted, WriteOptions,
     negotiate_output,
@@ -241,7 +241,7 @@ impl ResourceRequest {
     }
 
     /// The release that is served now.
-    pub fn release(&self) -> xebec_api::internal::Release {
+    pub fn release(&self) -> xebec_api::Release {
         self.app.objects.registry.features().release
     }
 

@@ -9,8 +9,8 @@ use crate::storage::{ObjectUpdater, check_name, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::codec::{self, Budget, Decoded};
 use xebec_api::{GroupKind, Status, field, meta};
-use xebec_apiserver_core::internal::{as_sent, decode_applied};
-use xebec_apiserver_core::patch::apply::apply;
+use xebec_apiserver_core::custom::kind::decode_applied;
+use xebec_apiserver_core::patch::apply::{apply, as_sent};
 use xebec_apiserver_core::patch::{
     PatchError, PatchType, json_patch, merge_patch_owned, strategic_merge_patch_owned, without_managed_fields,
 };
@@ -74,8 +74,9 @@ impl Patch<'_> {
     /// The fields of a later release that the patch has added, as unknown ones.
     fn later_fields(&self, new: &Value, stored: &Value) -> Vec<String> {
         let release = self.request.release();
-        let paths =
-            |object| xebec_apiserver_core::internal::later_fields(release, &self.request.served.descriptor.gvk, object);
+        let paths = |object| {
+            xebec_apiserver_core::validate::gated::later_fields(release, &self.request.served.descriptor.gvk, object)
+        };
 
         let mut added = paths(new);
         if !added.is_empty() {

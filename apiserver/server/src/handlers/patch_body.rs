@@ -104,7 +104,7 @@ fn applied(
     let descriptor = &request.served.descriptor;
     if descriptor.custom.is_some() {
         // 2.0 must not conflict with a stored 2.
-        xebec_apiserver_core::internal::normalize_numbers(&mut value);
+        xebec_apiserver_core::custom::pruning::normalize_numbers(&mut value);
     }
     let decoded = if *gvk == descriptor.gvk && descriptor.custom.is_some() {
         descriptor.decode_object(value.clone()).map_err(|error| error.to_string())

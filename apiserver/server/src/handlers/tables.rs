@@ -1,7 +1,7 @@
 //! Tables (`meta.k8s.io` Table), what kubectl prints.
 
 use crate::registry::ServedResource;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_apiserver_core::request::Query;
 use xebec_apiserver_core::table::{IncludeObject, Printer, TableWriter};
 

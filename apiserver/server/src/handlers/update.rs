@@ -6,8 +6,9 @@ use crate::http::Reply;
 use crate::storage::{ObjectUpdater, WrittenObject, check_name, create_object, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::{default_status, hooks};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
+use xebec_apiserver_core::registry::descriptor::default_status;
+use xebec_apiserver_core::registry::hooks::hooks;
 use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
 

@@ -13,7 +13,7 @@ use rand::RngExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::Status;
-use xebec_api::internal::endpoint_differences::{HEADER, NAME};
+use xebec_api::endpoint_differences::{HEADER, NAME};
 use xebec_apiserver_core::request::{ListOptions, MediaType, Transform};
 
 /// Time a watcher waits for the cache, or for a revision that is not there yet.

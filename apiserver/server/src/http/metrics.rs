@@ -182,7 +182,7 @@ impl Metrics {
     }
 
     /// Records the Kubernetes version that is served.
-    pub fn set_release(&self, release: xebec_api::internal::Release) {
+    pub fn set_release(&self, release: xebec_api::Release) {
         let labels =
             [("git_version", release.git_version()), ("major", "1".to_owned()), ("minor", release.minor().to_string())];
         self.build.clear();

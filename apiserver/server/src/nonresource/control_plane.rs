@@ -14,11 +14,11 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use xebec_api::Status;
 use xebec_pki::CertificateSummary;
+use xebec_proto::Latencies;
 use xebec_proto::etcdserverpb::cluster_client::ClusterClient;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use xebec_proto::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
-use xebec_proto::internal::Latencies;
 use xebec_proto::mvccpb::KeyValue;
 
 /// The path, as RBAC's `nonResourceURLs` name it.

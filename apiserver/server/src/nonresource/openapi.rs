@@ -12,11 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use xebec_api::Status;
-use xebec_api::internal::Release;
+use xebec_api::{Release, Status};
 use xebec_apiserver_core::aggregation::openapi::merge_v2;
-use xebec_apiserver_core::internal::{v2_document, v3_document, v3_paths};
 use xebec_apiserver_core::openapi;
+use xebec_apiserver_core::openapi::document::{v2_document, v3_document, v3_paths};
 
 /// The `Cache-Control` of a document whose URL has its hash.
 const IMMUTABLE: &str = "public, immutable, max-age=31536000";

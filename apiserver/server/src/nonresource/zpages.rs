@@ -9,10 +9,9 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
-use xebec_api::internal::{Feature, Features, Release};
-use xebec_api::{Status, time};
-use xebec_apiserver_core::internal::{PageForm, negotiate_page};
+use xebec_api::{Feature, Features, Release, Status, time};
 use xebec_apiserver_core::request::MediaType;
+use xebec_apiserver_core::request::accept::{PageForm, negotiate_page};
 
 const COMPONENT: &str = "apiserver";
 const NOTICE: &str = "Warning: This endpoint is not meant to be machine parseable, has no formatting compatibility guarantees and is for debugging purposes only.";

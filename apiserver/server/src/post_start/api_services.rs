@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use xebec_api::internal::group_versions_of;
+use xebec_api::resource::releases::group_versions_of;
 use xebec_api::{Status, meta, time};
 use xebec_apiserver_core::aggregation::availability::Availability;
 use xebec_apiserver_core::aggregation::registration::{Change, plan};

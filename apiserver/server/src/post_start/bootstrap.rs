@@ -5,9 +5,8 @@ use crate::app::App;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use xebec_api::Status;
-use xebec_api::internal::Features;
-use xebec_apiserver_core::internal::bootstrap_policy;
+use xebec_api::{Features, Status};
+use xebec_apiserver_core::rbac::bootstrap::objects_of as bootstrap_policy;
 
 pub(super) const RBAC: &str = "rbac.authorization.k8s.io";
 const NAMESPACES: [&str; 5] =

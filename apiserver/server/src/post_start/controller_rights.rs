@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use xebec_api::internal::Release;
-use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::bootstrap_policy;
+use xebec_api::{Release, Status, meta};
+use xebec_apiserver_core::rbac::bootstrap::objects_of as bootstrap_policy;
 
 use super::bootstrap::{AUTO_UPDATE, RBAC};
 use super::update;

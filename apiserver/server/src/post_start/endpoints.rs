@@ -16,9 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
-use xebec_api::internal::{NEWEST_RELEASE_ANNOTATION, Release};
-use xebec_api::{GroupVersionKind, Status, codec, known_masters, meta};
-use xebec_apiserver_core::internal::Master;
+use xebec_api::{GroupVersionKind, NEWEST_RELEASE_ANNOTATION, Release, Status, codec, known_masters, meta};
+use xebec_apiserver_core::cluster_version::Master;
 
 /// Time to live of a master's key, in seconds. It allows for two late or lost renewals.
 const LEASE_SECONDS: i64 = 10;

@@ -5,7 +5,7 @@
 //! clients cannot have yet. Every server then repeats that when it sees the version, which is what serves a version that was
 //! stored in another way.
 //!
-//! The exception is a [switched rule](xebec_apiserver_core::internal::SwitchedRule), which is taken away while its gate is off.
+//! The exception is a [switched rule](xebec_apiserver_core::rbac::bootstrap::SwitchedRule), which is taken away while its gate is off.
 
 use super::bootstrap::{AUTO_UPDATE, RBAC, RETRY_PAUSE};
 use super::{reconcile, update};
@@ -13,9 +13,8 @@ use crate::app::App;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
 use std::sync::Arc;
-use xebec_api::internal::{Features, Release};
-use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::{bootstrap_policy, switched_rules};
+use xebec_api::{Features, Release, Status, meta};
+use xebec_apiserver_core::rbac::bootstrap::{objects_of as bootstrap_policy, switched_rules};
 use xebec_apiserver_core::rbac::{Rule, covers};
 
 /// Roles and bindings reconciled concurrently. Each takes several store requests; in sequence they delay a restart by seconds.

@@ -98,7 +98,7 @@ fn switch(client: Upgrade, mut response: Response<Incoming>, permit: Option<Stre
 
     client.spawn(async move |client| {
         let _permit = permit;
-        Ok(xebec_client::internal::relay(client, TokioIo::new(server.await?)).await?)
+        Ok(xebec_client::relay::relay(client, TokioIo::new(server.await?)).await?)
     });
 
     let mut reply: Response<Body> = Response::new(crate::http::empty_body());

@@ -13,7 +13,7 @@ use crate::store::{Compare, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::internal::hooks;
+use xebec_apiserver_core::registry::hooks::hooks;
 use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
 use xebec_apiserver_core::subresource;

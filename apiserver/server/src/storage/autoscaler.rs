@@ -7,7 +7,7 @@ use crate::objects::Stored;
 use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
-use xebec_apiserver_core::internal::hooks;
+use xebec_apiserver_core::registry::hooks::hooks;
 
 /// Encodes a new version of any object. An autoscaler in v1 first gets the `kept` top-level fields of the stored one.
 pub(super) async fn encode_keeping(

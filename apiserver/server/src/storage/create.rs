@@ -10,7 +10,7 @@ use crate::store::{Compare, Txn};
 use serde_json::{Map, Value};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::internal::hooks;
+use xebec_apiserver_core::registry::hooks::hooks;
 use xebec_apiserver_core::request::WriteOptions;
 
 /// Attempts at a generated name.

@@ -5,7 +5,7 @@ use crate::handlers::ResourceRequest;
 use bytes::Bytes;
 use std::sync::LazyLock;
 use xebec_api::codec::{self, FieldMask};
-use xebec_apiserver_core::internal::hooks;
+use xebec_apiserver_core::registry::hooks::hooks;
 
 /// What these updates cannot change, and what neither their validation nor a built-in admission plugin reads.
 static UNREAD: LazyLock<FieldMask> = LazyLock::new(|| {

@@ -5,8 +5,7 @@ use crate::store::{Compare, Txn};
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
-use xebec_api::internal::Accounting;
-use xebec_api::{Status, meta};
+use xebec_api::{Accounting, Status, meta};
 use xebec_apiserver_core::admission::{Attributes, quota};
 use xebec_failpoints::{Failpoint, is_enabled};
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::internal::{Version, Versions, across_versions};
 use xebec_apiserver_core::patch::apply::Target;
+use xebec_apiserver_core::patch::apply::versions::{Version, Versions, across_versions};
 
 use crate::handlers::ResourceRequest;
 use crate::registry::ServedResource;

@@ -5,9 +5,9 @@ use super::attempt::within_timeout;
 use super::client::{Store, refusal};
 use std::time::Duration;
 use tonic::Status;
+use xebec_proto::Latencies;
 use xebec_proto::etcdserverpb::lease_client::LeaseClient;
 use xebec_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
-use xebec_proto::internal::Latencies;
 
 /// A renewal that takes this share of the tolerated silence sends later requests to the next endpoint, in time to keep a
 /// leadership.

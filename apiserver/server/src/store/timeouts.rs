@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use xebec_proto::internal::Latencies;
+use xebec_proto::Latencies;
 
 /// The bounds of [`Timeouts::silence`]. The upper one is upstream's default lease duration.
 const SILENCE_MIN: Duration = Duration::from_secs(2);

@@ -2,7 +2,7 @@
 
 use crate::cache::{Entry, Event};
 use bytes::Bytes;
-use xebec_api::internal::endpoint_differences::{Difference, EVENT_TYPE};
+use xebec_api::endpoint_differences::{Difference, EVENT_TYPE};
 
 /// The watch event of an update, as a line of JSON that all watchers share; `None` if the slice must be sent whole.
 pub(super) fn line(event: &Event) -> Option<Bytes> {

@@ -6,8 +6,13 @@ use bytes::{Bytes, BytesMut};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
-use xebec_client::internal::bulk_wire::{self as wire, RequestHead, ResponseHead};
-use xebec_client::{failure, internal::write};
+use xebec_client::{
+    bulk::{
+        wire::{self, RequestHead, ResponseHead},
+        write,
+    },
+    failure,
+};
 
 const JSON: &str = "application/json";
 const EVENTS: &str = "/api/v1/namespaces/default/events";

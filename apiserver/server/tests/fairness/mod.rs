@@ -49,7 +49,7 @@ async fn the_response_to_a_renewal_has_the_clusters_version() {
     let patch = json!({"spec": {"holderIdentity": "n1"}}).to_string();
     let renewed = node.send(Method::PATCH, &format!("{leases}/n1"), "application/merge-patch+json", patch.into()).await;
 
-    let reported = renewed.headers()[xebec_api::internal::MINOR_VERSION_HEADER].to_str().expect("digits");
+    let reported = renewed.headers()[xebec_api::MINOR_VERSION_HEADER].to_str().expect("digits");
     assert_eq!(admin.get("/version").await.1["minor"], reported);
 }
 

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
-use xebec_proto::internal::external_jwt::external_jwt_signer_server::{ExternalJwtSigner, ExternalJwtSignerServer};
-use xebec_proto::internal::external_jwt::{
+use xebec_proto::external_jwt::external_jwt_signer_server::{ExternalJwtSigner, ExternalJwtSignerServer};
+use xebec_proto::external_jwt::{
     FetchKeysRequest, FetchKeysResponse, Key, MetadataRequest, MetadataResponse, SignRequest, SignResponse, Timestamp,
 };
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
-use xebec_proto::internal::otlp::trace_service_server::{TraceService, TraceServiceServer};
-use xebec_proto::internal::otlp::{ExportTraceServiceRequest, ExportTraceServiceResponse, Span};
+use xebec_proto::otlp::trace_service_server::{TraceService, TraceServiceServer};
+use xebec_proto::otlp::{ExportTraceServiceRequest, ExportTraceServiceResponse, Span};
 
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<Span>>>);

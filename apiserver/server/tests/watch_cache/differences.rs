@@ -5,8 +5,8 @@ use crate::world::{World, eventually};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use xebec_api::internal::endpoint_differences::{HEADER, NAME};
-use xebec_client::{ObjectKey, internal::watch_endpoint_slices};
+use xebec_api::endpoint_differences::{HEADER, NAME};
+use xebec_client::{ObjectKey, watch_endpoint_slices};
 
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use xebec_apiserver::internal::{Flags, run_on};
+use xebec_apiserver::{Flags, run_on};
 use xebec_pki::{ClientTls, ClusterAuthorities, MasterNames, TlsConnector};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, PutRequest, RangeRequest};

@@ -3,8 +3,7 @@
 use super::{availability, bank, counter, evidence, fenced, lease, panics, plane, revisions, set, watch};
 use crate::{
     cycles,
-    history::History,
-    internal::RunSettings,
+    history::{History, settings::RunSettings},
     linear::{self, Limits},
     verdict::{Judgement, Verdict},
 };

@@ -10,8 +10,7 @@ use std::ops::Range;
 
 use super::quorum::spans_without_quorum;
 use crate::{
-    history::{Action, FaultPhase, History, Operation},
-    internal::RunSettings,
+    history::{Action, FaultPhase, History, Operation, settings::RunSettings},
     report::figures::{Class, class},
     verdict::{Judgement, Verdict, Violation},
 };

@@ -1,7 +1,6 @@
 use super::*;
 use crate::{
     history::{Answer, Fault, Standstill},
-    internal,
     made::{failed, history, ok, unknown},
 };
 
@@ -119,7 +118,7 @@ fn control_loops_that_were_never_given_work_are_undecided() {
 #[test]
 fn a_history_of_the_last_release_is_checked() {
     let recorded = include_str!("../../testdata/0.3.0/history.jsonl");
-    let (mut history, settings) = internal::read(recorded.as_bytes()).unwrap();
+    let (mut history, settings) = crate::history::settings::read(recorded.as_bytes()).unwrap();
     assert_eq!(writes(&history, &settings).outcome, Judgement::Holds);
 
     for operation in history.operations.iter_mut().filter(|operation| operation.invoked > 4 * SECOND) {

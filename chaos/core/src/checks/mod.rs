@@ -6,17 +6,15 @@ pub mod fenced;
 pub mod lease;
 pub mod panics;
 pub mod plane;
-pub mod recovery;
 pub mod revisions;
 pub mod set;
 pub mod watch;
 
-pub(crate) mod all;
+mod all;
 mod availability;
 mod evidence;
 mod quorum;
+
+pub use all::check_all;
 #[cfg(test)]
 pub(crate) mod testing;
-
-#[allow(deprecated, reason = "keeps the released path")]
-pub use crate::deprecated::check_all;

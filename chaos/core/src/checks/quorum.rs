@@ -6,10 +6,7 @@
 
 use std::ops::Range;
 
-use crate::{
-    history::{Fault, FaultPhase, History},
-    internal::RunSettings,
-};
+use crate::history::{Fault, FaultPhase, History, settings::RunSettings};
 
 /// Separates the sender and the receiver of a link.
 const LINK: char = '\u{21f8}';

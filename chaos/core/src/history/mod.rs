@@ -7,7 +7,7 @@ mod event;
 mod facts;
 mod reader;
 mod record;
-pub(crate) mod settings;
+pub mod settings;
 mod writer;
 
 pub use action::{Action, Answer, MicroOperation};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{history::History, internal::RunSettings};
+use crate::history::{History, settings::RunSettings};
 
 /// The names of the faults that never began, by reason.
 pub fn faults_left_out<'run>(history: &History, settings: &'run RunSettings) -> BTreeMap<&'run str, Vec<&'run str>> {

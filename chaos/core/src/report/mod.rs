@@ -5,15 +5,14 @@ mod counterexample;
 pub(crate) mod figures;
 mod gaps;
 mod lanes;
-pub(crate) mod left_out;
-pub(crate) mod page;
+mod left_out;
+mod page;
 mod panels;
 mod results;
 mod spread;
 
 pub use figures::{Distribution, FaultGap, Figures};
+pub use left_out::faults_left_out;
+pub use page::render;
 pub use results::{Results, summary};
 pub use spread::{Spread, spreads};
-
-#[allow(deprecated, reason = "keeps the released path")]
-pub use crate::deprecated::render;

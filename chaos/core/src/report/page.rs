@@ -9,8 +9,7 @@ use super::{
     panels, spread,
 };
 use crate::{
-    history::{FORMAT_VERSION, History},
-    internal::RunSettings,
+    history::{FORMAT_VERSION, History, settings::RunSettings},
     verdict::{Judgement, Verdict},
 };
 

@@ -2,8 +2,8 @@ use std::collections::HashMap;
 
 use super::*;
 use crate::{
+    checks::check_all,
     history::{Action, Answer, Fault, FaultPhase, Header, Leadership, Outcome, Standstill},
-    internal::check_all,
     made::{Dice, play},
 };
 

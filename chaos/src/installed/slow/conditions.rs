@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use xebec_chaos_disk::internal::set_constant_sync_delay;
 
 use crate::{
     delay::{Delay, Latency},
@@ -23,7 +22,7 @@ impl<'cluster> Applied<'cluster> {
         for host in &cluster.hosts {
             for condition in conditions {
                 match *condition {
-                    Slowdown::Syncs(delay) => set_constant_sync_delay(&host.disk, delay),
+                    Slowdown::Syncs(delay) => host.disk.set_constant_sync_delay(delay),
                     Slowdown::Cpu { millicores } => host.cpu_group()?.set_quota(Some(millicores))?,
                     Slowdown::RoundTrip(round_trip) => {
                         let others = cluster.hosts.iter().filter(|other| other.name != host.name);
@@ -40,7 +39,7 @@ impl<'cluster> Applied<'cluster> {
 impl Drop for Applied<'_> {
     fn drop(&mut self) {
         for host in &self.cluster.hosts {
-            set_constant_sync_delay(&host.disk, Duration::ZERO);
+            host.disk.set_constant_sync_delay(Duration::ZERO);
             if let Ok(group) = host.cpu_group()
                 && let Err(error) = group.set_quota(None)
             {

@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
-use xebec_chaos::shell;
-use xebec_cluster::{images::BUSYBOX_IMAGE, internal::set_node_args};
+use xebec_cluster::{images::BUSYBOX_IMAGE, set_node_args};
+use xebec_machine::shell;
 
 use crate::reference_cluster::setting::{Setting, is_ready};
 

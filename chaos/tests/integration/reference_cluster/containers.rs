@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_chaos::shell;
+use xebec_machine::shell;
 
 use crate::reference_cluster::setting::{Setting, is_ready, name};
 

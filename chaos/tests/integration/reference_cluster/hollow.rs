@@ -3,12 +3,9 @@
 use std::env;
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_api::internal::Release;
-use xebec_cluster::{
-    Cluster, ClusterSpec, Placement,
-    internal::{enable_local_volumes, require_version, set_initial_version},
-    process::wait_for,
-};
+use xebec_api::Release;
+use xebec_cluster::{Cluster, ClusterSpec, Placement, enable_local_volumes, require_version, set_initial_version};
+use xebec_machine::process::wait_for;
 
 use crate::reference_cluster::setting::LIMIT;
 

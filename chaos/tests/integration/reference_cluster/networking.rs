@@ -7,8 +7,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use xebec_chaos::shell;
-use xebec_cluster::{images::BUSYBOX_IMAGE, process::wait_for};
+use xebec_cluster::images::BUSYBOX_IMAGE;
+use xebec_machine::{process::wait_for, shell};
 
 use crate::reference_cluster::setting::{LIMIT, Setting, is_ready};
 

@@ -4,11 +4,11 @@ use std::{env, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use xebec_chaos::{api::ApiClient, shell};
-use xebec_cluster::{
-    Cluster, ClusterSpec, Placement,
-    kubectl::Kubectl,
+use xebec_chaos::api::ApiClient;
+use xebec_cluster::{Cluster, ClusterSpec, Placement, kubectl::Kubectl};
+use xebec_machine::{
     process::{last_lines, wait_for},
+    shell,
 };
 
 /// Generous, because the machine may be busy; a step that needs it all is broken, not slow.

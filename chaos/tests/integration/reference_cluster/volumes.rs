@@ -34,7 +34,8 @@ pub fn data_outlives_its_pod(setting: &Setting) -> Result<()> {
     let volume = kubectl.run(&["get", "pvc", "data-db-0", "-o", "jsonpath={.spec.volumeName}"])?;
     let on_disk = || {
         let dir = setting.cluster.spec.dir.to_string_lossy();
-        xebec_chaos::shell::run("sh", &["-c", &format!("find {dir}/n*/data -name row")]).map(|found| !found.is_empty())
+        xebec_machine::shell::run("sh", &["-c", &format!("find {dir}/n*/data -name row")])
+            .map(|found| !found.is_empty())
     };
     kubectl.run(&["delete", "statefulset", "db", "shared", "--cascade=foreground"])?;
     ensure!(on_disk()?, "the data stays as long as its claim");

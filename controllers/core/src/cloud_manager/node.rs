@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{Node, NodeAddress, Taint};
 use serde_json::json;
 use xebec_api::typed::enums::TaintEffect;
 
-use crate::{Action, internal::node::is_ready, meta};
+use crate::{Action, meta, node::is_ready};
 
 /// Taint of a node that waits for its provider.
 pub const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";

@@ -12,7 +12,7 @@ use xebec_controllers_core::{
         node, route,
         service::{self, Step},
     },
-    internal::node::readiness,
+    node::readiness,
 };
 
 use super::{

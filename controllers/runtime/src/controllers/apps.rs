@@ -4,17 +4,14 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use xebec_api::typed::selector;
 use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, cache::Cached};
 use xebec_controllers_core::{
-    Failure,
-    internal::{
-        deployment,
-        pod_changes::affects_replicas,
-        replicaset::{self, Replicating},
-    },
+    Failure, deployment,
     meta::{self, Object},
-    selector,
+    pod_changes::affects_replicas,
+    replicaset::{self, Replicating},
 };
 
 use super::synced;

@@ -12,7 +12,7 @@ use xebec_api::selector::{LabelSelector, Operator};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
-    internal::autoscaler::{self, Scale},
+    autoscaler::{self, Scale},
     meta,
 };
 

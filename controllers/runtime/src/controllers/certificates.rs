@@ -17,12 +17,7 @@ use x509_parser::{
 };
 use xebec_api::typed::pod_cidr;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{
-    Action,
-    internal::{csr, trust_bundle},
-    meta,
-    node_load_balancer::foreign_ingress,
-};
+use xebec_controllers_core::{Action, csr, meta, node_load_balancer::foreign_ingress, trust_bundle};
 
 use super::synced;
 use crate::{
@@ -187,7 +182,7 @@ fn parse(request: &CertificateSigningRequest) -> Result<csr::Parsed, String> {
     let mut names = csr::Parsed {
         common_name: texts(subject.iter_common_name().collect())?.pop().unwrap_or_default(),
         organizations: texts(subject.iter_organization().collect())?,
-        proven: xebec_pki::internal::is_self_signed(&parsed),
+        proven: xebec_pki::is_self_signed(&parsed),
         ..csr::Parsed::default()
     };
     for extension in parsed.requested_extensions().into_iter().flatten() {

@@ -3,10 +3,9 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use k8s_openapi::api::{core::v1::Pod, rbac::v1::ClusterRole};
+use xebec_api::typed::selector;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{
-    Action, Failure, Resource, cluster_role, internal::namespace, meta, selector, service_account,
-};
+use xebec_controllers_core::{Action, Failure, Resource, cluster_role, meta, namespace, service_account};
 
 use super::synced;
 use crate::{

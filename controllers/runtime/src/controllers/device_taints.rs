@@ -14,12 +14,10 @@ use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource,
-    internal::{
-        device_taint::{self, Eviction, STATUS_PERIOD},
-        later_kinds::DeviceTaintRule,
-        resource_claim::reservations,
-    },
+    device_taint::{self, Eviction, STATUS_PERIOD},
+    later_kinds::DeviceTaintRule,
     meta::{self, Object},
+    resource_claim::reservations,
 };
 
 use super::synced;

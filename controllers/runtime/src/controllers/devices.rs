@@ -11,9 +11,8 @@ use kube::{
 use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    Action,
-    internal::resource_claim::{self, reservations},
-    meta,
+    Action, meta,
+    resource_claim::{self, reservations},
 };
 
 use super::synced;

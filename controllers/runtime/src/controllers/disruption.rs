@@ -12,12 +12,10 @@ use xebec_cached_pod::CachedPod;
 use xebec_client::{Cache, ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action,
-    internal::{
-        disruption::{self, Owner},
-        pod_changes::affects_replicas,
-        replicaset::Replicating,
-    },
+    disruption::{self, Owner},
     meta,
+    pod_changes::affects_replicas,
+    replicaset::Replicating,
 };
 
 use super::synced;

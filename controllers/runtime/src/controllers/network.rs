@@ -6,15 +6,13 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::Api;
+use xebec_api::typed::selector;
 use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    internal::{
-        endpoint::{self, SERVICE_NAME},
-        pod_changes,
-    },
-    meta, selector, service_cidr,
+    endpoint::{self, SERVICE_NAME},
+    meta, pod_changes, service_cidr,
 };
 
 use super::synced;

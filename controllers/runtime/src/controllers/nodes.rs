@@ -14,12 +14,9 @@ use xebec_api::typed::enums::ConditionStatus;
 use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action,
-    internal::{
-        node::{self, Eviction, ZoneStates},
-        node_cidr, pod_gc,
-    },
-    meta, node_ttl,
+    Action, meta,
+    node::{self, Eviction, ZoneStates},
+    node_cidr, node_ttl, pod_gc,
 };
 use xebec_failpoints::{Failpoint, is_enabled};
 

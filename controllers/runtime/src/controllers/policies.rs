@@ -7,12 +7,9 @@ use xebec_api::typed::network_policy::NAMESPACE;
 use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    dns_service,
-    internal::{
-        network_policy::{self, Cluster, addresses},
-        pod_changes::{has_address, may_be_peer},
-    },
-    meta,
+    dns_service, meta,
+    network_policy::{self, Cluster, addresses},
+    pod_changes::{has_address, may_be_peer},
 };
 
 use super::synced;

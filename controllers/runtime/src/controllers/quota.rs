@@ -8,8 +8,8 @@ use xebec_api::GroupResource;
 use xebec_client::{ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action, Resource,
-    internal::quota::{self, Found, Need},
     meta::Object,
+    quota::{self, Found, Need},
 };
 
 use super::synced;

@@ -3,13 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{
-    Action, Failure,
-    internal::{cron_job, daemonset, job, pod_changes, statefulset},
-    meta,
-};
+use xebec_controllers_core::{Action, Failure, cron_job, daemonset, job, meta, pod_changes, statefulset};
 
 use super::{apps::wake_by_pods, nodes::taints, synced};
 use crate::{

@@ -9,11 +9,8 @@ use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    internal::{
-        attach_detach::{self, Attached, Needed, Observed},
-        protection,
-    },
-    local_volume, meta, volume,
+    attach_detach::{self, Attached, Needed, Observed},
+    local_volume, meta, protection, volume,
 };
 
 use super::synced;

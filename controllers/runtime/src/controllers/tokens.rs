@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::Api;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, bootstrap_signer, internal::legacy_token, meta, token};
+use xebec_controllers_core::{Action, bootstrap_signer, legacy_token, meta, token};
 
 use super::synced;
 use crate::{

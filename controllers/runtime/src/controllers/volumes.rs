@@ -8,9 +8,7 @@ use xebec_api::typed::enums::VolumePhase;
 use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
-    Action, Resource,
-    internal::{ephemeral_volume, protection, templates, unused_claim},
-    meta,
+    Action, Resource, ephemeral_volume, meta, protection, templates, unused_claim,
     volume::{self, ClaimObserved, VolumeObserved},
 };
 use xebec_failpoints::control_loops::Bug;

@@ -4,10 +4,7 @@ use std::net::IpAddr;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::json;
-use xebec_controllers_core::{
-    internal::{legacy_token::TRACKING_CONFIG_MAP, trust_bundle},
-    token,
-};
+use xebec_controllers_core::{legacy_token::TRACKING_CONFIG_MAP, token, trust_bundle};
 
 use super::{
     case::{Case, check},

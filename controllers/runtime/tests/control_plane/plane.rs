@@ -112,7 +112,7 @@ impl Plane {
         flags.push("--initial-kubernetes-version=1.35".to_owned());
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (url, stop) = (format!("https://{}", listener.local_addr().expect("an address")), CancellationToken::new());
-        tokio::spawn(xebec_apiserver::internal::run_on(parse(&flags), listener, stop.clone()));
+        tokio::spawn(xebec_apiserver::run_on(parse(&flags), listener, stop.clone()));
         let options =
             ConnectOptions { kubeconfig: Some(kubeconfig(&directory, &url, "admin")), ..ConnectOptions::default() };
         let admin = Connection::open(options).await.and_then(|connection| connection.client()).expect("a client");
@@ -137,7 +137,7 @@ impl Plane {
     pub fn controllers(&self) -> Component {
         let (flags, stop, component) = self.component("controller-manager", &["--use-service-account-credentials"]);
         tokio::spawn(async {
-            xebec_controllers::internal::run(flags, SharedCaches::default(), stop).await.expect("the controllers start")
+            xebec_controllers::run(flags, SharedCaches::default(), stop).await.expect("the controllers start")
         });
         component
     }
@@ -148,7 +148,7 @@ impl Plane {
         let head = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration";
         std::fs::write(&path, format!("{head}\n{config}")).expect("a configuration file");
         let (flags, stop, component) = self.component("scheduler", &[&format!("--config={}", path.display())]);
-        (component, tokio::spawn(xebec_scheduler::internal::run(flags, SharedCaches::default(), stop)))
+        (component, tokio::spawn(xebec_scheduler::run(flags, SharedCaches::default(), stop)))
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, kube::Error> {

@@ -4,16 +4,11 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 use serde_json::Value;
-use xebec_api::{
-    GroupVersionKind, codec,
-    internal::{Features, Release},
-    meta,
-};
+use xebec_api::{Features, GroupVersionKind, Release, codec, meta};
 use xebec_apiserver_core::{
     RequestContext, User,
-    internal::WriteRules,
     limits::Extent,
-    registry::{ResourceDescriptor, StatusRule},
+    registry::{ResourceDescriptor, StatusRule, write::WriteRules},
 };
 
 use super::{Rejection, Stateless, decode, part};

@@ -2,19 +2,14 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use xebec_api::{
-    GroupVersionKind,
-    internal::{Features, Release},
-    meta,
-};
+use xebec_api::{Features, GroupVersionKind, Release, meta};
 use xebec_apiserver_core::{
-    internal::WriteRules,
     patch::{
         PatchError,
         apply::{Writer, apply, track_update},
         json_patch, merge_patch, strategic_merge_patch,
     },
-    registry::ResourceDescriptor,
+    registry::{ResourceDescriptor, write::WriteRules},
 };
 
 use super::{

@@ -15,14 +15,12 @@ use serde_json::{Value, json};
 use xebec_api::GroupResource;
 use xebec_cached_pod::CachedPod;
 use xebec_controllers_core::{
-    Action, Failure, Resource, Target, bootstrap_signer, cloud_manager, cluster_role, garbage,
-    internal::{
-        attach_detach, autoscaler, cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, job,
-        legacy_token, namespace, network_policy, node, node_cidr, pod_gc, protection, quota,
-        replicaset::{self, Replicating},
-        resource_claim, statefulset, templates, unused_claim,
-    },
-    local_volume, meta, node_load_balancer, node_ttl, service_account, service_cidr, token, volume,
+    Action, Failure, Resource, Target, attach_detach, autoscaler, bootstrap_signer, cloud_manager, cluster_role,
+    cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, garbage, job, legacy_token,
+    local_volume, meta, namespace, network_policy, node, node_cidr, node_load_balancer, node_ttl, pod_gc, protection,
+    quota,
+    replicaset::{self, Replicating},
+    resource_claim, service_account, service_cidr, statefulset, templates, token, unused_claim, volume,
 };
 
 use super::cluster::{Cluster, NOW};
@@ -79,7 +77,7 @@ fn workloads(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     }
 
     for job in cluster.all() {
-        let release = xebec_api::internal::Release::NEWEST;
+        let release = xebec_api::Release::NEWEST;
         let observed = job::Observed { job, pods: pods.to_vec(), release, failure: None, now: NOW };
         let mut backoff = job::Backoff::default();
         for _ in 0..2 {

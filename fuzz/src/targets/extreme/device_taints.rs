@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use serde_json::{from_value, json};
 use xebec_cached_pod::CachedPod;
-use xebec_controllers_core::internal::{device_taint, later_kinds::DeviceTaintRule};
+use xebec_controllers_core::{device_taint, later_kinds::DeviceTaintRule};
 
 use super::cluster::{Cluster, NOW};
 

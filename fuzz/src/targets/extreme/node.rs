@@ -18,16 +18,11 @@ use xebec_node_core::{
     actual::{Actual, Container, Sandbox, State},
     admit,
     byte_budget::ByteBudget,
-    cgroup, dns, eviction,
-    internal::{
-        cgroup::Config,
-        env, files, plan, resize, resolv,
-        security::{self, HostSecurity},
-        status, termination, udp_flows,
-    },
-    labels, network_policy, pod, pod_network, probe, proxy, resources,
+    cgroup::{self, Config},
+    dns, env, eviction, files, labels, network_policy, plan, pod, pod_network, probe, proxy, resize, resolv, resources,
     runtime_features::{HandlerFeatures, RuntimeFeatures},
-    storage_limits, validate,
+    security::{self, HostSecurity},
+    status, storage_limits, termination, udp_flows, validate,
 };
 
 use super::{

@@ -68,7 +68,6 @@ pub fn plan(seen: &Observation, options: super::init::Options, dry_run: bool) ->
 ///
 /// # Errors
 /// The old cluster has served since the snapshot, or may have.
-#[doc(hidden)]
 pub fn require_paused(seen: &Observation, force: bool) -> Result<(), Refusal> {
     let mut plan = Plan::<Step>::of([]);
     plan.require(require_stopped(seen), force)?;

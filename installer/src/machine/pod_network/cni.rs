@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
-use xebec_proto::internal::cri::StatusRequest;
+use xebec_proto::cri::StatusRequest;
 
 use crate::{
     files,

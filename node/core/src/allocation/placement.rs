@@ -5,11 +5,9 @@ use k8s_openapi::api::core::v1::Pod;
 use super::Allocations;
 use crate::{
     devices::Choice,
-    internal::{
-        resource_managers::{Managers, MemoryBlock, MemoryPolicy, Placement, Refusal},
-        security::Rejection,
-    },
     pod,
+    resource_managers::{Managers, MemoryBlock, MemoryPolicy, Placement, Refusal},
+    security::Rejection,
 };
 
 impl Allocations {
@@ -17,7 +15,6 @@ impl Allocations {
     ///
     /// # Errors
     /// It does not fit beside the other pods. It then gets nothing.
-    #[doc(hidden)]
     pub fn place(&mut self, pod: &Pod, managers: Managers<'_>) -> Result<(), Refusal> {
         let uid = pod::uid(pod);
         if self.pods.get(uid).is_some_and(|own| !own.cpus.is_empty() || !own.placement.is_empty()) {
@@ -32,7 +29,6 @@ impl Allocations {
     }
 
     /// Why a pod could not be placed even if only the pods with the UIDs in `staying` were left. `None` if it should wait.
-    #[doc(hidden)]
     pub fn rejection(&self, pod: &Pod, managers: Managers<'_>, staying: &[&str]) -> Option<Rejection> {
         let mut later = self.clone();
         later.pods.retain(|uid, _| staying.contains(&uid.as_str()));
@@ -50,7 +46,6 @@ impl Allocations {
     ///
     /// # Errors
     /// That part has too few devices.
-    #[doc(hidden)]
     pub fn aligned_choice(
         &self,
         pod: &Pod,
@@ -63,13 +58,11 @@ impl Allocations {
     }
 
     /// A container's memory under the `Static` policy.
-    #[doc(hidden)]
     pub fn memory_block(&self, uid: &str, container: &str) -> Option<&MemoryBlock> {
         self.pods.get(uid)?.placement.memory.iter().find(|block| block.container == container)
     }
 
     /// Takes back the placement of each pod with memory that `policy` does not have, as after a change of the policy.
-    #[doc(hidden)]
     pub fn restrict_memory(&mut self, policy: Option<&MemoryPolicy>) {
         for own in self.pods.values_mut() {
             if own.placement.memory.iter().any(|block| policy.is_none_or(|policy| !policy.covers(block))) {

@@ -7,10 +7,7 @@ use xebec_api::typed::enums::QosClass;
 use xebec_api::typed::taint;
 
 use super::{Policy, Pressure, Shortage, Signal, Threshold};
-use crate::{
-    internal::{security::Rejection, termination::Termination},
-    pod, resources,
-};
+use crate::{pod, resources, security::Rejection, termination::Termination};
 
 /// What a pod uses of the resources that it can be evicted for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 
 use super::{Family, Options};
-use crate::internal::load_balancer::is_serving;
+use crate::load_balancer::is_serving;
 
 /// Longest affinity of a client, in seconds (Service validation's bound).
 const AFFINITY_SECONDS_MAX: u32 = 86_400;

@@ -17,7 +17,6 @@ pub struct HealthCheck {
 
 impl HealthCheck {
     /// The node's weight at a load balancer that can weigh its targets.
-    #[doc(hidden)]
     pub fn weight(&self) -> usize {
         self.local_endpoints
     }

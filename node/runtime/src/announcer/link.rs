@@ -20,7 +20,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{Interest, unix::AsyncFd};
 use xebec_node_core::{
     announcement::{self, Heard, Mac},
-    internal::restart_notice,
+    restart_notice,
 };
 
 const ETH_P_ARP: u16 = 0x0806;

@@ -32,7 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
     announcement::{self, Candidate, Heard},
-    internal::load_balancer,
+    load_balancer,
 };
 
 use self::link::{Link, Received, Sockets};

@@ -3,13 +3,10 @@
 //! Zero is no value for any of them. Releases up to 0.3 lacked these fields, and accepted them in that form.
 
 use serde_json::{Map, Value, json};
-use xebec_node_core::{
-    internal::{resource_managers::ReservedMemory, shutdown::Schedule},
-    resources,
-};
+use xebec_node_core::{resource_managers::ReservedMemory, resources, shutdown::Schedule};
 
 use super::{Field, is_unset};
-use crate::internal::Flags;
+use crate::Flags;
 
 pub(super) const FIELDS: &[Field] = fields! {
     "crashLoopBackOff" => max_container_restart_period,

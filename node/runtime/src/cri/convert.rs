@@ -11,9 +11,9 @@ use xebec_node_core::{
     labels,
     runtime_features::RuntimeFeatures,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
-use crate::internal::runtime::{ContainerDetails, ContainerStats, ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
+use crate::runtime::{ContainerDetails, ContainerStats, ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
 
 pub(super) fn error(status: &tonic::Status) -> RuntimeError {
     let message = status.message().to_owned();

@@ -1,7 +1,7 @@
 //! CRI v1 over a unix socket.
 
 mod convert;
-pub(crate) mod user_namespace;
+pub mod user_namespace;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,15 +17,13 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use xebec_node_core::{actual::Actual, labels, runtime_features::RuntimeFeatures};
-use xebec_proto::internal::cri::{
-    self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
-};
+use xebec_proto::cri::{self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient};
 
-use crate::internal::runtime::{
+use crate::metrics;
+use crate::runtime::{
     ContainerDetails, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo,
     StreamRequest,
 };
-use crate::metrics;
 use crate::traces::TracedChannel;
 
 /// Bound on ordinary calls.

@@ -9,18 +9,15 @@ use k8s_openapi::{
 use prost::Message as _;
 use xebec_node_core::{
     devices::{Allocated, Choice},
-    internal::extended_resources,
-    pod,
+    extended_resources, pod,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use super::{DevicePlugins, Plugin};
-use crate::{
-    kubelet::Kubelet,
-    proto::v1beta1::{
-        AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
-        PreStartContainerRequest, PreferredAllocationRequest,
-    },
+use crate::kubelet::Kubelet;
+use xebec_proto::device_plugin::{
+    AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
+    PreStartContainerRequest, PreferredAllocationRequest,
 };
 
 /// Time for a plugin to respond (upstream's `KubeletPreStartContainerRPCTimeoutInSecs`).

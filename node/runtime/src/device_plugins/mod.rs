@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
+    device_health::{self, ContainerHealth},
     devices::Inventory,
-    internal::device_health::{self, ContainerHealth},
 };
 
-use crate::proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
+use xebec_proto::device_plugin::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
 
 pub(crate) use registration::{add_discovered, serve};
 

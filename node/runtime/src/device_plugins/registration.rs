@@ -8,12 +8,12 @@ use xebec_node_core::devices::{self, Inventory};
 use xebec_proto::pluginregistration::PluginInfo;
 
 use super::{DevicePlugins, Plugin};
-use crate::proto::v1beta1::{
+use crate::{cri::unix_channel, grpc_socket, kubelet::Kubelet};
+use xebec_proto::device_plugin::{
     DevicePluginOptions, Empty, RegisterRequest,
     device_plugin_client::DevicePluginClient,
     registration_server::{Registration, RegistrationServer},
 };
-use crate::{cri::unix_channel, grpc_socket, kubelet::Kubelet};
 
 /// The socket's name, which plugins have built in.
 const SOCKET: &str = "kubelet.sock";

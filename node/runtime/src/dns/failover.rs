@@ -17,10 +17,8 @@ use xebec_api::typed::pod_cidr;
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
     dns_failover::{self, CHAIN, TABLE},
-    internal::{
-        dns_rules::{DnsRules, LISTEN_PORT},
-        pod_addresses,
-    },
+    dns_rules::{DnsRules, LISTEN_PORT},
+    pod_addresses,
 };
 
 use super::{PORT, forward};

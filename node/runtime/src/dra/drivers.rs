@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tonic::{Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 use xebec_node_core::{
-    internal::device_health::DeviceHealth,
+    device_health::DeviceHealth,
     resource_claims::{Claim, Device},
 };
 use xebec_proto::pluginregistration::PluginInfo;

@@ -11,10 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, Streaming, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 use xebec_node_core::{
-    internal::{
-        device_health::{DeviceHealth, Health},
-        health_reports::{Report, Reports},
-    },
+    device_health::{DeviceHealth, Health},
+    health_reports::{Report, Reports},
     resource_claims::Device,
 };
 use xebec_proto::pluginregistration::PluginInfo;

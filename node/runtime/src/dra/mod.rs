@@ -16,7 +16,7 @@ use xebec_node_core::resource_claims::ClaimError;
 pub(crate) enum DraError {
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    #[error("failed to get ResourceClaim {name}: {why}", name = .0, why = xebec_client::internal::server_message(.1))]
+    #[error("failed to get ResourceClaim {name}: {why}", name = .0, why = xebec_client::error_text::server_message(.1))]
     Api(String, #[source] Box<kube::Error>),
     #[error("DRA driver {0} is not registered")]
     NotRegistered(String),

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
-    internal::device_health::{self, ContainerHealth},
+    device_health::{self, ContainerHealth},
     pod,
     resource_claims::{self, Claim, Claims, Device, Reference},
 };

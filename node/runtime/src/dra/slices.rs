@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::api::{Api, DeleteParams, ListParams};
 use tokio::time::Instant;
-use xebec_client::internal::with_causes;
+use xebec_client::error_text::with_causes;
 
 use super::DynamicResources;
 

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::server::Grpc;
 use tonic_prost::ProstCodec;
 use xebec_node_core::{
-    internal::device_health::{DeviceHealth, Health},
+    device_health::{DeviceHealth, Health},
     pod,
 };
 use xebec_proto::pluginregistration::PluginInfo;

@@ -5,18 +5,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_client::EventType;
-use xebec_node_core::{
-    internal::{plan::Action, security},
-    labels, pod,
-    runtime_features::HandlerFeatures,
-};
+use xebec_node_core::{labels, plan::Action, pod, runtime_features::HandlerFeatures, security};
 
 use super::{
     config,
     stop::Kill,
     worker::{Next, Step, StepError, Worker},
 };
-use crate::internal::runtime::RuntimeError;
+use crate::runtime::RuntimeError;
 
 /// Pause before the resources of a container are changed again that did not take them.
 const RESIZE_RETRY: Duration = Duration::from_secs(10);

@@ -8,13 +8,10 @@ use xebec_api::typed::enums::PodPhase;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
-    admit, eviction,
-    internal::{
-        security::{self, Rejection},
-        termination::{self, Termination},
-    },
-    pod,
+    admit, eviction, pod,
     runtime_features::RuntimeFeatures,
+    security::{self, Rejection},
+    termination::{self, Termination},
 };
 
 use super::{Kubelet, worker::Worker};

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::{internal::runtime::RuntimeError, process};
+use crate::{process, runtime::RuntimeError};
 
 /// Bound on importing one archive.
 const IMPORT_MAX: Duration = Duration::from_secs(300);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
-    internal::device_health::{ContainerHealth, PodHealth},
+    device_health::{ContainerHealth, PodHealth},
     pod,
 };
 

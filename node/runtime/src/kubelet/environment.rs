@@ -5,9 +5,7 @@ use std::io;
 use k8s_openapi::api::core::v1::{Container, EnvVar, FileKeySelector, Pod, Service};
 use xebec_node_core::{
     byte_budget::{BuildError, ByteBudget},
-    env_file,
-    internal::env,
-    pod,
+    env, env_file, pod,
 };
 
 use super::{Kubelet, pod_volumes::ReadyVolumes};

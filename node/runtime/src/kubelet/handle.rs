@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use tokio::sync::{Notify, watch};
-use xebec_node_core::internal::termination::Termination;
+use xebec_node_core::termination::Termination;
 
 use super::PodUpdate;
 

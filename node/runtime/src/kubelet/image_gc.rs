@@ -20,7 +20,7 @@ use xebec_node_core::{
 };
 
 use super::Kubelet;
-use crate::{internal::runtime::RuntimeError, machine};
+use crate::{machine, runtime::RuntimeError};
 
 /// Time between two checks of the disk (upstream's `ImageGCPeriod`).
 const PERIOD: Duration = Duration::from_secs(300);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use xebec_api::typed::enums::PullPolicy;
 use xebec_client::EventType;
 use xebec_node_core::image_reference;
-use xebec_proto::internal::cri::PodSandboxConfig;
+use xebec_proto::cri::PodSandboxConfig;
 
 use super::{
     Kubelet,
@@ -14,7 +14,7 @@ use super::{
     start::NotStarted,
     worker::{Step, Worker},
 };
-use crate::internal::runtime::{ImageInfo, RuntimeError};
+use crate::runtime::{ImageInfo, RuntimeError};
 
 /// How long a status shows a failed pull before it shows the back-off.
 const ERROR_SHOWN: Duration = Duration::from_secs(2);

@@ -37,7 +37,7 @@ impl LogPaths {
         Self::in_pod_dir(&kubelet.pod_logs_dir(pod), container, restart_count)
     }
 
-    pub(crate) fn in_pod_dir(dir: &Path, container: &str, restart_count: u32) -> Self {
+    pub fn in_pod_dir(dir: &Path, container: &str, restart_count: u32) -> Self {
         Self { dir: dir.join(&*path_component(container)), restart_count }
     }
 

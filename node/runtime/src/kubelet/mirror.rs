@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, DeleteParams, PostParams, Preconditions};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
-use xebec_client::{Cache, ObjectKey, failure, internal::with_causes};
+use xebec_client::{Cache, ObjectKey, error_text::with_causes, failure};
 use xebec_node_core::{pod, static_pod};
 
 use super::{

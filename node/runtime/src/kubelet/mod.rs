@@ -32,6 +32,7 @@ mod relist;
 mod report;
 mod resize;
 mod restart_all;
+mod settings;
 mod shared_watch;
 mod start;
 mod static_pods;
@@ -53,19 +54,19 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, EventType, ObjectKey};
-use xebec_node_core::{internal::resource_managers::DeviceNodes, labels, pod, static_pod};
+use xebec_node_core::{labels, pod, resource_managers::DeviceNodes, static_pod};
 
 pub use allocation_store::AllocationStore;
 pub use archives::{CtrImporter, ImageImporter};
 use handle::Handle;
+pub use image_gc::ImageCollector;
 pub use logs::{LogPaths, rotate_logs};
 pub use pressure::evict_under_pressure;
+pub use settings::{HostKind, Settings};
 pub use terminate::NodeState;
 
 use self::{options::Detected, volume_certificates::CertificateWatches};
-#[allow(deprecated)]
-pub use crate::deprecated::kubelet::{HostOptions, Options, Parts, Settings, collect_images};
-use crate::{internal, restart, server::Counters, stats::VolumeMeters};
+use crate::{restart, server::Counters, stats::VolumeMeters};
 
 /// The time, so that tests can pass their own.
 pub trait Clock: Send + Sync + 'static {
@@ -103,7 +104,7 @@ impl PodUpdate {
 
 /// A kubelet. Dropping it stops workers and touches no container.
 pub struct Kubelet {
-    pub(crate) settings: internal::Settings,
+    pub(crate) settings: Settings,
     host: &'static dyn host::PodHost,
     detected: tokio::sync::OnceCell<Detected>,
     puller: pull::Puller,
@@ -130,8 +131,7 @@ pub struct Kubelet {
 
 impl Kubelet {
     /// A kubelet without pods yet.
-    #[doc(hidden)]
-    pub fn start(settings: internal::Settings, stop: CancellationToken) -> Arc<Self> {
+    pub fn start(settings: Settings, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             host: host::of(settings.host),
             puller: pull::Puller::new(&settings.data_dir, settings.parallel_pulls_max),

@@ -7,7 +7,7 @@ use xebec_node_core::{
 };
 
 use super::{Kubelet, logs::LogPaths};
-use crate::internal::runtime::RuntimeError;
+use crate::runtime::RuntimeError;
 
 /// Upstream's limits on termination messages.
 const MESSAGE_BYTES_MAX: u64 = 4096;

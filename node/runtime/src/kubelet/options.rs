@@ -4,18 +4,15 @@ use std::{path::PathBuf, sync::Arc};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_node_core::{
-    cgroup::Driver,
-    internal::{env::DownwardValues, resolv::Resolv, status::Host},
-    pod,
-    resources::Amounts,
+    cgroup::Driver, env::DownwardValues, pod, resolv::Resolv, resources::Amounts, status::Host,
     validate::path_component,
 };
 
 use super::Kubelet;
 use crate::{
     cgroups::Cgroups,
-    internal::runtime::{RuntimeError, RuntimeInfo},
     machine,
+    runtime::{RuntimeError, RuntimeInfo},
 };
 
 /// What depends on the runtime's configuration. It is read once: a change of cgroup driver needs a restart of the node.

@@ -9,7 +9,7 @@ use k8s_openapi::{
 use xebec_node_core::{actual::Actual, labels};
 
 use super::{Kubelet, PodUpdate, worker};
-use crate::internal::runtime::{PodRef, RuntimeError};
+use crate::runtime::{PodRef, RuntimeError};
 
 impl Kubelet {
     /// Ends a pod that the runtime has.

@@ -9,15 +9,13 @@ use std::{collections::BTreeMap, io};
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
     devices::Choice,
-    internal::{
-        resource_managers::{Devices, Managers, NumaMask, memory_amounts},
-        security::Rejection,
-    },
     pod,
+    resource_managers::{Devices, Managers, NumaMask, memory_amounts},
+    security::Rejection,
 };
 
 use super::Kubelet;
-use crate::proto::v1beta1::Device;
+use xebec_proto::device_plugin::Device;
 
 impl Kubelet {
     /// Records the NUMA nodes of the devices that a plugin lists.

@@ -12,7 +12,7 @@ use xebec_node_core::{actual::Container, pod, validate::path_component};
 
 use super::{Kubelet, LogPaths};
 use crate::{
-    internal::runtime::RuntimeError,
+    runtime::RuntimeError,
     volumes::{mount_table, sub_path},
 };
 

@@ -10,7 +10,7 @@ use p521::{
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384};
 use tokio::{sync::Semaphore, task::JoinError};
-use xebec_node_core::internal::pem;
+use xebec_node_core::pem;
 
 /// An Ed25519 key in PKCS #8 version 1, up to its seed (RFC 8410). ring generates version 2, which OpenSSL 3.0 cannot read.
 const ED25519_HEADER: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";

@@ -3,10 +3,7 @@
 
 use std::{fs, io};
 
-use xebec_node_core::{
-    internal::{pod_level, resize},
-    resources,
-};
+use xebec_node_core::{pod_level, resize, resources};
 
 use super::worker::{Step, Worker};
 

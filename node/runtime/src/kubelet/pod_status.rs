@@ -10,12 +10,12 @@ use k8s_openapi::{
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::Actual,
-    internal::{
-        plan::Intent,
-        status::{self, DEADLINE_EXCEEDED, Inputs, RESIZE_IN_PROGRESS},
-        termination::{self, Termination},
-    },
-    labels, pod, status_patch,
+    labels,
+    plan::Intent,
+    pod,
+    status::{self, DEADLINE_EXCEEDED, Inputs, RESIZE_IN_PROGRESS},
+    status_patch,
+    termination::{self, Termination},
 };
 
 use super::{

@@ -16,11 +16,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use xebec_client::{EventType, panics};
-use xebec_node_core::{
-    byte_budget::ByteBudget,
-    internal::{env, files},
-    persistent_volume, pod,
-};
+use xebec_node_core::{byte_budget::ByteBudget, env, files, persistent_volume, pod};
 
 use super::{Kubelet, volume_certificates::VolumeCertificates};
 use crate::{

@@ -18,8 +18,8 @@ use xebec_node_core::{
 
 use super::{Kubelet, image_gc};
 use crate::{
-    internal::runtime::RuntimeError,
     machine,
+    runtime::RuntimeError,
     stats::{
         DiskPart, PodStats,
         host::{self, FileSystem},

@@ -15,10 +15,8 @@ use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
 use xebec_client::{EventType, panics};
 use xebec_node_core::{
     actual::{Actual, State},
-    internal::{
-        env::expand_command,
-        plan::{Intent, WorkerState},
-    },
+    env::expand_command,
+    plan::{Intent, WorkerState},
     pod,
     probe::{KINDS, Kind, Machine},
 };
@@ -28,7 +26,7 @@ use super::{
     Kubelet,
     http_get::{self, RequestError},
 };
-use crate::{internal::runtime::RuntimeError, restart::COMPONENT};
+use crate::{restart::COMPONENT, runtime::RuntimeError};
 
 /// A result that counts towards the probe's `failureThreshold`. The texts appear in Events.
 #[derive(Debug, thiserror::Error)]

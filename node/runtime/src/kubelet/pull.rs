@@ -17,10 +17,10 @@ use xebec_node_core::{
     pod,
     pull_records::PullRecords,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use super::Kubelet;
-use crate::internal::runtime::{ImageInfo, RuntimeError};
+use crate::runtime::{ImageInfo, RuntimeError};
 
 pub(super) struct Puller {
     slots: Semaphore,

@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::Kubelet;
-use crate::{internal::runtime::Fingerprint, metrics};
+use crate::{metrics, runtime::Fingerprint};
 
 /// Time between two searches for the files of orphaned pods.
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);

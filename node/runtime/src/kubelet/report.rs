@@ -10,13 +10,9 @@ use kube::api::{Api, DeleteParams, Preconditions};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{
-    failure,
-    internal::{patch_pod_status, with_causes},
-    panics,
-};
+use xebec_client::{error_text::with_causes, failure, panics, patch_pod_status};
 use xebec_node_core::{
-    internal::device_health::{self, PodHealth},
+    device_health::{self, PodHealth},
     pod,
     status_patch::{self, is_own},
 };

@@ -18,20 +18,18 @@ use xebec_node_core::{
     actual::{Actual, State},
     cpu_set::CpuSet,
     huge_pages::PageSize,
-    internal::{
-        plan::Intent,
-        pod_level,
-        resize::{self, Refusal},
-    },
-    pod, resources,
+    plan::Intent,
+    pod, pod_level,
+    resize::{self, Refusal},
+    resources,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use super::{
     Kubelet, config,
     worker::{Step, Worker},
 };
-use crate::{cgroups::PodCgroup, internal::runtime::RuntimeError};
+use crate::{cgroups::PodCgroup, runtime::RuntimeError};
 
 /// A worker's state about resources.
 pub(super) struct Resources {

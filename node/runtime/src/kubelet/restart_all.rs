@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, io, path::PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use xebec_machine::files::write_atomically;
-use xebec_node_core::{actual::Actual, internal::restart_all};
+use xebec_node_core::{actual::Actual, restart_all};
 
 use super::worker::Worker;
 

@@ -9,12 +9,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container;
 use tokio::time::Instant;
 use xebec_client::EventType;
-use xebec_node_core::{
-    actual::Sandbox,
-    internal::{plan, security},
-    pod, validate,
-};
-use xebec_proto::internal::cri::{ImageSpec, PodSandboxConfig};
+use xebec_node_core::{actual::Sandbox, plan, pod, security, validate};
+use xebec_proto::cri::{ImageSpec, PodSandboxConfig};
 
 use super::{
     act::Outcome,

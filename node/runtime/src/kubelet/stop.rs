@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_client::EventType;
 use xebec_node_core::{
     actual::State,
-    internal::plan::{Action, KillReason},
+    plan::{Action, KillReason},
     pod,
 };
 
@@ -19,7 +19,7 @@ use super::{
     hooks::Hook,
     worker::{Step, Worker},
 };
-use crate::internal::runtime::RuntimeError;
+use crate::runtime::RuntimeError;
 
 /// The shortest grace period, so that a preStop hook always begins.
 const GRACE_SECONDS_MIN: i64 = 1;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{internal::termination::Termination, storage_limits};
+use xebec_node_core::{storage_limits, termination::Termination};
 
 use super::Kubelet;
 

@@ -7,11 +7,7 @@ use std::{
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{
-    eviction::Pressure,
-    internal::{shutdown::Schedule, termination::Termination},
-    pod,
-};
+use xebec_node_core::{eviction::Pressure, pod, shutdown::Schedule, termination::Termination};
 
 use super::{Handle, Kubelet};
 
@@ -64,7 +60,6 @@ impl Kubelet {
 
     /// Rejects new pods from now on, and stops the running ones: the highest priorities last. Returns within the
     /// schedule's total.
-    #[doc(hidden)]
     pub async fn shut_down_in_stages(&self, schedule: &Schedule) {
         self.set_node_state(|state| state.is_shutting_down = true);
         for (priority, time) in schedule.stages() {

@@ -25,11 +25,9 @@ use serde::Deserialize;
 use tokio::time::{Instant, timeout, timeout_at};
 use xebec_client::{Cache, EventType, ObjectKey};
 use xebec_node_core::{
-    internal::{
-        certificate_files::{self, Certificates},
-        pod_certificate::{self, Action, Issuance, JITTER_MAX, NotIssued, Requester},
-    },
+    certificate_files::{self, Certificates},
     pod,
+    pod_certificate::{self, Action, Issuance, JITTER_MAX, NotIssued, Requester},
 };
 
 use super::{
@@ -58,7 +56,7 @@ pub(super) enum CertificateError {
     NoNode,
     #[error("no response for {0} within {limit:?}", limit = REQUEST_TIMEOUT)]
     Timeout(&'static str),
-    #[error("{}", xebec_client::internal::server_message(.0))]
+    #[error("{}", xebec_client::error_text::server_message(.0))]
     Api(#[from] kube::Error),
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -271,11 +269,11 @@ mod tests {
     use parking_lot::Mutex;
     use serde_json::{Value, from_value, json};
     use tokio_util::sync::CancellationToken;
-    use xebec_node_core::internal::pem;
+    use xebec_node_core::pem;
 
     use super::*;
     use crate::{
-        fake_api::FakeApi, hollow::HollowRuntime, internal::Settings, objects::NoObjects, volumes::HollowVolumes,
+        fake_api::FakeApi, hollow::HollowRuntime, kubelet::Settings, objects::NoObjects, volumes::HollowVolumes,
     };
 
     const WAIT_MAX: Duration = Duration::from_secs(60);

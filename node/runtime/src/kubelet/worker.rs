@@ -31,21 +31,20 @@ use xebec_client::{
 };
 use xebec_node_core::{
     actual::Actual,
-    internal::{
-        plan::{self, Action, Cause, Desired, Intent, KillReason, WorkerState},
-        status::Details,
-        termination::Termination,
-    },
-    labels, pod,
+    labels,
+    plan::{self, Action, Cause, Desired, Intent, KillReason, WorkerState},
+    pod,
     runtime_features::RuntimeFeatures,
+    status::Details,
     storage_limits,
+    termination::Termination,
 };
 
 use super::{
     Handle, Kubelet, PodUpdate, admit::Turn, pod_volumes::PodVolumes, probes::Probes, report::Reporter,
     resize::Resources, start::Starts, stop::Stops,
 };
-use crate::{dra::DraError, internal::runtime::RuntimeError, metrics, restart::COMPONENT, volumes::VolumeError};
+use crate::{dra::DraError, metrics, restart::COMPONENT, runtime::RuntimeError, volumes::VolumeError};
 
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
 const RETRY_FIRST: Duration = Duration::from_millis(500);

@@ -9,16 +9,15 @@ use tokio::sync::Notify;
 use xebec_client::ObjectKey;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
-    cni, egress,
-    internal::pod_addresses,
+    cni, egress, pod_addresses,
     pod_network::{self, Peer},
 };
 
 use super::{Network, checkpoint::Checkpoint, firewall};
 use crate::{
-    internal::runtime::{Runtime, RuntimeError},
     nftables::{self, Table},
     routes,
+    runtime::{Runtime, RuntimeError},
 };
 
 /// The largest MTU of a veth pair. The loopback interface's is larger, and says nothing about the network.

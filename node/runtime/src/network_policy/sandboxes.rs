@@ -4,7 +4,7 @@ use std::{collections::HashMap, net::IpAddr, time::Duration};
 
 use xebec_node_core::policy_subjects::{Addresses, live_addresses};
 
-use crate::internal::runtime::{Fingerprint, Runtime, RuntimeError};
+use crate::runtime::{Fingerprint, Runtime, RuntimeError};
 
 /// Time for one listing; a hung runtime must not hold up a changed policy. The next listing goes on where this one ended.
 const TIMEOUT: Duration = Duration::from_secs(5);

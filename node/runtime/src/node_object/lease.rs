@@ -12,11 +12,7 @@ use k8s_openapi::{
 };
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
-use xebec_client::{
-    failure,
-    internal::{with_causes, write_undecoded},
-    jitter,
-};
+use xebec_client::{bulk::write_undecoded, error_text::with_causes, failure, jitter};
 
 use super::{JITTER, NodeUpdater, RETRY};
 

@@ -8,11 +8,8 @@ use kube::{
     api::{ObjectMeta, Patch, PatchParams, PostParams},
 };
 use serde_json::json;
-use xebec_api::{
-    internal::{NEWEST_RELEASE_ANNOTATION, Release},
-    typed::enums::TaintEffect,
-};
-use xebec_client::{ObjectKey, failure, internal::with_causes};
+use xebec_api::{NEWEST_RELEASE_ANNOTATION, Release, typed::enums::TaintEffect};
+use xebec_client::{ObjectKey, error_text::with_causes, failure};
 
 use super::{NodeUpdater, RETRY};
 use crate::machine;

@@ -10,7 +10,7 @@ use k8s_openapi::{
 };
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_client::ObjectKey;
-use xebec_node_core::{eviction::Pressure, internal::declared_features, runtime_features::RuntimeFeatures};
+use xebec_node_core::{declared_features, eviction::Pressure, runtime_features::RuntimeFeatures};
 
 use super::NodeUpdater;
 use crate::machine::{self, Resources};

@@ -7,8 +7,8 @@ use kube::api::{Api, GetParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
-use xebec_client::{ObjectKey, failure, internal::with_causes, jitter};
-use xebec_node_core::internal::declared_features::Declaration;
+use xebec_client::{ObjectKey, error_text::with_causes, failure, jitter};
+use xebec_node_core::declared_features::Declaration;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
 

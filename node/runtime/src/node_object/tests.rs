@@ -1,6 +1,6 @@
 use serde_json::json;
-use xebec_api::internal::NEWEST_RELEASE_ANNOTATION;
-use xebec_node_core::{cgroup::Limits, internal::declared_features::FEATURES};
+use xebec_api::NEWEST_RELEASE_ANNOTATION;
+use xebec_node_core::{cgroup::Limits, declared_features::FEATURES};
 
 use super::{
     status_updates::STATUS_REPORT_PERIOD,
@@ -80,7 +80,7 @@ async fn a_node_reads_the_version_only_while_its_renewals_do_not_report_it() {
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n";
     api.lock().objects.extend(["/api/v1/nodes", "/api/v1/nodes/n", lease].map(|path| (path.into(), bare.clone())));
     api.lock().objects.insert("/version".into(), json!({"minor": Release::OLDEST.minor().to_string()}));
-    api.lock().headers.insert(xebec_api::internal::MINOR_VERSION_HEADER, Release::NEWEST.minor().into());
+    api.lock().headers.insert(xebec_api::MINOR_VERSION_HEADER, Release::NEWEST.minor().into());
 
     let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(bare).unwrap()]);
     let runtime = Arc::new(HollowRuntime::default());

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
-use xebec_api::internal::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release};
-use xebec_client::{ObjectKey, internal::with_causes, jitter};
-use xebec_node_core::internal::declared_features;
+use xebec_api::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release};
+use xebec_client::{ObjectKey, error_text::with_causes, jitter};
+use xebec_node_core::declared_features;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
 use crate::machine;

@@ -16,12 +16,10 @@ use k8s_openapi::api::{
 use kube::Api;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
-use xebec_client::{ObjectKey, internal::server_message};
+use xebec_client::{ObjectKey, error_text::server_message};
 use xebec_node_core::{
-    internal::{
-        env::Objects,
-        files::{ProjectedToken, projected_tokens},
-    },
+    env::Objects,
+    files::{ProjectedToken, projected_tokens},
     pod,
 };
 

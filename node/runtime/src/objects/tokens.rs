@@ -6,7 +6,7 @@ use k8s_openapi::api::{
     core::v1::{Pod, ServiceAccount},
 };
 use kube::api::{Api, PostParams};
-use xebec_node_core::{internal::files::ProjectedToken, pod};
+use xebec_node_core::{files::ProjectedToken, pod};
 
 use super::{
     ObjectError,

@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::task::AbortOnDropHandle;
 use xebec_client::{Cache, connection_shares::ConnectionShares};
-use xebec_node_core::{internal::load_balancer, proxy::HealthCheck};
+use xebec_node_core::{load_balancer, proxy::HealthCheck};
 
 /// Connections of one port; further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 64;
@@ -39,7 +39,7 @@ struct State {
 }
 
 #[derive(Default)]
-pub(crate) struct HealthServers {
+pub struct HealthServers {
     /// The port of `/healthz` and `/livez`.
     own_port: Option<u16>,
     state: Arc<Mutex<State>>,

@@ -25,15 +25,12 @@ use xebec_node_core::{
     proxy::{Options, Ruleset, health_checks, truncated_services},
 };
 
-pub(crate) use self::health::HealthServers;
+pub use self::health::HealthServers;
 use self::{
     loopback::{LoopbackPorts, Targets},
     table::Table,
 };
 use crate::{conntrack, metrics, nftables};
-
-#[allow(deprecated)]
-pub use crate::deprecated::network::run_proxy as run;
 
 /// Changes that come this close together make one transaction.
 const SETTLE: Duration = Duration::from_millis(20);
@@ -73,16 +70,16 @@ pub enum Error {
 }
 
 /// The proxy of a node.
-pub(crate) struct Proxy {
-    pub(crate) ipv4: Options,
+pub struct Proxy {
+    pub ipv4: Options,
     /// Absent in a cluster without IPv6.
-    pub(crate) ipv6: Option<Options<Ipv6Addr>>,
-    pub(crate) node_port_ranges: Vec<IpNet>,
+    pub ipv6: Option<Options<Ipv6Addr>>,
+    pub node_port_ranges: Vec<IpNet>,
     /// Has this node, for its zone.
-    pub(crate) nodes: Cache<Node>,
-    pub(crate) health: HealthServers,
+    pub nodes: Cache<Node>,
+    pub health: HealthServers,
     /// `None` leaves the settings of connection tracking alone.
-    pub(crate) conntrack_max_per_core: Option<u64>,
+    pub conntrack_max_per_core: Option<u64>,
 }
 
 /// Removes the tables. Only on request: an agent that merely ends leaves them.
@@ -95,7 +92,7 @@ fn zone(node: &Node) -> Option<&str> {
 }
 
 impl Proxy {
-    pub(crate) async fn run(mut self, services: Cache<Service>, slices: Cache<EndpointSlice>) {
+    pub async fn run(mut self, services: Cache<Service>, slices: Cache<EndpointSlice>) {
         let changed = self.changes(&services, &slices);
         // Rules from half a cluster would cut off the other half.
         tokio::join!(services.synced(), slices.synced(), self.nodes.synced());

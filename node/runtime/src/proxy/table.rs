@@ -9,8 +9,8 @@ use ipnet::IpNet;
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use tokio::time::Instant;
 use xebec_node_core::{
-    internal::udp_flows::{FRONTEND_MAPS, Frontends},
     proxy::{Family, Options, Ruleset},
+    udp_flows::{FRONTEND_MAPS, Frontends},
 };
 
 use super::loopback::{NodePort, Targets};

@@ -10,8 +10,8 @@ use xebec_node_core::pod;
 
 use super::{Body, Context, cadvisor, exposition::Exposition, plain};
 use crate::{
-    internal::runtime::RuntimeError,
     kernel, machine,
+    runtime::RuntimeError,
     stats::{PodStats, Snapshot, cgroup::CgroupStats},
     watchdog,
 };

@@ -32,12 +32,12 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::{
     connection_shares::{ConnectionShares, Slot},
     delegation::Reviewer,
-    internal::{server_message, with_causes},
+    error_text::{server_message, with_causes},
 };
 use xebec_pki::{ServerTls, server_config};
 
 pub(crate) use self::{exposition::Counters, node_logs::LogAccess};
-use crate::{Error, bootstrap::Identities, config_file, internal::Flags, kubelet::Kubelet, watchdog};
+use crate::{Error, Flags, bootstrap::Identities, config_file, kubelet::Kubelet, watchdog};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;
@@ -285,7 +285,7 @@ fn health(stalled_loop: Option<&str>) -> Response<Body> {
     }
 }
 
-fn stats_response(result: Result<Response<Body>, crate::internal::runtime::RuntimeError>) -> Response<Body> {
+fn stats_response(result: Result<Response<Body>, crate::runtime::RuntimeError>) -> Response<Body> {
     result.unwrap_or_else(|error| {
         plain(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to get container stats: {error}"))
     })

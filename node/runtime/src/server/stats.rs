@@ -11,8 +11,12 @@ use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::Instant};
 use xebec_node_core::pod;
 
-use crate::internal::runtime::ContainerStats;
-use crate::{internal::runtime::RuntimeError, kubelet::Kubelet, machine, stats::Snapshot};
+use crate::{
+    kubelet::Kubelet,
+    machine,
+    runtime::{ContainerStats, RuntimeError},
+    stats::Snapshot,
+};
 
 /// Shortest time over which a CPU rate is measured.
 const WINDOW_MIN: Duration = Duration::from_millis(250);

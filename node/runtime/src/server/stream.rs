@@ -13,14 +13,14 @@ use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use xebec_node_core::{actual::State, pod};
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use super::{
     Body, full, plain, query_pairs,
     spdy::Channel,
     websocket::{self, TUNNEL_PROTOCOL, V5_PROTOCOL},
 };
-use crate::{internal::runtime::StreamRequest, kubelet::Kubelet};
+use crate::{kubelet::Kubelet, runtime::StreamRequest};
 
 /// The runtime's best protocol for commands.
 const RUNTIME_PROTOCOL: &str = "v4.channel.k8s.io";
@@ -55,8 +55,7 @@ pub(super) async fn serve(
 async fn open(kubelet: &Kubelet, kind: &str, target: &[String; 3], query: &str) -> Result<Opened, Refusal> {
     let [namespace, name, container] = target;
     let not_found = |what: String| Refusal(StatusCode::NOT_FOUND, what);
-    let failed =
-        |error: crate::internal::runtime::RuntimeError| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+    let failed = |error: crate::runtime::RuntimeError| Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
 
     let found = kubelet.pod(namespace, name).ok_or_else(|| not_found(format!("pod {name:?} not found")))?;
     let runtime = &kubelet.settings.runtime;
@@ -154,7 +153,7 @@ async fn pass_through(url: Uri, mut request: Request<Incoming>) -> Result<Respon
         let client = hyper::upgrade::on(&mut request);
         tokio::spawn(async move {
             let Ok(client) = client.await else { return };
-            let copied = xebec_client::internal::relay(TokioIo::new(client), backend).await;
+            let copied = xebec_client::relay::relay(TokioIo::new(client), backend).await;
             if let Err(error) = copied {
                 tracing::debug!(%error, "stream ended");
             }

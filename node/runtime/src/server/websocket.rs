@@ -77,7 +77,7 @@ pub(super) fn normal_closure() -> Message {
 /// has not read yet.
 pub(super) async fn linger(mut from_client: impl Stream<Item = tungstenite::Result<Message>> + Unpin) {
     let closed = async { while from_client.next().await.is_some_and(|message| message.is_ok()) {} };
-    tokio::time::timeout(xebec_client::internal::LINGER_MAX, closed).await.ok();
+    tokio::time::timeout(xebec_client::relay::LINGER_MAX, closed).await.ok();
 }
 
 /// Relays a v5 WebSocket over the runtime's SPDY streams until either side closes.

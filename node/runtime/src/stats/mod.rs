@@ -22,9 +22,9 @@ use self::{
     host::{DiskUsage, FileSystem, Interface},
 };
 use crate::{
-    internal::runtime::{ContainerStats, RuntimeError},
     kubelet::Kubelet,
     machine,
+    runtime::{ContainerStats, RuntimeError},
 };
 
 /// A running container's usage.

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use xebec_node_core::internal::files::Files;
+use xebec_node_core::files::Files;
 
 use super::ownership::set_dir_mode;
 
@@ -106,7 +106,7 @@ fn file_count(root: &Path) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use xebec_node_core::internal::files::File;
+    use xebec_node_core::files::File;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use nix::{
     errno::Errno,
     mount::{self, MsFlags},
 };
-use xebec_node_core::{huge_pages, internal::files, resources};
+use xebec_node_core::{files, huge_pages, resources};
 
 use super::{Mounted, VolumeError, VolumeRequest, atomic, host_path, mount_table, ownership};
 

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, sync::Arc};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
-    internal::env::{DownwardValues, Objects},
+    env::{DownwardValues, Objects},
     pod,
     validate::path_component,
 };

@@ -21,7 +21,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::internal::{
+use xebec_node_core::{
     env::{DownwardValues, Objects},
     files::{self, ProjectedToken},
 };

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use xebec_api::typed::csi::LOCAL_DRIVER;
 use xebec_client::{Cache, EventType, ObjectKey};
 use xebec_node_core::{
-    internal::env::{DownwardValues, Objects},
+    env::{DownwardValues, Objects},
     labels, pod,
 };
 

@@ -8,7 +8,7 @@ use std::{
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use xebec_node_core::{
-    internal::env::{DownwardValues, Objects},
+    env::{DownwardValues, Objects},
     pod,
     validate::path_component,
 };

@@ -7,11 +7,9 @@ use parking_lot::Mutex;
 use xebec_client::EventType;
 use xebec_node_core::{
     byte_budget::{BuildError, ByteBudget},
-    internal::{
-        certificate_files::{self, Certificates},
-        env::{DownwardValues, Objects},
-        files::{self, Files},
-    },
+    certificate_files::{self, Certificates},
+    env::{DownwardValues, Objects},
+    files::{self, Files},
     pod,
     validate::path_component,
 };

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use xebec_node::{
     cgroups::CgroupOptions,
     cri::CriRuntime,
-    internal::{Settings, runtime::Runtime},
-    kubelet::{CtrImporter, ImageImporter, Kubelet, PodUpdate},
+    kubelet::{CtrImporter, ImageImporter, Kubelet, PodUpdate, Settings},
     objects::NoObjects,
+    runtime::Runtime,
     volumes::HostVolumes,
 };
 use xebec_node_core::cgroup::{Driver, Limits};

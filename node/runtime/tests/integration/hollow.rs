@@ -7,12 +7,11 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use xebec_node::{
     hollow::HollowRuntime,
-    internal::{HostKind, Settings},
-    kubelet::{Kubelet, PodUpdate},
+    kubelet::{HostKind, Kubelet, PodUpdate, Settings},
     objects::NoObjects,
     volumes::{HollowVolumes, Mounts, Tokens, VolumeError, Volumes},
 };
-use xebec_node_core::internal::env::{DownwardValues, Objects};
+use xebec_node_core::env::{DownwardValues, Objects};
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
 

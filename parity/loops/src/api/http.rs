@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use xebec_api::{
     Status,
-    internal::resources_of,
+    resource::releases::resources_of,
     selector::{FieldSelector, LabelSelector},
 };
 use xebec_apiserver_core::{

@@ -11,9 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use tokio::time::Instant;
 use xebec_api::{
-    Status,
-    internal::Features,
-    meta,
+    Features, Status, meta,
     resource::{self, Resource},
 };
 use xebec_apiserver_core::admission::Snapshot;

@@ -3,20 +3,16 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use xebec_api::{
-    Status,
-    internal::{Accounting, Features},
-    meta,
-};
+use xebec_api::{Accounting, Features, Status, meta};
 use xebec_apiserver_core::{
     RequestContext, User,
     admission::{self, Operation, Plugins, Request, quota},
     eviction::{self, Permit},
-    internal::WriteRules,
     patch::{self, PatchType},
     registry::{
         ResourceDescriptor, StatusRule, check_update_preconditions,
         deletion::{self, Deletion},
+        write::WriteRules,
     },
     request::DeleteOptions,
     subresource,

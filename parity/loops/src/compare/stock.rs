@@ -15,7 +15,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::{net::TcpListener, process::Command};
-use xebec_api::internal::{Feature, Features, Release};
+use xebec_api::{Feature, Features, Release};
 
 use crate::{
     api::{Api, http as server},

@@ -15,14 +15,10 @@ use anyhow::{Result, bail};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use xebec_api::{
-    Status,
-    internal::{Features, Release},
-    meta,
-};
+use xebec_api::{Features, Release, Status, meta};
 use xebec_apiserver_core::{
-    internal::switched_rules,
     patch::PatchType,
+    rbac::bootstrap::switched_rules,
     request::{DeleteOptions, Propagation},
 };
 

@@ -18,7 +18,7 @@ mod workloads;
 
 use clap::ValueEnum;
 use serde_json::json;
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use builder::Builder;
 pub use step::{PodEvent, Step, Target};

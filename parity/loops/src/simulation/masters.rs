@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, FromArgMatches};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use xebec_controllers::{ControllerManager, internal::Flags};
+use xebec_controllers::{ControllerManager, Flags};
 use xebec_scheduler::Scheduler;
 use xebec_scheduler_core::Config;
 

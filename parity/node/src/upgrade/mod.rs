@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
-use xebec_cluster::{Cluster, ClusterSpec, internal::restart_agent};
+use xebec_cluster::{Cluster, ClusterSpec, restart_agent};
 
 use self::clients::Clients;
 use crate::{

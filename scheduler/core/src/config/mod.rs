@@ -45,7 +45,7 @@ fn invalid(field: &str, problem: impl ToString) -> ConfigError {
 }
 
 fn decode<T: DeserializeOwned>(value: &Value, field: &str) -> Result<T, ConfigError> {
-    xebec_yaml::internal::decode(value, field).map_err(|error| {
+    xebec_yaml::decode(value, field).map_err(|error| {
         let field = if error.path.is_empty() { KIND } else { &error.path };
         invalid(field, format!("invalid or unsupported: {}", error.problem))
     })
@@ -149,7 +149,7 @@ impl Config {
     /// Returns an error that names the first field that is invalid, unknown or not supported.
     pub fn from_value(value: &Value) -> Result<Self, ConfigError> {
         let mut value = value.clone();
-        xebec_yaml::internal::drop_null_fields(&mut value);
+        xebec_yaml::drop_null_fields(&mut value);
         drop_fixed_fields(&mut value)?;
 
         let mut file: File = decode(&value, "")?;

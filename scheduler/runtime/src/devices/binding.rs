@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use xebec_cached_pod::CachedPod;
-use xebec_client::internal::with_causes;
-use xebec_client::{ObjectKey, failure};
+use xebec_client::{ObjectKey, error_text::with_causes, failure};
 use xebec_scheduler_core::{
     ClaimStep,
     internal::{DeviceBinding, unreserve},

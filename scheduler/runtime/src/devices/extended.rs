@@ -20,8 +20,7 @@ use kube::{
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use xebec_cached_pod::CachedPod;
-use xebec_client::internal::with_causes;
-use xebec_client::{ObjectKey, failure};
+use xebec_client::{ObjectKey, error_text::with_causes, failure};
 use xebec_scheduler_core::{
     ClaimStep,
     internal::{ClaimPlan, ExtendedResources, OwnClaim},

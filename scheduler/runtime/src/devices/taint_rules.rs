@@ -10,9 +10,9 @@ use kube::{Api, Resource, api::ListParams, core::ClusterResourceScope};
 use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use xebec_client::internal::with_causes;
 use xebec_client::{
     cache::{Cache, Change},
+    error_text::with_causes,
     failure,
 };
 use xebec_scheduler_core::DeviceInventory;

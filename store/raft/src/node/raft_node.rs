@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use xebec_proto::{internal::Latencies, xebec::peer::v1::leader_client::LeaderClient};
+use xebec_proto::{Latencies, xebec::peer::v1::leader_client::LeaderClient};
 use xebec_store_disk::Keyspace;
 
 use crate::{

@@ -53,7 +53,6 @@ impl Feed {
     }
 
     /// Waits until a watcher may have events, and advances it over the revisions that it has none in. Cancel-safe.
-    #[doc(hidden)]
     pub async fn wait_for_events(&self, cursor: &mut WatchCursor) {
         self.parked.wait(cursor, &self.events).await;
     }

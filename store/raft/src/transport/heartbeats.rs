@@ -10,9 +10,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Code, Status, Streaming};
-use xebec_proto::{
-    internal::heartbeat::{Heartbeat, HeartbeatAck, heartbeats_client::HeartbeatsClient},
-    xebec::peer::v1::{Frame, raft_client::RaftClient},
+use xebec_proto::xebec::{
+    heartbeat::v1::{Heartbeat, HeartbeatAck, heartbeats_client::HeartbeatsClient},
+    peer::v1::{Frame, raft_client::RaftClient},
 };
 
 use super::{

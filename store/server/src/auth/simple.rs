@@ -16,7 +16,7 @@ use xebec_store_core::{
     auth::{AuthCommand, TokenHash},
 };
 use xebec_store_disk::View;
-use xebec_store_raft::{Member, internal::poll_tick};
+use xebec_store_raft::Member;
 
 use super::options::TOKEN_TTL_SECONDS_DEFAULT;
 use crate::context::Context;
@@ -130,7 +130,7 @@ pub(crate) async fn expire_tokens(member: Member) {
     let has_tokens = || member.keyspace().view().auth().token_count() > 0;
     loop {
         tokio::select! {
-            () = poll_tick(&member, if has_tokens() { EXPIRY_TICK } else { IDLE_TICK }) => {}
+            () = member.poll_tick(if has_tokens() { EXPIRY_TICK } else { IDLE_TICK }) => {}
             () = member.stopped().cancelled() => return,
         }
 

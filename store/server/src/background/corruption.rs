@@ -20,11 +20,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
 use xebec_store_disk::{DiskError, Scrub, View};
-use xebec_store_raft::{
-    COMPARISON_RECORD, MemberId, blocking,
-    internal::{poll_tick, since_a_member_returned},
-    periodic_yield,
-};
+use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, periodic_yield};
 
 use crate::context::Context;
 use comparison::{Choice, Comparison, Published, Reading, Verdict, compare_digests, compare_readings};
@@ -79,7 +75,7 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
     let mut checker = ConsistencyChecker::default();
 
     loop {
-        poll_tick(&context.member, POLL_INTERVAL).await;
+        context.member.poll_tick(POLL_INTERVAL).await;
 
         if context.health.is_corrupt() {
             // The marked view is no longer compared, and would only pin old data on disk.
@@ -145,7 +141,7 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     let view = context.member.keyspace().view();
     let revision = view.current_revision().0;
     let last: Option<Choice> = read(&view, COMPARISON_RECORD);
-    let since_return = since_a_member_returned(&context.member);
+    let since_return = context.member.since_a_member_returned();
     let is_news = last.as_ref().is_none_or(|last| is_worth_a_round(revision - last.revision, since_return));
     if !context.member.leads() || (!is_news && passed_over < CHOICES_PASSED_OVER_MAX) {
         return passed_over.saturating_add(1);
@@ -286,7 +282,7 @@ fn is_raised(context: &Context, own: Alarm) -> bool {
 async fn was_corrupt_before_start(context: &Context, own: Alarm) -> bool {
     // The latest committed entries, which may raise or disarm the alarm, may not be applied yet.
     while context.member.linearizable().await.is_err() {
-        poll_tick(&context.member, POLL_INTERVAL).await;
+        context.member.poll_tick(POLL_INTERVAL).await;
     }
     let was_corrupt_before_start = is_raised(context, own);
     context.health.suspect.store(was_corrupt_before_start, Ordering::Relaxed);

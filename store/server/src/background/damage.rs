@@ -10,7 +10,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use xebec_store_raft::{blocking, internal::poll_tick};
+use xebec_store_raft::blocking;
 
 use super::corruption;
 use crate::context::Context;
@@ -35,7 +35,7 @@ async fn watch(context: &Context) {
     let mut told = None::<Arc<str>>;
     let mut last_offer = None::<Instant>;
     loop {
-        poll_tick(&context.member, POLL_INTERVAL).await;
+        context.member.poll_tick(POLL_INTERVAL).await;
         let damage = context.member.keyspace().damage();
         if damage != told {
             tell(damage.as_deref());

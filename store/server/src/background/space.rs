@@ -7,7 +7,7 @@ use std::{io, path::PathBuf, sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
-use xebec_store_raft::{DiskSpace, Reserve, blocking, internal::poll_tick, low_disk_space_command};
+use xebec_store_raft::{DiskSpace, Reserve, blocking, low_disk_space_command};
 
 use super::nospace::NoSpaceMonitor;
 use crate::context::Context;
@@ -182,7 +182,7 @@ impl Space {
         loop {
             self.look().await;
             nospace_monitor.look(&self.context).await;
-            poll_tick(&self.context.member, self.poll_interval()).await;
+            self.context.member.poll_tick(self.poll_interval()).await;
         }
     }
 

@@ -4,7 +4,7 @@ use std::{error::Error as _, fs, path::Path};
 
 use clap::error::{ContextKind, ErrorKind};
 use serde_json::Value;
-use xebec_yaml::internal::Configuration;
+use xebec_yaml::Configuration;
 
 use super::{CLIENT_URL_DEFAULT, Flags, etcd_compat::current_name};
 

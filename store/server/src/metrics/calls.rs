@@ -73,15 +73,15 @@ pub(crate) struct Calls {
     versions: ClientVersions,
 }
 
-/// Protobuf packages that the client port does not serve.
-const OTHER_PACKAGES: [&str; 2] = ["xebec.peer", "runtime.v1"];
+/// Protobuf packages that the client port serves.
+const SERVED_PACKAGES: [&str; 5] = ["etcdserverpb", "v3lockpb", "v3electionpb", "grpc.health", "xebec.batch"];
 
 impl Calls {
     pub fn new() -> Self {
         let pool = DescriptorPool::decode(xebec_proto::FILE_DESCRIPTOR_SET).unwrap_or_default();
         let methods = pool.services().filter(|service| {
             let name = service.full_name();
-            !OTHER_PACKAGES.iter().any(|package| name.starts_with(package))
+            SERVED_PACKAGES.iter().any(|package| name.starts_with(package))
         });
 
         let methods = methods.flat_map(|service| service.methods().collect::<Vec<_>>()).map(|method| {

@@ -63,7 +63,7 @@ fn raft(context: &Context, out: &mut Exposition) {
     out.gauge(
         "xebec_store_election_timeout_seconds",
         "The election timeout in effect; above --election-timeout while links or CPUs are slow.",
-        xebec_store_raft::internal::election_timeout(&context.member).as_secs_f64(),
+        context.member.election_timeout().as_secs_f64(),
     );
     let changes = metrics.leader_changes.get();
     out.counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.", changes);

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, future::join, stream};
 use http::Method;
 use serde_json::{Value, json};
-use xebec_api::{internal::Release, meta};
+use xebec_api::{Release, meta};
 
 use super::{
     built_in,

@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
-use xebec_api::internal::Release;
-use xebec_api::{GroupKind, Status, meta};
+use xebec_api::{GroupKind, Release, Status, meta};
 
 use super::{Attributes, Operation, Snapshot};
 use crate::config_file::ConfigError;
@@ -66,9 +65,8 @@ impl PodSecurity {
     ///
     /// # Errors
     /// Names the field that is unknown or invalid.
-    #[doc(hidden)]
     pub fn from_document(configuration: &Value) -> Result<Self, ConfigError> {
-        let configuration: Configuration = xebec_yaml::internal::decode(configuration, "")?;
+        let configuration: Configuration = xebec_yaml::decode(configuration, "")?;
         let version = configuration.api_version.strip_prefix("pod-security.admission.config.k8s.io/");
         if configuration.kind != "PodSecurityConfiguration" || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
             return Err(ConfigError::new(

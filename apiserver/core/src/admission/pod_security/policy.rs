@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
-use xebec_api::internal::Release;
-use xebec_api::meta;
+use xebec_api::{Release, meta};
 
 const LABEL_PREFIX: &str = "pod-security.kubernetes.io/";
 

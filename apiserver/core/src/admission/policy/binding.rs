@@ -113,7 +113,6 @@ impl Binding {
     ///
     /// # Errors
     /// The reference does not fit the scope of the param kind or of the request.
-    #[doc(hidden)]
     pub fn locate_params<'a>(
         &'a self,
         is_namespaced: bool,
@@ -141,7 +140,6 @@ impl Binding {
     ///
     /// # Errors
     /// There are none, and the action is `Deny`.
-    #[doc(hidden)]
     pub fn check_param_count(&self, count: usize) -> Result<(), ParamError> {
         let denies = self.param_ref.as_ref().is_some_and(|reference| reference["parameterNotFoundAction"] == "Deny");
         if count == 0 && denies {

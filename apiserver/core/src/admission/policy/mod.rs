@@ -4,7 +4,7 @@
 //! it once for each param. An evaluation that needs the authorizer returns the check as its error ([`Evaluated`]); the
 //! server adds the decision and evaluates again.
 
-pub(crate) mod binding;
+pub mod binding;
 mod compile;
 mod conditions;
 mod environment;

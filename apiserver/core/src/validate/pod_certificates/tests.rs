@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::json;
 use xebec_api::field::Error;
-use xebec_api::internal::{Features, Release};
+use xebec_api::{Features, Release};
 
 use super::*;
 use crate::validate::{object_with, operation, status_update_with};

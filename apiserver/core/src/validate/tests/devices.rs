@@ -1,7 +1,7 @@
 //! The verdicts on the features of dynamic resource allocation that later releases turn on.
 
 use serde_json::{Value, json};
-use xebec_api::internal::Release;
+use xebec_api::Release;
 
 use super::{VALID, create_in, fields, in_container, object, pod, update_in};
 

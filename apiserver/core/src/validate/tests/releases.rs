@@ -1,12 +1,13 @@
 //! The verdicts that depend on the cluster's release.
 
 use serde_json::{Value, json};
-use xebec_api::internal::{Features, GateSettings, Release};
-use xebec_api::meta;
+use xebec_api::{Features, GateSettings, Release, meta};
 
 use super::{VALID, create_in, descriptor, fields, object, patched, pod, release, stateful_set, update_in};
+use crate::cluster_version::rehearse_object;
 use crate::context::{User, test_context};
-use crate::internal::{WriteRules, later_fields, rehearse_object};
+use crate::registry::write::WriteRules;
+use crate::validate::gated::later_fields;
 
 const OLDEST: Release = Release::OLDEST;
 const NEWEST: Release = Release::NEWEST;

@@ -8,17 +8,17 @@ use std::{
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::json;
 use xebec_node_core::{
-    internal::{env::expand_command, pod_level},
-    labels, pod,
+    env::expand_command,
+    labels, pod, pod_level,
     runtime_features::{HandlerFeatures, RuntimeFeatures},
     validate::path_component,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use super::{ConfigError, limits, mounts, pod_labels, security};
 use crate::{
-    internal::runtime::ImageInfo,
     kubelet::{Kubelet, pod_volumes::ReadyVolumes},
+    runtime::ImageInfo,
 };
 
 /// Everything a container's configuration is made from.

@@ -7,9 +7,9 @@ use xebec_node_core::{
     resources::{Amounts, Cgroup},
     swap,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
-use crate::{internal::Settings, kubelet::Kubelet};
+use crate::kubelet::{Kubelet, Settings};
 
 /// What a container may use.
 pub(in crate::kubelet) fn limits(kubelet: &Kubelet, pod: &Pod, spec: &Container) -> cri::LinuxContainerResources {

@@ -3,12 +3,8 @@
 use std::{collections::BTreeMap, fs, io, os::unix::fs::PermissionsExt as _, path::Path};
 
 use k8s_openapi::api::core::v1::{VolumeDevice, VolumeMount};
-use xebec_node_core::{
-    byte_budget::ByteBudget,
-    internal::{env, resolv},
-    pod,
-};
-use xebec_proto::internal::cri;
+use xebec_node_core::{byte_budget::ByteBudget, env, pod, resolv};
+use xebec_proto::cri;
 
 use super::{ConfigError, ContainerInputs, container::message_path};
 use crate::volumes::sub_path;

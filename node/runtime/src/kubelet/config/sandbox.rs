@@ -2,13 +2,12 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
-    internal::{
-        resolv::{self, Resolv},
-        security::sysctl_name,
-    },
-    pod, resources,
+    pod,
+    resolv::{self, Resolv},
+    resources,
+    security::sysctl_name,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use super::{ConfigError, limits, pod_labels, security};
 use crate::{

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Capabilities, Container, Pod, SELinuxOptions, SeccompProfile};
 use xebec_node_core::{
-    internal::security::{self, HostSecurity},
     pod,
+    security::{self, HostSecurity},
 };
-use xebec_proto::internal::cri::{self, security_profile::ProfileType};
+use xebec_proto::cri::{self, security_profile::ProfileType};
 
 use super::{ConfigError, ContainerInputs};
 use crate::{
-    internal::{Settings, runtime::ImageInfo},
-    kubelet::{Kubelet, pod_volumes::ReadyVolumes},
+    kubelet::{Kubelet, Settings, pod_volumes::ReadyVolumes},
+    runtime::ImageInfo,
 };
 
 /// Paths that unprivileged containers do not see, or only read (`pkg/securitycontext/util.go`).

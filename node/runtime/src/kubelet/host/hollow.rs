@@ -4,12 +4,11 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Pod};
-use xebec_node_core::{actual::Actual, internal::status::Details, pod};
-use xebec_proto::internal::cri::ContainerConfig;
+use xebec_node_core::{actual::Actual, pod, status::Details};
+use xebec_proto::cri::ContainerConfig;
 
 use super::PodHost;
 use crate::{
-    internal::runtime::ImageInfo,
     kubelet::{
         Kubelet,
         config::{self, ContainerInputs},
@@ -20,6 +19,7 @@ use crate::{
         start::{NotStarted, RUN_ERROR},
         worker::{Step, Worker},
     },
+    runtime::ImageInfo,
 };
 
 pub(super) struct HollowHost;

@@ -5,17 +5,12 @@ use std::{fs, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Pod};
 use xebec_client::EventType;
-use xebec_node_core::{
-    actual::Actual,
-    internal::{plan::Intent, status::Details},
-    lost_containers, pod,
-};
-use xebec_proto::internal::cri::{CdiDevice, ContainerConfig};
+use xebec_node_core::{actual::Actual, lost_containers, plan::Intent, pod, status::Details};
+use xebec_proto::cri::{CdiDevice, ContainerConfig};
 
 use super::PodHost;
 use crate::{
     cdi,
-    internal::runtime::ImageInfo,
     kubelet::{
         Kubelet,
         config::{self, ContainerInputs},
@@ -26,6 +21,7 @@ use crate::{
         start::NotStarted,
         worker::{Step, Worker},
     },
+    runtime::ImageInfo,
 };
 
 pub(super) struct LinuxHost;

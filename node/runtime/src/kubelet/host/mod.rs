@@ -10,8 +10,8 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Pod};
-use xebec_node_core::{actual::Actual, internal::status::Details};
-use xebec_proto::internal::cri::ContainerConfig;
+use xebec_node_core::{actual::Actual, status::Details};
+use xebec_proto::cri::ContainerConfig;
 
 use super::{
     Kubelet,
@@ -23,7 +23,7 @@ use super::{
     start::NotStarted,
     worker::{Step, Worker},
 };
-use crate::internal::{HostKind, runtime::ImageInfo};
+use crate::{kubelet::HostKind, runtime::ImageInfo};
 
 pub(super) fn of(kind: HostKind) -> &'static dyn PodHost {
     match kind {

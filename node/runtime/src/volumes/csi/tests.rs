@@ -69,6 +69,13 @@ impl Node for Driver {
         self.record("publish")
     }
 
+    async fn node_get_volume_stats(
+        &self,
+        _: Request<rpc::NodeGetVolumeStatsRequest>,
+    ) -> Result<Response<rpc::NodeGetVolumeStatsResponse>> {
+        Err(tonic::Status::unimplemented("the driver lacks GET_VOLUME_STATS"))
+    }
+
     async fn node_get_capabilities(&self, _: Request<Empty>) -> Result<Response<rpc::NodeGetCapabilitiesResponse>> {
         let capabilities = [STAGE_UNSTAGE, EXPAND_VOLUME].map(|r#type| Capability { rpc: Some(Rpc { r#type }) }).into();
         Ok(rpc::NodeGetCapabilitiesResponse { capabilities }.into())

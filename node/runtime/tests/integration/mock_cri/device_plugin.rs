@@ -10,8 +10,8 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Result, Status, transport};
 use xebec_h2_authority::frames::{self, DATA, END_HEADERS, HEADERS, frame};
-use xebec_node::{DevicePlugins, internal::Settings};
-use xebec_proto::v1beta1::{
+use xebec_node::{DevicePlugins, kubelet::Settings};
+use xebec_proto::device_plugin::{
     self as api, Empty,
     device_plugin_server::{DevicePlugin, DevicePluginServer},
     registration_client::RegistrationClient,
@@ -32,7 +32,8 @@ impl DevicePlugin for TwoDevices {
     }
 
     async fn list_and_watch(&self, _: Request<Empty>) -> Result<Response<Self::ListAndWatchStream>> {
-        let devices = ["a", "b"].map(|id| api::Device { id: id.into(), health: "Healthy".into() }).into();
+        let devices =
+            ["a", "b"].map(|id| api::Device { id: id.into(), health: "Healthy".into(), topology: None }).into();
         Ok(Response::new(stream::iter([Ok(api::ListAndWatchResponse { devices })]).chain(stream::pending()).boxed()))
     }
 

@@ -1,7 +1,7 @@
 //! The features that a runtime may lack.
 
 use serde_json::{Value, json};
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use crate::mock_cri::{Machine, pod};
 

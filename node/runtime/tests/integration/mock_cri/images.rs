@@ -7,8 +7,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use xebec_node::{
     credentials::NodeCredentials,
-    internal::{ImageCollector, Settings},
-    kubelet::Clock,
+    kubelet::{Clock, ImageCollector, Settings},
 };
 use xebec_node_core::eviction::{Policy, Signal, Threshold};
 
@@ -102,7 +101,7 @@ async fn disk_pressure_frees_what_ended_pods_have_and_spares_the_images_of_pods_
 
     let policy = Policy { hard: [(Signal::NodeFsBytes, Threshold::Bytes(1e18))].into(), ..Policy::default() };
     tokio::spawn(xebec_node::kubelet::evict_under_pressure(agent.kubelet.clone(), policy));
-    let removed = || machine.state.lock().sent::<xebec_proto::internal::cri::RemoveImageRequest>("RemoveImage");
+    let removed = || machine.state.lock().sent::<xebec_proto::cri::RemoveImageRequest>("RemoveImage");
     super::wait("an image is removed", || !removed().is_empty()).await;
     assert_eq!(removed().remove(0).image.unwrap().image, "id-job:1");
 }
@@ -131,6 +130,6 @@ async fn only_an_image_that_stays_unused_for_the_maximum_age_is_removed() {
     *clock.0.lock() = Duration::from_hours(2);
     collector.collect(&agent.kubelet).await.unwrap();
 
-    let removed = machine.state.lock().sent::<xebec_proto::internal::cri::RemoveImageRequest>("RemoveImage");
+    let removed = machine.state.lock().sent::<xebec_proto::cri::RemoveImageRequest>("RemoveImage");
     assert_eq!(removed.into_iter().map(|request| request.image.unwrap().image).collect::<Vec<_>>(), ["id-old:1"]);
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use xebec_node::kubelet::PodUpdate;
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use crate::mock_cri::{Machine, pod, wait};
 

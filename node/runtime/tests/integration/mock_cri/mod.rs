@@ -22,13 +22,12 @@ use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_node::{
     cri::CriRuntime,
-    internal::Settings,
-    kubelet::{AllocationStore, Kubelet, PodUpdate},
+    kubelet::{AllocationStore, Kubelet, PodUpdate, Settings},
     objects::{ObjectError, ObjectSource},
     volumes::{HostVolumes, PodDirVolumes, Tokens},
 };
-use xebec_node_core::internal::env::Objects;
-use xebec_proto::internal::cri;
+use xebec_node_core::env::Objects;
+use xebec_proto::cri;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 

@@ -3,13 +3,10 @@
 use std::{fs, time::Duration};
 
 use serde_json::json;
-use xebec_node::{
-    internal::Settings,
-    kubelet::{PodUpdate, evict_under_pressure},
-};
+use xebec_node::kubelet::{PodUpdate, Settings, evict_under_pressure};
 use xebec_node_core::{
     eviction::{Policy, Signal, Threshold},
-    internal::shutdown::Schedule,
+    shutdown::Schedule,
 };
 
 use crate::mock_cri::{Machine, pod, wait};

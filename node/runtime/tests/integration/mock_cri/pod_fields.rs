@@ -12,30 +12,29 @@ use k8s_openapi::api::{
 use parking_lot::Mutex;
 use serde_json::{Value, from_value, json};
 use xebec_api::{
-    internal::{Release, field_since},
-    schema::{Field, Type, built_in_schema},
+    Release,
+    schema::{Field, Type, built_in_schema, releases::field_since},
 };
 use xebec_node::{
     cri::CriRuntime,
-    internal::{Settings, runtime::Runtime as _},
+    kubelet::Settings,
+    runtime::Runtime as _,
     volumes::{Tokens, Volumes as _},
 };
 use xebec_node_core::{
     admit,
     byte_budget::ByteBudget,
-    internal::{
-        certificate_files::{self, Certificates},
-        env, files, pem,
-        plan::{self, Desired, Intent, WorkerState},
-        pod_certificate::{self, Credentials, Requester},
-        resize, resolv,
-        security::{self, HostSecurity, Rejection},
-    },
-    labels, pod as spec, probe,
+    certificate_files::{self, Certificates},
+    env, files, labels, pem,
+    plan::{self, Desired, Intent, WorkerState},
+    pod as spec,
+    pod_certificate::{self, Credentials, Requester},
+    probe, resize, resolv,
     runtime_features::{HandlerFeatures, RuntimeFeatures},
+    security::{self, HostSecurity, Rejection},
     storage_limits,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use crate::mock_cri::{Agent, Machine, pod, wait};
 

@@ -8,33 +8,28 @@ use serde_json::{Value, json};
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Result, Status, transport};
-use xebec_node::{DevicePlugins, cgroups::CgroupOptions, internal::Settings};
+use xebec_node::{DevicePlugins, cgroups::CgroupOptions, kubelet::Settings};
 use xebec_node_core::{
-    cgroup::{Driver, Limits},
+    cgroup::{CpuPeriod, Driver, Limits, Policy},
     cpu_policy::StaticPolicy,
     cpu_set::CpuSet,
-    internal::{
-        cgroup::{CpuPeriod, Policy},
-        memory_qos::MemoryQos,
-        resource_managers::{
-            CpuOptions, MemoryPolicy, NumaNode, ReservedMemory, Scope, Topology, TopologyManager, TopologyOptions,
-            TopologyPolicy,
-        },
+    memory_qos::MemoryQos,
+    resource_managers::{
+        CpuOptions, MemoryPolicy, NumaNode, ReservedMemory, Scope, Topology, TopologyManager, TopologyOptions,
+        TopologyPolicy,
     },
     resources::Amounts,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use crate::{
     mock_cri::{Machine, pod, wait},
-    proto::{
-        v1::{GetPodResourcesRequest, pod_resources_lister_client::PodResourcesListerClient},
-        v1beta1::{
-            self as api, Empty,
-            device_plugin_server::{DevicePlugin, DevicePluginServer},
-            registration_client::RegistrationClient,
-        },
-    },
+    proto::v1::{GetPodResourcesRequest, pod_resources_lister_client::PodResourcesListerClient},
+};
+use xebec_proto::device_plugin::{
+    self as api, Empty,
+    device_plugin_server::{DevicePlugin, DevicePluginServer},
+    registration_client::RegistrationClient,
 };
 
 const NIC: &str = "example.com/nic";

@@ -4,14 +4,14 @@ use std::fs;
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
-use xebec_node::{cgroups::CgroupOptions, internal::Settings};
+use xebec_node::{cgroups::CgroupOptions, kubelet::Settings};
 use xebec_node_core::{
-    cgroup::Limits,
+    cgroup::{Limits, Policy},
     cpu_policy::StaticPolicy,
     huge_pages::PageSize,
-    internal::{cgroup::Policy, memory_qos::MemoryQos},
+    memory_qos::MemoryQos,
 };
-use xebec_proto::internal::cri;
+use xebec_proto::cri;
 
 use crate::{
     mock_cri::{Machine, pod, wait},

@@ -3,12 +3,9 @@
 use std::fs;
 
 use serde_json::json;
-use xebec_node::{
-    cgroups::CgroupOptions,
-    internal::{Settings, runtime::Runtime},
-};
+use xebec_node::{cgroups::CgroupOptions, kubelet::Settings, runtime::Runtime};
 use xebec_node_core::cgroup::{Driver, Limits};
-use xebec_proto::internal::cri::CgroupDriver;
+use xebec_proto::cri::CgroupDriver;
 
 use crate::mock_cri::{Machine, pod};
 

@@ -8,7 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
-use xebec_proto::internal::cri::{self, ContainerState};
+use xebec_proto::cri::{self, ContainerState};
 
 /// What the runtime holds, what it was asked, and how it behaves.
 #[derive(Default)]

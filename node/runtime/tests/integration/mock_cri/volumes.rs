@@ -18,7 +18,7 @@ use xebec_node::{
     objects::{NoObjects, ObjectError, ObjectSource},
     volumes::Tokens,
 };
-use xebec_node_core::internal::env::Objects;
+use xebec_node_core::env::Objects;
 
 use crate::mock_cri::{Machine, pod, wait};
 
