@@ -13,7 +13,7 @@ use crate::http::{BodyBudget, Metrics};
 use crate::leadership::AbandonedCandidates;
 use crate::metrics_api::Summaries;
 use crate::nonresource::LastDocument;
-use crate::objects::Objects;
+use crate::objects::{Objects, WebhookConverter};
 use crate::store_health::StoreHealth;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
@@ -101,7 +101,7 @@ pub struct App {
     /// The clients of deprecated API versions.
     pub deprecated_use: DeprecatedUse,
     /// Owned here; `objects` calls it.
-    _converter: Arc<Converter>,
+    _converter: Arc<dyn WebhookConverter>,
     bootstrapped: watch::Sender<bool>,
     node_ports: Arc<Mutex<()>>,
     quotas: [Arc<Mutex<()>>; QUOTA_LOCKS],
@@ -111,7 +111,7 @@ impl App {
     /// An API server that is not bootstrapped yet.
     pub fn new(parts: AppParts) -> Self {
         let AppParts { objects, authenticator, authorizer, auditor, egress, settings, fairness, stop, .. } = parts;
-        let converter = Arc::new(Converter::new(egress.clone()));
+        let converter: Arc<dyn WebhookConverter> = Arc::new(Converter::new(egress.clone()));
         objects.set_converter(&converter);
 
         Self {

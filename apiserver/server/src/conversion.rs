@@ -5,7 +5,9 @@
 
 use crate::cache::{ConversionSender, Entry};
 use crate::egress::{ClientConfigError, Egress, WebhookClient};
+use crate::objects::WebhookConverter;
 use crate::registry::ServedResource;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::sync::{Arc, Weak};
@@ -23,6 +25,25 @@ pub struct Converter {
     egress: Egress,
     /// A connection pool for each webhook that is still configured.
     clients: Mutex<Vec<(Weak<ConversionWebhook>, WebhookClient)>>,
+}
+
+impl WebhookConverter for Converter {
+    fn object<'a>(
+        &'a self,
+        webhook: &'a Arc<ConversionWebhook>,
+        object: Value,
+        desired: &'a GroupVersionKind,
+    ) -> BoxFuture<'a, Result<Value, Status>> {
+        Box::pin(self.convert_object(webhook, object, desired))
+    }
+
+    fn entries<'a>(
+        self: Arc<Self>,
+        served: &'a Arc<ServedResource>,
+        entries: &'a mut [Arc<Entry>],
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(self.convert_entries(served, entries))
+    }
 }
 
 impl Converter {
@@ -43,11 +64,7 @@ impl Converter {
         Ok(client)
     }
 
-    /// Converts one object to `desired`.
-    ///
-    /// # Errors
-    /// 500 with upstream's message if the webhook fails.
-    pub async fn object(
+    async fn convert_object(
         &self,
         webhook: &Arc<ConversionWebhook>,
         object: Value,
@@ -61,11 +78,7 @@ impl Converter {
         Ok(converted.into_iter().next().expect("a response has as many objects as the request"))
     }
 
-    /// Replaces cached objects by their conversions to the version of `served`.
-    ///
-    /// # Errors
-    /// As [`Self::object`].
-    pub async fn entries(
+    async fn convert_entries(
         self: Arc<Self>,
         served: &Arc<ServedResource>,
         entries: &mut [Arc<Entry>],

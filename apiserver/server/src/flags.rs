@@ -101,7 +101,7 @@ pub struct Flags {
     /// API aggregation.
     #[command(flatten)]
     #[serde(flatten)]
-    pub aggregation: crate::AggregationFlags,
+    pub aggregation: crate::aggregation::AggregationFlags,
     /// Added to --max-mutating-requests-inflight, the requests executed at once; priority levels share them.
     #[arg(long, default_value_t = 400)]
     pub max_requests_inflight: usize,

@@ -2,7 +2,7 @@
 
 use crate::api_resource::ApiResource;
 use crate::cache::{Cache, Entry};
-use crate::http::to_json;
+use crate::json::to_json;
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt as _};
 use serde_json::Value;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_api::resource::releases::{Lifecycle, all_resources};
 use xebec_api::resource::{REGISTRY, Resource, Storage};
-use xebec_api::{Features, GateSettings, GroupVersionKind, Release, Status, codec, meta, schema};
+use xebec_api::{Features, GateSettings, GroupResource, GroupVersionKind, Release, Status, codec, meta, schema};
 use xebec_apiserver_core::conversion::Conversion;
 use xebec_apiserver_core::custom::{ConversionWebhook, Kind};
 use xebec_apiserver_core::fields;
@@ -371,6 +371,12 @@ impl Registry {
     pub fn all(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
         let release = self.features().release;
         self.all.iter().filter(move |served| served.lifecycle.since <= release)
+    }
+
+    /// Those of [`Self::all`] that are stored, each with the path of its keys.
+    pub fn storage_paths(&self) -> impl Iterator<Item = (&GroupResource, &str)> {
+        let stored = self.all().filter(|served| served.is_stored());
+        stored.map(|served| (&served.descriptor.resource, served.storage_path.as_str()))
     }
 
     /// The resource of a URL.

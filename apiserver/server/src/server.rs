@@ -3,11 +3,11 @@
 use crate::aggregation::{Aggregator, follow_api_services};
 use crate::app::{App, AppParts, Settings};
 use crate::audit::Auditor;
-use crate::authn::Authenticator;
+use crate::authn::{Authenticator, AuthenticatorConfig, ClientCas, TokenKeysConfig};
 use crate::authz::Authorizer;
 use crate::cache::Caches;
 use crate::egress::Egress;
-use crate::encryption::Encryption;
+use crate::encryption::{Encryption, KeyLayout};
 use crate::filters::{Fairness, read_tracing_config};
 use crate::flags::Flags;
 use crate::http::serve;
@@ -58,7 +58,7 @@ impl Flags {
         stopped.cancel();
 
         let app = build(self, self.secure_port, &stopped, &stopped)?;
-        self.serving.tls(self, &app.authenticator).map(drop)
+        serving_tls(self, &app.authenticator.client_cas).map(drop)
     }
 }
 
@@ -80,7 +80,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     let _stop_on_drop = stop.clone().drop_guard();
     let background = CancellationToken::new();
     let app = Arc::new(build(&flags, local.port(), &stop, &background)?);
-    let tls = flags.serving.tls(&flags, &app.authenticator)?;
+    let tls = serving_tls(&flags, &app.authenticator.client_cas)?;
 
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(drain(Arc::clone(&app), signal, flags.shutdown_delay_duration));
@@ -150,14 +150,15 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     let registry = Registry::built_in()
         .without(&crate::runtime_config::disabled(&flags.runtime_config))
         .with_flags(flags.version.gates(), flags.version.emulated_version);
-    let store = store.with_encryption(Encryption::new(&flags.encryption, &flags.etcd_prefix, &registry)?);
+    let layout = KeyLayout::new(&flags.etcd_prefix, registry.storage_paths());
+    let store = store.with_encryption(Encryption::new(&flags.encryption, layout)?);
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
     let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
 
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
     let address = SocketAddr::new(advertise_address, port);
-    let authenticator = Authenticator::new(flags, address, Arc::clone(&objects), &egress)?;
+    let authenticator = Authenticator::new(&authenticator_config(flags), address, Arc::clone(&objects), &egress)?;
 
     let pod_security =
         flags.admission_control_config_file.as_deref().map(crate::admission::read_pod_security).transpose();
@@ -178,7 +179,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         version: flags.version.clone(),
         zpages: crate::nonresource::Zpages::new(flags),
         control_plane: crate::nonresource::ControlPlane::new(&Flags {
-            tls_cert_file: flags.serving.cert_file(flags)?,
+            tls_cert_file: flags.serving.cert_file(&flags.tls_cert_file)?,
             ..flags.clone()
         }),
     };
@@ -201,6 +202,26 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         stop: streams.clone(),
         aggregator: Aggregator::new(&flags.aggregation)?,
     }))
+}
+
+fn authenticator_config(flags: &Flags) -> AuthenticatorConfig<'_> {
+    AuthenticatorConfig {
+        flags: &flags.authentication,
+        client_ca_file: &flags.client_ca_file,
+        issuers: &flags.service_account_issuer,
+        audiences: &flags.api_audiences,
+        allows_anonymous: flags.anonymous_auth,
+        token_keys: TokenKeysConfig {
+            signing_file: flags.service_account_signing_key_file.as_deref(),
+            verifying_files: &flags.service_account_key_file,
+            signing_endpoint: flags.service_account_signing_endpoint.as_deref(),
+            seconds_max: flags.service_account_max_token_expiration_seconds,
+        },
+    }
+}
+
+fn serving_tls(flags: &Flags, client_cas: &ClientCas) -> Result<Arc<rustls::ServerConfig>, Error> {
+    flags.serving.tls(&flags.tls_cert_file, &flags.tls_private_key_file, client_cas)
 }
 
 fn kubelet_tls(flags: &Flags) -> Result<Arc<rustls::ClientConfig>, Error> {

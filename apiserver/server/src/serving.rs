@@ -1,8 +1,8 @@
 //! The listener's TLS: certificates by server name, versions and cipher suites.
 
-use crate::authn::Authenticator;
+use crate::Error;
+use crate::authn::ClientCas;
 use crate::config_file::file_error;
-use crate::{Error, flags::Flags};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -29,12 +29,12 @@ pub struct ServingFlags {
 }
 
 impl ServingFlags {
-    pub(crate) fn tls(&self, flags: &Flags, authenticator: &Authenticator) -> Result<Arc<ServerConfig>, Error> {
+    pub(crate) fn tls(&self, cert: &Path, key: &Path, client_cas: &ClientCas) -> Result<Arc<ServerConfig>, Error> {
         let policy = match self.tls_min_version.as_deref() {
             Some("VersionTLS13") => TlsPolicy { min: Some(TlsVersion::Tls13), ..TlsPolicy::default() },
             _ => TlsPolicy { cipher_suites: self.tls_cipher_suites.clone(), ..TlsPolicy::default() },
         };
-        let load = |cert: &Path, key: &Path| authenticator.client_cas.server_config(cert, key, &policy);
+        let load = |cert: &Path, key: &Path| client_cas.server_config(cert, key, &policy);
 
         let mut named = Vec::new();
         for value in &self.tls_sni_cert_key {
@@ -52,15 +52,15 @@ impl ServingFlags {
         // Listed names take precedence over those in certificates.
         named.sort_by_key(|certificate| certificate.names.is_empty());
 
-        let cert = self.cert_file(flags)?;
-        let key = self.in_cert_dir("tls-private-key-file", &flags.tls_private_key_file)?;
+        let cert = self.cert_file(cert)?;
+        let key = self.in_cert_dir("tls-private-key-file", key)?;
         let mut config = Arc::unwrap_or_clone(load(&cert, &key)?);
         config.cert_resolver = Arc::new(BySni { named, default: config.cert_resolver });
         Ok(Arc::new(config))
     }
 
-    pub(crate) fn cert_file(&self, flags: &Flags) -> Result<PathBuf, Error> {
-        self.in_cert_dir("tls-cert-file", &flags.tls_cert_file)
+    pub(crate) fn cert_file(&self, path: &Path) -> Result<PathBuf, Error> {
+        self.in_cert_dir("tls-cert-file", path)
     }
 
     /// Resolves a flag's default value.

@@ -15,14 +15,11 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
 use xebec_api::Status;
 
 const KEY: &str = "/xebec.io/admission-revision";
 /// Time a request waits for a cache to fill or catch up.
 const CACHE_WAIT: Duration = Duration::from_secs(15);
-/// Time without an announcement after which writes assume that none comes. A wrong assumption wastes a Raft entry.
-const QUIET_MIN: Duration = Duration::from_secs(1);
 
 /// Whether a change of this resource is announced.
 fn is_announced(served: &ServedResource) -> bool {
@@ -42,25 +39,6 @@ fn is_announced(served: &ServedResource) -> bool {
 pub fn announce_change(served: &ServedResource, txn: &mut Txn) {
     if is_announced(served) {
         txn.puts.push((KEY.to_owned(), Bytes::new()));
-    }
-}
-
-/// The key's revision at its last read, and since when this server has seen that one.
-#[derive(Default)]
-pub struct LastAnnouncement(Mutex<Option<(i64, Instant)>>);
-
-impl LastAnnouncement {
-    /// Takes a lower revision too: the store may have been restored.
-    fn record(&self, revision: Option<i64>) {
-        let mut last = self.0.lock();
-        if last.map(|(known, _)| known) != revision {
-            *last = revision.map(|revision| (revision, Instant::now()));
-        }
-    }
-
-    fn if_quiet(&self) -> Option<i64> {
-        let (revision, since) = (*self.0.lock())?;
-        (since.elapsed() >= QUIET_MIN).then_some(revision)
     }
 }
 

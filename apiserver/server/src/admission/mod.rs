@@ -11,14 +11,12 @@ mod devices;
 mod equivalent;
 mod freshness;
 mod lookups;
-mod parsed;
 mod policy;
 mod webhooks;
 
 pub use config_file::read_pod_security;
 pub use configuration::WebhookConfigurations;
-pub use freshness::{Freshness, LastAnnouncement, Speculation, announce_change};
-pub use parsed::ParsedObjects;
+pub use freshness::{Freshness, Speculation, announce_change};
 pub use policy::{Policies, served_kind};
 
 use crate::handlers::ResourceRequest;

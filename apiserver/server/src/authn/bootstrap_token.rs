@@ -1,5 +1,6 @@
 //! Bootstrap tokens: Secrets `bootstrap-token-<id>` in kube-system (kubernetes `plugin/pkg/auth/authenticator/token/bootstrap`).
 
+use crate::constant_time::constant_time_eq;
 use crate::objects::Objects;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,7 +30,7 @@ fn user_of(found: &Value, id: &str, secret: &str, now: i64) -> Option<User> {
         STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default()
     };
 
-    let same = super::constant_time_eq(field("token-secret").as_bytes(), secret.as_bytes());
+    let same = constant_time_eq(field("token-secret").as_bytes(), secret.as_bytes());
     let usable = meta::str_at(found, &["type"]) == SECRET_TYPE
         && meta::deletion_timestamp(found).is_none()
         && field("token-id") == id

@@ -2,8 +2,9 @@
 
 use super::request_header::RequestHeaderFlags;
 use super::settings::OidcFlags;
+use super::token_keys::TokenKeysConfig;
 use super::webhook::TokenWebhookFlags;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Flags of the optional authenticators. None of them turns authentication off.
 #[derive(Clone, Debug, clap::Args, serde::Serialize)]
@@ -29,4 +30,16 @@ pub struct AuthenticationFlags {
     /// URL of the key set in the issuer discovery document [default: /openid/v1/jwks at the advertised address].
     #[arg(long)]
     pub service_account_jwks_uri: Option<String>,
+}
+
+/// All that the command line says about authentication.
+pub struct AuthenticatorConfig<'a> {
+    pub flags: &'a AuthenticationFlags,
+    pub client_ca_file: &'a Path,
+    /// Of ServiceAccount tokens. The first one signs.
+    pub issuers: &'a [String],
+    /// If empty, the first issuer.
+    pub audiences: &'a [String],
+    pub allows_anonymous: bool,
+    pub token_keys: TokenKeysConfig<'a>,
 }

@@ -1,8 +1,9 @@
 //! Secret-based ServiceAccount tokens: they never expire, and are valid while their Secret holds them.
 
+use super::account;
 use super::jws::Jws;
 use super::keys::VerifyingKey;
-use super::{account, constant_time_eq};
+use crate::constant_time::constant_time_eq;
 use crate::objects::Objects;
 use crate::objects::Stored;
 use crate::registry::ServedResource;

@@ -20,17 +20,17 @@ mod token;
 mod token_keys;
 mod webhook;
 
-pub use certificate::ClientCertificate;
-pub use flags::AuthenticationFlags;
+pub use certificate::ClientCas;
+pub use flags::{AuthenticationFlags, AuthenticatorConfig};
 pub use impersonate::impersonate;
 pub use token::{Audiences, Binding, Claims, ObjectName};
+pub use token_keys::TokenKeysConfig;
 
+use crate::Error;
 use crate::config_file::file_error;
 use crate::egress::Egress;
-use crate::http::{Peer, Reply};
+use crate::http::{ClientCertificate, Issuer, Peer, Reply};
 use crate::objects::Objects;
-use crate::{Error, flags::Flags};
-use certificate::{ClientCas, Issuer};
 use http::{HeaderMap, HeaderName};
 use impersonate::LastModes;
 use issuer_discovery::IssuerDiscovery;
@@ -38,7 +38,6 @@ use jws::Jws;
 use request_header::RequestHeaderFlags;
 use revocation::Revocations;
 use settings::Settings;
-use sha2::{Digest as _, Sha256};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -99,20 +98,25 @@ pub struct Authenticator {
 
 impl Authenticator {
     /// Reads the files that the flags name. `address` is the server's advertised address.
-    pub fn new(flags: &Flags, address: SocketAddr, objects: Arc<Objects>, egress: &Egress) -> Result<Self, Error> {
-        let own = &flags.authentication;
-        let token_keys = TokenKeys::new(flags)?;
+    pub fn new(
+        config: &AuthenticatorConfig<'_>,
+        address: SocketAddr,
+        objects: Arc<Objects>,
+        egress: &Egress,
+    ) -> Result<Self, Error> {
+        let own = config.flags;
+        let token_keys = TokenKeys::new(&config.token_keys)?;
 
-        let issuers = flags.service_account_issuer.clone();
+        let issuers = config.issuers.to_vec();
         let issuer = issuers.first().cloned().unwrap_or_default();
         let request_header = own.request_header.validated()?;
         Ok(Self {
-            client_cas: ClientCas::load(&flags.client_ca_file, request_header.requestheader_client_ca_file.as_deref())?,
+            client_cas: ClientCas::load(config.client_ca_file, request_header.requestheader_client_ca_file.as_deref())?,
             issuer_discovery: IssuerDiscovery::new(&issuer, own.service_account_jwks_uri.as_deref(), address)?,
-            audiences: if flags.api_audiences.is_empty() { vec![issuer] } else { flags.api_audiences.clone() },
+            audiences: if config.audiences.is_empty() { vec![issuer] } else { config.audiences.to_vec() },
             static_tokens: own.token_auth_file.as_deref().map(read_token_file).transpose()?.unwrap_or_default(),
             webhook: TokenWebhook::new(&own.webhook, egress)?,
-            settings: Settings::new(flags, egress)?,
+            settings: Settings::new(config, egress)?,
             accepts_bootstrap_tokens: own.enable_bootstrap_token_auth,
             last_modes: LastModes::default(),
             revocations: Revocations::default(),
@@ -259,11 +263,6 @@ impl Authenticator {
 fn read_token_file(path: &Path) -> Result<TokenFile, Error> {
     let text = std::fs::read_to_string(path).map_err(|error| file_error(path, error.to_string()))?;
     TokenFile::from_csv(&text).map_err(|error| file_error(path, error.to_string()))
-}
-
-/// Compares secrets by their digests, so that the time taken says nothing about them.
-pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
-    Sha256::digest(one) == Sha256::digest(other)
 }
 
 fn intersection(one: &[String], other: &[String]) -> Vec<String> {

@@ -3,7 +3,7 @@
 //! It is read before the first request for objects that has a certificate, so a restart readmits no client, and again with each
 //! renewal of the server's lease.
 
-use super::ClientCertificate;
+use crate::http::ClientCertificate;
 use crate::objects::Objects;
 use std::sync::{PoisonError, RwLock};
 use xebec_api::Status;

@@ -1,5 +1,6 @@
 //! The OIDC issuers and the anonymous paths: from `--authentication-config`, which is reloaded, or from flags.
 
+use super::flags::AuthenticatorConfig;
 use super::jwk::ALGORITHMS;
 use super::jws::Jws;
 use super::oidc::Oidc;
@@ -101,8 +102,8 @@ struct Loaded {
 }
 
 impl Settings {
-    pub(super) fn new(flags: &crate::flags::Flags, egress: &Egress) -> Result<Self, Error> {
-        let own = &flags.authentication.oidc;
+    pub(super) fn new(config: &AuthenticatorConfig<'_>, egress: &Egress) -> Result<Self, Error> {
+        let own = &config.flags.oidc;
         let file = own.authentication_config.as_deref().map(ConfigFile::read).transpose()?;
         let settings = Self {
             current: ArcSwap::default(),
@@ -112,8 +113,8 @@ impl Settings {
             } else {
                 own.oidc_signing_algs.clone()
             },
-            anonymous_flag: flags.anonymous_auth,
-            service_account_issuers: flags.service_account_issuer.clone(),
+            anonymous_flag: config.allows_anonymous,
+            service_account_issuers: config.issuers.to_vec(),
             egress: egress.clone(),
         };
 

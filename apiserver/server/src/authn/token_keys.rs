@@ -4,10 +4,20 @@ use super::external_signer::{ExternalSigner, SignerError};
 use super::keys::{KeySet, SigningKey, read_verifying_keys};
 use super::token::Claims;
 use crate::Error;
-use crate::flags::Flags;
 use serde_json::json;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use xebec_api::Status;
+
+/// The `--service-account-*` flags that name keys.
+pub struct TokenKeysConfig<'a> {
+    pub signing_file: Option<&'a Path>,
+    pub verifying_files: &'a [PathBuf],
+    /// The socket of an external signer, which replaces the files.
+    pub signing_endpoint: Option<&'a str>,
+    /// The longest lifetime of a token; 0 is no bound.
+    pub seconds_max: u64,
+}
 
 /// Signs tokens, and has the keys that verify them.
 pub struct TokenKeys(Source);
@@ -19,13 +29,12 @@ enum Source {
 
 impl TokenKeys {
     /// Reads the files. An external signer is not asked yet.
-    pub(super) fn new(flags: &Flags) -> Result<Self, Error> {
+    pub(super) fn new(config: &TokenKeysConfig<'_>) -> Result<Self, Error> {
         let invalid = |flag, reason: &str| Error::Flag { flag, reason: reason.to_owned() };
-        let seconds_max = flags.service_account_max_token_expiration_seconds;
-        let signing_file = flags.service_account_signing_key_file.as_deref();
+        let TokenKeysConfig { signing_file, verifying_files, signing_endpoint, seconds_max } = *config;
 
-        if let Some(endpoint) = &flags.service_account_signing_endpoint {
-            if signing_file.is_some() || !flags.service_account_key_file.is_empty() {
+        if let Some(endpoint) = signing_endpoint {
+            if signing_file.is_some() || !verifying_files.is_empty() {
                 let reason = "cannot be used with --service-account-signing-key-file or --service-account-key-file";
                 return Err(invalid("service-account-signing-endpoint", reason));
             }
@@ -34,13 +43,13 @@ impl TokenKeys {
 
         let required = |flag| invalid(flag, "is required without --service-account-signing-endpoint");
         let signing_file = signing_file.ok_or_else(|| required("service-account-signing-key-file"))?;
-        if flags.service_account_key_file.is_empty() {
+        if verifying_files.is_empty() {
             return Err(required("service-account-key-file"));
         }
 
         let signing = Box::new(SigningKey::read(signing_file)?);
         let mut keys = vec![signing.public.clone()];
-        for path in &flags.service_account_key_file {
+        for path in verifying_files {
             keys.extend(read_verifying_keys(path)?);
         }
         Ok(Self(Source::Files { signing, verifying: Arc::new(KeySet { keys, refresh_at: None }), seconds_max }))

@@ -3,7 +3,7 @@
 use super::conversion::Conversions;
 use super::recent_json::RECENT_JSON;
 use super::{IndexKey, NODE_NAME};
-use crate::http::to_json;
+use crate::json::to_json;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};

@@ -1,5 +1,6 @@
 //! The ciphers of encryption at rest, with upstream's layout of nonce, tag and ciphertext.
 
+use crate::constant_time::constant_time_eq;
 use aes::cipher::{Block, BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt as _, BlockModeEncrypt as _};
 use aes::cipher::{KeyInit, KeyIvInit as _, StreamCipher as _};
 use aes::{Aes128, Aes192, Aes256};
@@ -145,7 +146,7 @@ fn secretbox_open(secret: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
     let (nonce, rest) = stored.split_at_checked(SECRETBOX_NONCE_BYTES)?;
     let (tag, ciphertext) = rest.split_at_checked(POLY1305_TAG_BYTES)?;
     let (mut stream, mac) = secretbox(secret, nonce)?;
-    if !crate::authn::constant_time_eq(&mac.compute_unpadded(ciphertext), tag) {
+    if !constant_time_eq(&mac.compute_unpadded(ciphertext), tag) {
         return None;
     }
 

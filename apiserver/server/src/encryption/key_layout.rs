@@ -1,24 +1,23 @@
 //! Which resource a key of the store belongs to.
 
-use crate::registry::Registry;
 use std::collections::HashMap;
 use xebec_api::GroupResource;
 
 /// The resources under `--etcd-prefix`, by storage path.
 #[derive(Default)]
-pub(super) struct KeyLayout {
+pub struct KeyLayout {
     prefix: String,
     built_in: HashMap<String, GroupResource>,
 }
 
 impl KeyLayout {
-    pub(super) fn new(etcd_prefix: &str, registry: &Registry) -> Self {
+    /// `stored` has each built-in resource with its storage path.
+    pub fn new<'a>(etcd_prefix: &str, stored: impl Iterator<Item = (&'a GroupResource, &'a str)>) -> Self {
         let mut built_in = HashMap::new();
         // `events.k8s.io` shares its objects with the core group, under whose name they are configured.
-        for served in registry.all().filter(|served| served.is_stored()) {
-            let resource = &served.descriptor.resource;
-            if resource.group.is_empty() || !built_in.contains_key(&served.storage_path) {
-                built_in.insert(served.storage_path.clone(), resource.clone());
+        for (resource, path) in stored {
+            if resource.group.is_empty() || !built_in.contains_key(path) {
+                built_in.insert(path.to_owned(), resource.clone());
             }
         }
         Self { prefix: format!("/{}/", etcd_prefix.trim_matches('/')), built_in }
@@ -39,10 +38,11 @@ impl KeyLayout {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::registry::Registry;
 
     #[test]
     fn keys_are_mapped_to_the_names_of_the_configuration() {
-        let layout = KeyLayout::new("/registry", &Registry::built_in());
+        let layout = KeyLayout::new("/registry", Registry::built_in().storage_paths());
         let name = |key: &str| layout.resource_of(key.as_bytes()).map(|resource| resource.to_string());
         for (key, expected) in [
             ("/registry/secrets/ns/a", "secrets"),

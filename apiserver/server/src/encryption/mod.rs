@@ -6,15 +6,15 @@ mod error;
 mod key_layout;
 mod kms;
 
+pub use error::EncryptionError;
+pub use key_layout::KeyLayout;
+
 use crate::Error;
 use crate::config_file::ConfigFile;
-use crate::registry::Registry;
-use crate::store::StoreError;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cipher::Cipher;
-use error::{EncryptionError, ProviderError};
-use key_layout::KeyLayout;
+use error::ProviderError;
 use kms::Kms;
 use parking_lot::Mutex;
 use std::path::PathBuf;
@@ -68,12 +68,6 @@ enum Transformer {
     Kms(Box<Kms>),
 }
 
-impl From<EncryptionError> for StoreError {
-    fn from(error: EncryptionError) -> Self {
-        Self::Encryption(error.to_string())
-    }
-}
-
 impl Providers {
     fn new(config: EncryptionConfig) -> Self {
         let transformer = |provider: &Provider| match provider {
@@ -105,7 +99,7 @@ impl Providers {
 
 impl Encryption {
     /// Reads the configuration. KMS providers cannot write before [`Encryption::run`] has probed them.
-    pub fn new(flags: &EncryptionFlags, etcd_prefix: &str, registry: &Registry) -> Result<Self, Error> {
+    pub fn new(flags: &EncryptionFlags, layout: KeyLayout) -> Result<Self, Error> {
         let reloads = flags.encryption_provider_config_automatic_reload;
         let Some(path) = &flags.encryption_provider_config else {
             if reloads {
@@ -117,7 +111,7 @@ impl Encryption {
 
         let file = ConfigFile::read(path)?;
         Ok(Self {
-            layout: KeyLayout::new(etcd_prefix, registry),
+            layout,
             providers: ArcSwap::from_pointee(Providers::new(file.parse(EncryptionConfig::from_document)?)),
             reloadable: Mutex::new(reloads.then_some(file)),
         })

@@ -1,4 +1,5 @@
 use super::*;
+use crate::registry::Registry;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -67,7 +68,8 @@ fn document(providers: &[Value]) -> Value {
 }
 
 async fn encryption(providers: &[Value]) -> Encryption {
-    let encryption = Encryption { layout: KeyLayout::new("/registry", &Registry::built_in()), ..Encryption::default() };
+    let layout = KeyLayout::new("/registry", Registry::built_in().storage_paths());
+    let encryption = Encryption { layout, ..Encryption::default() };
     encryption.reload(document(providers)).await.unwrap();
     encryption
 }

@@ -1,8 +1,7 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
 use super::reply::Reply;
-use super::{InboundBody, Throttle, Upgrade};
-use crate::authn::ClientCertificate;
+use super::{ClientCertificate, InboundBody, Throttle, Upgrade};
 use crate::store_health::StoreHealth;
 use hyper::body::Incoming;
 use hyper::service::service_fn;

@@ -2,6 +2,7 @@
 
 mod body;
 mod chunked;
+mod client_certificate;
 mod error;
 mod listener;
 mod metrics;
@@ -12,11 +13,10 @@ pub mod websocket;
 
 pub use body::{BodyBudget, InboundBody, Reservation, read_body};
 pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
+pub use client_certificate::{ClientCertificate, Issuer};
 pub use error::{status_reply, status_reply_to};
 pub use listener::{Peer, serve};
 pub use metrics::{Metrics, Outcome, RequestLabels};
-pub use reply::{
-    Body, Reply, accepts_gzip, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply, to_json,
-};
+pub use reply::{Body, Reply, accepts_gzip, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply};
 pub use throttle::{FairThrottle, Throttle};
 pub use upgrade::Upgrade;

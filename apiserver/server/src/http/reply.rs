@@ -1,5 +1,6 @@
 //! Replies and their bodies.
 
+use crate::json::to_json;
 use bytes::Bytes;
 use futures::Stream;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -47,14 +48,6 @@ pub fn bytes_reply(status: StatusCode, content_type: &str, bytes: impl Into<Byte
 /// A reply in JSON.
 pub fn json_reply(status: StatusCode, value: &serde_json::Value) -> Reply {
     bytes_reply(status, "application/json", to_json(value))
-}
-
-/// The JSON text of a value. `to_string` takes longer, through `Display`.
-pub fn to_json(value: &serde_json::Value) -> Vec<u8> {
-    // Most objects fit, and growing a buffer copies it.
-    let mut json = Vec::with_capacity(4096);
-    serde_json::to_writer(&mut json, value).expect("a Value has only strings as keys");
-    json
 }
 
 /// A reply in plain text.

@@ -20,6 +20,8 @@ pub use timeouts::Timeouts;
 pub use txn::{Compare, Outcome, Txn};
 pub use watch::{StoreEvent, StoreWatch, WatchItem};
 
+use crate::encryption::EncryptionError;
+
 /// etcd's message for a write under its NOSPACE alarm.
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// The spans of a read and of a commit, each with its retries and its wait for a batch.
@@ -50,6 +52,12 @@ pub enum StoreError {
     /// A value could not be encrypted or decrypted. Nothing was changed.
     #[error("{0}")]
     Encryption(String),
+}
+
+impl From<EncryptionError> for StoreError {
+    fn from(error: EncryptionError) -> Self {
+        Self::Encryption(error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,22 @@
 //! Objects in the store and in the caches, by resource.
 
-use crate::admission::{LastAnnouncement, ParsedObjects};
+mod converter;
+mod last_announcement;
+mod own_writes;
+mod parsed;
+
+pub use converter::WebhookConverter;
+
 use crate::cache::{Cache, Caches, Decode, Entry};
-use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
 use crate::registry::{Registry, ServedResource};
-use crate::storage::OwnWrites;
 use crate::store::{BatchedReads, Kv, Store, StoreError, prefix_end};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use futures::FutureExt as _;
+use last_announcement::LastAnnouncement;
+use own_writes::OwnWrites;
 use parking_lot::Mutex;
+use parsed::ParsedObjects;
 use serde_json::Value;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -54,7 +60,7 @@ pub struct Objects {
     crd_registry_lock: Mutex<()>,
     prefix: String,
     /// Weak, because it looks Services up here.
-    converter: OnceLock<Weak<Converter>>,
+    converter: OnceLock<Weak<dyn WebhookConverter>>,
     /// What this server has written.
     pub own_writes: OwnWrites,
     /// What admission reads from the store: its revision, and objects that a cache lacks.
@@ -85,11 +91,11 @@ impl Objects {
     }
 
     /// Sets what calls conversion webhooks.
-    pub fn set_converter(&self, converter: &Arc<Converter>) {
+    pub fn set_converter(&self, converter: &Arc<dyn WebhookConverter>) {
         self.converter.get_or_init(|| Arc::downgrade(converter));
     }
 
-    fn converter(&self) -> Result<Arc<Converter>, Status> {
+    fn converter(&self) -> Result<Arc<dyn WebhookConverter>, Status> {
         self.converter
             .get()
             .and_then(Weak::upgrade)
@@ -117,8 +123,7 @@ impl Objects {
         desired: &GroupVersionKind,
     ) -> Result<Value, Status> {
         match served.conversion_webhook() {
-            // Boxed, to keep the call's state out of every read's future.
-            Some(webhook) => self.converter()?.object(webhook, object, desired).boxed().await,
+            Some(webhook) => self.converter()?.object(webhook, object, desired).await,
             None => Ok(object),
         }
     }
