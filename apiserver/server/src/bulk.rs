@@ -4,9 +4,7 @@
 //! own deadline, audit event, seat, authorization and admission. The bulk request holds a seat only while its body is read, so
 //! its writes never wait for that seat. A request that is malformed anywhere runs none of its writes.
 
-use crate::filters::Exchange;
-use crate::http::{InboundBody, Reply, bytes_reply, read_body, stream_body};
-use crate::router;
+use crate::http::{BodyBudget, InboundBody, Reply, attributes, bytes_reply, is_proxied, read_body, stream_body};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -14,7 +12,6 @@ use futures::stream::FuturesUnordered;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
-use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -30,8 +27,13 @@ pub use wire::PATH;
 #[derive(Clone)]
 pub struct OriginalHeaders(pub HeaderMap);
 
-/// Starts the writes, and streams their responses.
-pub async fn serve(exchange: &Exchange, user: &User, request: Request<InboundBody>) -> Result<Reply, Status> {
+/// Starts the writes, and streams their responses. `handle` passes one write through all filters.
+pub async fn serve(
+    bodies: &BodyBudget,
+    user: &User,
+    request: Request<InboundBody>,
+    handle: impl Fn(Request<InboundBody>) -> BoxFuture<'static, Reply>,
+) -> Result<Reply, Status> {
     if !is_component(user) {
         return Err(Status::failure(403, "Forbidden", "only nodes and the control plane may send bulk requests"));
     }
@@ -44,7 +46,7 @@ pub async fn serve(exchange: &Exchange, user: &User, request: Request<InboundBod
 
     let (mut head, body) = request.into_parts();
     let OriginalHeaders(headers) = head.extensions.remove().expect("the router adds them for this path");
-    let mut memory = exchange.app.bodies.reserve(&user.name);
+    let mut memory = bodies.reserve(&user.name);
     let body = read_body(body, &mut memory).await?;
     let mut held_bytes = body.len();
     let writes = parse(body, headers)?;
@@ -52,7 +54,7 @@ pub async fn serve(exchange: &Exchange, user: &User, request: Request<InboundBod
     // A task of its own, and room for all responses: a client that does not read must not halt writes that hold seats or locks.
     let (sender, responses) = mpsc::channel(wire::WRITES_MAX);
     let mut running: FuturesUnordered<_> =
-        writes.into_iter().enumerate().map(|(index, write)| run(exchange, index, write)).collect();
+        writes.into_iter().enumerate().map(|(index, write)| response_frame(index, handle(write))).collect();
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
         while let Some((index, mut frame)) = running.next().await {
             held_bytes += frame.len();
@@ -114,26 +116,21 @@ fn parse(body: Bytes, mut headers: HeaderMap) -> Result<Vec<Request<InboundBody>
 
 /// Whatever else could respond with a list or a stream, or be a bulk request itself.
 fn writes_one_object(request: &Request<InboundBody>) -> bool {
-    let (info, _) = router::attributes(request);
+    let (info, _) = attributes(request);
     let is_write = matches!(info.verb, Verb::Create | Verb::Update | Verb::Patch | Verb::Delete);
-    info.is_resource && is_write && !crate::filters::is_proxied(&info)
+    info.is_resource && is_write && !is_proxied(&info)
 }
 
-/// The frame of a write's response. Boxed, since the router's future contains this one.
-fn run(exchange: &Exchange, index: usize, write: Request<InboundBody>) -> BoxFuture<'static, (usize, BytesMut)> {
-    let app = Arc::clone(&exchange.app);
-    let peer = Arc::clone(&exchange.peer);
+/// The frame of a write's response.
+async fn response_frame(index: usize, reply: BoxFuture<'static, Reply>) -> (usize, BytesMut) {
+    let (head, body) = reply.await.into_parts();
+    let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let head = ResponseHead { index, code: head.status.as_u16(), content_type: content_type.to_owned() };
 
-    Box::pin(async move {
-        let (head, body) = router::handle(app, peer, write).await.into_parts();
-        let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let head = ResponseHead { index, code: head.status.as_u16(), content_type: content_type.to_owned() };
-
-        match collect(body).await {
-            Some(body) => (index, frame(&head, &body)),
-            None => (index, without_response(index, "it broke off, or is too large")),
-        }
-    })
+    match collect(body).await {
+        Some(body) => (index, frame(&head, &body)),
+        None => (index, without_response(index, "it broke off, or is too large")),
+    }
 }
 
 /// Only an aggregated server's response can fail here.

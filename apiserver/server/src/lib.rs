@@ -1,5 +1,7 @@
 //! The Kubernetes API server's shell: HTTP, authentication, the store client, the watch cache, discovery and proxying.
 //! What is decided without input or output is in `xebec-apiserver-core`.
+//!
+//! The modules import each other in one direction only; docs/internals/api-server.md lists their layers.
 
 // A rejection is a whole `Status`, which is what the client gets; failures are rare, and boxing would buy nothing.
 #![allow(clippy::result_large_err)]
@@ -13,6 +15,7 @@ mod audit;
 mod authn;
 mod authz;
 mod backlog;
+mod bootstrapped;
 mod bulk;
 mod cache;
 mod cluster_version;
@@ -25,6 +28,7 @@ mod encryption;
 mod error;
 mod filters;
 pub mod flags;
+mod freshness;
 mod handlers;
 mod http;
 mod json;
@@ -36,6 +40,7 @@ mod objects;
 mod post_start;
 mod proxy;
 mod registry;
+mod request;
 mod router;
 mod runtime_config;
 mod server;

@@ -1,27 +1,42 @@
 //! Starting and stopping.
 
+use crate::Error;
+use crate::admission::{Chain, read_pod_security};
 use crate::aggregation::{Aggregator, follow_api_services};
-use crate::app::{App, AppParts, Settings};
+use crate::app::{App, Settings};
 use crate::audit::Auditor;
 use crate::authn::{Authenticator, AuthenticatorConfig, ClientCas, TokenKeysConfig};
 use crate::authz::Authorizer;
+use crate::bootstrapped::Bootstrapped;
 use crate::cache::Caches;
+use crate::cluster_version::{ClusterVersion, DeprecatedUse};
+use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::encryption::{Encryption, KeyLayout};
-use crate::filters::{Fairness, read_tracing_config};
+use crate::filters::Fairness;
+use crate::filters::traces::read_tracing_config;
 use crate::flags::Flags;
-use crate::http::serve;
-use crate::objects::Objects;
+use crate::http::{BodyBudget, Metrics, serve};
+use crate::metrics_api::Summaries;
+use crate::nonresource::Pages;
+use crate::objects::{Objects, WebhookConverter};
+use crate::post_start::{self, Bootstrap, MasterEndpoints};
+use crate::proxy::NodeStreams;
 use crate::registry::Registry;
+use crate::router::Router;
+use crate::services::Allocator;
+use crate::storage::Pipeline;
 use crate::store::{Store, StoreConfig};
-use crate::{Error, post_start, router};
+use crate::store_health::StoreHealth;
 use futures::{FutureExt as _, future::BoxFuture};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use xebec_apiserver_core::admission::PodSecurity;
 use xebec_pki::ClientTls;
 
 /// Time that background work may take to end after the last request.
@@ -57,17 +72,17 @@ impl Flags {
         let stopped = CancellationToken::new();
         stopped.cancel();
 
-        let app = build(self, self.secure_port, &stopped, &stopped)?;
-        serving_tls(self, &app.authenticator.client_cas).map(drop)
+        let router = build(self, self.secure_port, &stopped, &stopped)?;
+        serving_tls(self, &router.app.authenticator.client_cas).map(drop)
     }
 }
 
 /// Stops the server `delay` after `signal`, so that load balancers notice first.
-async fn drain(app: Arc<App>, signal: CancellationToken, delay: Duration) {
+async fn drain(signal: CancellationToken, draining: CancellationToken, delay: Duration, stop: CancellationToken) {
     signal.cancelled().await;
-    app.draining.cancel();
+    draining.cancel();
     tokio::time::sleep(delay).await;
-    app.stop.cancel();
+    stop.cancel();
 }
 
 async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken) -> Result<(), Error> {
@@ -79,66 +94,155 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     let stop = CancellationToken::new();
     let _stop_on_drop = stop.clone().drop_guard();
     let background = CancellationToken::new();
-    let app = Arc::new(build(&flags, local.port(), &stop, &background)?);
+    let router = Arc::new(build(&flags, local.port(), &stop, &background)?);
+    let app = &router.app;
     let tls = serving_tls(&flags, &app.authenticator.client_cas)?;
 
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(drain(Arc::clone(&app), signal, flags.shutdown_delay_duration));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(drain(signal, app.draining.clone(), flags.shutdown_delay_duration, stop.clone()));
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
     tasks.spawn(Arc::clone(&app.objects.store.encryption).run());
-    tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
-    tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
-    tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
-    tasks.spawn(post_start::expire_pod_certificate_requests(Arc::clone(&app)));
-    tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
-    tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
-    tasks.spawn(post_start::register_api_services(Arc::clone(&app)));
-    tasks.spawn(post_start::run_service_cidrs(Arc::clone(&app)));
-    tasks.spawn(post_start::migrate_storage_versions(Arc::clone(&app)));
-    tasks.spawn(follow_api_services(Arc::clone(&app)));
-    tasks.spawn(post_start::run_policy_status_controller(Arc::clone(&app)));
-    let endpoint_reconciler = tokio::spawn(post_start::run_endpoint_reconciler(Arc::clone(&app)));
+    spawn_controllers(app, &flags, &mut tasks);
+    let endpoints = MasterEndpoints {
+        pipeline: Arc::clone(&app.pipeline),
+        cluster_version: Arc::clone(&app.cluster_version),
+        authenticator: Arc::clone(&app.authenticator),
+        address: app.settings.address,
+        reconciler: flags.endpoint_reconciler_type,
+    };
+    let endpoint_reconciler = tokio::spawn(endpoints.run(app.draining.clone()));
+
     tracing::info!(address = %local, "API server listens");
     if flags.version.emulated_version.is_some() {
-        crate::cluster_version::announce(&app);
+        app.cluster_version.announce();
     }
 
-    let reloaded = Arc::clone(&app);
+    let reloaded = Arc::clone(&router);
     tasks.spawn(async move {
-        tokio::join!(reloaded.authenticator.reload(), reloaded.authorizer.reload(&reloaded.egress));
+        let app = &reloaded.app;
+        tokio::join!(app.authenticator.reload(), app.authorizer.reload(&app.egress));
     });
-    let started = Arc::clone(&app);
+
+    let started = Arc::clone(&router);
     tokio::spawn(async move {
-        let own = SocketAddr::new(started.settings.advertise_address, started.settings.port);
-        started.abandoned_candidates.revoke_at_start(&started.objects.store, own, &started.stop).await;
+        let app = &started.app;
+        app.abandoned_candidates.revoke_at_start(&app.objects.store, app.settings.address, &app.stop).await;
     });
 
-    let monitored = Arc::clone(&app);
+    let store = Arc::clone(&app.objects.store);
+    let store_health = Arc::clone(&app.store_health);
     tasks.spawn(async move {
-        let store = &monitored.objects.store;
-        monitored.store_health.follow(&store.timeouts, || async move { store.current_revision().await.is_ok() }).await;
+        store_health.follow(&store.timeouts, || async { store.current_revision().await.is_ok() }).await;
     });
 
-    let handled = Arc::clone(&app);
-    let handle = move |peer, request| router::handle(Arc::clone(&handled), peer, request);
+    let handled = Arc::clone(&router);
+    let handle = move |peer, request| Arc::clone(&handled).handle(peer, request);
     serve(listener, tls, handle, &app.store_health, stop, Duration::from_secs(flags.shutdown_grace_seconds)).await;
 
     if tokio::time::timeout(BACKGROUND_GRACE, endpoint_reconciler).await.is_err() {
         tracing::debug!("the master's lease was not revoked in time");
     }
-    if let Some(auditor) = &app.auditor {
+    if let Some(auditor) = &router.auditor {
         auditor.flush().await;
     }
+
     background.cancel();
     tasks.abort_all();
     while tasks.join_next().await.is_some() {}
     Ok(())
 }
 
-fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &CancellationToken) -> Result<App, Error> {
-    let advertise_address = flags.advertise_address.unwrap_or_else(|| default_address(flags.bind_address));
+/// Starts those of the server's own controllers that have nothing to finish at shutdown.
+fn spawn_controllers(app: &App, flags: &Flags, tasks: &mut JoinSet<()>) {
+    let pipeline = || Arc::clone(&app.pipeline);
+    let bootstrap = Bootstrap {
+        pipeline: pipeline(),
+        cluster_version: Arc::clone(&app.cluster_version),
+        authenticator: Arc::clone(&app.authenticator),
+        authorizer: Arc::clone(&app.authorizer),
+        bootstrapped: app.bootstrapped.clone(),
+        port: app.settings.address.port(),
+    };
+
+    tasks.spawn(bootstrap.run());
+    tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
+    tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
+    tasks.spawn(post_start::expire_pod_certificate_requests(pipeline()));
+    tasks.spawn(post_start::run_crd_controller(pipeline(), Arc::clone(&app.metrics)));
+    tasks.spawn(post_start::run_flow_control(pipeline(), Arc::clone(&app.fairness), app.bootstrapped.clone()));
+    tasks.spawn(post_start::register_api_services(pipeline(), app.bootstrapped.clone()));
+    tasks.spawn(post_start::run_service_cidrs(pipeline(), app.bootstrapped.clone()));
+    tasks.spawn(post_start::migrate_storage_versions(pipeline()));
+    tasks.spawn(follow_api_services(Arc::clone(&app.aggregator), pipeline(), app.egress.clone()));
+    tasks.spawn(post_start::run_policy_status_controller(pipeline()));
+}
+
+/// Puts a server together from the bottom up. It is not bootstrapped yet.
+fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &CancellationToken) -> Result<Router, Error> {
+    let address = SocketAddr::new(flags.advertise_address.unwrap_or_else(|| default_address(flags.bind_address)), port);
+    let objects = Arc::new(objects(flags, address, background)?);
+    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
+    let authenticator = Authenticator::new(&authenticator_config(flags), address, Arc::clone(&objects), &egress)?;
+
+    let pod_security = pod_security(flags)?;
+    let plugins = flags.plugins()?;
+    let ranges = service_ranges(&flags.service_cluster_ip_range)
+        .map_err(|reason| Error::Flag { flag: "service-cluster-ip-range", reason })?;
+    let allocator = Allocator::new(ranges, port_range(&flags.service_node_port_range)?);
+    let pages = Pages::new(flags)?;
+
+    let traces = flags.tracing_config_file.as_deref().map(|path| read_tracing_config(path, address)).transpose()?;
+    let (tracer, exporter) = traces.unzip();
+    if let Some(exporter) = exporter {
+        tokio::spawn(background.clone().run_until_cancelled_owned(exporter.run()));
+    }
+
+    let authorizer = Arc::new(Authorizer::new(&flags.authorization, &egress)?);
+    let auditor = Auditor::new(&flags.audit, &egress)?;
+    let aggregator = Aggregator::new(&flags.aggregation)?;
+
+    let converter: Arc<dyn WebhookConverter> = Arc::new(Converter::new(egress.clone()));
+    objects.set_converter(&converter);
+
+    let bodies = BodyBudget::default();
+    let admission = Chain::new(plugins, pod_security, Arc::clone(&authorizer), egress.clone());
+    let pipeline = Pipeline::new(Arc::clone(&objects), admission, allocator, Arc::clone(&authorizer), bodies.clone());
+
+    let bootstrapped = Bootstrapped::default();
+    let cluster_version = ClusterVersion::new(flags.version.clone(), Arc::clone(&objects), bootstrapped.clone());
+
+    let app = App {
+        objects,
+        pipeline: Arc::new(pipeline),
+        authenticator: Arc::new(authenticator),
+        authorizer,
+        egress,
+        settings: Settings {
+            address,
+            extends_tokens: flags.service_account_extend_token_expiration,
+            min_watch_seconds: flags.min_request_timeout,
+        },
+        cluster_version: Arc::new(cluster_version),
+        bodies,
+        node_streams: NodeStreams::default(),
+        metrics: Arc::new(Metrics::new()),
+        fairness: Arc::new(Fairness::new(flags)),
+        bootstrapped,
+        stop: stop.clone(),
+        draining: stop.child_token(),
+        store_health: Arc::new(StoreHealth::new(stop.clone())),
+        abandoned_candidates: Arc::default(),
+        aggregator: Arc::new(aggregator),
+        deprecated_use: DeprecatedUse::default(),
+        _converter: converter,
+    };
+    Ok(Router { app, request_timeout: flags.request_timeout, auditor, tracer, pages, summaries: Summaries::default() })
+}
+
+/// The store client, the registry and the watch caches, which end with `background`.
+fn objects(flags: &Flags, address: SocketAddr, background: &CancellationToken) -> Result<Objects, Error> {
     let store = Store::new(&StoreConfig {
-        identity: SocketAddr::new(advertise_address, port).to_string(),
+        identity: address.to_string(),
         servers: flags.etcd_servers.clone(),
         ca: flags.etcd_cafile.clone(),
         cert: flags.etcd_certfile.clone(),
@@ -150,58 +254,17 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     let registry = Registry::built_in()
         .without(&crate::runtime_config::disabled(&flags.runtime_config))
         .with_flags(flags.version.gates(), flags.version.emulated_version);
+
     let layout = KeyLayout::new(&flags.etcd_prefix, registry.storage_paths());
-    let store = store.with_encryption(Encryption::new(&flags.encryption, layout)?);
-    let store = Arc::new(store);
+    let store = Arc::new(store.with_encryption(Encryption::new(&flags.encryption, layout)?));
     let caches = Caches::new(Arc::clone(&store), background.clone());
-    let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
+    Ok(Objects::new(store, caches, registry, &flags.etcd_prefix))
+}
 
-    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
-    let address = SocketAddr::new(advertise_address, port);
-    let authenticator = Authenticator::new(&authenticator_config(flags), address, Arc::clone(&objects), &egress)?;
-
-    let pod_security =
-        flags.admission_control_config_file.as_deref().map(crate::admission::read_pod_security).transpose();
-    let pod_security = pod_security
-        .map_err(|error| Error::Flag { flag: "admission-control-config-file", reason: error.to_string() })?;
-    let settings = Settings {
-        pod_security: pod_security.unwrap_or_default(),
-        plugins: flags.plugins()?,
-        endpoint_reconciler: flags.endpoint_reconciler_type,
-        extends_tokens: flags.service_account_extend_token_expiration,
-        advertise_address,
-        port,
-        service_ranges: service_ranges(&flags.service_cluster_ip_range)
-            .map_err(|reason| Error::Flag { flag: "service-cluster-ip-range", reason })?,
-        node_ports: port_range(&flags.service_node_port_range)?,
-        min_watch_seconds: flags.min_request_timeout,
-        request_timeout: flags.request_timeout,
-        version: flags.version.clone(),
-        zpages: crate::nonresource::Zpages::new(flags),
-        control_plane: crate::nonresource::ControlPlane::new(&Flags {
-            tls_cert_file: flags.serving.cert_file(&flags.tls_cert_file)?,
-            ..flags.clone()
-        }),
-    };
-
-    let traces = flags.tracing_config_file.as_deref().map(|path| read_tracing_config(path, address)).transpose()?;
-    let (tracer, exporter) = traces.unzip();
-    if let Some(exporter) = exporter {
-        tokio::spawn(background.clone().run_until_cancelled_owned(exporter.run()));
-    }
-
-    Ok(App::new(AppParts {
-        objects,
-        authenticator,
-        authorizer: Arc::new(Authorizer::new(&flags.authorization, &egress)?),
-        auditor: Auditor::new(&flags.audit, &egress)?,
-        tracer,
-        egress,
-        settings,
-        fairness: Fairness::new(flags),
-        stop: streams.clone(),
-        aggregator: Aggregator::new(&flags.aggregation)?,
-    }))
+fn pod_security(flags: &Flags) -> Result<PodSecurity, Error> {
+    let Some(path) = &flags.admission_control_config_file else { return Ok(PodSecurity::default()) };
+    read_pod_security(path)
+        .map_err(|error| Error::Flag { flag: "admission-control-config-file", reason: error.to_string() })
 }
 
 fn authenticator_config(flags: &Flags) -> AuthenticatorConfig<'_> {

@@ -1,6 +1,7 @@
 //! Evaluates the `authorizer` checks of CEL expressions.
 
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
+use crate::request::ResourceRequest;
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::admission::policy::Evaluated;
 use xebec_apiserver_core::authz::AccessRequest;
@@ -9,6 +10,7 @@ use xebec_apiserver_core::rbac::Attributes;
 
 /// The result of `evaluate`, from the first run that has every decision it needs. The cost of a check bounds the runs.
 pub async fn with_authorizer<T>(
+    authorizer: &Authorizer,
     request: &ResourceRequest,
     decisions: &mut AccessDecisions,
     evaluate: impl Fn(&AccessDecisions) -> Evaluated<T>,
@@ -20,13 +22,13 @@ pub async fn with_authorizer<T>(
             Ok(result) => return result,
             Err(check) => *check,
         };
-        let decision = decide(request, &check).await;
+        let decision = decide(authorizer, request, &check).await;
         decisions.insert(check, decision);
     }
 }
 
 /// Authorizes one check, for the user of the request unless it names a ServiceAccount.
-pub async fn decide(request: &ResourceRequest, check: &AccessCheck) -> AccessDecision {
+pub async fn decide(authorizer: &Authorizer, request: &ResourceRequest, check: &AccessCheck) -> AccessDecision {
     let account = check.service_account.as_ref().map(|(namespace, name)| {
         let groups = ["system:serviceaccounts", &format!("system:serviceaccounts:{namespace}")];
         User::new(&format!("system:serviceaccount:{namespace}:{name}"), &groups)
@@ -41,6 +43,6 @@ pub async fn decide(request: &ResourceRequest, check: &AccessCheck) -> AccessDec
     };
     let asked = AccessRequest::from(asked).with_selectors(&check.field_selector, &check.label_selector);
 
-    let verdict = request.app.authorizer.authorize(&asked).await;
+    let verdict = authorizer.authorize(&asked).await;
     AccessDecision { allowed: verdict.is_allowed(), reason: verdict.reason, error: verdict.error }
 }

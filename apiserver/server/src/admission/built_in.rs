@@ -1,8 +1,10 @@
 //! Runs the built-in plugins, and the checks of permissions that depend on the object.
 
+use super::Chain;
 use super::lookups::with_snapshot;
 use super::webhooks::Reinvocation;
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::pod_certificates::{check_certificate_start, unmounted_signer};
@@ -11,14 +13,14 @@ use xebec_apiserver_core::rbac;
 
 /// The mutating phase.
 pub async fn mutate(
+    chain: &Chain,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     object: &mut Value,
     reinvocation: &mut Reinvocation,
 ) -> Result<(), Status> {
     let before = reinvocation.depends_on_changes().then(|| object.clone());
-    with_snapshot(request, |snapshot| request.app.settings.plugins.mutate(snapshot, &attributes.request, object))
-        .await??;
+    with_snapshot(request, |snapshot| chain.plugins.mutate(snapshot, &attributes.request, object)).await??;
     if before.is_some_and(|before| before != *object) {
         reinvocation.object_changed();
     }
@@ -26,16 +28,21 @@ pub async fn mutate(
 }
 
 /// The validating phase.
-pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
+pub async fn validate(
+    chain: &Chain,
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    object: &Value,
+) -> Result<(), Status> {
     let admitted = &attributes.request;
     let audience = with_snapshot(request, |snapshot| {
-        request.app.settings.pod_security.validate(snapshot, attributes, object)?;
-        request.app.settings.plugins.run_validating(attributes.features, snapshot, admitted, object)?;
+        chain.pod_security.validate(snapshot, attributes, object)?;
+        chain.plugins.run_validating(attributes.features, snapshot, admitted, object)?;
         Ok::<_, Status>(admission::unlisted_token_audience(snapshot, admitted, object))
     });
 
     let user = &request.ctx.user;
-    let authorizer = &request.app.authorizer;
+    let authorizer = &chain.authorizer;
     let forbidden = |why: &str| Status::forbidden(admitted.resource, admitted.name, why);
     if let Some(audience) = audience.await?? {
         let verb = "request-serviceaccounts-token-audience";
@@ -53,14 +60,14 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
     }
 
     if admitted.resource.group == "resource.k8s.io" {
-        Box::pin(super::devices::validate(request, admitted, object)).await?;
+        Box::pin(super::devices::validate(authorizer, request, admitted, object)).await?;
     }
 
     if admitted.resource.group == "certificates.k8s.io" && admitted.resource.resource == "podcertificaterequests" {
         // Boxed, so that the futures of all other writes stay small.
-        Box::pin(check_requested_signer(request, attributes, object)).await?;
+        Box::pin(check_requested_signer(authorizer, request, attributes, object)).await?;
         // Without the gate, a status is neither checked nor does it need the verb `sign`.
-        if !request.app.objects.registry.features().is_on("PodCertificateRequest") {
+        if !request.objects.registry.features().is_on("PodCertificateRequest") {
             return Ok(());
         }
         check_certificate_start(admitted, object)?;
@@ -85,6 +92,7 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
 
 /// A node needs a permission to request a certificate from a signer that the pod does not mount.
 async fn check_requested_signer(
+    authorizer: &Authorizer,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     object: &Value,
@@ -104,7 +112,7 @@ async fn check_requested_signer(
         admitted.namespace,
         account,
     );
-    if request.app.authorizer.decide(&asked).await.is_allowed() {
+    if authorizer.decide(&asked).await.is_allowed() {
         return Ok(());
     }
 

@@ -1,7 +1,8 @@
 //! The `matchConditions` of a webhook.
 
 use super::authorizer::with_authorizer;
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use xebec_apiserver_core::admission::policy::{self, Inputs};
 use xebec_apiserver_core::admission::{Attributes, Target};
@@ -22,6 +23,7 @@ impl MatchConditions {
     /// A condition failed to evaluate and none is false; the webhook's failure policy then decides.
     pub async fn hold(
         &self,
+        authorizer: &Authorizer,
         request: &ResourceRequest,
         attributes: &Attributes<'_>,
         seen_as: &Target,
@@ -34,6 +36,9 @@ impl MatchConditions {
         let admission_request = attributes.to_value(seen_as);
         let inputs =
             Inputs { object, old_object, request: &admission_request, namespace: &Value::Null, params: &Value::Null };
-        with_authorizer(request, &mut AccessDecisions::new(), |decisions| self.0.evaluate(&inputs, decisions)).await
+        with_authorizer(authorizer, request, &mut AccessDecisions::new(), |decisions| {
+            self.0.evaluate(&inputs, decisions)
+        })
+        .await
     }
 }

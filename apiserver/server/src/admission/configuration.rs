@@ -2,7 +2,7 @@
 
 use super::conditions::MatchConditions;
 use crate::egress::{ClientConfigError, Egress, WebhookClient};
-use crate::handlers::ResourceRequest;
+use crate::request::ResourceRequest;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::sync::Arc;
@@ -40,13 +40,17 @@ struct Prepared {
 }
 
 /// The mutating and the validating webhooks.
-#[derive(Default)]
 pub struct WebhookConfigurations {
+    egress: Egress,
     mutating: Mutex<Prepared>,
     validating: Mutex<Prepared>,
 }
 
 impl WebhookConfigurations {
+    pub fn new(egress: Egress) -> Self {
+        Self { egress, mutating: Mutex::default(), validating: Mutex::default() }
+    }
+
     /// The webhooks of one phase that were configured before the request began.
     pub async fn current(&self, request: &ResourceRequest, is_mutating: bool) -> Result<Webhooks, Status> {
         let (resource, prepared) = if is_mutating {
@@ -54,7 +58,7 @@ impl WebhookConfigurations {
         } else {
             ("validatingwebhookconfigurations", &self.validating)
         };
-        let objects = &request.app.objects;
+        let objects = &request.objects;
         let served = objects.registry.preferred("admissionregistration.k8s.io", resource);
         let cache = request.freshness.cache(objects, served.expect("webhook configurations are built in")).await?;
 
@@ -68,7 +72,7 @@ impl WebhookConfigurations {
                     |one: &&Arc<PreparedWebhook>| one.configuration == *name && one.revision == entry.revision;
                 webhooks.extend(prepared.webhooks.iter().filter(is_same).cloned());
                 if webhooks.len() == before {
-                    let each = |one| Arc::new(prepare(&request.app.egress, name, entry.revision, one, is_mutating));
+                    let each = |one| Arc::new(prepare(&self.egress, name, entry.revision, one, is_mutating));
                     webhooks.extend(meta::list_at(&entry.value(), &["webhooks"]).iter().map(each));
                 }
             }

@@ -1,6 +1,7 @@
 //! What writes to `resource.k8s.io` depend on besides their object: the cluster's features, and the authorizer.
 
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use xebec_api::{GroupKind, Status};
 use xebec_apiserver_core::admission::Request;
@@ -10,8 +11,13 @@ const IDLE_RULE: &str =
     "this rule has no effect until Kubernetes 1.37 is served with the features DRADeviceTaints and DRADeviceTaintRules";
 
 /// Warns of a DeviceTaintRule that nothing honours, and checks who changes a claim's status.
-pub(super) async fn validate(request: &ResourceRequest, admitted: &Request<'_>, object: &Value) -> Result<(), Status> {
-    let registry = &request.app.objects.registry;
+pub(super) async fn validate(
+    authorizer: &Authorizer,
+    request: &ResourceRequest,
+    admitted: &Request<'_>,
+    object: &Value,
+) -> Result<(), Status> {
+    let registry = &request.objects.registry;
     let is_rule = admitted.resource.resource == "devicetaintrules" && admitted.subresource.is_empty();
     if is_rule && registry.find("resource.k8s.io", "v1", "devicetaintrules").is_none() {
         request.recorder.warn(IDLE_RULE);
@@ -22,7 +28,7 @@ pub(super) async fn validate(request: &ResourceRequest, admitted: &Request<'_>, 
 
     let mut errors = Vec::new();
     for needed in claim_status_permissions(admitted, request.info.verb.as_str(), object) {
-        if let Some(denial) = denial(request, &needed).await {
+        if let Some(denial) = denial(authorizer, request, &needed).await {
             errors.push(needed.error(&denial.message));
         }
     }
@@ -33,10 +39,10 @@ pub(super) async fn validate(request: &ResourceRequest, admitted: &Request<'_>, 
 }
 
 /// The authorizer's response to the first question, unless it allows one of them.
-async fn denial(request: &ResourceRequest, needed: &StatusPermission) -> Option<Status> {
+async fn denial(authorizer: &Authorizer, request: &ResourceRequest, needed: &StatusPermission) -> Option<Status> {
     let mut first = None;
     for asked in needed.questions(&request.ctx.user, &request.info.namespace) {
-        let denial = request.app.authorizer.check_attributes(&asked).await.err()?;
+        let denial = authorizer.check_attributes(&asked).await.err()?;
         first = first.or(Some(denial));
     }
     first

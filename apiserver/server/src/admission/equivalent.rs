@@ -1,8 +1,8 @@
 //! Other versions of a request's resource, for `matchPolicy: Equivalent`.
 
-use crate::handlers::ResourceRequest;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::{GroupVersionKind, GroupVersionResource, Status, codec, meta};
@@ -32,7 +32,7 @@ pub struct Equivalents<'a> {
 impl<'a> Equivalents<'a> {
     /// Finds the equivalents of a request's resource.
     pub fn of(request: &'a ResourceRequest) -> Self {
-        let objects = &request.app.objects;
+        let objects = &request.objects;
         let own = &request.served;
         let subresource = request.info.subresource.as_str();
         let crds = objects.crd_registry();
@@ -50,7 +50,7 @@ impl<'a> Equivalents<'a> {
 
     /// An object of the request's version in the version of `target`; `Null` stays.
     pub async fn convert_to(&self, target: &Target, object: &Value) -> Result<Value, Status> {
-        convert(&self.request.app.objects, &self.request.served, self.resource(target), object.clone()).await
+        convert(&self.request.objects, &self.request.served, self.resource(target), object.clone()).await
     }
 
     /// What a mutation made of an object in the version of `target`: decoded, defaulted, and in the request's version.
@@ -71,9 +71,9 @@ impl<'a> Equivalents<'a> {
 
         meta::set_gvk(&mut object, &target.kind);
         if is_own_kind {
-            WriteRules::new(&served.descriptor, self.request.app.objects.registry.features()).default(&mut object);
+            WriteRules::new(&served.descriptor, self.request.objects.registry.features()).default(&mut object);
         }
-        convert(&self.request.app.objects, served, &self.request.served, object).await
+        convert(&self.request.objects, served, &self.request.served, object).await
     }
 
     /// The resource that serves `target`.

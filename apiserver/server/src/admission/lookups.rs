@@ -3,10 +3,10 @@
 //! The code runs against the watch caches. If it asks for something that they cannot answer, that is fetched and the
 //! code runs again, so that the server needs no list of what each plugin reads.
 
-use super::freshness::guaranteed_revision;
-use crate::handlers::ResourceRequest;
+use crate::freshness::guaranteed_revision;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use crate::request::ResourceRequest;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -39,7 +39,7 @@ pub async fn with_snapshot<T>(
     request: &ResourceRequest,
     mut decide: impl FnMut(&dyn Snapshot) -> T,
 ) -> Result<T, Status> {
-    let objects = &*request.app.objects;
+    let objects = &*request.objects;
     let announced = request.freshness.revision(objects).await?;
     let mut lookups = Lookups { objects, announced, fetched: HashMap::new(), misses: Mutex::default() };
 

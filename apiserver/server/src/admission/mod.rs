@@ -9,37 +9,47 @@ mod config_file;
 mod configuration;
 mod devices;
 mod equivalent;
-mod freshness;
 mod lookups;
 mod policy;
 mod webhooks;
 
 pub use config_file::read_pod_security;
-pub use configuration::WebhookConfigurations;
-pub use freshness::{Freshness, Speculation, announce_change};
-pub use policy::{Policies, served_kind};
+pub use policy::served_kind;
 
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
+use crate::egress::Egress;
+use crate::request::{AdmissionScope, ResourceRequest};
+use configuration::WebhookConfigurations;
 use futures::FutureExt as _;
+use policy::Policies;
 use serde_json::Value;
+use std::sync::Arc;
 use webhooks::Reinvocation;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::matching::is_exempt;
-use xebec_apiserver_core::admission::{Attributes, Operation, Options, Request, Target};
+use xebec_apiserver_core::admission::{Attributes, Operation, Options, Plugins, PodSecurity, Request, Target};
 
-/// Which parts of the chain see a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// A client's request: all.
-    Full,
-    /// The server's own write: built-in plugins only, so that no webhook can keep a master from starting.
-    BuiltIn,
-    /// A write that carries out a request which is already admitted, such as the pod update of a Binding: none.
-    Admitted,
+/// The plugins, policies and webhooks of a server.
+pub struct Chain {
+    plugins: Plugins,
+    pod_security: PodSecurity,
+    policies: Policies,
+    webhooks: WebhookConfigurations,
+    /// For permissions that depend on the object, and for the `authorizer` of CEL expressions.
+    authorizer: Arc<Authorizer>,
+}
+
+impl Chain {
+    /// Policies and webhooks are read when a request first needs them. Webhooks are reached through `egress`.
+    pub fn new(plugins: Plugins, pod_security: PodSecurity, authorizer: Arc<Authorizer>, egress: Egress) -> Self {
+        let webhooks = WebhookConfigurations::new(egress);
+        Self { plugins, pod_security, policies: Policies::default(), webhooks, authorizer }
+    }
 }
 
 /// The admission of one operation on one object.
 pub struct Admission<'a> {
+    chain: &'a Chain,
     request: &'a ResourceRequest,
     operation: Operation,
     options: Options<'a>,
@@ -50,13 +60,14 @@ pub struct Admission<'a> {
 impl<'a> Admission<'a> {
     /// `old` is the stored object of an update or delete, as the kind of the request's subresource.
     pub fn new(
+        chain: &'a Chain,
         request: &'a ResourceRequest,
         operation: Operation,
         options: Options<'a>,
         old: Option<&'a Value>,
     ) -> Self {
         let target = equivalent::target_of(&request.served, &request.info.subresource);
-        Self { request, operation, options, old, target }
+        Self { chain, request, operation, options, old, target }
     }
 
     /// The resource, and the kind of the admitted object.
@@ -73,7 +84,7 @@ impl<'a> Admission<'a> {
     /// The mutating phase. If a policy or a webhook changes the object, the phase runs once more, for the built-in
     /// plugins and for those that ask for it.
     pub async fn mutate(&self, object: &mut Value) -> Result<(), Status> {
-        if self.request.admission == Scope::Admitted {
+        if self.request.admission == AdmissionScope::Admitted {
             return Ok(());
         }
 
@@ -81,14 +92,14 @@ impl<'a> Admission<'a> {
         loop {
             let name = self.name(object).to_owned();
             let attributes = self.attributes(&name);
-            built_in::mutate(self.request, &attributes, object, &mut reinvocation).await?;
-            if self.request.admission != Scope::Full {
+            built_in::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
+            if self.request.admission != AdmissionScope::Full {
                 return Ok(());
             }
 
-            policy::mutate(self.request, &attributes, object, &mut reinvocation).await?;
+            policy::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
             if !is_exempt(&attributes) {
-                webhooks::mutate(self.request, &attributes, object, &mut reinvocation).await?;
+                webhooks::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
             }
             if !reinvocation.next_round() {
                 return Ok(());
@@ -98,22 +109,22 @@ impl<'a> Admission<'a> {
 
     /// The validating phase.
     pub async fn validate(&self, object: &Value) -> Result<(), Status> {
-        if self.request.admission == Scope::Admitted {
+        if self.request.admission == AdmissionScope::Admitted {
             return Ok(());
         }
 
         let attributes = self.attributes(self.name(object));
-        built_in::validate(self.request, &attributes, object).await?;
-        if self.request.admission != Scope::Full {
+        built_in::validate(self.chain, self.request, &attributes, object).await?;
+        if self.request.admission != AdmissionScope::Full {
             return Ok(());
         }
 
         if attributes.request.resource.group == "admissionregistration.k8s.io" {
-            policy::authorize_params(self.request, &attributes, object).boxed().await?;
+            policy::authorize_params(&self.chain.authorizer, self.request, &attributes, object).boxed().await?;
         }
-        policy::validate(self.request, &attributes, object).await?;
+        policy::validate(self.chain, self.request, &attributes, object).await?;
         if !is_exempt(&attributes) {
-            webhooks::validate(self.request, &attributes, object).await?;
+            webhooks::validate(self.chain, self.request, &attributes, object).await?;
         }
         Ok(())
     }
@@ -132,7 +143,7 @@ impl<'a> Admission<'a> {
         };
 
         let mut attributes = Attributes::new(request, &self.target, self.options, recorder);
-        attributes.features = self.request.app.objects.registry.features();
+        attributes.features = self.request.objects.registry.features();
         attributes
     }
 

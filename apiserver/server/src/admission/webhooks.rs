@@ -1,10 +1,12 @@
 //! Calls admission webhooks: the mutating ones in order, the validating ones in parallel.
 
+use super::Chain;
 use super::configuration::PreparedWebhook;
 use super::equivalent::Equivalents;
 use super::lookups::with_snapshot;
-use crate::filters::waiting;
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
+use crate::http::waiting;
+use crate::request::ResourceRequest;
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::time::Duration;
@@ -69,12 +71,13 @@ struct Invocation<'a> {
 
 /// One round of the mutating webhooks.
 pub async fn mutate(
+    chain: &Chain,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     object: &mut Value,
     reinvocation: &mut Reinvocation,
 ) -> Result<(), Status> {
-    let webhooks = request.app.webhooks.current(request, true).await?;
+    let webhooks = chain.webhooks.current(request, true).await?;
     if webhooks.is_empty() {
         return Ok(());
     }
@@ -89,7 +92,7 @@ pub async fn mutate(
         }
 
         // Boxed, to keep its state out of the future of every request.
-        let invoked = Box::pin(invoke(request, attributes, &equivalents, prepared, object));
+        let invoked = Box::pin(invoke(&chain.authorizer, request, attributes, &equivalents, prepared, object));
         let Some(invocation) = waiting(attributes.recorder, invoked).await? else { continue };
 
         let mut is_changed = false;
@@ -116,14 +119,20 @@ pub async fn mutate(
 }
 
 /// The validating webhooks. If several deny, the client gets the denial of the first in order.
-pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
-    let webhooks = request.app.webhooks.current(request, false).await?;
+pub async fn validate(
+    chain: &Chain,
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    object: &Value,
+) -> Result<(), Status> {
+    let webhooks = chain.webhooks.current(request, false).await?;
     if webhooks.is_empty() {
         return Ok(());
     }
 
     let equivalents = Equivalents::of(request);
-    let calls: Vec<_> = webhooks.iter().map(|one| invoke(request, attributes, &equivalents, one, object)).collect();
+    let calls: Vec<_> =
+        webhooks.iter().map(|one| invoke(&chain.authorizer, request, attributes, &equivalents, one, object)).collect();
     for result in waiting(attributes.recorder, futures::future::join_all(calls)).await {
         result?;
     }
@@ -135,6 +144,7 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
 /// # Errors
 /// Its denial, or its failure if it fails closed.
 async fn invoke<'a>(
+    authorizer: &Authorizer,
     request: &ResourceRequest,
     attributes: &Attributes<'a>,
     equivalents: &'a Equivalents<'_>,
@@ -154,7 +164,7 @@ async fn invoke<'a>(
 
     let object = equivalents.convert_to(seen_as, object).await?;
     let old = equivalents.convert_to(seen_as, attributes.request.old.unwrap_or(&Value::Null)).await?;
-    match prepared.conditions.hold(request, attributes, seen_as, (&object, &old)).await {
+    match prepared.conditions.hold(authorizer, request, attributes, seen_as, (&object, &old)).await {
         Ok(true) => {}
         Err(why) if !webhook.fails_open => {
             return Err(Status::forbidden(attributes.request.resource, attributes.request.name, &why));

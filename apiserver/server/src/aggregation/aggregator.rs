@@ -2,7 +2,9 @@
 
 use super::{API_SERVICES, AggregationFlags, Backend, monitor};
 use crate::Error;
-use crate::app::App;
+use crate::egress::Egress;
+use crate::registry::Registry;
+use crate::storage::Pipeline;
 use rustls::ClientConfig;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -48,9 +50,9 @@ impl Aggregator {
     ///
     /// # Errors
     /// As [`Self::backends`].
-    pub async fn route(&self, app: &App, info: &RequestInfo) -> Result<Option<Arc<Backend>>, Status> {
+    pub async fn route(&self, registry: &Registry, info: &RequestInfo) -> Result<Option<Arc<Backend>>, Status> {
         let is_read = self.backends.borrow().is_some();
-        let is_built_in = || app.objects.registry.find(&info.api_group, &info.api_version, &info.resource).is_some();
+        let is_built_in = || registry.find(&info.api_group, &info.api_version, &info.resource).is_some();
         if !is_read && group_version(&info.path).is_some() && !is_built_in() {
             self.backends().await?;
         }
@@ -78,9 +80,9 @@ fn group_version(path: &str) -> Option<&str> {
 }
 
 /// Keeps the routing table in line with the APIServices, with a monitor for each backend.
-pub async fn follow_api_services(app: Arc<App>) {
-    let Some(served) = app.objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
-    let cache = app.objects.cache(served);
+pub async fn follow_api_services(aggregator: Arc<Aggregator>, pipeline: Arc<Pipeline>, egress: Egress) {
+    let Some(served) = pipeline.objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
+    let cache = pipeline.objects.cache(served);
     while !cache.wait(1, FILL_WAIT).await {}
 
     let mut monitored: HashMap<String, (Arc<Backend>, AbortOnDropHandle<()>)> = HashMap::new();
@@ -98,8 +100,8 @@ pub async fn follow_api_services(app: Arc<App>) {
             let key = format!("{group}/{version}");
             let kept = previous.remove(&key).filter(|(backend, _)| backend.update(&api_service));
             let running = kept.unwrap_or_else(|| {
-                let backend = Arc::new(Backend::new(api_service, &app.aggregator.proxy_client));
-                let task = tokio::spawn(monitor::run(Arc::clone(&app), Arc::clone(&backend)));
+                let backend = Arc::new(Backend::new(api_service, &aggregator.proxy_client));
+                let task = tokio::spawn(monitor::run(Arc::clone(&pipeline), egress.clone(), Arc::clone(&backend)));
                 (backend, AbortOnDropHandle::new(task))
             });
             monitored.insert(key, running);
@@ -109,7 +111,7 @@ pub async fn follow_api_services(app: Arc<App>) {
         drop(snapshot);
 
         let backends = monitored.iter().map(|(key, (backend, _))| (key.clone(), Arc::clone(backend)));
-        app.aggregator.backends.send_replace(Some(Arc::new(backends.collect())));
+        aggregator.backends.send_replace(Some(Arc::new(backends.collect())));
         cursor.changed().await;
     }
 }

@@ -1,8 +1,7 @@
 //! One aggregated server, and the proxying of requests to it.
 
 use crate::egress::{ClientConfigError, Egress, EgressError, ServiceReference, Tls, tls};
-use crate::filters::Exchange;
-use crate::http::{InboundBody, Reply};
+use crate::http::{Exchange, InboundBody, Reply};
 use crate::proxy::{Target, forward};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -112,6 +111,7 @@ impl Backend {
     /// 503 if the server is unavailable, 429 if too many requests wait for it, 502 if it redirects.
     pub async fn proxy(
         &self,
+        egress: &Egress,
         exchange: &Exchange,
         user: &User,
         request: Request<InboundBody>,
@@ -134,7 +134,7 @@ impl Backend {
         }
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str()).to_owned();
 
-        let connection = self.connect(&exchange.app.egress).await?;
+        let connection = self.connect(egress).await?;
         let reply =
             forward(request, Target { connection, authority: self.authority(), path, headers, permit: None }).await?;
 

@@ -3,10 +3,9 @@
 
 use super::backend::{IdentityError, identity};
 use super::{API_SERVICES, Backend};
-use crate::app::App;
 use crate::cache::{Cursor, Event};
-use crate::egress::{ClientConfigError, EgressError, WebhookClient};
-use crate::post_start::update_status;
+use crate::egress::{ClientConfigError, Egress, EgressError, WebhookClient};
+use crate::storage::{Pipeline, update_status};
 use bytes::Bytes;
 use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Request, Response, StatusCode};
@@ -64,23 +63,18 @@ enum FetchError {
 }
 
 struct Monitor {
-    app: Arc<App>,
+    pipeline: Arc<Pipeline>,
     backend: Arc<Backend>,
     client: Result<WebhookClient, Arc<ClientConfigError>>,
     became_available: Notify,
 }
 
 /// Monitors `backend` until the task is aborted.
-pub(super) async fn run(app: Arc<App>, backend: Arc<Backend>) {
+pub(super) async fn run(pipeline: Arc<Pipeline>, egress: Egress, backend: Arc<Backend>) {
     let client = backend.tls.clone().map(|config| {
-        WebhookClient::new(
-            &app.egress,
-            format!("https://{}", backend.authority()),
-            Some(backend.service.clone()),
-            config,
-        )
+        WebhookClient::new(&egress, format!("https://{}", backend.authority()), Some(backend.service.clone()), config)
     });
-    let monitor = Monitor { app, backend, client, became_available: Notify::new() };
+    let monitor = Monitor { pipeline, backend, client, became_available: Notify::new() };
     tokio::join!(monitor.follow_availability(), monitor.follow_openapi());
 }
 
@@ -116,7 +110,7 @@ impl Monitor {
 
     /// Completes at the first change, after this call, of the Service or its EndpointSlices.
     fn service_changed(&self) -> impl Future<Output = ()> + use<> {
-        let objects = &self.app.objects;
+        let objects = &self.pipeline.objects;
         let cursor =
             |group, resource| Some(objects.cache(objects.registry.preferred(group, resource)?).snapshot_and_cursor().2);
         let services = cursor("", "services");
@@ -144,7 +138,7 @@ impl Monitor {
 
     /// Checks the Service and requests the discovery document.
     async fn check(&self) -> Result<Availability, Status> {
-        let objects = &self.app.objects;
+        let objects = &self.pipeline.objects;
         let backend = &self.backend;
         let service = objects.cached("", "services", &backend.service.namespace, &backend.service.name).await?;
         let slices = objects.all_cached("discovery.k8s.io", "endpointslices", &backend.service.namespace).await?;
@@ -205,7 +199,7 @@ impl Monitor {
 
         let name = meta::name(&known);
         let Availability { is_available, reason, message } = availability;
-        let written = update_status(&self.app, API_SERVICES.0, API_SERVICES.1, &known, with_condition).await;
+        let written = update_status(&self.pipeline, API_SERVICES.0, API_SERVICES.1, &known, with_condition).await;
         match &written {
             Ok(()) => tracing::info!(name, is_available, reason, detail = message, "APIService availability changed"),
             Err(status) => tracing::warn!(name, error = status.message, "failed to update an APIService's status"),

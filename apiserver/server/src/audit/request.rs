@@ -2,8 +2,7 @@
 
 use super::Auditor;
 use super::bodies::{BodyCopy, RequestBody};
-use crate::filters::Exchange;
-use crate::http::{Reply, full_body};
+use crate::http::{Exchange, Reply, full_body};
 use http::{HeaderMap, Request};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
@@ -44,12 +43,13 @@ impl RequestAudit {
     /// 500 if a strict backend fails.
     pub async fn begin<B>(
         &mut self,
+        auditor: Option<&Arc<Auditor>>,
         exchange: &Exchange,
         received: Timestamp,
         user: Result<&User, &Status>,
         request: &mut Request<B>,
     ) -> Result<(), Status> {
-        let Some(auditor) = &exchange.app.auditor else { return Ok(()) };
+        let Some(auditor) = auditor else { return Ok(()) };
         let unknown = User::default();
         let attributes = Attributes::of_request(user.unwrap_or(&unknown), &exchange.info);
         let Some(policy) = auditor.policy.evaluate(&attributes) else { return Ok(()) };

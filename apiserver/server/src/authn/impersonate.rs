@@ -5,9 +5,9 @@
 //!   No decision is remembered.
 //! - Without the gate `ConstrainedImpersonation` there is only the legacy mode.
 
-use super::unescape_extra_key;
+use super::{Authenticator, unescape_extra_key};
 use crate::authz::Authorizer;
-use crate::filters::Exchange;
+use crate::http::Exchange;
 use http::{HeaderMap, HeaderName};
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
@@ -35,59 +35,68 @@ impl Default for LastModes {
     }
 }
 
-/// The user that a request impersonates, if any, and the mode that allows it. The headers are removed, so that no proxied
-/// backend acts on them.
-///
-/// # Errors
-/// 403 if `user` lacks a permission, 400 if the headers are malformed or name no user.
-pub async fn impersonate(
-    exchange: &Exchange,
-    user: &User,
-    headers: &mut HeaderMap,
-) -> Result<Option<(User, Mode)>, Status> {
-    let target = take_target(headers)?;
-    if target == User::default() {
-        return Ok(None);
-    }
-    if target.name.is_empty() {
-        return Err(Status::bad_request("requested impersonation details without impersonating a user"));
-    }
-
-    // Boxed, to keep its state out of the future of every request.
-    let allowed = Box::pin(try_modes(exchange, user, &target)).await;
-    match &allowed {
-        Ok((_, mode)) => ATTEMPTS.inc(&[("decision", "allowed"), ("mode", mode.name())]),
-        Err(_) => ATTEMPTS.inc(&[("decision", "denied"), ("mode", "")]),
-    }
-    allowed.map(Some)
-}
-
-async fn try_modes(exchange: &Exchange, user: &User, target: &User) -> Result<(User, Mode), Status> {
-    let app = &exchange.app;
-    let has_constraints = app.objects.registry.features().is_on("ConstrainedImpersonation");
-    let checker = Checker { authorizer: &app.authorizer, has_constraints };
-
-    let last_modes = &app.authenticator.last_modes.0;
-    let digest = Sha256::digest(user.name.as_bytes()).to_vec();
-    let last = last_modes.get(&digest);
-    let mut modes = if has_constraints { Mode::ALL.to_vec() } else { vec![Mode::Legacy] };
-    modes.sort_by_key(|mode| Some(*mode) != last);
-
-    let request = AccessRequest::of_request(user, &exchange.info, &exchange.query);
-    let mut first_refusal = None;
-    for mode in modes {
-        let Some(attempt) = Attempt::new(mode, &request, target) else { continue };
-        if let Err(refusal) = checker.check(&attempt).await {
-            first_refusal = first_refusal.or(Some(refusal));
-            continue;
+impl Authenticator {
+    /// The user that a request impersonates, if any, and the mode that allows it. The headers are removed, so that no proxied
+    /// backend acts on them.
+    ///
+    /// # Errors
+    /// 403 if `user` lacks a permission, 400 if the headers are malformed or name no user.
+    pub async fn impersonate(
+        &self,
+        authorizer: &Authorizer,
+        exchange: &Exchange,
+        user: &User,
+        headers: &mut HeaderMap,
+    ) -> Result<Option<(User, Mode)>, Status> {
+        let target = take_target(headers)?;
+        if target == User::default() {
+            return Ok(None);
+        }
+        if target.name.is_empty() {
+            return Err(Status::bad_request("requested impersonation details without impersonating a user"));
         }
 
-        if has_constraints && last != Some(mode) {
-            last_modes.insert(digest, mode);
+        // Boxed, to keep its state out of the future of every request.
+        let allowed = Box::pin(self.try_modes(authorizer, exchange, user, &target)).await;
+        match &allowed {
+            Ok((_, mode)) => ATTEMPTS.inc(&[("decision", "allowed"), ("mode", mode.name())]),
+            Err(_) => ATTEMPTS.inc(&[("decision", "denied"), ("mode", "")]),
         }
-        return Ok((attempt.user(), mode));
+        allowed.map(Some)
     }
-    Err(first_refusal.expect("the legacy mode applies to every identity"))
+
+    async fn try_modes(
+        &self,
+        authorizer: &Authorizer,
+        exchange: &Exchange,
+        user: &User,
+        target: &User,
+    ) -> Result<(User, Mode), Status> {
+        let has_constraints = self.objects.registry.features().is_on("ConstrainedImpersonation");
+        let checker = Checker { authorizer, has_constraints };
+
+        let last_modes = &self.last_modes.0;
+        let digest = Sha256::digest(user.name.as_bytes()).to_vec();
+        let last = last_modes.get(&digest);
+        let mut modes = if has_constraints { Mode::ALL.to_vec() } else { vec![Mode::Legacy] };
+        modes.sort_by_key(|mode| Some(*mode) != last);
+
+        let request = AccessRequest::of_request(user, &exchange.info, &exchange.query);
+        let mut first_refusal = None;
+        for mode in modes {
+            let Some(attempt) = Attempt::new(mode, &request, target) else { continue };
+            if let Err(refusal) = checker.check(&attempt).await {
+                first_refusal = first_refusal.or(Some(refusal));
+                continue;
+            }
+
+            if has_constraints && last != Some(mode) {
+                last_modes.insert(digest, mode);
+            }
+            return Ok((attempt.user(), mode));
+        }
+        Err(first_refusal.expect("the legacy mode applies to every identity"))
+    }
 }
 
 struct Checker<'a> {

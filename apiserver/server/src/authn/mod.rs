@@ -22,7 +22,6 @@ mod webhook;
 
 pub use certificate::ClientCas;
 pub use flags::{AuthenticationFlags, AuthenticatorConfig};
-pub use impersonate::impersonate;
 pub use token::{Audiences, Binding, Claims, ObjectName};
 pub use token_keys::TokenKeysConfig;
 

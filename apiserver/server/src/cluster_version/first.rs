@@ -7,28 +7,28 @@
 //!
 //! Data without a version gets none, wherever it came from, unless `--imported-kubernetes-version` names it.
 
-use crate::app::App;
+use super::ClusterVersion;
 use crate::store::{Compare, Kv, Outcome, Txn, prefix_end};
 use xebec_api::Status;
 
 /// The value at `key` and the store's revision, after the first version has been recorded if that is due.
-pub async fn get_or_record(app: &App, key: &str) -> Result<(Option<Kv>, i64), Status> {
-    let store = &app.objects.store;
+pub async fn get_or_record(version: &ClusterVersion, key: &str) -> Result<(Option<Kv>, i64), Status> {
+    let store = &version.objects.store;
     let (found, revision) = store.get(key).await?;
-    if found.is_some() || app.bootstrapped() {
+    if found.is_some() || version.bootstrapped.is_set() {
         return Ok((found, revision));
     }
 
-    record(app, key).await?;
+    record(version, key).await?;
     // Also if this server has recorded nothing: the namespaces that it saw may have followed another server's value.
     Ok(store.get(key).await?)
 }
 
-async fn record(app: &App, key: &str) -> Result<(), Status> {
-    let objects = &app.objects;
+async fn record(version: &ClusterVersion, key: &str) -> Result<(), Status> {
+    let objects = &version.objects;
     let mut checks = vec![Compare::Unchanged { key: key.to_owned(), mod_revision: 0 }];
 
-    let release = match app.settings.version.imported() {
+    let release = match version.flags.imported() {
         Some(release) => release,
         None => {
             // Read first: a full store refuses the transaction even if its compare fails, and its servers must still start.
@@ -39,7 +39,7 @@ async fn record(app: &App, key: &str) -> Result<(), Status> {
             }
 
             checks.push(Compare::Quiet { prefix, revision: 0 });
-            app.settings.version.initial()
+            version.flags.initial()
         }
     };
 

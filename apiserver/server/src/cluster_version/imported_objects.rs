@@ -3,7 +3,7 @@
 //! This binary reads them by their envelope at any version. But the version is lowered in order to return to an earlier package,
 //! which cannot, so they are first written again in the storage version. Their content stays.
 
-use crate::app::App;
+use crate::objects::Objects;
 use crate::registry::ServedResource;
 use crate::store::{Compare, Kv, Txn};
 use xebec_api::resource::releases::all_resources;
@@ -14,8 +14,7 @@ use xebec_apiserver_core::conversion::stored_versions::to_storage_version;
 const DEVICES_GROUP: &str = "resource.k8s.io";
 
 /// Converts the objects of each resource that has an API version which `target` lacks.
-pub async fn convert_for(app: &App, target: Release) -> Result<(), Status> {
-    let objects = &app.objects;
+pub async fn convert_for(objects: &Objects, target: Release) -> Result<(), Status> {
     for (resource, lifecycle) in all_resources() {
         if lifecycle.since <= target && resource.group != DEVICES_GROUP {
             continue;
@@ -27,20 +26,20 @@ pub async fn convert_for(app: &App, target: Release) -> Result<(), Status> {
             let page;
             (page, next) = objects.undecoded_page(served, &start).await?;
             for stored in page {
-                convert(app, served, stored).await?;
+                convert(objects, served, stored).await?;
             }
         }
     }
     Ok(())
 }
 
-async fn convert(app: &App, served: &ServedResource, stored: Kv) -> Result<(), Status> {
+async fn convert(objects: &Objects, served: &ServedResource, stored: Kv) -> Result<(), Status> {
     // The rehearsal names an object that cannot be read.
     let Ok(Some(value)) = to_storage_version(&stored.value, &served.storage) else { return Ok(()) };
 
     // If the compare fails, another write has converted or deleted the object.
     let key = String::from_utf8_lossy(&stored.key).into_owned();
     let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.mod_revision }];
-    app.objects.store.commit(&Txn { checks, puts: vec![(key, value.into())], ..Txn::default() }).await?;
+    objects.store.commit(&Txn { checks, puts: vec![(key, value.into())], ..Txn::default() }).await?;
     Ok(())
 }

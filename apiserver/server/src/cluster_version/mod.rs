@@ -6,18 +6,20 @@
 //! request for an object, since serving an older release would drop fields.
 
 mod deprecated_use;
-mod endpoint;
 mod first;
 mod flags;
 mod imported_objects;
 mod rehearsal;
 
 pub use deprecated_use::DeprecatedUse;
-pub use endpoint::{PATH, serve};
 pub use flags::VersionFlags;
+pub use imported_objects::convert_for;
+pub use rehearsal::rehearse;
 
-use crate::app::App;
+use crate::bootstrapped::Bootstrapped;
+use crate::objects::Objects;
 use crate::store::{Compare, Outcome, Txn};
+use std::sync::Arc;
 use xebec_api::{Release, Status};
 
 /// Below the store's prefix. The value is text, such as `1.37`.
@@ -25,66 +27,82 @@ const KEY: &str = "clusterversion";
 
 /// The version in the store.
 #[derive(Clone, Copy)]
-struct StoredVersion {
-    release: Release,
+pub struct StoredVersion {
+    pub release: Release,
     /// 0 if there is none.
     mod_revision: i64,
 }
 
-/// Reads the cluster's version, and serves it from now on. It precedes a server's first write of an object.
-pub async fn refresh(app: &App) -> Result<(), Status> {
-    if app.settings.version.emulated_version.is_none() {
-        read(app).await?;
-    } else if !app.bootstrapped() {
-        first::get_or_record(app, &app.objects.path(KEY)).await?;
+/// Reads and changes the version. What is served is kept in the registry.
+pub struct ClusterVersion {
+    /// The feature gates, and the version if it is not the cluster's.
+    pub flags: VersionFlags,
+    objects: Arc<Objects>,
+    bootstrapped: Bootstrapped,
+}
+
+impl ClusterVersion {
+    pub fn new(flags: VersionFlags, objects: Arc<Objects>, bootstrapped: Bootstrapped) -> Self {
+        Self { flags, objects, bootstrapped }
     }
-    Ok(())
-}
 
-async fn read(app: &App) -> Result<StoredVersion, Status> {
-    let (found, revision) = first::get_or_record(app, &app.objects.path(KEY)).await?;
-    let release = found.as_ref().map_or(Ok(Release::OLDEST), |kv| String::from_utf8_lossy(&kv.value).parse());
-    let release = release.map_err(|error| {
-        Status::service_unavailable(format!(
-            "this binary cannot serve the cluster's version: {error}; install a later one"
-        ))
-    })?;
-
-    adopt(app, release, revision);
-    Ok(StoredVersion { release, mod_revision: found.map_or(0, |kv| kv.mod_revision) })
-}
-
-async fn replace(app: &App, stored: StoredVersion, release: Release) -> Result<(), Status> {
-    let key = app.objects.path(KEY);
-    let txn = Txn {
-        checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.mod_revision }],
-        puts: vec![(key, release.to_string().into())],
-        ..Txn::default()
-    };
-
-    match app.objects.store.commit(&txn).await? {
-        Outcome::Committed(revision) => {
-            adopt(app, release, revision);
-            Ok(())
+    /// Reads the cluster's version, and serves it from now on. It precedes a server's first write of an object.
+    pub async fn refresh(&self) -> Result<(), Status> {
+        if self.flags.emulated_version.is_none() {
+            self.read().await?;
+        } else if !self.bootstrapped.is_set() {
+            first::get_or_record(self, &self.objects.path(KEY)).await?;
         }
-        Outcome::Failed(_) => {
-            Err(Status::failure(409, "Conflict", "the cluster's version has just changed; try again"))
+        Ok(())
+    }
+
+    /// Reads the version in the store, and serves it unless one is emulated.
+    pub async fn read(&self) -> Result<StoredVersion, Status> {
+        let (found, revision) = first::get_or_record(self, &self.objects.path(KEY)).await?;
+        let release = found.as_ref().map_or(Ok(Release::OLDEST), |kv| String::from_utf8_lossy(&kv.value).parse());
+        let release = release.map_err(|error| {
+            Status::service_unavailable(format!(
+                "this binary cannot serve the cluster's version: {error}; install a later one"
+            ))
+        })?;
+
+        self.adopt(release, revision);
+        Ok(StoredVersion { release, mod_revision: found.map_or(0, |kv| kv.mod_revision) })
+    }
+
+    /// Stores `release` and serves it; 409 unless the store still has `stored`.
+    pub async fn replace(&self, stored: StoredVersion, release: Release) -> Result<(), Status> {
+        let key = self.objects.path(KEY);
+        let txn = Txn {
+            checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.mod_revision }],
+            puts: vec![(key, release.to_string().into())],
+            ..Txn::default()
+        };
+
+        match self.objects.store.commit(&txn).await? {
+            Outcome::Committed(revision) => {
+                self.adopt(release, revision);
+                Ok(())
+            }
+            Outcome::Failed(_) => {
+                Err(Status::failure(409, "Conflict", "the cluster's version has just changed; try again"))
+            }
         }
     }
-}
 
-fn adopt(app: &App, release: Release, revision: i64) {
-    // A store that has never been written to is at revision 1.
-    if app.objects.registry.set_release(release, revision.max(1)) {
-        announce(app);
+    fn adopt(&self, release: Release, revision: i64) {
+        // A store that has never been written to is at revision 1.
+        if self.objects.registry.set_release(release, revision.max(1)) {
+            self.announce();
+        }
     }
-}
 
-/// Logs the version that is served.
-pub fn announce(app: &App) {
-    let features = app.objects.registry.features();
-    tracing::info!(version = %features.release, "serving this Kubernetes version");
-    for gate in features.waiting() {
-        tracing::warn!(gate, "a feature gate is set to true, but takes effect only in a later Kubernetes version");
+    /// Logs the version that is served.
+    pub fn announce(&self) {
+        let features = self.objects.registry.features();
+        tracing::info!(version = %features.release, "serving this Kubernetes version");
+        for gate in features.waiting() {
+            tracing::warn!(gate, "a feature gate is set to true, but takes effect only in a later Kubernetes version");
+        }
     }
 }

@@ -1,6 +1,5 @@
 //! Judges the stored objects by the rules of another release, a part in each request.
 
-use crate::app::App;
 use crate::crd_registry::CrdRegistry;
 use crate::objects::{Objects, decode_stored};
 use crate::registry::ServedResource;
@@ -24,8 +23,7 @@ pub struct Part {
 }
 
 /// Judges the objects from the key `start` on. An unreadable one is only a finding, since it takes 1.37 to delete it.
-pub async fn rehearse(app: &App, from: Features, to: Features, start: &str) -> Result<Part, Status> {
-    let objects = &app.objects;
+pub async fn rehearse(objects: &Objects, from: Features, to: Features, start: &str) -> Result<Part, Status> {
     let crds = objects.current_crd_registry().await;
     let stored = objects.registry.all().filter(|served| served.is_stored() && served.descriptor.gvk == served.storage);
     let mut resources: Vec<_> = stored.chain(crds.all()).map(|served| (objects.prefix_of(served), served)).collect();

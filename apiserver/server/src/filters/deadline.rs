@@ -1,20 +1,20 @@
 //! The deadline of a whole request: `--request-timeout`, or the client's shorter `?timeout=`.
 
-use super::Exchange;
-use crate::http::Reply;
+use crate::http::{Exchange, Reply};
 use std::time::Duration;
 use xebec_api::{Status, time};
 
 /// Ends `handling` with 504 at the request's deadline. Webhook calls and store requests in flight end with it.
 pub async fn enforce(
     exchange: &Exchange,
+    request_timeout: Duration,
     handling: impl Future<Output = Result<Reply, Status>>,
 ) -> Result<Reply, Status> {
     if exchange.is_long_running() {
         return handling.await;
     }
 
-    let timeout = timeout(exchange.query.get("timeout"), exchange.app.settings.request_timeout)?;
+    let timeout = timeout(exchange.query.get("timeout"), request_timeout)?;
     let timed_out = |_| Err(Status::timeout("request did not complete within the allotted timeout", 0));
     tokio::time::timeout(timeout, handling).await.unwrap_or_else(timed_out)
 }

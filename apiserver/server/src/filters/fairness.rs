@@ -1,6 +1,5 @@
 //! API Priority and Fairness: a request waits here for a seat of its priority level.
 
-use super::Exchange;
 use super::max_in_flight::MaxInFlight;
 use crate::backlog::Backlog;
 use crate::flags::Flags;
@@ -15,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::flow_control::{Admitted, Configuration, Dispatcher, Seat};
 use xebec_apiserver_core::rbac::Attributes;
+use xebec_apiserver_core::request::RequestInfo;
 use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 
 /// Longest wait for a seat: a quarter of the default request timeout, as upstream.
@@ -105,14 +105,14 @@ impl Fairness {
     ///
     /// # Errors
     /// 429 if the level's queue is full, or no seat becomes free in time.
-    pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
-        let of_user = Line::OfUser(self.throttle.line_of(&user.name, exchange.info.resource == "events"));
-        if super::is_proxied(&exchange.info) || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
+    pub async fn admit(&self, info: &RequestInfo, user: &User, is_proxied: bool) -> Result<Permit, Status> {
+        let of_user = Line::OfUser(self.throttle.line_of(&user.name, info.resource == "events"));
+        if is_proxied {
             return Ok(Permit::without_seat(of_user));
         }
 
         let configuration = self.configuration.load_full();
-        let class = configuration.classify(&Attributes::of_request(user, &exchange.info));
+        let class = configuration.classify(&Attributes::of_request(user, info));
         let line = match meta::name(class.level) {
             "leader-election" => Line::LeaderElection,
             "node-high" => Line::Heartbeats,
@@ -121,7 +121,7 @@ impl Fairness {
         let rejected = || Status::too_many_requests("Too many requests, please try again later.", 1);
 
         if let Some(limits) = &self.max_in_flight {
-            let slot = limits.try_acquire(&exchange.info.verb).ok();
+            let slot = limits.try_acquire(&info.verb).ok();
             if slot.is_none() && !user.in_group(SYSTEM_MASTERS) {
                 return Err(rejected());
             }

@@ -3,10 +3,9 @@
 //! It begins after authentication, because the user decides whether the client's `traceparent` is trusted, and before
 //! impersonation, which must not gain that trust. It ends with the response's head, so a watch's ends when its stream begins.
 
-use super::Exchange;
 use crate::Error;
 use crate::config_file::ConfigFile;
-use crate::http::Reply;
+use crate::http::{Exchange, Reply};
 use http::{Method, Request};
 use jiff::Timestamp;
 use std::net::SocketAddr;
@@ -33,8 +32,14 @@ pub fn read_tracing_config(path: &Path, address: SocketAddr) -> Result<(Tracer, 
     })
 }
 
-pub(super) fn begin<B>(exchange: &Exchange, user: &User, request: &Request<B>, received: Timestamp) -> Span {
-    let Some(tracer) = &exchange.app.tracer else { return Span::default() };
+pub fn begin<B>(
+    tracer: Option<&Tracer>,
+    exchange: &Exchange,
+    user: &User,
+    request: &Request<B>,
+    received: Timestamp,
+) -> Span {
+    let Some(tracer) = tracer else { return Span::default() };
     let is_trusted = TRUSTED_GROUPS.iter().any(|group| user.in_group(group));
     let caller = SpanContext::of_request(request.headers())
         .map(|context| if is_trusted { Caller::Trusted(context) } else { Caller::Untrusted(context) });
@@ -50,7 +55,7 @@ pub(super) fn begin<B>(exchange: &Exchange, user: &User, request: &Request<B>, r
     span
 }
 
-pub(super) fn end(mut span: Span, result: &Result<Reply, Status>) {
+pub fn end(mut span: Span, result: &Result<Reply, Status>) {
     let code = result.as_ref().map_or_else(|status| status.code, |reply| reply.status().as_u16());
     span.set_number("http.response.status_code", code.into());
     // Not the message: it may quote the object.

@@ -1,9 +1,9 @@
 //! Decoding request bodies.
 
-use super::memory::RequestMemory;
-use super::{ResourceRequest, yaml};
+use super::yaml;
 use crate::audit::RequestBody;
-use crate::http;
+use crate::http::{self, BodyBudget, negotiation_status};
+use crate::request::{RequestMemory, ResourceRequest};
 use ::http::header::CONTENT_TYPE;
 use ::http::{HeaderMap, Request};
 use bytes::Bytes;
@@ -35,9 +35,13 @@ pub struct Payload {
 
 impl Payload {
     /// Reads the body of a request.
-    pub async fn read(request: &ResourceRequest, http_request: Request<http::InboundBody>) -> Result<Self, Status> {
+    pub async fn read(
+        bodies: &BodyBudget,
+        request: &ResourceRequest,
+        http_request: Request<http::InboundBody>,
+    ) -> Result<Self, Status> {
         let content_type = content_type(http_request.headers()).to_owned();
-        let mut memory = request.app.bodies.reserve(&request.ctx.user.name);
+        let mut memory = bodies.reserve(&request.ctx.user.name);
         let (head, body) = http_request.into_parts();
         let bytes = http::read_body(body, &mut memory).await?;
         request.memory.replace(memory);
@@ -106,7 +110,7 @@ impl Payload {
         descriptor: &ResourceDescriptor,
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), Status> {
-        let media = negotiate_input(&self.content_type).map_err(super::negotiation_status)?;
+        let media = negotiate_input(&self.content_type).map_err(negotiation_status)?;
         let refused = |error: &dyn std::fmt::Display| {
             let GroupVersionKind { version, kind, .. } = &descriptor.gvk;
             Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
@@ -151,7 +155,7 @@ impl Payload {
         gvk: &GroupVersionKind,
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), Status> {
-        let media = negotiate_input(&self.content_type).map_err(super::negotiation_status)?;
+        let media = negotiate_input(&self.content_type).map_err(negotiation_status)?;
         let bad = |error: codec::Error| undecodable(gvk, &error);
 
         if media == MediaType::Protobuf {

@@ -1,9 +1,10 @@
 //! ComponentStatuses, computed on each request from the store's health and the leader election Leases.
 
 use super::read::Listed;
-use super::{ResourceRequest, list_body, options_status, respond};
+use super::{list_body, respond};
 use crate::cache::Entry;
-use crate::http::Reply;
+use crate::http::{Reply, options_status};
+use crate::request::ResourceRequest;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -30,7 +31,7 @@ pub async fn read(request: &ResourceRequest) -> Result<Reply, Status> {
 
 /// Every component, by name, and the revision at which the store was asked (0: it did not respond).
 async fn probe_components(request: &ResourceRequest) -> (Vec<Value>, i64) {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let revision = objects.store.current_revision().await.ok();
 
     let mut all = vec![of_store(revision.is_some())];

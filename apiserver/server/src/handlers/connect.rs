@@ -1,11 +1,12 @@
 //! Requests that are carried to kubelets, pods and Services: logs, exec, attach, port forwarding and proxy.
 
-use super::ResourceRequest;
 use crate::admission::Admission;
+use crate::app::App;
 use crate::egress::Tls;
 use crate::http::websocket::is_websocket;
 use crate::http::{InboundBody, Reply, bytes_reply, text_reply};
 use crate::proxy::{Target, forward, forward_log, rewrite_links, stream_path};
+use crate::request::ResourceRequest;
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -17,14 +18,14 @@ use xebec_apiserver_core::proxy_links::LinkRewriter;
 use xebec_apiserver_core::request::{RequestInfo, check_log_options};
 
 /// Serves log, exec, attach, portforward and proxy.
-pub async fn serve(request: &ResourceRequest, http_request: Request<InboundBody>) -> Result<Reply, Status> {
+pub async fn serve(app: &App, request: &ResourceRequest, http_request: Request<InboundBody>) -> Result<Reply, Status> {
     if request.info.is_connect() {
-        admit(request).await?;
+        admit(app, request).await?;
     }
 
     let subresource = request.info.subresource.as_str();
     if subresource == "proxy" {
-        return proxy(request, http_request).await;
+        return proxy(app, request, http_request).await;
     }
     if subresource == "log" {
         check_log_options(&request.query, &request.info.name)?;
@@ -36,7 +37,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<InboundBody>
         // A pod without a node has an empty log.
         "" if subresource == "log" => return Ok(bytes_reply(StatusCode::NO_CONTENT, "text/plain", "")),
         "" => return Err(Status::bad_request(format!("pod {} does not have a host assigned", meta::name(&pod)))),
-        node => kubelet_target(request, node, path).await?,
+        node => kubelet_target(app, request, node, path).await?,
     };
 
     if subresource == "log" && is_websocket(http_request.headers()) {
@@ -45,7 +46,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<InboundBody>
     forward(http_request, target).await
 }
 
-async fn proxy(request: &ResourceRequest, mut http_request: Request<InboundBody>) -> Result<Reply, Status> {
+async fn proxy(app: &App, request: &ResourceRequest, mut http_request: Request<InboundBody>) -> Result<Reply, Status> {
     let info = &request.info;
     let query = http_request.uri().query().unwrap_or_default();
     let root = proxy_root(info);
@@ -60,7 +61,7 @@ async fn proxy(request: &ResourceRequest, mut http_request: Request<InboundBody>
         return Ok(reply);
     }
 
-    let target = proxy_target(request, query).await?;
+    let target = proxy_target(app, request, query).await?;
     // Links can be rewritten only in a page that is not compressed.
     let accept = http_request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(|accept| accept.contains("html")) {
@@ -78,16 +79,16 @@ fn proxy_root(info: &RequestInfo) -> String {
     format!("/api/{}{namespace}/{}/{}/proxy", info.api_version, info.resource, escape(&info.name))
 }
 
-async fn admit(request: &ResourceRequest) -> Result<(), Status> {
+async fn admit(app: &App, request: &ResourceRequest) -> Result<(), Status> {
     if request.info.subresource != "proxy" {
-        request.authorize_create().await?;
+        request.authorize_create(&app.authorizer).await?;
     }
 
-    let admission = Admission::new(request, Operation::Connect, Options::Connect, None);
+    let admission = Admission::new(&app.pipeline.admission, request, Operation::Connect, Options::Connect, None);
     admission.admit(&mut connect_options(&admission.target().kind, &request.info, &request.query)).await
 }
 
-async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, Status> {
+async fn proxy_target(app: &App, request: &ResourceRequest, query: &str) -> Result<Target, Status> {
     let (scheme, name, port) = split_name(&request.info.name);
     if !matches!(scheme, "" | "http" | "https") {
         return Err(Status::bad_request(format!("invalid scheme {scheme:?}: use http or https")));
@@ -95,28 +96,33 @@ async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, 
 
     let path = backend_path(request, query);
     let endpoint = match request.info.resource.as_str() {
-        "nodes" => return kubelet_target(request, name, path).await,
+        "nodes" => return kubelet_target(app, request, name, path).await,
         "pods" => pod_endpoint(&object(request, "pods", name).await?, port)?,
-        _ => service_endpoint(request, &object(request, "services", name).await?, port).await?,
+        _ => service_endpoint(app, request, &object(request, "services", name).await?, port).await?,
     };
 
-    let permit = request.app.node_streams.open(&request.ctx.user.name, endpoint.node.as_deref().unwrap_or_default())?;
+    let permit = app.node_streams.open(&request.ctx.user.name, endpoint.node.as_deref().unwrap_or_default())?;
     let tls = (scheme == "https").then(|| Tls::anonymous(&endpoint.host));
-    let connection = request.app.egress.connect(&endpoint, tls.as_ref()).await?;
+    let connection = app.egress.connect(&endpoint, tls.as_ref()).await?;
     Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new(), permit: Some(permit) })
 }
 
-async fn kubelet_target(request: &ResourceRequest, node: &str, path: String) -> Result<Target, Status> {
-    let permit = request.app.node_streams.open(&request.ctx.user.name, node)?;
-    let (connection, endpoint) = request.app.egress.kubelet(node).await?;
+async fn kubelet_target(app: &App, request: &ResourceRequest, node: &str, path: String) -> Result<Target, Status> {
+    let permit = app.node_streams.open(&request.ctx.user.name, node)?;
+    let (connection, endpoint) = app.egress.kubelet(node).await?;
     Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new(), permit: Some(permit) })
 }
 
 /// A ready endpoint that is a pod of the Service's own namespace.
-async fn service_endpoint(request: &ResourceRequest, service: &Value, port: &str) -> Result<Endpoint, Status> {
-    for candidate in request.app.egress.endpoints(service, port).await? {
+async fn service_endpoint(
+    app: &App,
+    request: &ResourceRequest,
+    service: &Value,
+    port: &str,
+) -> Result<Endpoint, Status> {
+    for candidate in app.egress.endpoints(service, port).await? {
         let Some(name) = &candidate.pod else { continue };
-        let Some(pod) = request.app.objects.cached("", "pods", &request.info.namespace, name).await? else { continue };
+        let Some(pod) = request.objects.cached("", "pods", &request.info.namespace, name).await? else { continue };
         if pod_has_address(&pod, &candidate.endpoint.host) {
             let node = Some(meta::str_at(&pod, &["spec", "nodeName"]).to_owned());
             return Ok(Endpoint { node, ..candidate.endpoint });
@@ -127,7 +133,7 @@ async fn service_endpoint(request: &ResourceRequest, service: &Value, port: &str
 }
 
 async fn object(request: &ResourceRequest, resource: &str, name: &str) -> Result<Value, Status> {
-    let found = request.app.objects.live("", resource, &request.info.namespace, name).await?;
+    let found = request.objects.live("", resource, &request.info.namespace, name).await?;
     found.map(|(object, _)| object).ok_or_else(|| Status::not_found(&xebec_api::GroupResource::new("", resource), name))
 }
 

@@ -3,9 +3,11 @@
 use super::body::Payload;
 use super::read::collect;
 use super::unsafe_delete::delete_unreadable;
-use super::{ResourceRequest, list_body, options_status, respond};
-use crate::http::{Reply, json_reply};
-use crate::storage::{Deleted, delete_object};
+use super::{list_body, respond};
+use crate::authz::Authorizer;
+use crate::http::{Reply, json_reply, options_status};
+use crate::request::ResourceRequest;
+use crate::storage::{Deleted, Pipeline, delete_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
@@ -19,16 +21,21 @@ const DELETION_ROUNDS: usize = 4;
 const DELETIONS_AT_ONCE_MAX: usize = 32;
 
 /// DELETE of one object.
-pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn delete(
+    pipeline: &Pipeline,
+    authorizer: &Authorizer,
+    request: &ResourceRequest,
+    payload: &Payload,
+) -> Result<Reply, Status> {
     let (options, is_unsafe) = options(request, payload)?;
     if is_unsafe {
-        let status = Box::pin(delete_unreadable(request, options.dry_run)).await?;
+        let status = Box::pin(delete_unreadable(authorizer, request, options.dry_run)).await?;
         return Ok(json_or_protobuf(request, &status));
     }
 
     let descriptor = &request.served.descriptor;
     request.recorder.warn_all(deletion::warning(descriptor, &options).map(str::to_owned));
-    let deleted = delete_object(request, &request.info.name, &options).await?;
+    let deleted = delete_object(pipeline, request, &request.info.name, &options).await?;
 
     match deleted {
         Deleted::Marked(object) => respond::object(request, StatusCode::OK, &object),
@@ -57,13 +64,17 @@ fn options(request: &ResourceRequest, payload: &Payload) -> Result<(DeleteOption
     };
     let options = options.map_err(options_status)?;
 
-    let is_unsafe = request.app.objects.registry.features().is_on("AllowUnsafeMalformedObjectDeletion")
+    let is_unsafe = request.objects.registry.features().is_on("AllowUnsafeMalformedObjectDeletion")
         && is_unsafe_deletion(request.info.verb, &request.query, body.as_ref())?;
     Ok((options, is_unsafe))
 }
 
 /// DELETE of a collection: what is listed is deleted one by one.
-pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn delete_collection(
+    pipeline: &Pipeline,
+    request: &ResourceRequest,
+    payload: &Payload,
+) -> Result<Reply, Status> {
     let (options, _) = options(request, payload)?;
     let list = ListOptions::parse(&request.query, false).map_err(options_status)?;
     let listed = collect(request, &list).await?;
@@ -72,7 +83,8 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
     let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
     let at_once = listed.entries.len().div_ceil(DELETION_ROUNDS).clamp(1, DELETIONS_AT_ONCE_MAX);
     for round in listed.entries.chunks(at_once) {
-        let deletions = round.iter().map(|entry| delete_listed(request, request.served.read(entry), &options));
+        let deletions =
+            round.iter().map(|entry| delete_listed(pipeline, request, request.served.read(entry), &options));
         for deleted in futures::future::join_all(deletions).await {
             items.extend(deleted?);
         }
@@ -90,12 +102,14 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
 
 /// Returns the object as it was listed, as upstream does; `None` if another client has deleted it since.
 async fn delete_listed(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     object: Value,
     options: &DeleteOptions,
 ) -> Result<Option<Value>, Status> {
-    let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
-    match delete_object(&one, meta::name(&object), options).await {
+    let one =
+        pipeline.derived_request(request, &request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
+    match delete_object(pipeline, &one, meta::name(&object), options).await {
         Ok(_) => Ok(Some(list_body::item(&request.served, object))),
         Err(status) if status.code == 404 => Ok(None),
         Err(status) => Err(status),

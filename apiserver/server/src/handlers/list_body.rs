@@ -2,10 +2,11 @@
 
 use super::read::Listed;
 use super::respond::{partial, partial_json, protobuf, typed_json};
-use super::{ResourceRequest, tables};
+use super::tables;
 use crate::cache::Entry;
 use crate::http::{Reply, chunked_reply};
 use crate::registry::ServedResource;
+use crate::request::ResourceRequest;
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Value, json};

@@ -2,10 +2,11 @@
 
 use super::body::{Payload, strict_warnings};
 use super::patch_body::PatchBody;
+use super::respond;
 use super::update::{of_subresource, track, writer};
-use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, check_name, prefetch, update_object};
+use crate::request::ResourceRequest;
+use crate::storage::{ObjectUpdater, Pipeline, check_name, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::codec::{self, Budget, Decoded};
 use xebec_api::{GroupKind, Status, field, meta};
@@ -17,14 +18,14 @@ use xebec_apiserver_core::patch::{
 use xebec_apiserver_core::request::WriteOptions;
 
 /// PATCH of an object or of a subresource that has the object's shape.
-pub async fn patch(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn patch(pipeline: &Pipeline, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("PatchOptions")?;
     prefetch(request).await?;
     let mut body = PatchBody::read(request, &request.served.descriptor.gvk, payload, &options)?;
     request.recorder.warn_all(std::mem::take(&mut body.warnings));
 
     let mut patch = Patch { request, body, options: options.clone() };
-    let written = update_object(request, &request.info.name, &options, &mut patch).await?;
+    let written = update_object(pipeline, request, &request.info.name, &options, &mut patch).await?;
     respond::written(request, written)
 }
 

@@ -1,7 +1,8 @@
 //! The document of a PATCH, and what strict decoding finds in the document itself (apiserver `handlers/patch.go`).
 
 use super::body::Payload;
-use super::{ResourceRequest, yaml};
+use super::yaml;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use xebec_api::codec::{Decoded, StrictError};
 use xebec_api::{GroupVersionKind, Status, codec, meta};

@@ -1,10 +1,11 @@
 //! Binding a pod to a node, and evicting one.
 
 use super::body::Payload;
-use super::{ResourceRequest, respond};
+use super::respond;
 use crate::admission::Admission;
-use crate::http::Reply;
-use crate::storage::{ObjectUpdater, delete_object, update_object};
+use crate::http::{Reply, options_status};
+use crate::request::ResourceRequest;
+use crate::storage::{ObjectUpdater, Pipeline, delete_object, update_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
@@ -19,13 +20,15 @@ use xebec_failpoints::{Failpoint, is_enabled};
 const EVICTION_ATTEMPTS_MAX: usize = 16;
 
 /// POST of a Binding, to `pods/{name}/binding` or to `bindings`.
-pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn bind(pipeline: &Pipeline, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("CreateOptions")?;
     let gvk = GroupVersionKind::new("", "v1", "Binding");
     let (mut binding, warnings) = payload.object_of(&gvk, options.field_validation)?;
     request.recorder.warn_all(warnings);
     request.served.descriptor.check_namespace(&mut binding, &request.info.namespace)?;
-    Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut binding).await?;
+    Admission::new(&pipeline.admission, request, Operation::Create, Options::Write(&options), None)
+        .admit(&mut binding)
+        .await?;
 
     let name = if request.info.resource == "pods" { request.info.name.as_str() } else { meta::name(&binding) };
     if meta::name(&binding) != name {
@@ -35,9 +38,9 @@ pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply,
         )));
     }
 
-    let mut pods = request.of_other("", "pods", Verb::Update, name)?;
+    let mut pods = pipeline.dependent_request(request, "", "pods", Verb::Update, name)?;
     pods.info.subresource = "binding".into();
-    update_object(&pods, name, &options, &mut Bind { request, binding: binding.clone() }).await?;
+    update_object(pipeline, &pods, name, &options, &mut Bind { request, binding: binding.clone() }).await?;
 
     let mut success = Status::success().to_value();
     success["code"] = json!(201);
@@ -60,13 +63,15 @@ impl ObjectUpdater for Bind<'_> {
 }
 
 /// POST of an Eviction: a delete that respects PodDisruptionBudgets.
-pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn evict(pipeline: &Pipeline, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let gvk = GroupVersionKind::new("policy", "v1", "Eviction");
     let (mut eviction, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
     let mut create = request.write_options("CreateOptions")?;
     create.dry_run |= !meta::list_at(&eviction, &["deleteOptions", "dryRun"]).is_empty();
     request.served.descriptor.check_namespace(&mut eviction, &request.info.namespace)?;
-    Admission::new(request, Operation::Create, Options::Write(&create), None).admit(&mut eviction).await?;
+    Admission::new(&pipeline.admission, request, Operation::Create, Options::Write(&create), None)
+        .admit(&mut eviction)
+        .await?;
 
     let name = request.info.name.as_str();
     if !meta::name(&eviction).is_empty() && meta::name(&eviction) != name {
@@ -75,11 +80,11 @@ pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply
 
     let null = Value::Null;
     let body = eviction.get("deleteOptions").unwrap_or(&null);
-    let mut options = DeleteOptions::from_body(body).map_err(super::options_status)?;
+    let mut options = DeleteOptions::from_body(body).map_err(options_status)?;
     options.dry_run |= create.dry_run;
 
     for _ in 0..EVICTION_ATTEMPTS_MAX {
-        if try_evict(request, &options).await? {
+        if try_evict(pipeline, request, &options).await? {
             let mut success = Status::success().to_value();
             success["code"] = json!(201);
             return respond::value(request, StatusCode::CREATED, &success);
@@ -90,14 +95,14 @@ pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply
 }
 
 /// One attempt; `false`: the pod changed, and may be covered by a budget now.
-async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result<bool, Status> {
+async fn try_evict(pipeline: &Pipeline, request: &ResourceRequest, options: &DeleteOptions) -> Result<bool, Status> {
     let name = request.info.name.as_str();
     let descriptor = &request.served.descriptor;
-    let found = request.app.objects.live("", "pods", &request.info.namespace, name).await?;
+    let found = request.objects.live("", "pods", &request.info.namespace, name).await?;
     let (pod, _) = found.ok_or_else(|| Status::not_found(&descriptor.resource, name))?;
     check_resource_version(descriptor, &pod, options.uid.as_deref(), options.resource_version.as_deref())?;
 
-    let budgets = request.app.objects.all_cached("policy", "poddisruptionbudgets", &request.info.namespace).await?;
+    let budgets = request.objects.all_cached("policy", "poddisruptionbudgets", &request.info.namespace).await?;
     let mut options = options.clone();
     let mut retries_on_conflict = false;
     match eviction::permit(&pod, &budgets, &request.ctx)? {
@@ -107,38 +112,49 @@ async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result
             options.resource_version = Some(meta::resource_version(&pod).to_owned());
         }
         Permit::Spend(_) if is_enabled(Failpoint::ForgetDisruption) => {}
-        Permit::Spend(budget) => spend(request, &pod, meta::name(&budget), options.dry_run).await?,
+        Permit::Spend(budget) => spend(pipeline, request, &pod, meta::name(&budget), options.dry_run).await?,
     }
 
-    match remove(request, &pod, options).await {
+    match remove(pipeline, request, &pod, options).await {
         Err(status) if retries_on_conflict && status.reason == "Conflict" => Ok(false),
         removed => removed.map(|()| true),
     }
 }
 
 /// Marks the pod as a disruption target, then deletes it.
-async fn remove(request: &ResourceRequest, pod: &Value, mut options: DeleteOptions) -> Result<(), Status> {
+async fn remove(
+    pipeline: &Pipeline,
+    request: &ResourceRequest,
+    pod: &Value,
+    mut options: DeleteOptions,
+) -> Result<(), Status> {
     let name = meta::name(pod);
     if !options.dry_run {
-        let mut pods = request.of_other("", "pods", Verb::Update, name)?;
+        let mut pods = pipeline.dependent_request(request, "", "pods", Verb::Update, name)?;
         pods.info.subresource = "status".into();
         let mut mark = Mark { request, uid: meta::uid(pod), version: options.resource_version.take() };
-        let marked = update_object(&pods, name, &WriteOptions::default(), &mut mark).await?;
+        let marked = update_object(pipeline, &pods, name, &WriteOptions::default(), &mut mark).await?;
         let marked = marked.object.into_value()?;
         options.resource_version = mark.version.map(|_| meta::resource_version(&marked).to_owned());
     }
 
     options.uid = Some(meta::uid(pod).to_owned());
-    let pods = request.of_other("", "pods", Verb::Delete, name)?;
-    delete_object(&pods, name, &options).await.map(drop)
+    let pods = pipeline.dependent_request(request, "", "pods", Verb::Delete, name)?;
+    delete_object(pipeline, &pods, name, &options).await.map(drop)
 }
 
 /// Takes one disruption from the budget that covers the pod, in the store, so that two evictions never share it.
-async fn spend(request: &ResourceRequest, pod: &Value, budget: &str, dry_run: bool) -> Result<(), Status> {
-    let mut budgets = request.of_other("policy", "poddisruptionbudgets", Verb::Update, budget)?;
+async fn spend(
+    pipeline: &Pipeline,
+    request: &ResourceRequest,
+    pod: &Value,
+    budget: &str,
+    dry_run: bool,
+) -> Result<(), Status> {
+    let mut budgets = pipeline.dependent_request(request, "policy", "poddisruptionbudgets", Verb::Update, budget)?;
     budgets.info.subresource = "status".into();
     let options = WriteOptions { dry_run, ..WriteOptions::default() };
-    update_object(&budgets, budget, &options, &mut Spend { request, pod }).await.map(drop)
+    update_object(pipeline, &budgets, budget, &options, &mut Spend { request, pod }).await.map(drop)
 }
 
 struct Spend<'a> {

@@ -1,8 +1,8 @@
 //! Lists and watches of the Nodes' network fields alone (ADR 0110).
 
-use super::ResourceRequest;
 use crate::cache::{Cache, Decode, Entry};
 use crate::registry::ServedResource;
+use crate::request::ResourceRequest;
 use std::sync::Arc;
 use xebec_api::typed::node_network::{self, HEADER, NAME};
 use xebec_api::{Status, codec, meta};
@@ -27,7 +27,7 @@ pub fn check(request: &ResourceRequest) -> Result<(), Status> {
 
 /// The cache that serves a list or a watch: the projection's or the resource's.
 pub fn cache_for(request: &ResourceRequest) -> Arc<Cache> {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     if !is_requested(request) {
         return objects.cache(&request.served);
     }

@@ -1,10 +1,11 @@
 //! Get and list.
 
 use super::continue_token::ContinueToken;
-use super::{ResourceRequest, list_body, projection, respond};
+use super::{list_body, projection, respond};
 use crate::cache::{Cache, Entry, Snapshot};
-use crate::http::Reply;
+use crate::http::{Reply, options_status};
 use crate::objects::Objects;
+use crate::request::{Filter, ResourceRequest};
 use crate::store::{Kv, prefix_end};
 use http::StatusCode;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
     let not_found = || Status::not_found(&served.descriptor.resource, name);
 
     if request.query.get("resourceVersion") == Some("0") || is_enabled(Failpoint::StaleCacheRead) {
-        let cache = request.app.objects.cache(served);
+        let cache = request.objects.cache(served);
         if cache.wait(1, CACHE_WAIT).await {
             let key = served.local_key(&request.info.namespace, name);
             let entry = cache.get(&key).ok_or_else(not_found)?;
@@ -60,18 +61,18 @@ pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
     if let Some(wanted) = revision_of(request.query.get("resourceVersion").unwrap_or_default())? {
         wait_for_revision(request, wanted).await?;
     }
-    let stored = request.app.objects.get_entry(served, &request.info.namespace, name).await?.ok_or_else(not_found)?;
+    let stored = request.objects.get_entry(served, &request.info.namespace, name).await?.ok_or_else(not_found)?;
     respond_converted(request, stored).await
 }
 
 async fn respond_converted(request: &ResourceRequest, mut entry: Arc<Entry>) -> Result<Reply, Status> {
-    request.app.objects.convert_entries(&request.served, std::slice::from_mut(&mut entry)).await?;
+    request.objects.convert_entries(&request.served, std::slice::from_mut(&mut entry)).await?;
     respond::entry(request, &entry)
 }
 
 /// GET of a collection.
 pub async fn list(request: &ResourceRequest) -> Result<Reply, Status> {
-    let options = ListOptions::parse(&request.query, false).map_err(super::options_status)?;
+    let options = ListOptions::parse(&request.query, false).map_err(options_status)?;
     match collect(request, &options).await {
         Ok(listed) => list_body::list(request, listed),
         Err(status) if status.code == 410 && !options.continue_token.is_empty() => {
@@ -87,7 +88,7 @@ pub async fn list(request: &ResourceRequest) -> Result<Reply, Status> {
 /// The objects of a collection that the options select, in the version served.
 pub async fn collect(request: &ResourceRequest, options: &ListOptions) -> Result<Listed, Status> {
     let mut listed = select(request, options).await?;
-    request.app.objects.convert_entries(&request.served, &mut listed.entries).await?;
+    request.objects.convert_entries(&request.served, &mut listed.entries).await?;
     Ok(listed)
 }
 
@@ -114,7 +115,7 @@ async fn convert_for_selectors(request: &ResourceRequest, candidates: &mut [Keye
     }
 
     let mut entries: Vec<Arc<Entry>> = slots.iter().map(|entry| Arc::clone(entry)).collect();
-    request.app.objects.convert_entries(&request.served, &mut entries).await?;
+    request.objects.convert_entries(&request.served, &mut entries).await?;
     for (slot, entry) in slots.into_iter().zip(entries) {
         *slot = entry;
     }
@@ -175,7 +176,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         Some(revision) => wait_for_revision(request, revision).await?,
         None => {
             let consistent = cache.is_exact() && {
-                let now = request.app.objects.store.current_revision().await?;
+                let now = request.objects.store.current_revision().await?;
                 cache.wait(now, CACHE_WAIT).await
             };
             // Reading a large collection from the store for a few objects would add to the load that made the cache lag.
@@ -208,7 +209,7 @@ async fn wait_for_revision(request: &ResourceRequest, revision: i64) -> Result<b
     if projection::cache_for(request).wait(revision, FUTURE_WAIT).await {
         return Ok(true);
     }
-    let now = request.app.objects.store.current_revision().await?;
+    let now = request.objects.store.current_revision().await?;
     if revision > now { Err(too_large(revision, now)) } else { Ok(false) }
 }
 
@@ -255,7 +256,7 @@ fn from_snapshot(
 }
 
 struct Page<'a> {
-    filter: &'a super::Filter,
+    filter: &'a Filter,
     limit: usize,
     start: &'a str,
     revision: i64,
@@ -263,7 +264,7 @@ struct Page<'a> {
 
 /// Reads from the store itself: old revisions, further pages, and whenever the cache is behind.
 async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed, Status> {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let local = request.served.local_prefix(&request.info.namespace);
     let prefix = format!("{}{local}", objects.prefix_of(&request.served));
     let end = prefix_end(prefix.as_bytes());
@@ -307,7 +308,7 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
 
 /// Keys and entries of stored values.
 fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Status> {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let served = &request.served;
     let prefix = objects.prefix_of(served);
     let cache = objects.cache(served);

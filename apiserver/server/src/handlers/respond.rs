@@ -1,9 +1,10 @@
 //! Responses in the form the client accepts: JSON, YAML or protobuf; the object itself, a Table, or its metadata.
 
-use super::{ResourceRequest, tables};
+use super::tables;
 use crate::cache::Entry;
 use crate::http::{Reply, bytes_reply, chunked_reply, json_reply, status_reply, stream_body};
 use crate::registry::ServedResource;
+use crate::request::ResourceRequest;
 use crate::storage::{Written, WrittenObject};
 use crate::watch::{FrameEncoder, Framing};
 use bytes::Bytes;

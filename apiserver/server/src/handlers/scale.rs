@@ -3,10 +3,11 @@
 use super::body::{Payload, strict_warnings};
 use super::patch::invalid_patch;
 use super::patch_body::PatchBody;
+use super::respond;
 use super::update::writer;
-use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, check_name, scale_to_update, update_object};
+use crate::request::ResourceRequest;
+use crate::storage::{ObjectUpdater, Pipeline, check_name, scale_to_update, update_object};
 use http::StatusCode;
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
@@ -33,13 +34,13 @@ fn scale_of(request: &ResourceRequest, object: &Value) -> Result<Value, Status> 
 
 /// GET of the scale.
 pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
-    let stored = request.app.objects.get(&request.served, &request.info.namespace, &request.info.name).await?;
+    let stored = request.objects.get(&request.served, &request.info.namespace, &request.info.name).await?;
     let stored = stored.ok_or_else(|| Status::not_found(&request.served.descriptor.resource, &request.info.name))?;
     reply(request, &stored.object)
 }
 
 /// PUT or PATCH of the scale.
-pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn change(pipeline: &Pipeline, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let is_patch = request.info.verb == Verb::Patch;
     let options = request.write_options(if is_patch { "PatchOptions" } else { "UpdateOptions" })?;
     let sent = if is_patch {
@@ -51,7 +52,7 @@ pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     };
 
     let mut change = Scale { request, sent, options: options.clone() };
-    let written = update_object(request, &request.info.name, &options, &mut change).await?;
+    let written = update_object(pipeline, request, &request.info.name, &options, &mut change).await?;
     reply(request, &written.object.into_value()?)
 }
 

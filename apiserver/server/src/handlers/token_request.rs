@@ -1,10 +1,12 @@
 //! `serviceaccounts/token`: TokenRequest (kubernetes `pkg/registry/core/serviceaccount/storage/token.go`).
 
 use super::body::Payload;
-use super::{ResourceRequest, respond};
+use super::respond;
 use crate::admission::Admission;
+use crate::app::App;
 use crate::authn::{Audiences, Binding, Claims, ObjectName};
 use crate::http::Reply;
+use crate::request::ResourceRequest;
 use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ const LIFETIME_SECONDS_OF_PODS: i64 = 3607;
 const LIFETIME_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 
 /// POST of a TokenRequest.
-pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("CreateOptions")?;
     let gvk = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
     let (mut token_request, warnings) = payload.object_of(&gvk, options.field_validation)?;
@@ -31,22 +33,22 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     meta::set_name(&mut token_request, name);
 
     // Side by side, so that the account is read in one round trip with the admission revision.
-    let objects = &request.app.objects;
-    let admission = Admission::new(request, Operation::Create, Options::Write(&options), None);
+    let objects = &request.objects;
+    let admission = Admission::new(&app.pipeline.admission, request, Operation::Create, Options::Write(&options), None);
     let account = objects.get_outline(objects.served("", "serviceaccounts")?, namespace, name);
     let (admitted, account) = tokio::join!(admission.admit(&mut token_request), account);
     admitted?;
     let account = account?.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
 
     let wanted = lifetime(&token_request)?;
-    let seconds_max = request.app.authenticator.token_keys.seconds_max().await?;
+    let seconds_max = app.authenticator.token_keys.seconds_max().await?;
     let lifetime = bounded(wanted, seconds_max);
     let mut audiences: Vec<String> = meta::list_at(&token_request, &["spec", "audiences"])
         .iter()
         .filter_map(|audience| audience.as_str().map(str::to_owned))
         .collect();
     if audiences.is_empty() {
-        audiences.clone_from(&request.app.authenticator.audiences);
+        audiences.clone_from(&app.authenticator.audiences);
     }
 
     let mut binding = Binding {
@@ -62,10 +64,10 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let now = request.ctx.now.as_second();
 
     // The node is told the short lifetime, and renews the token by that.
-    let is_extended = request.app.settings.extends_tokens
+    let is_extended = app.settings.extends_tokens
         && lifetime == LIFETIME_SECONDS_OF_PODS
         && binding.pod.is_some()
-        && audiences.iter().all(|audience| request.app.authenticator.audiences.contains(audience));
+        && audiences.iter().all(|audience| app.authenticator.audiences.contains(audience));
     binding.warnafter = is_extended.then_some(now + lifetime);
 
     let claims = Claims {
@@ -73,12 +75,12 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         exp: now + if is_extended { bounded(LIFETIME_SECONDS_EXTENDED, seconds_max) } else { lifetime },
         iat: now,
         nbf: now,
-        iss: request.app.authenticator.issuers.first().cloned().unwrap_or_default(),
+        iss: app.authenticator.issuers.first().cloned().unwrap_or_default(),
         jti: request.ctx.uid.clone(),
         sub: format!("system:serviceaccount:{namespace}:{name}"),
         kubernetes: binding,
     };
-    let token = request.app.authenticator.token_keys.sign(&claims).await?;
+    let token = app.authenticator.token_keys.sign(&claims).await?;
     let end =
         jiff::Timestamp::from_second(now + lifetime).map_err(|error| Status::internal_error(&error.to_string()))?;
 
@@ -144,7 +146,7 @@ async fn bind(
     };
 
     let group_resource = GroupResource::new("", resource);
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let served = objects.served("", resource)?;
     // A node asks for a pod that it has just seen. If that is gone by now, authentication rejects the token.
     let is_nodes_pod = kind == "Pod" && request.ctx.user.node_name().is_some();
@@ -190,7 +192,7 @@ async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<Object
         return Ok(None);
     }
 
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let node = match objects.cache(objects.served("", "nodes")?).get(name) {
         Some(entry) => Some(entry.outline()),
         None => objects.cached("", "nodes", "", name).await?,

@@ -7,9 +7,10 @@
 //!   conversion webhook that fails proves nothing.
 //! - The transaction deletes only the revision that was found unreadable.
 
-use super::ResourceRequest;
-use crate::admission::announce_change;
+use crate::authz::Authorizer;
+use crate::freshness::announce_change;
 use crate::objects::decode_stored;
+use crate::request::ResourceRequest;
 use crate::storage::commit::{Commit, commit};
 use crate::store::{Compare, Txn};
 use xebec_api::{GroupResource, Status};
@@ -20,20 +21,24 @@ const VERB: &str = "unsafe-delete-ignore-read-errors";
 const AUDIT_ANNOTATION: &str = "apiserver.k8s.io/unsafe-delete-ignore-read-error";
 
 /// Deletes the request's object if it is unreadable; the Status of success.
-pub(super) async fn delete_unreadable(request: &ResourceRequest, is_dry_run: bool) -> Result<Status, Status> {
+pub(super) async fn delete_unreadable(
+    authorizer: &Authorizer,
+    request: &ResourceRequest,
+    is_dry_run: bool,
+) -> Result<Status, Status> {
     request.recorder.annotate(AUDIT_ANNOTATION, "");
-    authorize(request).await?;
+    authorize(authorizer, request).await?;
 
     let descriptor = &request.served.descriptor;
     let name = request.info.name.as_str();
-    let key = request.app.objects.key(&request.served, &request.info.namespace, name);
+    let key = request.objects.key(&request.served, &request.info.namespace, name);
     let mod_revision = unreadable_revision(request, &key).await?;
 
     if !is_dry_run {
         let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision }];
         let mut txn = Txn { checks, deletes: vec![key.clone()], ..Txn::default() };
         announce_change(&request.served, &mut txn);
-        if let Commit::Refused(_) = commit(&request.app, txn, request.fence.as_ref()).await? {
+        if let Commit::Refused(_) = commit(&request.objects, txn, request.fence.as_ref()).await? {
             return Err(Status::modified(&descriptor.resource, name));
         }
         tracing::warn!(key, revision = mod_revision, user = request.ctx.user.name, "deleted an unreadable object");
@@ -43,10 +48,10 @@ pub(super) async fn delete_unreadable(request: &ResourceRequest, is_dry_run: boo
     Ok(Status::deleted(&GroupResource::new("", &*descriptor.gvk.kind), name, ""))
 }
 
-async fn authorize(request: &ResourceRequest) -> Result<(), Status> {
+async fn authorize(authorizer: &Authorizer, request: &ResourceRequest) -> Result<(), Status> {
     let attributes = Attributes { verb: VERB, ..Attributes::of_request(&request.ctx.user, &request.info) };
     let access = AccessRequest { api_version: &request.info.api_version, ..AccessRequest::from(attributes) };
-    let verdict = request.app.authorizer.authorize(&access).await;
+    let verdict = authorizer.authorize(&access).await;
     if verdict.is_allowed() {
         return Ok(());
     }
@@ -61,7 +66,7 @@ async fn authorize(request: &ResourceRequest) -> Result<(), Status> {
 async fn unreadable_revision(request: &ResourceRequest, key: &str) -> Result<i64, Status> {
     let resource = &request.served.descriptor.resource;
     let name = request.info.name.as_str();
-    let store = &request.app.objects.store;
+    let store = &request.objects.store;
     let found = store.get_encrypted(&[key]).await?.pop().flatten();
     let kv = found.ok_or_else(|| Status::not_found(resource, name))?;
 

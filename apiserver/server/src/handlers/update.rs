@@ -1,9 +1,10 @@
 //! POST and PUT.
 
 use super::body::Payload;
-use super::{ResourceRequest, respond};
+use super::respond;
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, WrittenObject, check_name, create_object, prefetch, update_object};
+use crate::request::ResourceRequest;
+use crate::storage::{ObjectUpdater, Pipeline, WrittenObject, check_name, create_object, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
@@ -13,7 +14,7 @@ use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
 
 /// POST of an object.
-pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn create(pipeline: &Pipeline, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     if !request.info.name.is_empty() {
         return Err(Status::method_not_allowed());
     }
@@ -34,7 +35,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let version = meta::resource_version(&object).to_owned();
     let is_versioned = version.parse::<u64>().is_ok_and(|revision| revision > 0);
     let mut written =
-        create_object(request, object, &WriteOptions { dry_run: options.dry_run || is_versioned, ..options }).await?;
+        create_object(pipeline, request, object, &WriteOptions { dry_run: options.dry_run || is_versioned, ..options })
+            .await?;
     if is_versioned && !options.dry_run {
         return Err(Status::failure(500, "", "resourceVersion should not be set on objects to be created"));
     }
@@ -48,7 +50,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
 }
 
 /// PUT of an object or of a subresource that has the object's shape.
-pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+pub async fn update(pipeline: &Pipeline, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("UpdateOptions")?;
     prefetch(request).await?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
@@ -62,7 +64,7 @@ pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     check_name(&object, name)?;
 
     let mut change = Replace { request, object };
-    let written = update_object(request, name, &options, &mut change).await?;
+    let written = update_object(pipeline, request, name, &options, &mut change).await?;
     respond::written(request, written)
 }
 

@@ -1,10 +1,12 @@
 //! Watch.
 
 use super::read::{revision_of, scope, selectable, too_large};
-use super::{ResourceRequest, projection, respond};
+use super::{projection, respond};
+use crate::app::App;
 use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
 use crate::http::websocket::is_websocket;
-use crate::http::{Reply, accepts_gzip, bytes_reply};
+use crate::http::{Reply, accepts_gzip, bytes_reply, options_status};
+use crate::request::{Filter, ResourceRequest};
 use crate::watch::{Framing, WatchPlan, body, compressed};
 use bytes::Bytes;
 use http::StatusCode;
@@ -29,14 +31,14 @@ impl Drop for WatchGaugeGuard {
 }
 
 /// GET of a collection's changes.
-pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
-    let options = ListOptions::parse(&request.query, true).map_err(super::options_status)?;
+pub async fn watch(app: &App, request: &ResourceRequest) -> Result<Reply, Status> {
+    let options = ListOptions::parse(&request.query, true).map_err(options_status)?;
     let filter = request.filter(&options)?;
     let since = revision_of(&options.resource_version)?;
     let takes_differences = takes_differences(request)?;
 
     // A server that cannot reach the store has no events to send.
-    let stop = request.app.store_health.watches().ok_or_else(unavailable)?;
+    let stop = app.store_health.watches().ok_or_else(unavailable)?;
     let cache = projection::cache_for(request);
     let initial_wanted = options.send_initial_events;
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
@@ -48,7 +50,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let (cursor, initial, revision) = if synthetic {
         let (snapshot, revision, cursor) = cache.snapshot_and_cursor();
         let mut initial = initial(&selectable(request, snapshot).await?, &prefix, &filter);
-        request.app.objects.convert_entries(&request.served, &mut initial).await?;
+        request.objects.convert_entries(&request.served, &mut initial).await?;
         (cursor, initial, revision)
     } else {
         let since = since.unwrap_or(0);
@@ -62,8 +64,8 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         }
     };
 
-    request.app.metrics.watches.inc();
-    let guard = WatchGaugeGuard(request.app.metrics.watches.clone());
+    app.metrics.watches.inc();
+    let guard = WatchGaugeGuard(app.metrics.watches.clone());
     let plan = WatchPlan {
         cursor: restrict(request, &options, &cache, cursor),
         initial,
@@ -71,12 +73,12 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         bookmarks: options.allow_watch_bookmarks,
         takes_turns: takes_turns(request),
         takes_differences,
-        lifetime: lifetime(request, &options),
+        lifetime: lifetime(app.settings.min_watch_seconds, &options),
         scope: Box::new(scope(request)),
         filter,
         encoder,
         stop,
-        objects: Arc::clone(&request.app.objects),
+        objects: Arc::clone(&request.objects),
         served: Arc::clone(&request.served),
         _guard: Box::new(guard),
     };
@@ -109,7 +111,7 @@ fn is_compressed(request: &ResourceRequest, options: &ListOptions) -> bool {
         && options.allow_watch_bookmarks
         && accepts_gzip(&request.headers)
         && !is_websocket(&request.headers)
-        && request.app.objects.registry.features().is_on("WatchListCompression")
+        && request.objects.registry.features().is_on("WatchListCompression")
 }
 
 /// Restricts the cursor to one index key, so that the watch skips events that it cannot match.
@@ -138,7 +140,7 @@ async fn wait_for(request: &ResourceRequest, cache: &Cache, since: Option<i64>, 
 
     let wanted = match since {
         // "Most recent" means consistent when the state comes along (KEP-3157).
-        None if synthetic && cache.is_exact() => request.app.objects.store.current_revision().await?,
+        None if synthetic && cache.is_exact() => request.objects.store.current_revision().await?,
         Some(revision) if synthetic || cache.is_exact() => revision,
         _ => return Ok(()),
     };
@@ -148,11 +150,11 @@ async fn wait_for(request: &ResourceRequest, cache: &Cache, since: Option<i64>, 
         return Ok(());
     }
 
-    let now = request.app.objects.store.current_revision().await?;
+    let now = request.objects.store.current_revision().await?;
     if wanted > now { Err(too_large(wanted, now)) } else { Err(unavailable()) }
 }
 
-fn initial(snapshot: &Snapshot, prefix: &str, filter: &super::Filter) -> Vec<Arc<Entry>> {
+fn initial(snapshot: &Snapshot, prefix: &str, filter: &Filter) -> Vec<Arc<Entry>> {
     snapshot
         .range(Arc::<str>::from(prefix)..)
         .take_while(|(key, _)| key.starts_with(prefix))
@@ -162,8 +164,8 @@ fn initial(snapshot: &Snapshot, prefix: &str, filter: &super::Filter) -> Vec<Arc
 }
 
 /// The client's timeout, or between once and twice the server's minimum, so that watches do not end together.
-fn lifetime(request: &ResourceRequest, options: &ListOptions) -> Duration {
-    let least = request.app.settings.min_watch_seconds.max(1);
+fn lifetime(min_seconds: u64, options: &ListOptions) -> Duration {
+    let least = min_seconds.max(1);
     let seconds = options.timeout_seconds.unwrap_or_else(|| rand::rng().random_range(least..=least * 2));
     Duration::from_secs(seconds)
 }

@@ -6,7 +6,7 @@ use http::header::RETRY_AFTER;
 use http::{HeaderValue, StatusCode};
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec};
-use xebec_apiserver_core::request::{MediaType, negotiate_output};
+use xebec_apiserver_core::request::{MediaType, NegotiationError, OptionsError, negotiate_output};
 
 /// `Retry-After` while the store is unavailable, in seconds.
 const STORE_RETRY_SECONDS: u32 = 1;
@@ -38,6 +38,21 @@ impl From<StoreError> for Status {
 /// The 410 for a compacted revision, with upstream's message.
 fn expired() -> Status {
     Status::expired("The resourceVersion for the provided list is too old.")
+}
+
+/// The 406 or 415 for a failed content negotiation.
+pub fn negotiation_status(error: NegotiationError) -> Status {
+    match error {
+        NegotiationError::NotAcceptable(accepted) => Status::not_acceptable(&accepted.split(", ").collect::<Vec<_>>()),
+        NegotiationError::UnsupportedMediaType(accepted) => {
+            Status::unsupported_media_type(&accepted.split(", ").collect::<Vec<_>>())
+        }
+    }
+}
+
+/// The 400 or 422 for invalid query parameters.
+pub fn options_status(error: OptionsError) -> Status {
+    error.to_status()
 }
 
 /// The response for `status`, in JSON.

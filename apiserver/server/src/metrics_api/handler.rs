@@ -1,12 +1,13 @@
 //! GET and LIST of NodeMetrics and PodMetrics.
 
+use super::Summaries;
 use super::versions::resources;
 use crate::api_resource::ApiResource;
-use crate::app::App;
 use crate::cache::Entry;
-use crate::filters::Exchange;
-use crate::handlers::{include_object, negotiation_status, options_status};
-use crate::http::{Reply, chunked_reply};
+use crate::egress::Egress;
+use crate::http::{Exchange, Reply, chunked_reply, negotiation_status, options_status};
+use crate::objects::Objects;
+use crate::request::include_object;
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::ACCEPT;
@@ -24,8 +25,14 @@ use xebec_apiserver_core::table::{IncludeObject, partial_metadata};
 const FILL_WAIT: Duration = Duration::from_secs(3);
 
 /// Serves an authorized request for one of the API's resources.
-pub async fn serve(exchange: &Exchange, headers: &HeaderMap) -> Result<Reply, Status> {
-    let Exchange { app, info, .. } = exchange;
+pub async fn serve(
+    objects: &Objects,
+    summaries: &Summaries,
+    egress: &Egress,
+    exchange: &Exchange,
+    headers: &HeaderMap,
+) -> Result<Reply, Status> {
+    let info = &exchange.info;
     let found =
         resources(&info.api_version).into_iter().find(|api| api.plural == info.resource && info.subresource.is_empty());
     let api = found.ok_or_else(Status::path_not_found)?;
@@ -42,7 +49,7 @@ pub async fn serve(exchange: &Exchange, headers: &HeaderMap) -> Result<Reply, St
         return Err(Status::not_acceptable(&["application/json", "application/yaml"]));
     }
 
-    let metrics = measure(app, &select(exchange, &api).await?, api.namespaced).await;
+    let metrics = measure(summaries, egress, &select(objects, exchange, &api).await?, api.namespaced).await;
     if info.verb == Verb::Get && metrics.is_empty() {
         let name = if api.namespaced { format!("{}/{}", info.namespace, info.name) } else { info.name.clone() };
         return Err(Status::not_found(&resource, &name));
@@ -60,8 +67,8 @@ pub async fn serve(exchange: &Exchange, headers: &HeaderMap) -> Result<Reply, St
 }
 
 /// The nodes or pods that the request selects.
-async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>>, Status> {
-    let Exchange { app, info, query, .. } = exchange;
+async fn select(objects: &Objects, exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>>, Status> {
+    let Exchange { info, query, .. } = exchange;
     let options = ListOptions::parse(query, false).map_err(options_status)?;
     let labels =
         LabelSelector::parse(&options.label_selector).map_err(|error| Status::bad_request(error.to_string()))?;
@@ -69,8 +76,8 @@ async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>
         FieldSelector::parse(&options.field_selector).map_err(|error| Status::bad_request(error.to_string()))?;
     fields::check(&selector, GROUP, &api.version, &api.kind, None).map_err(Status::bad_request)?;
 
-    let served = app.objects.registry.preferred("", &api.plural).ok_or_else(Status::path_not_found)?;
-    let cache = app.objects.cache(served);
+    let served = objects.registry.preferred("", &api.plural).ok_or_else(Status::path_not_found)?;
+    let cache = objects.cache(served);
     if !cache.wait(1, FILL_WAIT).await {
         return Err(Status::service_unavailable("the cache is not filled yet").with_retry_after_seconds(1));
     }
@@ -88,11 +95,11 @@ async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>
 }
 
 /// The metrics of those that have any. A pod's come only from its own node, so that no kubelet speaks for another.
-async fn measure(app: &App, subjects: &[Arc<Entry>], are_pods: bool) -> Vec<Metrics> {
+async fn measure(summaries: &Summaries, egress: &Egress, subjects: &[Arc<Entry>], are_pods: bool) -> Vec<Metrics> {
     let field = if are_pods { "spec.nodeName" } else { "metadata.name" };
     let node_of = |entry: &Arc<Entry>| entry.field(field).map(str::to_owned);
     let nodes = subjects.iter().filter_map(node_of).collect();
-    let summaries = app.summaries.of(&app.egress, nodes).await;
+    let summaries = summaries.of(egress, nodes).await;
 
     let one = |entry: &Arc<Entry>| {
         let summary = summaries.get(&node_of(entry)?)?;

@@ -3,9 +3,10 @@
 //! A CRD or an APIService takes the place of its own version. One for `v1beta1` also ends the built-in `v1`: clients
 //! prefer `v1`, and would never ask the server that was installed.
 
+use crate::aggregation::Aggregator;
 use crate::api_resource::ApiResource;
-use crate::app::App;
 use crate::crd_registry::CrdRegistry;
+use crate::objects::Objects;
 use xebec_apiserver_core::request::RequestInfo;
 use xebec_apiserver_core::resource_metrics::{GROUP, VERSION as BETA};
 
@@ -30,25 +31,29 @@ pub(super) fn resources(version: &str) -> [ApiResource; 2] {
 }
 
 /// The resources of all versions that are served now.
-pub fn served_resources(app: &App, crds: &CrdRegistry) -> Vec<ApiResource> {
-    [STABLE, BETA].into_iter().filter(|version| is_served(app, crds, version)).flat_map(resources).collect()
+pub fn served_resources(objects: &Objects, aggregator: &Aggregator, crds: &CrdRegistry) -> Vec<ApiResource> {
+    [STABLE, BETA]
+        .into_iter()
+        .filter(|version| is_served(objects, aggregator, crds, version))
+        .flat_map(resources)
+        .collect()
 }
 
 /// Whether a resource request is for the built-in API.
-pub fn serves(app: &App, info: &RequestInfo) -> bool {
-    info.api_group == GROUP && is_served(app, &app.objects.crd_registry(), &info.api_version)
+pub fn serves(objects: &Objects, aggregator: &Aggregator, info: &RequestInfo) -> bool {
+    info.api_group == GROUP && is_served(objects, aggregator, &objects.crd_registry(), &info.api_version)
 }
 
 /// An APIService of the version itself is not looked for: the router and discovery find it first.
-fn is_served(app: &App, crds: &CrdRegistry, version: &str) -> bool {
+fn is_served(objects: &Objects, aggregator: &Aggregator, crds: &CrdRegistry, version: &str) -> bool {
     let has_crd = |version: &str| crds.all().any(|custom| custom.api.group == GROUP && custom.api.version == version);
     match version {
         BETA => !has_crd(BETA),
         STABLE => {
-            app.objects.registry.features().release.is_at_least(STABLE_SINCE_MINOR)
+            objects.registry.features().release.is_at_least(STABLE_SINCE_MINOR)
                 && !has_crd(STABLE)
                 && !has_crd(BETA)
-                && app.aggregator.backend(&format!("/apis/{GROUP}/{BETA}")).is_none()
+                && aggregator.backend(&format!("/apis/{GROUP}/{BETA}")).is_none()
         }
         _ => false,
     }

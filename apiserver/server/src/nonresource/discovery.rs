@@ -1,11 +1,10 @@
 //! Discovery: which groups, versions and resources there are, in the legacy and in the aggregated form (KEP-3352).
 
-use crate::aggregation::Backends;
+use crate::aggregation::{Aggregator, Backends};
 use crate::api_resource::{ApiResource, Subresource};
-use crate::app::App;
-use crate::handlers::negotiation_status;
-use crate::http::{Reply, bytes_reply, json_reply};
+use crate::http::{Reply, bytes_reply, json_reply, negotiation_status};
 use crate::metrics_api;
+use crate::objects::Objects;
 use crate::registry::ServedResource;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::{HeaderMap, StatusCode};
@@ -34,8 +33,7 @@ pub struct Discovery {
 
 impl Discovery {
     /// What is served now.
-    pub async fn now(app: &App) -> Result<Self, Status> {
-        let objects = &app.objects;
+    pub async fn now(objects: &Objects, aggregator: &Aggregator, address: SocketAddr) -> Result<Self, Status> {
         let crds = objects.current_crd_registry().await;
 
         // Where both are there, the built-in one is served.
@@ -46,9 +44,8 @@ impl Discovery {
         let local = objects.registry.enabled().chain(crds.all().filter(own)).cloned().collect();
 
         // Before the metrics API, whose versions depend on them.
-        let backends = app.aggregator.backends().await?;
-        let metrics = metrics_api::served_resources(app, &crds);
-        let address = SocketAddr::new(app.settings.advertise_address, app.settings.port);
+        let backends = aggregator.backends().await?;
+        let metrics = metrics_api::served_resources(objects, aggregator, &crds);
         Ok(Self { local, metrics, address, backends })
     }
 

@@ -24,7 +24,7 @@ async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
     if probe == "readyz" {
         checks.push((
             "poststarthook/rbac/bootstrap-roles",
-            if app.bootstrapped() { Ok(()) } else { Err("not finished") },
+            if app.bootstrapped.is_set() { Ok(()) } else { Err("not finished") },
         ));
         if let Some(has_keys) = app.authenticator.token_keys.has_external_keys() {
             checks.push(("external-jwt-signer", if has_keys { Ok(()) } else { Err("it has not given its keys") }));

@@ -12,7 +12,6 @@ use crate::leadership::{Candidacy, campaign, valid_name};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::{Method, StatusCode};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -33,13 +32,7 @@ pub fn election_of(path: &str) -> Option<&str> {
 }
 
 /// Opens a campaign for `name`.
-pub async fn leadership(
-    app: &Arc<App>,
-    user: &User,
-    method: &Method,
-    name: &str,
-    query: &Query,
-) -> Result<Reply, Status> {
+pub async fn leadership(app: &App, user: &User, method: &Method, name: &str, query: &Query) -> Result<Reply, Status> {
     if method != Method::POST {
         return Err(Status::method_not_allowed());
     }
@@ -57,7 +50,7 @@ pub async fn leadership(
     let (sender, receiver) = mpsc::channel(LINES_QUEUED_MAX);
     let store = Arc::clone(&app.objects.store);
     let stop = app.stop.clone();
-    let server = SocketAddr::new(app.settings.advertise_address, app.settings.port);
+    let server = app.settings.address;
     let store_health = Arc::clone(&app.store_health);
     let abandoned = Arc::clone(&app.abandoned_candidates);
     let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server, store_health, abandoned };

@@ -1,27 +1,28 @@
-//! Paths that are no resources: health, metrics, version, flags and status, discovery, OpenAPI, elections.
+//! Paths that are no resources: health, metrics, versions, flags and status, discovery, OpenAPI, elections.
 
 mod control_plane;
 mod discovery;
 mod health;
+mod kubernetes_version;
 mod leaderships;
 mod openapi;
 mod zpages;
 
-pub use control_plane::ControlPlane;
 pub use health::health;
 pub use leaderships::{election_of, leadership};
-pub use openapi::LastDocument;
-pub use zpages::Zpages;
 
+use crate::Error;
 use crate::app::App;
-use crate::cluster_version;
+use crate::flags::Flags;
 use crate::http::{InboundBody, Reply, bytes_reply, json_reply};
+use control_plane::ControlPlane;
 use discovery::Discovery;
 use http::{Method, Request, StatusCode};
+use openapi::LastDocument;
 use serde_json::json;
-use std::sync::Arc;
 use xebec_api::Status;
 use xebec_apiserver_core::request::RequestInfo;
+use zpages::Zpages;
 
 /// Prometheus 3 rejects a scrape whose content type has no version.
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
@@ -49,10 +50,35 @@ const ROOT_PATHS: &[&str] = &[
     "/version",
 ];
 
+/// What only these paths keep between requests.
+pub struct Pages {
+    control_plane: ControlPlane,
+    openapi: LastDocument,
+    zpages: Zpages,
+}
+
+impl Pages {
+    /// Opens no connection yet.
+    ///
+    /// # Errors
+    /// The flags name no serving certificate.
+    pub fn new(flags: &Flags) -> Result<Self, Error> {
+        let zpages = Zpages::new(flags);
+        let tls_cert_file = flags.serving.cert_file(&flags.tls_cert_file)?;
+        let control_plane = ControlPlane::new(&Flags { tls_cert_file, ..flags.clone() });
+        Ok(Self { control_plane, openapi: LastDocument::default(), zpages })
+    }
+}
+
 /// Serves an authorized request for a path.
-pub async fn serve(app: &Arc<App>, request: &Request<InboundBody>, info: &RequestInfo) -> Result<Reply, Status> {
-    if info.path == cluster_version::PATH {
-        return cluster_version::serve(app, request.method(), request.uri().query().unwrap_or_default()).await;
+pub async fn serve(
+    app: &App,
+    pages: &Pages,
+    request: &Request<InboundBody>,
+    info: &RequestInfo,
+) -> Result<Reply, Status> {
+    if info.path == kubernetes_version::PATH {
+        return kubernetes_version::serve(app, request.method(), request.uri().query().unwrap_or_default()).await;
     }
     if request.method() != Method::GET && request.method() != Method::HEAD {
         return Err(Status::method_not_allowed());
@@ -64,29 +90,37 @@ pub async fn serve(app: &Arc<App>, request: &Request<InboundBody>, info: &Reques
         return Ok(reply);
     }
 
+    let objects = &app.objects;
+    let features = || objects.registry.features();
+    let discovery = || Discovery::now(objects, &app.aggregator, app.settings.address);
     match path {
-        "" => Ok(root(app, &Discovery::now(app).await?)),
+        "" => Ok(root(app, &discovery().await?)),
         "/version" => Ok(version(app)),
-        control_plane::PATH => app.settings.control_plane.serve(&app.objects.store.timeouts).await,
-        zpages::FLAGZ if zpages::paths(app).contains(&zpages::FLAGZ) => zpages::flagz(app, headers),
-        zpages::STATUSZ if zpages::paths(app).contains(&zpages::STATUSZ) => zpages::statusz(app, headers),
+        control_plane::PATH => pages.control_plane.serve(&objects.store.timeouts).await,
+        zpages::FLAGZ if zpages::paths(features()).contains(&zpages::FLAGZ) => {
+            pages.zpages.flagz(&app.cluster_version.flags, features().release, headers)
+        }
+        zpages::STATUSZ if zpages::paths(features()).contains(&zpages::STATUSZ) => {
+            pages.zpages.statusz(features(), headers)
+        }
         "/metrics" => metrics(app),
         "/metrics/slis" => Ok(health::slis(app).await),
-        "/api" | "/apis" => Discovery::now(app).await?.groups(path, headers),
-        "/openapi/v2" => openapi::v2(app, headers).await,
-        "/openapi/v3" => openapi::v3_index(app).await,
+        "/api" | "/apis" => discovery().await?.groups(path, headers),
+        "/openapi/v2" => openapi::v2(objects, &app.aggregator, &pages.openapi, headers).await,
+        "/openapi/v3" => openapi::v3_index(objects, &app.aggregator).await,
         _ => {
             if let Some(group_version) = path.strip_prefix("/openapi/v3/") {
-                return openapi::v3(app, headers, group_version, request.uri().query().unwrap_or_default()).await;
+                let query = request.uri().query().unwrap_or_default();
+                return openapi::v3(objects, &pages.openapi, headers, group_version, query).await;
             }
-            Discovery::now(app).await?.resources_of(path, headers)
+            discovery().await?.resources_of(path, headers)
         }
     }
 }
 
 fn root(app: &App, discovery: &Discovery) -> Reply {
     let mut paths: Vec<String> = ROOT_PATHS.iter().map(|path| (*path).to_owned()).collect();
-    paths.extend(zpages::paths(app).into_iter().map(str::to_owned));
+    paths.extend(zpages::paths(app.objects.registry.features()).into_iter().map(str::to_owned));
     paths.extend(discovery.paths());
     paths.sort();
     json_reply(StatusCode::OK, &json!({"paths": paths}))
@@ -102,7 +136,7 @@ fn version(app: &App) -> Reply {
 
     let release = app.objects.registry.features().release;
     let minor = release.minor().to_string();
-    let compatible = app.settings.version.min_compatibility_minor(release).to_string();
+    let compatible = app.cluster_version.flags.min_compatibility_minor(release).to_string();
     let version = json!({
         "major": "1", "minor": minor, "emulationMajor": "1", "emulationMinor": minor,
         "minCompatibilityMajor": "1", "minCompatibilityMinor": compatible,

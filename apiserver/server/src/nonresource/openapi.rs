@@ -1,8 +1,9 @@
 //! `/openapi/v2` and `/openapi/v3`. Documents are built on request and kept only briefly: they are megabytes, and clients cache them.
 
-use crate::app::App;
+use crate::aggregation::Aggregator;
 use crate::cache::{Entry, Snapshot};
 use crate::http::{Reply, bytes_reply, chunked_reply, json_reply};
+use crate::objects::Objects;
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -31,13 +32,18 @@ const KEPT: Duration = Duration::from_secs(20);
 pub struct LastDocument(Arc<Mutex<Option<(String, Bytes)>>>);
 
 /// `/openapi/v2`, in JSON or protobuf.
-pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
+pub async fn v2(
+    objects: &Objects,
+    aggregator: &Aggregator,
+    last: &LastDocument,
+    headers: &HeaderMap,
+) -> Result<Reply, Status> {
     let media = negotiate(headers, &[JSON, PROTOBUF_DEPRECATED, PROTOBUF])?;
     let media = if media == JSON { JSON } else { PROTOBUF };
 
-    let crds = Crds::now(app).await;
+    let crds = Crds::now(objects).await;
     let shares: Vec<Bytes> =
-        app.aggregator.backends().await?.values().filter_map(|one| one.observed().openapi_v2).collect();
+        aggregator.backends().await?.values().filter_map(|one| one.observed().openapi_v2).collect();
     let mut digest = Sha256::new_with_prefix(crds.hash("v2") + media);
     for share in &shares {
         digest.update(share);
@@ -50,17 +56,17 @@ pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
         }
         Some(if media == JSON { document.to_string().into() } else { openapi::v2_protobuf(&document).into() })
     };
-    document(app, headers, media, &hex(digest), build).await
+    document(last, headers, media, &hex(digest), build).await
 }
 
 /// `/openapi/v3`.
-pub async fn v3_index(app: &App) -> Result<Reply, Status> {
-    let crds = Crds::now(app).await;
+pub async fn v3_index(objects: &Objects, aggregator: &Aggregator) -> Result<Reply, Status> {
+    let crds = Crds::now(objects).await;
     let paths =
-        v3_paths(crds.release, app.objects.crd_registry().all().map(|served| served.descriptor.gvk.group_version()));
+        v3_paths(crds.release, objects.crd_registry().all().map(|served| served.descriptor.gvk.group_version()));
     let mut hashes: BTreeMap<String, String> = paths.into_iter().map(|path| (path.clone(), crds.hash(&path))).collect();
 
-    for (served, backend) in app.aggregator.backends().await?.iter() {
+    for (served, backend) in aggregator.backends().await?.iter() {
         match backend.observed().openapi_v3_hash {
             Some(hash) => hashes.insert(format!("apis/{served}"), hash),
             None => hashes.remove(&format!("apis/{served}")),
@@ -72,13 +78,19 @@ pub async fn v3_index(app: &App) -> Result<Reply, Status> {
 }
 
 /// `/openapi/v3/{path}` of a group version that this server serves itself.
-pub async fn v3(app: &App, headers: &HeaderMap, path: &str, query: &str) -> Result<Reply, Status> {
+pub async fn v3(
+    objects: &Objects,
+    last: &LastDocument,
+    headers: &HeaderMap,
+    path: &str,
+    query: &str,
+) -> Result<Reply, Status> {
     negotiate(headers, &[JSON])?;
-    let crds = Crds::now(app).await;
+    let crds = Crds::now(objects).await;
     let wanted = path.to_owned();
     let hash = crds.hash(path);
     let build = move || Some(v3_document(crds.release, &wanted, &crds.objects(&wanted))?.to_string().into());
-    let mut reply = document(app, headers, JSON, &hash, build).await?;
+    let mut reply = document(last, headers, JSON, &hash, build).await?;
 
     if query.split('&').any(|pair| pair.strip_prefix("hash=") == Some(&hash)) {
         reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE));
@@ -93,11 +105,11 @@ struct Crds {
 }
 
 impl Crds {
-    async fn now(app: &App) -> Self {
+    async fn now(objects: &Objects) -> Self {
         // Waits until the cache has caught up with the store.
-        app.objects.current_crd_registry().await;
-        let snapshot = app.objects.cache(app.objects.definitions()).snapshot().0;
-        Self { snapshot, release: app.objects.registry.features().release }
+        objects.current_crd_registry().await;
+        let snapshot = objects.cache(objects.definitions()).snapshot().0;
+        Self { snapshot, release: objects.registry.features().release }
     }
 
     /// Those that are in a document: in `v2` all, in `apis/example.com/v1` those of the group.
@@ -130,7 +142,7 @@ fn hex(digest: Sha256) -> String {
 }
 
 async fn document(
-    app: &App,
+    last: &LastDocument,
     headers: &HeaderMap,
     media: &str,
     hash: &str,
@@ -140,7 +152,7 @@ async fn document(
     let mut reply = if headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes()) {
         bytes_reply(StatusCode::NOT_MODIFIED, media, Bytes::new())
     } else {
-        chunked_reply(headers, media, std::iter::once(app.openapi.get_or_build(&tag, build).await?))
+        chunked_reply(headers, media, std::iter::once(last.get_or_build(&tag, build).await?))
     };
 
     reply.headers_mut().append(VARY, HeaderValue::from_static("Accept"));

@@ -1,6 +1,6 @@
 //! `/flagz` and `/statusz` (KEP-4828, KEP-4827): this server's flags and its state, as text or as an object of `config.k8s.io`.
 
-use crate::app::App;
+use crate::cluster_version::VersionFlags;
 use crate::flags::Flags;
 use crate::http::{Reply, bytes_reply, json_reply, text_reply};
 use http::header::{ACCEPT, WARNING};
@@ -34,49 +34,47 @@ impl Zpages {
     pub fn new(flags: &Flags) -> Self {
         Self { flags: flag_values(flags), started_at: Timestamp::now(), started: Instant::now() }
     }
+
+    pub(super) fn flagz(&self, version: &VersionFlags, release: Release, headers: &HeaderMap) -> Result<Reply, Status> {
+        let mut flags = self.flags.clone().map_err(|error| Status::internal_error(&error))?;
+        let compatible = version.min_compatibility_minor(release);
+        flags.insert("min-compatibility-version".to_owned(), format!("1.{compatible}"));
+
+        let lines: Vec<String> = flags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        respond("Flagz", headers, &lines, json!({"flags": flags}))
+    }
+
+    pub(super) fn statusz(&self, features: Features, headers: &HeaderMap) -> Result<Reply, Status> {
+        let seconds = self.started.elapsed().as_secs();
+        let binary = format!("{}.0", Release::NEWEST);
+        let served = features.release.to_string();
+
+        let roots = super::ROOT_PATHS.iter().copied().chain(paths(features)).map(root_of);
+        let roots: BTreeSet<&str> = roots.filter(|root| !UNLISTED_ROOTS.contains(root)).collect();
+        let roots = Vec::from_iter(roots);
+
+        let lines = [
+            String::new(),
+            format!("Started: {}", self.started_at.strftime("%a %b %e %H:%M:%S UTC %Y")),
+            format!("Up: {} hr {:02} min {:02} sec", seconds / 3600, seconds / 60 % 60, seconds % 60),
+            "Go version: ".to_owned(),
+            format!("Binary version: {binary}"),
+            format!("Emulation version: {served}"),
+            format!("Paths: {}", roots.join(" ")),
+        ];
+        let fields = json!({
+            "startTime": time::format_time(self.started_at), "uptimeSeconds": seconds, "goVersion": "",
+            "binaryVersion": binary, "emulationVersion": served, "paths": roots,
+        });
+        respond("Statusz", headers, &lines, fields)
+    }
 }
 
 /// The pages that the cluster's release serves.
-pub(super) fn paths(app: &App) -> Vec<&'static str> {
-    let features = app.objects.registry.features();
+pub(super) fn paths(features: Features) -> Vec<&'static str> {
     let pages = [(FLAGZ, "ComponentFlagz"), (STATUSZ, "ComponentStatusz")];
     // The gates also stand for the pages of other components, and so may be `Missing`.
     pages.into_iter().filter(|(_, gate)| features.state(gate) != Feature::Off).map(|(path, _)| path).collect()
-}
-
-pub(super) fn flagz(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
-    let mut flags = app.settings.zpages.flags.clone().map_err(|error| Status::internal_error(&error))?;
-    let compatible = app.settings.version.min_compatibility_minor(app.objects.registry.features().release);
-    flags.insert("min-compatibility-version".to_owned(), format!("1.{compatible}"));
-
-    let lines: Vec<String> = flags.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    respond("Flagz", headers, &lines, json!({"flags": flags}))
-}
-
-pub(super) fn statusz(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
-    let pages = &app.settings.zpages;
-    let seconds = pages.started.elapsed().as_secs();
-    let binary = format!("{}.0", Release::NEWEST);
-    let served = app.objects.registry.features().release.to_string();
-
-    let roots = super::ROOT_PATHS.iter().copied().chain(paths(app)).map(root_of);
-    let roots: BTreeSet<&str> = roots.filter(|root| !UNLISTED_ROOTS.contains(root)).collect();
-    let roots = Vec::from_iter(roots);
-
-    let lines = [
-        String::new(),
-        format!("Started: {}", pages.started_at.strftime("%a %b %e %H:%M:%S UTC %Y")),
-        format!("Up: {} hr {:02} min {:02} sec", seconds / 3600, seconds / 60 % 60, seconds % 60),
-        "Go version: ".to_owned(),
-        format!("Binary version: {binary}"),
-        format!("Emulation version: {served}"),
-        format!("Paths: {}", roots.join(" ")),
-    ];
-    let fields = json!({
-        "startTime": time::format_time(pages.started_at), "uptimeSeconds": seconds, "goVersion": "",
-        "binaryVersion": binary, "emulationVersion": served, "paths": roots,
-    });
-    respond("Statusz", headers, &lines, fields)
 }
 
 /// `/metrics` of `/metrics/slis`.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use xebec_api::{GroupVersionKind, Status};
 use xebec_apiserver_core::custom::ConversionWebhook;
 
-/// Calls conversion webhooks. A trait, because reaching a webhook takes reading objects in turn: its Service, and their nodes.
+/// Calls conversion webhooks. A trait, because reaching a webhook takes reading objects in turn: its Service, endpoints and nodes.
 pub trait WebhookConverter: Send + Sync {
     /// Converts one object to `desired`.
     ///

@@ -1,12 +1,10 @@
 //! Registers a Local APIService for every built-in group version and every one that a CRD serves.
 
-use super::{ensure, update, update_status};
 use crate::aggregation::API_SERVICES;
-use crate::app::App;
+use crate::bootstrapped::Bootstrapped;
 use crate::crd_registry::CrdRegistry;
-use crate::handlers::ResourceRequest;
 use crate::registry::ServedResource;
-use crate::storage::delete_object;
+use crate::storage::{Pipeline, delete_object, ensure, update, update_status};
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use std::sync::Arc;
@@ -23,21 +21,22 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const WRITES_MAX: usize = 8;
 
 /// Follows the CRDs and the APIServices for ever.
-pub async fn register_api_services(app: Arc<App>) {
-    let Some(served) = app.objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
-    let api_services = app.objects.cache(served);
-    let crds = app.objects.cache(app.objects.definitions());
-    while !(app.until_bootstrapped(RETRY_PAUSE).await
+pub async fn register_api_services(pipeline: Arc<Pipeline>, bootstrapped: Bootstrapped) {
+    let objects = &pipeline.objects;
+    let Some(served) = objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
+    let api_services = objects.cache(served);
+    let crds = objects.cache(objects.definitions());
+    while !(bootstrapped.wait(RETRY_PAUSE).await
         && api_services.wait(1, RETRY_PAUSE).await
         && crds.wait(1, RETRY_PAUSE).await)
     {}
 
-    let mut releases = app.objects.registry.changes();
+    let mut releases = objects.registry.changes();
     loop {
         let (snapshot, _, mut api_service_events) = api_services.snapshot_and_cursor();
         let (_, _, mut crd_events) = crds.snapshot_and_cursor();
         let existing = snapshot.values().map(|entry| served.read(entry)).collect();
-        if let Err(status) = sync(&app, served, existing).await {
+        if let Err(status) = sync(&pipeline, served, existing).await {
             tracing::warn!(code = status.code, error = status.message, "failed to register local APIServices");
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
@@ -51,20 +50,21 @@ pub async fn register_api_services(app: Arc<App>) {
     }
 }
 
-async fn sync(app: &Arc<App>, served: &Arc<ServedResource>, existing: Vec<Value>) -> Result<(), Status> {
+async fn sync(pipeline: &Pipeline, served: &Arc<ServedResource>, existing: Vec<Value>) -> Result<(), Status> {
+    let objects = &pipeline.objects;
     // A group version that a later release adds comes and goes like a CRD's.
-    let later = group_versions_of(app.objects.registry.features().release);
+    let later = group_versions_of(objects.registry.features().release);
     let changes = |crds: Arc<CrdRegistry>| {
         plan(crds.all().map(|custom| custom.descriptor.gvk.group_version()).chain(later.iter().cloned()), &existing)
     };
-    if changes(app.objects.crd_registry()).is_empty() {
+    if changes(objects.crd_registry()).is_empty() {
         return Ok(());
     }
 
     // Another master may have registered a CRD that this one's cache does not have yet.
-    let writes: Vec<_> = changes(app.objects.current_crd_registry().await)
+    let writes: Vec<_> = changes(objects.current_crd_registry().await)
         .into_iter()
-        .map(|change| apply(app, served, change))
+        .map(|change| apply(pipeline, served, change))
         .collect();
     let results: Vec<_> = stream::iter(writes).buffer_unordered(WRITES_MAX).collect().await;
 
@@ -75,25 +75,25 @@ async fn sync(app: &Arc<App>, served: &Arc<ServedResource>, existing: Vec<Value>
     }
 }
 
-async fn apply(app: &Arc<App>, served: &Arc<ServedResource>, change: Change) -> Result<(), Status> {
+async fn apply(pipeline: &Pipeline, served: &Arc<ServedResource>, change: Change) -> Result<(), Status> {
     let (group, resource) = API_SERVICES;
     let unless_changed = |stored: &Value, new: &Value| {
         (meta::resource_version(stored) == meta::resource_version(new)).then(|| new.clone())
     };
     match change {
-        Change::Create(object) => ensure(app, group, resource, &object).await,
+        Change::Create(object) => ensure(pipeline, group, resource, &object).await,
         Change::Update(object) => {
-            update(app, (group, resource, ""), &object, |stored| unless_changed(stored, &object)).await
+            update(pipeline, (group, resource, ""), &object, |stored| unless_changed(stored, &object)).await
         }
         Change::MarkLocal(mut object) => {
             Availability::local().record(&mut object, &time::format_time(jiff::Timestamp::now()));
-            update_status(app, group, resource, &object, |stored| unless_changed(stored, &object)).await
+            update_status(pipeline, group, resource, &object, |stored| unless_changed(stored, &object)).await
         }
         Change::Delete(object) => {
-            let request = ResourceRequest::internal(app, served, Verb::Delete, "", meta::name(&object));
+            let request = pipeline.own_request(served, Verb::Delete, "", meta::name(&object));
             let resource_version = Some(meta::resource_version(&object).to_owned());
             let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
-            delete_object(&request, meta::name(&object), &options).await.map(drop)
+            delete_object(pipeline, &request, meta::name(&object), &options).await.map(drop)
         }
     }
 }

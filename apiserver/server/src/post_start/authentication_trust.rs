@@ -1,10 +1,9 @@
 //! Publishes the client CA and the request-header settings in `kube-system/extension-apiserver-authentication`.
 
-use super::reconcile;
-use crate::app::App;
+use crate::authn::Authenticator;
+use crate::storage::{Pipeline, reconcile};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::authn::trust::{merge_ca_bundles, merge_lists};
@@ -13,19 +12,19 @@ use xebec_apiserver_core::authn::trust::{merge_ca_bundles, merge_lists};
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps the ConfigMap current, for ever.
-pub(super) async fn resync(app: &Arc<App>) {
+pub(super) async fn resync(pipeline: &Pipeline, authenticator: &Authenticator) {
     loop {
         tokio::time::sleep(RESYNC_INTERVAL).await;
-        if let Err(status) = publish(app).await {
+        if let Err(status) = publish(pipeline, authenticator).await {
             tracing::warn!(message = status.message, "failed to publish extension-apiserver-authentication");
         }
     }
 }
 
 /// Merges this server's settings into the ConfigMap.
-pub(super) async fn publish(app: &Arc<App>) -> Result<(), Status> {
-    let flags = &app.authenticator.request_header;
-    let mut bundles = vec![("client-ca-file", read(&app.authenticator.client_cas.client_file).await?)];
+pub(super) async fn publish(pipeline: &Pipeline, authenticator: &Authenticator) -> Result<(), Status> {
+    let flags = &authenticator.request_header;
+    let mut bundles = vec![("client-ca-file", read(&authenticator.client_cas.client_file).await?)];
     let mut lists = Vec::new();
     if let Some(path) = &flags.requestheader_client_ca_file {
         bundles.push(("requestheader-client-ca-file", read(path).await?));
@@ -47,7 +46,7 @@ pub(super) async fn publish(app: &Arc<App>) -> Result<(), Status> {
     };
 
     let empty = json!({"metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"}});
-    reconcile(app, "", "configmaps", &merge(&empty), |stored| Some(merge(stored))).await
+    reconcile(pipeline, "", "configmaps", &merge(&empty), |stored| Some(merge(stored))).await
 }
 
 async fn read(path: &Path) -> Result<String, Status> {

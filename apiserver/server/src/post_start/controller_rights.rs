@@ -12,14 +12,13 @@ use xebec_api::{Release, Status, meta};
 use xebec_apiserver_core::rbac::bootstrap::objects_of as bootstrap_policy;
 
 use super::bootstrap::{AUTO_UPDATE, RBAC};
-use super::update;
-use crate::app::App;
+use crate::storage::{Pipeline, update};
 
 const USER: &str = "system:kube-controller-manager";
 const CONTROLLER_PREFIX: &str = "system:controller:";
 
 /// Follows the reports of whether such a master runs. A failed update is repeated at the next report.
-pub(super) async fn lend_while(app: Arc<App>, mut has_older_master: watch::Receiver<Option<bool>>) {
+pub(super) async fn lend_while(pipeline: Arc<Pipeline>, mut has_older_master: watch::Receiver<Option<bool>>) {
     let mut is_lent = None;
     while has_older_master.changed().await.is_ok() {
         let wanted = *has_older_master.borrow_and_update();
@@ -28,7 +27,7 @@ pub(super) async fn lend_while(app: Arc<App>, mut has_older_master: watch::Recei
             continue;
         }
 
-        is_lent = match set_lent(&app, wanted).await {
+        is_lent = match set_lent(&pipeline, wanted).await {
             Ok(()) => Some(wanted),
             Err(status) => {
                 tracing::warn!(
@@ -43,7 +42,7 @@ pub(super) async fn lend_while(app: Arc<App>, mut has_older_master: watch::Recei
 }
 
 /// Adds the user to the controllers' bindings, or removes it.
-async fn set_lent(app: &Arc<App>, is_lent: bool) -> Result<(), Status> {
+async fn set_lent(pipeline: &Pipeline, is_lent: bool) -> Result<(), Status> {
     let of_controller = |object: &Value| meta::str_at(object, &["roleRef", "name"]).starts_with(CONTROLLER_PREFIX);
 
     // Those masters know only the controllers of the oldest release.
@@ -51,7 +50,7 @@ async fn set_lent(app: &Arc<App>, is_lent: bool) -> Result<(), Status> {
         let namespace = meta::namespace(&binding);
         let resource = if namespace.is_empty() { "clusterrolebindings" } else { "rolebindings" };
 
-        match update(app, (RBAC, resource, ""), &binding, |stored| changed(stored, is_lent)).await {
+        match update(pipeline, (RBAC, resource, ""), &binding, |stored| changed(stored, is_lent)).await {
             // It is not bootstrapped yet, or was deleted.
             Err(status) if status.code == 404 => {}
             result => result?,

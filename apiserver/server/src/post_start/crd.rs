@@ -7,11 +7,11 @@
 //! transaction that finds no object left. A CRD that shares its key prefix with a built-in resource must delete no
 //! objects.
 
-use crate::app::App;
 use crate::cache::Snapshot;
-use crate::handlers::ResourceRequest;
+use crate::http::Metrics;
+use crate::objects::Objects;
 use crate::registry::ServedResource;
-use crate::storage::{commit, delete_object};
+use crate::storage::{Pipeline, commit, delete_object};
 use crate::store::{Compare, Txn};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -35,29 +35,30 @@ const SETTLED_MAX: usize = 50;
 const RELIST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reconciles all CRDs, for ever.
-pub async fn run_crd_controller(app: Arc<App>) {
-    let cache = app.objects.cache(app.objects.definitions());
+pub async fn run_crd_controller(pipeline: Arc<Pipeline>, metrics: Arc<Metrics>) {
+    let objects = &pipeline.objects;
+    let cache = objects.cache(objects.definitions());
     while !cache.wait(1, FILL_WAIT).await {}
 
     let mut finalizers = Finalizers::default();
     let mut names = CrdNames::default();
     loop {
         let (snapshot, revision, mut cursor) = cache.snapshot_and_cursor();
-        for gone in names.follow(&app, &snapshot) {
-            if let Some(prefix) = prefix_of_objects(&app, &gone) {
-                app.objects.caches.end(&prefix, revision).await;
+        for gone in names.follow(objects, &snapshot) {
+            if let Some(prefix) = prefix_of_objects(objects, &gone) {
+                objects.caches.end(&prefix, revision).await;
             }
         }
 
         // Rebuilding the registry ends the watches of CRDs that have changed.
-        let defined = app.objects.crd_registry();
-        app.metrics.retain_resources(|labels| {
-            let built_in = app.objects.registry.find(&labels.group, &labels.version, &labels.resource);
+        let defined = objects.crd_registry();
+        metrics.retain_resources(|labels| {
+            let built_in = objects.registry.find(&labels.group, &labels.version, &labels.resource);
             built_in.or_else(|| defined.find(&labels.group, &labels.version, &labels.resource)).is_some()
         });
-        finalizers.follow(&app, &names);
+        finalizers.follow(&pipeline, &names);
 
-        match settle(&app, &snapshot, &names, revision).await {
+        match settle(&pipeline, &snapshot, &names, revision).await {
             // The next change, perhaps the one just made, says when to look again.
             Ok(()) => {
                 if cursor.next().await.is_err() {
@@ -74,10 +75,10 @@ pub async fn run_crd_controller(app: Arc<App>) {
 
 /// The key prefix of a CRD's objects: `/registry/example.com/widgets/` for `widgets.example.com`. `None` if that is the prefix
 /// of a built-in resource (apiextensions-apiserver `pkg/apiserver/helpers.go`, `OverlappingBuiltInResources`).
-fn prefix_of_objects(app: &App, definition: &str) -> Option<String> {
+fn prefix_of_objects(objects: &Objects, definition: &str) -> Option<String> {
     let (plural, group) = definition.split_once('.').unwrap_or((definition, ""));
-    let prefix = app.objects.path(&format!("{group}/{plural}/"));
-    let is_built_in = app.objects.registry.all().any(|served| app.objects.prefix_of(served) == prefix);
+    let prefix = objects.path(&format!("{group}/{plural}/"));
+    let is_built_in = objects.registry.all().any(|served| objects.prefix_of(served) == prefix);
     (!is_built_in).then_some(prefix)
 }
 
@@ -87,13 +88,13 @@ struct CrdNames(BTreeMap<Arc<str>, (i64, Value)>);
 
 impl CrdNames {
     /// Applies a new snapshot; returns the names of deleted CRDs.
-    fn follow(&mut self, app: &App, snapshot: &Snapshot) -> Vec<Arc<str>> {
+    fn follow(&mut self, objects: &Objects, snapshot: &Snapshot) -> Vec<Arc<str>> {
         let gone: Vec<Arc<str>> = self.0.keys().filter(|name| !snapshot.contains_key(*name)).cloned().collect();
         self.0.retain(|name, _| snapshot.contains_key(name));
 
         for (name, entry) in snapshot {
             if self.0.get(name).is_none_or(|(revision, _)| *revision != entry.revision) {
-                let mut definition = app.objects.definitions().read(entry);
+                let mut definition = objects.definitions().read(entry);
                 meta::remove(&mut definition, &["spec", "versions"]);
                 meta::remove(&mut definition, &["metadata", "managedFields"]);
                 self.0.insert(Arc::clone(name), (entry.revision, definition));
@@ -104,17 +105,18 @@ impl CrdNames {
 }
 
 /// Writes accepted names and conditions in one transaction, which commits only if no CRD has changed since `revision`.
-async fn settle(app: &Arc<App>, snapshot: &Snapshot, names: &CrdNames, revision: i64) -> Result<(), Status> {
-    let definitions = app.objects.definitions();
+async fn settle(pipeline: &Pipeline, snapshot: &Snapshot, names: &CrdNames, revision: i64) -> Result<(), Status> {
+    let objects = &pipeline.objects;
+    let definitions = objects.definitions();
     let all: Vec<Value> = names.0.values().map(|(_, definition)| definition.clone()).collect();
-    let ctx = context(app, definitions);
+    let ctx = context(pipeline, definitions);
     let changed = naming::settle(&all, &ctx.now_text());
     if changed.is_empty() {
         return Ok(());
     }
 
     let mut txn =
-        Txn { checks: vec![Compare::Quiet { prefix: app.objects.prefix_of(definitions), revision }], ..Txn::default() };
+        Txn { checks: vec![Compare::Quiet { prefix: objects.prefix_of(definitions), revision }], ..Txn::default() };
     for settled in changed.into_iter().take(SETTLED_MAX) {
         let name = meta::name(&settled);
         let Some(entry) = snapshot.get(name) else { continue };
@@ -125,18 +127,18 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, names: &CrdNames, revision:
         let writer = Writer { manager: &ctx.field_manager, subresource: "status" };
         track_update(&definitions.descriptor, &mut new, Some(&old), writer, &ctx);
 
-        let key = app.objects.key(definitions, "", name);
+        let key = objects.key(definitions, "", name);
         txn.checks.push(Compare::Unchanged { key: key.clone(), mod_revision: entry.revision });
         txn.puts.push((key, definitions.encode(&new)?));
         tracing::debug!(name, established = is_true(&new, "Established"), "updating a CRD's status");
     }
 
     // If a compare fails, a CRD has changed, and the watch triggers the next round.
-    commit::commit(app, txn, None).await.map(drop)
+    commit::commit(objects, txn, None).await.map(drop)
 }
 
-fn context(app: &Arc<App>, served: &Arc<ServedResource>) -> RequestContext {
-    ResourceRequest::internal(app, served, Verb::Update, "", "").ctx
+fn context(pipeline: &Pipeline, served: &Arc<ServedResource>) -> RequestContext {
+    pipeline.own_request(served, Verb::Update, "", "").ctx
 }
 
 /// The finalizer tasks of terminating CRDs, by UID.
@@ -147,7 +149,7 @@ struct Finalizers {
 }
 
 impl Finalizers {
-    fn follow(&mut self, app: &Arc<App>, names: &CrdNames) {
+    fn follow(&mut self, pipeline: &Arc<Pipeline>, names: &CrdNames) {
         while self.tasks.try_join_next().is_some() {}
         self.in_flight.retain(|_, task| !task.is_finished());
 
@@ -157,21 +159,22 @@ impl Finalizers {
             if meta::deletion_timestamp(definition).is_none() || !waits || self.in_flight.contains_key(&uid) {
                 continue;
             }
-            let task = self.tasks.spawn(finalize(Arc::clone(app), name.to_string(), uid.clone()));
+            let task = self.tasks.spawn(finalize(Arc::clone(pipeline), name.to_string(), uid.clone()));
             self.in_flight.insert(uid, task);
         }
     }
 }
 
 /// Deletes a CRD's objects, then removes its finalizer.
-async fn finalize(app: Arc<App>, name: String, uid: String) {
+async fn finalize(pipeline: Arc<Pipeline>, name: String, uid: String) {
+    let objects = &pipeline.objects;
     loop {
-        match try_finalize(&app, &name, &uid).await {
+        match try_finalize(&pipeline, &name, &uid).await {
             Ok(true) => return,
             // Objects with finalizers of their own are still there: their cache tells when they change.
             Ok(false) => {
-                if let Some(stored) = app.objects.crd_registry().stored(&name) {
-                    let (_, _, mut cursor) = app.objects.cache(stored).snapshot_and_cursor();
+                if let Some(stored) = objects.crd_registry().stored(&name) {
+                    let (_, _, mut cursor) = objects.cache(stored).snapshot_and_cursor();
                     let change = tokio::time::timeout(RELIST_INTERVAL, cursor.next()).await;
                     tracing::trace!(name, changed = change.is_ok(), "CRD is waiting for its objects' finalizers");
                 } else {
@@ -192,22 +195,22 @@ async fn finalize(app: Arc<App>, name: String, uid: String) {
 }
 
 /// One attempt; `true` once the finalizer is gone.
-async fn try_finalize(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Status> {
-    let definitions = app.objects.definitions();
-    let Some(stored) = app.objects.get(definitions, "", name).await? else { return Ok(true) };
+async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool, Status> {
+    let objects = &pipeline.objects;
+    let definitions = objects.definitions();
+    let Some(stored) = objects.get(definitions, "", name).await? else { return Ok(true) };
     let waits = meta::finalizers(&stored.object).contains(&CLEANUP);
     if meta::uid(&stored.object) != uid || !waits {
         return Ok(true);
     }
 
-    let prefix = prefix_of_objects(app, name);
-    if let Some(served) = app.objects.crd_registry().stored(name)
+    let prefix = prefix_of_objects(objects, name);
+    if let Some(served) = objects.crd_registry().stored(name)
         && prefix.is_some()
     {
-        for object in app.objects.all_of(served).await? {
-            let request =
-                ResourceRequest::internal(app, served, Verb::Delete, meta::namespace(&object), meta::name(&object));
-            match delete_object(&request, meta::name(&object), &DeleteOptions::default()).await {
+        for object in objects.all_of(served).await? {
+            let request = pipeline.own_request(served, Verb::Delete, meta::namespace(&object), meta::name(&object));
+            match delete_object(pipeline, &request, meta::name(&object), &DeleteOptions::default()).await {
                 Ok(_) => {}
                 // Another master was faster.
                 Err(status) if matches!(status.code, 404 | 409) => {}
@@ -234,5 +237,5 @@ async fn try_finalize(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Sta
     } else {
         txn.puts.push((stored.key, definitions.encode(&new)?));
     }
-    Ok(matches!(commit::commit(app, txn, None).await?, commit::Commit::Done(_)))
+    Ok(matches!(commit::commit(objects, txn, None).await?, commit::Commit::Done(_)))
 }

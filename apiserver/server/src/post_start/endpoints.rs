@@ -4,17 +4,21 @@
 //! `pkg/controlplane/reconcilers/lease.go`). After each renewal it reconciles the Endpoints and the EndpointSlice with the
 //! remaining keys, so that a failed master is removed, and reads the cluster's Kubernetes version.
 
-use super::{controller_rights, ensure, reconcile};
-use crate::app::App;
-use crate::cluster_version;
+use super::controller_rights;
+use crate::authn::Authenticator;
+use crate::cluster_version::ClusterVersion;
 use crate::flags::EndpointReconciler;
+use crate::objects::Objects;
+use crate::storage::{Pipeline, ensure, reconcile};
 use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
+use ipnet::IpNet;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use xebec_api::{GroupVersionKind, NEWEST_RELEASE_ANNOTATION, Release, Status, codec, known_masters, meta};
 use xebec_apiserver_core::cluster_version::Master;
@@ -40,115 +44,168 @@ struct Masters {
     has_older_release: bool,
 }
 
-/// Keeps this master among the endpoints until the server stops, and the endpoints in line with the masters.
-pub async fn run_endpoint_reconciler(app: Arc<App>) {
-    let mut lease = None;
-    let mut published: Option<BTreeSet<IpAddr>> = None;
-    let (older_releases, seen) = watch::channel(None);
-    let _lender = AbortOnDropHandle::new(tokio::spawn(controller_rights::lend_while(Arc::clone(&app), seen)));
-    let mut rounds = 0u32;
-    let mut ticks = crate::ticks::interval(RENEW_INTERVAL);
+/// The task that keeps this master's key and the endpoints.
+pub struct MasterEndpoints {
+    pub pipeline: Arc<Pipeline>,
+    pub cluster_version: Arc<ClusterVersion>,
+    /// Its revoked certificates are read again with each renewal.
+    pub authenticator: Arc<Authenticator>,
+    /// This master's advertised address.
+    pub address: SocketAddr,
+    pub reconciler: EndpointReconciler,
+}
 
-    loop {
-        tokio::select! {
-            () = app.draining.cancelled() => break,
-            () = std::future::ready(()), if rounds == 0 => {}
-            _ = ticks.tick() => {}
-        }
+impl MasterEndpoints {
+    /// Keeps this master among the endpoints until the server is `draining`, and the endpoints in line with the masters.
+    pub async fn run(self, draining: CancellationToken) {
+        let mut lease = None;
+        let mut published: Option<BTreeSet<IpAddr>> = None;
+        let (older_releases, seen) = watch::channel(None);
+        let _lender =
+            AbortOnDropHandle::new(tokio::spawn(controller_rights::lend_while(Arc::clone(&self.pipeline), seen)));
+        let mut rounds = 0u32;
+        let mut ticks = crate::ticks::interval(RENEW_INTERVAL);
 
-        rounds += 1;
-        if rounds.is_multiple_of(REPAIR_ROUNDS) {
-            // A client may have deleted or changed them.
-            published = None;
-        }
-
-        match step(&app, &mut lease, published.as_ref()).await {
-            Ok(Masters { addresses, has_older_release }) => {
-                published = Some(addresses);
-                older_releases.send_replace(Some(has_older_release));
+        loop {
+            tokio::select! {
+                () = draining.cancelled() => break,
+                () = std::future::ready(()), if rounds == 0 => {}
+                _ = ticks.tick() => {}
             }
-            Err(status) => {
+
+            rounds += 1;
+            if rounds.is_multiple_of(REPAIR_ROUNDS) {
+                // A client may have deleted or changed them.
                 published = None;
-                tracing::warn!(
-                    code = status.code,
-                    message = status.message,
-                    "failed to reconcile the kubernetes Service's endpoints"
-                );
             }
+
+            match self.step(&mut lease, published.as_ref()).await {
+                Ok(Masters { addresses, has_older_release }) => {
+                    published = Some(addresses);
+                    older_releases.send_replace(Some(has_older_release));
+                }
+                Err(status) => {
+                    published = None;
+                    tracing::warn!(
+                        code = status.code,
+                        message = status.message,
+                        "failed to reconcile the kubernetes Service's endpoints"
+                    );
+                }
+            }
+        }
+
+        if let Some(id) = lease
+            && let Err(error) = self.pipeline.objects.store.lease_revoke(id).await
+        {
+            tracing::debug!(%error, "failed to revoke the master lease; it will expire");
         }
     }
 
-    if let Some(id) = lease
-        && let Err(error) = app.objects.store.lease_revoke(id).await
-    {
-        tracing::debug!(%error, "failed to revoke the master lease; it will expire");
+    async fn step(&self, lease: &mut Option<i64>, published: Option<&BTreeSet<IpAddr>>) -> Result<Masters, Status> {
+        let objects = &self.pipeline.objects;
+        let renewed = match *lease {
+            Some(id) => objects.store.lease_renew(id, objects.store.timeouts.silence()).await?,
+            None => false,
+        };
+        if !renewed {
+            *lease = Some(self.register().await?);
+        }
+
+        let (masters, (), ()) = tokio::try_join!(
+            async { Ok(masters(objects).await?) },
+            self.cluster_version.refresh(),
+            self.authenticator.revocations.refresh(objects),
+        )?;
+        if published != Some(&masters.addresses) {
+            self.publish(&masters.addresses).await?;
+            tracing::debug!(?masters, "published the kubernetes Service's endpoints");
+        }
+        Ok(masters)
     }
-}
 
-async fn step(
-    app: &Arc<App>,
-    lease: &mut Option<i64>,
-    published: Option<&BTreeSet<IpAddr>>,
-) -> Result<Masters, Status> {
-    let renewed = match *lease {
-        Some(id) => app.objects.store.lease_renew(id, app.objects.store.timeouts.silence()).await?,
-        None => false,
-    };
-    if !renewed {
-        *lease = Some(register(app).await?);
+    /// Writes this master's key on a new lease.
+    async fn register(&self) -> Result<i64, StoreError> {
+        let objects = &self.pipeline.objects;
+        let lease = objects.store.lease_grant(LEASE_SECONDS).await?;
+
+        let address = self.address.ip().to_string();
+        let key = objects.path(&format!("{LEASES}{address}"));
+        let gvk = GroupVersionKind::new("", "v1", "Endpoints");
+        let mut object = json!({"subsets": [{"addresses": [{"ip": address}]}]});
+        meta::set_annotation(&mut object, RELEASE_ANNOTATION, env!("CARGO_PKG_VERSION"));
+        meta::set_annotation(&mut object, NEWEST_RELEASE_ANNOTATION, &Release::NEWEST.to_string());
+        if let Some(emulated) = self.cluster_version.flags.emulated_version {
+            meta::set_annotation(&mut object, EMULATED_ANNOTATION, &emulated.to_string());
+        }
+        let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
+
+        let (found, _) = objects.store.get(&key).await?;
+        let txn = Txn {
+            checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: found.map_or(0, |kv| kv.mod_revision) }],
+            puts: vec![(key, value.into())],
+            lease: lease.id,
+            ..Txn::default()
+        };
+        match objects.store.commit(&txn).await? {
+            Outcome::Committed(_) => Ok(lease.id),
+            Outcome::Failed(_) => Err(StoreError::Unavailable("another process uses this master's address".into())),
+        }
     }
 
-    let (masters, (), ()) = tokio::try_join!(
-        async { Ok(masters(app).await?) },
-        cluster_version::refresh(app),
-        app.authenticator.revocations.refresh(&app.objects),
-    )?;
-    if published != Some(&masters.addresses) {
-        publish(app, &masters.addresses).await?;
-        tracing::debug!(?masters, "published the kubernetes Service's endpoints");
-    }
-    Ok(masters)
-}
+    async fn publish(&self, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
+        ensure_service(&self.pipeline, self.address.port()).await?;
 
-/// Writes this master's key on a new lease.
-async fn register(app: &App) -> Result<i64, StoreError> {
-    let lease = app.objects.store.lease_grant(LEASE_SECONDS).await?;
+        // An endpoint cannot be a loopback address, which the masters of a hollow cluster have.
+        let masters: Vec<IpAddr> = masters.iter().copied().filter(|ip| !ip.is_loopback()).collect();
+        if masters.is_empty() || self.reconciler == EndpointReconciler::None {
+            return Ok(());
+        }
 
-    let address = app.settings.advertise_address.to_string();
-    let key = app.objects.path(&format!("{LEASES}{address}"));
-    let gvk = GroupVersionKind::new("", "v1", "Endpoints");
-    let mut object = json!({"subsets": [{"addresses": [{"ip": address}]}]});
-    meta::set_annotation(&mut object, RELEASE_ANNOTATION, env!("CARGO_PKG_VERSION"));
-    meta::set_annotation(&mut object, NEWEST_RELEASE_ANNOTATION, &Release::NEWEST.to_string());
-    if let Some(emulated) = app.settings.version.emulated_version {
-        meta::set_annotation(&mut object, EMULATED_ANNOTATION, &emulated.to_string());
-    }
-    let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
+        let port = self.address.port();
+        let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
+        let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);
+        let labels = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
+        let mut endpoints =
+            json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels}, "subsets": subsets});
+        record_known_masters(&mut endpoints, &masters);
+        reconcile(&self.pipeline, "", "endpoints", &endpoints, |stored| {
+            let mut new = stored.clone();
+            new["subsets"] = subsets.clone();
+            record_known_masters(&mut new, &masters);
+            meta::set_label(&mut new, "endpointslice.kubernetes.io/skip-mirror", "true");
+            Some(new)
+        })
+        .await?;
 
-    let (found, _) = app.objects.store.get(&key).await?;
-    let txn = Txn {
-        checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: found.map_or(0, |kv| kv.mod_revision) }],
-        puts: vec![(key, value.into())],
-        lease: lease.id,
-        ..Txn::default()
-    };
-    match app.objects.store.commit(&txn).await? {
-        Outcome::Committed(_) => Ok(lease.id),
-        Outcome::Failed(_) => Err(StoreError::Unavailable("another process uses this master's address".into())),
+        let ready = |ip: &IpAddr| json!({"addresses": [ip.to_string()], "conditions": {"ready": true}});
+        let slices: Vec<Value> = masters.iter().map(ready).collect();
+        let family = if self.address.is_ipv4() { "IPv4" } else { "IPv6" };
+        let slice = json!({
+            "metadata": {"name": "kubernetes", "namespace": "default", "labels": {"kubernetes.io/service-name": "kubernetes"}},
+            "addressType": family, "endpoints": slices, "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
+        });
+        reconcile(&self.pipeline, "discovery.k8s.io", "endpointslices", &slice, |stored| {
+            let mut new = stored.clone();
+            new["endpoints"] = json!(slices);
+            new["ports"] = slice["ports"].clone();
+            Some(new)
+        })
+        .await
     }
 }
 
 /// Each master's address, and the value of its key; null if that cannot be decoded.
-async fn leases(app: &App) -> Result<Vec<(String, Value)>, StoreError> {
-    let prefix = app.objects.path(LEASES);
-    let page = app.objects.store.list(prefix.as_bytes(), &prefix_end(prefix.as_bytes()), MASTERS_MAX, 0).await?;
+async fn leases(objects: &Objects) -> Result<Vec<(String, Value)>, StoreError> {
+    let prefix = objects.path(LEASES);
+    let page = objects.store.list(prefix.as_bytes(), &prefix_end(prefix.as_bytes()), MASTERS_MAX, 0).await?;
 
     let address = |key: &[u8]| String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
     Ok(page.kvs.iter().map(|kv| (address(&kv.key), codec::decode_any(&kv.value).unwrap_or_default())).collect())
 }
 
-async fn masters(app: &App) -> Result<Masters, StoreError> {
-    let leases = leases(app).await?;
+async fn masters(objects: &Objects) -> Result<Masters, StoreError> {
+    let leases = leases(objects).await?;
     Ok(Masters {
         addresses: leases.iter().filter_map(|(address, _)| address.parse().ok()).collect(),
         has_older_release: leases.iter().any(|(_, lease)| meta::annotation(lease, RELEASE_ANNOTATION).is_none()),
@@ -156,58 +213,17 @@ async fn masters(app: &App) -> Result<Masters, StoreError> {
 }
 
 /// The Kubernetes versions that the running masters can serve.
-pub async fn live_masters(app: &App) -> Result<Vec<Master>, StoreError> {
+pub async fn live_masters(objects: &Objects) -> Result<Vec<Master>, StoreError> {
     let master = |(address, lease): (String, Value)| Master {
         address,
         newest: meta::annotation(&lease, NEWEST_RELEASE_ANNOTATION).map(str::to_owned),
         emulated: meta::annotation(&lease, EMULATED_ANNOTATION).map(str::to_owned),
     };
-    Ok(leases(app).await?.into_iter().map(master).collect())
+    Ok(leases(objects).await?.into_iter().map(master).collect())
 }
 
-pub(super) async fn ensure_service(app: &Arc<App>) -> Result<(), Status> {
-    ensure(app, "", "services", &service(app)?).await
-}
-
-async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
-    ensure_service(app).await?;
-
-    // An endpoint cannot be a loopback address, which the masters of a hollow cluster have.
-    let masters: Vec<IpAddr> = masters.iter().copied().filter(|ip| !ip.is_loopback()).collect();
-    if masters.is_empty() || app.settings.endpoint_reconciler == EndpointReconciler::None {
-        return Ok(());
-    }
-
-    let port = app.settings.port;
-    let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
-    let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);
-    let labels = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
-    let mut endpoints =
-        json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels}, "subsets": subsets});
-    record_known_masters(&mut endpoints, &masters);
-    reconcile(app, "", "endpoints", &endpoints, |stored| {
-        let mut new = stored.clone();
-        new["subsets"] = subsets.clone();
-        record_known_masters(&mut new, &masters);
-        meta::set_label(&mut new, "endpointslice.kubernetes.io/skip-mirror", "true");
-        Some(new)
-    })
-    .await?;
-
-    let ready = |ip: &IpAddr| json!({"addresses": [ip.to_string()], "conditions": {"ready": true}});
-    let slices: Vec<Value> = masters.iter().map(ready).collect();
-    let family = if app.settings.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" };
-    let slice = json!({
-        "metadata": {"name": "kubernetes", "namespace": "default", "labels": {"kubernetes.io/service-name": "kubernetes"}},
-        "addressType": family, "endpoints": slices, "ports": [{"name": "https", "port": port, "protocol": "TCP"}],
-    });
-    reconcile(app, "discovery.k8s.io", "endpointslices", &slice, |stored| {
-        let mut new = stored.clone();
-        new["endpoints"] = json!(slices);
-        new["ports"] = slice["ports"].clone();
-        Some(new)
-    })
-    .await
+pub(super) async fn ensure_service(pipeline: &Pipeline, port: u16) -> Result<(), Status> {
+    ensure(pipeline, "", "services", &service(&pipeline.allocator.ranges, port)?).await
 }
 
 fn record_known_masters(endpoints: &mut Value, masters: &[IpAddr]) {
@@ -217,12 +233,12 @@ fn record_known_masters(endpoints: &mut Value, masters: &[IpAddr]) {
 }
 
 /// `default/kubernetes` has the first address of the range.
-fn service(app: &App) -> Result<Value, Status> {
-    let first = app.settings.service_ranges.first().and_then(|range| range.hosts().find(|ip| *ip != range.network()));
+fn service(ranges: &[IpNet], port: u16) -> Result<Value, Status> {
+    let first = ranges.first().and_then(|range| range.hosts().find(|ip| *ip != range.network()));
     let ip = first.ok_or_else(|| Status::internal_error("the range of ClusterIPs is empty"))?.to_string();
     Ok(json!({
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": {"component": "apiserver", "provider": "kubernetes"}},
         "spec": {"type": "ClusterIP", "clusterIP": ip, "clusterIPs": [ip], "sessionAffinity": "None",
-            "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": app.settings.port}]},
+            "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": port}]},
     }))
 }

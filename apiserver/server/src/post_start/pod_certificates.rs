@@ -4,9 +4,7 @@
 //! Every API server does so, from the watch cache that the node authorizer follows anyway. A deletion names the UID, so
 //! neither a stale cache nor a faster server makes it hit a newer request of the same name.
 
-use crate::app::App;
-use crate::handlers::ResourceRequest;
-use crate::storage::delete_object;
+use crate::storage::{Pipeline, delete_object};
 use jiff::Timestamp;
 use serde_json::Value;
 use std::sync::Arc;
@@ -19,10 +17,11 @@ const AGE_SECONDS_MAX: i64 = 15 * 60;
 const INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// Runs for ever, and deletes nothing while the feature is off.
-pub async fn expire_pod_certificate_requests(app: Arc<App>) {
-    let registry = &app.objects.registry;
+pub async fn expire_pod_certificate_requests(pipeline: Arc<Pipeline>) {
+    let objects = &pipeline.objects;
+    let registry = &objects.registry;
     let Some(served) = registry.preferred("certificates.k8s.io", "podcertificaterequests") else { return };
-    let cache = app.objects.cache(served);
+    let cache = objects.cache(served);
 
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -38,10 +37,10 @@ pub async fn expire_pod_certificate_requests(app: Arc<App>) {
             }
 
             let name = meta::name(&object);
-            let request = ResourceRequest::internal(&app, served, Verb::Delete, meta::namespace(&object), name);
+            let request = pipeline.own_request(served, Verb::Delete, meta::namespace(&object), name);
             let options = DeleteOptions { uid: Some(meta::uid(&object).to_owned()), ..DeleteOptions::default() };
             // 404 and 409: another server was faster.
-            if let Err(status) = delete_object(&request, name, &options).await
+            if let Err(status) = delete_object(&pipeline, &request, name, &options).await
                 && !matches!(status.code, 404 | 409)
             {
                 tracing::warn!(

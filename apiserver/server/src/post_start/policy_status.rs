@@ -2,8 +2,8 @@
 //! update that changes nothing is not stored.
 
 use crate::admission::served_kind;
-use crate::app::App;
 use crate::registry::ServedResource;
+use crate::storage::{Pipeline, update_status};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,8 +19,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const FILL_WAIT: Duration = Duration::from_secs(5);
 
 /// Type-checks each new generation of each policy, for ever.
-pub async fn run_policy_status_controller(app: Arc<App>) {
-    let cache = app.objects.cache(app.objects.registry.preferred(GROUP, RESOURCE).expect("policies are built in"));
+pub async fn run_policy_status_controller(pipeline: Arc<Pipeline>) {
+    let objects = &pipeline.objects;
+    let cache = objects.cache(objects.registry.preferred(GROUP, RESOURCE).expect("policies are built in"));
     while !cache.wait(1, FILL_WAIT).await {}
 
     let mut synced: HashMap<Arc<str>, i64> = HashMap::new();
@@ -31,7 +32,7 @@ pub async fn run_policy_status_controller(app: Arc<App>) {
             if synced.contains_key(name) {
                 continue;
             }
-            match sync(&app, &entry.value()).await {
+            match sync(&pipeline, &entry.value()).await {
                 Err(status) if status.code != 404 => {
                     tracing::warn!(policy = &**name, error = status.message, "failed to update the status of a policy");
                 }
@@ -47,18 +48,19 @@ pub async fn run_policy_status_controller(app: Arc<App>) {
     }
 }
 
-async fn sync(app: &Arc<App>, policy: &Value) -> Result<(), Status> {
+async fn sync(pipeline: &Pipeline, policy: &Value) -> Result<(), Status> {
+    let objects = &pipeline.objects;
     let generation = meta::generation(policy);
     if meta::i64_at(policy, &["status", "observedGeneration"]) >= Some(generation) {
         return Ok(());
     }
 
     let params = match param_kind(&policy["spec"]) {
-        Some(kind) => served_kind(&app.objects, &kind).await,
+        Some(kind) => served_kind(objects, &kind).await,
         None => None,
     };
-    let built_in = &app.objects.registry;
-    let crds = app.objects.current_crd_registry().await;
+    let built_in = &objects.registry;
+    let crds = objects.current_crd_registry().await;
     let kinds = type_checked_resources(policy).into_iter().filter_map(|gvr| {
         let group = &gvr.group;
         let version = &gvr.version;
@@ -67,7 +69,7 @@ async fn sync(app: &Arc<App>, policy: &Value) -> Result<(), Status> {
     });
     let checked = type_checking(policy, kinds.collect(), params.as_ref().map(kind_schema));
 
-    super::update_status(app, GROUP, RESOURCE, policy, |stored| {
+    update_status(pipeline, GROUP, RESOURCE, policy, |stored| {
         let mut updated = stored.clone();
         meta::set(&mut updated, &["status", "observedGeneration"], generation.into());
         meta::set(&mut updated, &["status", "typeChecking"], checked.clone());

@@ -8,11 +8,9 @@
 //! The exception is a [switched rule](xebec_apiserver_core::rbac::bootstrap::SwitchedRule), which is taken away while its gate is off.
 
 use super::bootstrap::{AUTO_UPDATE, RBAC, RETRY_PAUSE};
-use super::{reconcile, update};
-use crate::app::App;
+use crate::storage::{Pipeline, reconcile, update};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
-use std::sync::Arc;
 use xebec_api::{Features, Release, Status, meta};
 use xebec_apiserver_core::rbac::bootstrap::{objects_of as bootstrap_policy, switched_rules};
 use xebec_apiserver_core::rbac::{Rule, covers};
@@ -21,13 +19,13 @@ use xebec_apiserver_core::rbac::{Rule, covers};
 const AT_A_TIME: usize = 16;
 
 /// Creates and repairs all roles and bindings.
-pub(super) async fn repair_all(app: &Arc<App>, features: Features) -> Result<(), Status> {
-    repair_each(app, bootstrap_policy(features.release)).await?;
-    switch_rules(app, features).await
+pub(super) async fn repair_all(pipeline: &Pipeline, features: Features) -> Result<(), Status> {
+    repair_each(pipeline, bootstrap_policy(features.release)).await?;
+    switch_rules(pipeline, features).await
 }
 
 /// Grants what `to` has beyond `from`.
-pub async fn extend_policy(app: &Arc<App>, from: Release, to: Release) -> Result<(), Status> {
+pub async fn extend_policy(pipeline: &Pipeline, from: Release, to: Release) -> Result<(), Status> {
     if to <= from {
         return Ok(());
     }
@@ -35,12 +33,12 @@ pub async fn extend_policy(app: &Arc<App>, from: Release, to: Release) -> Result
     let before = bootstrap_policy(from);
     let mut changed = bootstrap_policy(to);
     changed.retain(|object| !before.contains(object));
-    repair_each(app, changed).await
+    repair_each(pipeline, changed).await
 }
 
 /// Follows the version for ever, from the features for which the policy is in place.
-pub(super) async fn follow(app: &Arc<App>, mut in_place: Features) {
-    let registry = &app.objects.registry;
+pub(super) async fn follow(pipeline: &Pipeline, mut in_place: Features) {
+    let registry = &pipeline.objects.registry;
     let mut changes = registry.changes();
     loop {
         let features = registry.features();
@@ -51,7 +49,7 @@ pub(super) async fn follow(app: &Arc<App>, mut in_place: Features) {
             continue;
         }
 
-        match change(app, in_place, features).await {
+        match change(pipeline, in_place, features).await {
             Ok(()) => in_place = features,
             Err(status) => {
                 tracing::warn!(
@@ -65,16 +63,16 @@ pub(super) async fn follow(app: &Arc<App>, mut in_place: Features) {
     }
 }
 
-async fn change(app: &Arc<App>, from: Features, to: Features) -> Result<(), Status> {
-    extend_policy(app, from.release, to.release).await?;
-    switch_rules(app, to).await
+async fn change(pipeline: &Pipeline, from: Features, to: Features) -> Result<(), Status> {
+    extend_policy(pipeline, from.release, to.release).await?;
+    switch_rules(pipeline, to).await
 }
 
-async fn repair_each(app: &Arc<App>, objects: Vec<Value>) -> Result<(), Status> {
-    stream::iter(objects).map(Ok).try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), object)).await
+async fn repair_each(pipeline: &Pipeline, objects: Vec<Value>) -> Result<(), Status> {
+    stream::iter(objects).map(Ok).try_for_each_concurrent(AT_A_TIME, |object| repair(pipeline, object)).await
 }
 
-async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
+async fn repair(pipeline: &Pipeline, object: Value) -> Result<(), Status> {
     let resource = match meta::kind(&object) {
         "ClusterRole" => "clusterroles",
         "ClusterRoleBinding" => "clusterrolebindings",
@@ -83,16 +81,16 @@ async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
     };
 
     let wanted = object.clone();
-    reconcile(&app, RBAC, resource, &object, move |stored| completed(stored, &wanted)).await
+    reconcile(pipeline, RBAC, resource, &object, move |stored| completed(stored, &wanted)).await
 }
 
-async fn switch_rules(app: &Arc<App>, features: Features) -> Result<(), Status> {
+async fn switch_rules(pipeline: &Pipeline, features: Features) -> Result<(), Status> {
     for switched in switched_rules() {
         let is_on = features.is_on(&switched.gate);
         let role = &switched.role;
         let wanted = |stored: &Value| if is_on { completed(stored, role) } else { without_rules(stored, role) };
 
-        match update(app, (RBAC, "clusterroles", ""), role, wanted).await {
+        match update(pipeline, (RBAC, "clusterroles", ""), role, wanted).await {
             // It was deleted since this server's start.
             Err(status) if status.code == 404 => {}
             result => result?,

@@ -1,8 +1,8 @@
 //! The default ServiceCIDR, which publishes `--service-cluster-ip-range` (kubernetes
 //! `pkg/controlplane/controller/defaultservicecidr`), and the first `Ready` condition of each ServiceCIDR.
 
-use super::{ensure, update_status};
-use crate::app::App;
+use crate::bootstrapped::Bootstrapped;
+use crate::storage::{Pipeline, ensure, update_status};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,15 @@ const DEFAULT_NAME: &str = "kubernetes";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Follows the ServiceCIDRs for ever.
-pub async fn run_service_cidrs(app: Arc<App>) {
-    let Some(served) = app.objects.registry.preferred(GROUP, RESOURCE) else { return };
-    let cache = app.objects.cache(served);
-    while !(app.until_bootstrapped(RETRY_PAUSE).await && cache.wait(1, RETRY_PAUSE).await) {}
+pub async fn run_service_cidrs(pipeline: Arc<Pipeline>, bootstrapped: Bootstrapped) {
+    let objects = &pipeline.objects;
+    let Some(served) = objects.registry.preferred(GROUP, RESOURCE) else { return };
+    let cache = objects.cache(served);
+    while !(bootstrapped.wait(RETRY_PAUSE).await && cache.wait(1, RETRY_PAUSE).await) {}
 
     loop {
         let (snapshot, _, mut cursor) = cache.snapshot_and_cursor();
-        match sync(&app, snapshot.values().map(|entry| entry.value()).collect()).await {
+        match sync(&pipeline, snapshot.values().map(|entry| entry.value()).collect()).await {
             Ok(()) => cursor.changed().await,
             Err(status) => {
                 tracing::warn!(code = status.code, error = status.message, "failed to sync the ServiceCIDRs");
@@ -33,14 +34,15 @@ pub async fn run_service_cidrs(app: Arc<App>) {
     }
 }
 
-async fn sync(app: &Arc<App>, existing: Vec<Value>) -> Result<(), Status> {
-    let ranges: Vec<String> = app.settings.service_ranges.iter().map(|range| range.trunc().to_string()).collect();
+async fn sync(pipeline: &Pipeline, existing: Vec<Value>) -> Result<(), Status> {
+    let ranges: Vec<String> = pipeline.allocator.ranges.iter().map(|range| range.trunc().to_string()).collect();
     if !existing.iter().any(|cidr| meta::name(cidr) == DEFAULT_NAME) {
-        ensure(app, GROUP, RESOURCE, &json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": ranges}})).await?;
+        ensure(pipeline, GROUP, RESOURCE, &json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": ranges}}))
+            .await?;
     }
 
     for cidr in existing.iter().filter(|cidr| with_ready(cidr).is_some()) {
-        update_status(app, GROUP, RESOURCE, cidr, with_ready).await?;
+        update_status(pipeline, GROUP, RESOURCE, cidr, with_ready).await?;
     }
     Ok(())
 }

@@ -8,11 +8,8 @@
 //!
 //! A CRD shows its migration as `StorageMigrating`. If it has not changed meanwhile, a success leaves it one stored version.
 
-use super::update_status;
-use crate::app::App;
-use crate::handlers::ResourceRequest;
 use crate::registry::ServedResource;
-use crate::storage::{ObjectUpdater, update_object};
+use crate::storage::{ObjectUpdater, Pipeline, update_object, update_status};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +25,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const RESOURCE_WAIT: jiff::SignedDuration = jiff::SignedDuration::from_mins(1);
 
 /// Runs for ever, and rests while the feature is off.
-pub async fn migrate_storage_versions(app: Arc<App>) {
-    let registry = &app.objects.registry;
+pub async fn migrate_storage_versions(pipeline: Arc<Pipeline>) {
+    let objects = &pipeline.objects;
+    let registry = &objects.registry;
     let served = registry.preferred(GROUP, RESOURCE).expect("migrations are built in");
     let mut releases = registry.changes();
 
@@ -39,7 +37,7 @@ pub async fn migrate_storage_versions(app: Arc<App>) {
             continue;
         }
 
-        let cache = app.objects.cache(served);
+        let cache = objects.cache(served);
         if !cache.wait(1, RETRY_PAUSE).await {
             continue;
         }
@@ -47,7 +45,7 @@ pub async fn migrate_storage_versions(app: Arc<App>) {
         let (snapshot, _, mut events) = cache.snapshot_and_cursor();
         let mut is_done = true;
         for migration in snapshot.values().map(|entry| served.read(entry)).filter(|migration| !has_ended(migration)) {
-            if let Err(status) = run(&app, &migration).await {
+            if let Err(status) = run(&pipeline, &migration).await {
                 tracing::warn!(name = meta::name(&migration), error = status.message, "a storage migration is retried");
                 is_done = false;
             }
@@ -62,13 +60,13 @@ fn has_ended(migration: &Value) -> bool {
     conditions.any(|one| (one["type"] == "Succeeded" || one["type"] == "Failed") && one["status"] == "True")
 }
 
-async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
+async fn run(pipeline: &Pipeline, migration: &Value) -> Result<(), Status> {
+    let objects = &pipeline.objects;
     let [group, plural] = ["group", "resource"].map(|field| meta::str_at(migration, &["spec", "resource", field]));
     // Before the resource is looked up, so that an unchanged CRD proves which version was written.
-    let crd =
-        app.objects.get(app.objects.definitions(), "", &format!("{plural}.{group}")).await?.map(|stored| stored.object);
-    let crds = app.objects.current_crd_registry().await;
-    let served = app.objects.registry.preferred(group, plural).or_else(|| crds.stored(&format!("{plural}.{group}")));
+    let crd = objects.get(objects.definitions(), "", &format!("{plural}.{group}")).await?.map(|stored| stored.object);
+    let crds = objects.current_crd_registry().await;
+    let served = objects.registry.preferred(group, plural).or_else(|| crds.stored(&format!("{plural}.{group}")));
 
     let Some(served) = served.filter(|served| served.is_stored()) else {
         let message = format!("there is no stored resource {plural:?} in the group {group:?}");
@@ -76,7 +74,7 @@ async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
         if created.is_some_and(|created| jiff::Timestamp::now().duration_since(created) < RESOURCE_WAIT) {
             return Err(Status::service_unavailable(message));
         }
-        return report(app, migration, "Failed", &message).await;
+        return report(pipeline, migration, "Failed", &message).await;
     };
 
     let crd = if served.descriptor.custom.is_some() { crd } else { None };
@@ -86,25 +84,25 @@ async fn run(app: &Arc<App>, migration: &Value) -> Result<(), Status> {
 
     if meta::list_at(migration, &["status", "conditions"]).is_empty() {
         let message = format!("Migration {} is running", meta::name(migration));
-        report_in_crd(app, crd.as_ref(), served, "Running", &message).await?;
-        report(app, migration, "Running", "The objects are being written again").await?;
+        report_in_crd(pipeline, crd.as_ref(), served, "Running", &message).await?;
+        report(pipeline, migration, "Running", "The objects are being written again").await?;
     }
 
-    let (state, message) = match rewrite_stale(app, served).await {
+    let (state, message) = match rewrite_stale(pipeline, served).await {
         Ok(()) => ("Succeeded", "Migration completed".to_owned()),
         Err(status) if status.code == 429 || status.code >= 500 => {
-            report(app, migration, "Running", &status.message).await?;
+            report(pipeline, migration, "Running", &status.message).await?;
             return Err(status);
         }
         Err(status) => ("Failed", status.message.clone()),
     };
 
     // The CRD first, since nothing is retried after the migration's end.
-    report_in_crd(app, crd.as_ref(), served, state, &message).await?;
-    report(app, migration, state, &message).await
+    report_in_crd(pipeline, crd.as_ref(), served, state, &message).await?;
+    report(pipeline, migration, state, &message).await
 }
 
-async fn rewrite_stale(app: &Arc<App>, served: &Arc<ServedResource>) -> Result<(), Status> {
+async fn rewrite_stale(pipeline: &Pipeline, served: &Arc<ServedResource>) -> Result<(), Status> {
     struct Unchanged;
     impl ObjectUpdater for Unchanged {
         fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
@@ -112,15 +110,15 @@ async fn rewrite_stale(app: &Arc<App>, served: &Arc<ServedResource>) -> Result<(
         }
     }
 
-    let mut next = Some(app.objects.prefix_of(served));
+    let mut next = Some(pipeline.objects.prefix_of(served));
     while let Some(start) = next {
         let page;
-        (page, next) = app.objects.page(served, &start).await?;
+        (page, next) = pipeline.objects.page(served, &start).await?;
 
         for stored in page.iter().filter(|stored| stored.is_stale) {
             let name = meta::name(&stored.object);
-            let request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(&stored.object), name);
-            match update_object(&request, name, &WriteOptions::default(), &mut Unchanged).await {
+            let request = pipeline.own_request(served, Verb::Update, meta::namespace(&stored.object), name);
+            match update_object(pipeline, &request, name, &WriteOptions::default(), &mut Unchanged).await {
                 Err(status) if status.code != 404 => return Err(status),
                 _ => {}
             }
@@ -134,7 +132,7 @@ async fn rewrite_stale(app: &Arc<App>, served: &Arc<ServedResource>) -> Result<(
     Ok(())
 }
 
-async fn report(app: &Arc<App>, migration: &Value, state: &str, message: &str) -> Result<(), Status> {
+async fn report(pipeline: &Pipeline, migration: &Value, state: &str, message: &str) -> Result<(), Status> {
     let now = time::format_time(jiff::Timestamp::now());
     let condition = |kind: &str| {
         let status = if kind == state { "True" } else { "False" };
@@ -142,7 +140,7 @@ async fn report(app: &Arc<App>, migration: &Value, state: &str, message: &str) -
         json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": now})
     };
 
-    update_status(app, GROUP, RESOURCE, migration, |stored| {
+    update_status(pipeline, GROUP, RESOURCE, migration, |stored| {
         if meta::uid(stored) != meta::uid(migration) || has_ended(stored) {
             return None;
         }
@@ -160,7 +158,7 @@ async fn report(app: &Arc<App>, migration: &Value, state: &str, message: &str) -
 
 /// `crd` is as it was when this attempt began; a built-in resource has none.
 async fn report_in_crd(
-    app: &Arc<App>,
+    pipeline: &Pipeline,
     crd: Option<&Value>,
     served: &ServedResource,
     state: &str,
@@ -172,7 +170,7 @@ async fn report_in_crd(
         "reason": format!("Migration{state}"), "message": message, "observedGeneration": generation,
         "lastTransitionTime": time::format_time(jiff::Timestamp::now())});
 
-    update_status(app, "apiextensions.k8s.io", "customresourcedefinitions", crd, |stored| {
+    update_status(pipeline, "apiextensions.k8s.io", "customresourcedefinitions", crd, |stored| {
         if meta::uid(stored) != meta::uid(crd) {
             return None;
         }

@@ -3,8 +3,9 @@
 //! They are chosen before validating admission, which must see them, and claimed after it: the turn at the node ports is not
 //! held while a webhook is called.
 
+use super::Allocator;
 use super::node_ports::PortMap;
-use crate::handlers::ResourceRequest;
+use crate::request::ResourceRequest;
 use crate::store::{Compare, Txn};
 use bytes::Bytes;
 use ipnet::IpNet;
@@ -38,8 +39,8 @@ pub struct Allocations {
 
 impl Allocations {
     /// Chooses a new Service's ClusterIPs and node ports.
-    pub async fn for_create(request: &ResourceRequest, new: &mut Value) -> Result<Self, Status> {
-        Self::between(request, new, None).await
+    pub async fn for_create(allocator: &Allocator, request: &ResourceRequest, new: &mut Value) -> Result<Self, Status> {
+        Self::between(allocator, request, new, None).await
     }
 
     /// Whether the request's objects are given addresses and ports.
@@ -48,16 +49,21 @@ impl Allocations {
     }
 
     /// Keeps a Service's ClusterIPs and node ports, chooses new ones and releases those that it no longer needs.
-    pub async fn for_update(request: &ResourceRequest, new: &mut Value, old: &Value) -> Result<Self, Status> {
+    pub async fn for_update(
+        allocator: &Allocator,
+        request: &ResourceRequest,
+        new: &mut Value,
+        old: &Value,
+    ) -> Result<Self, Status> {
         if is_service(request) && request.info.subresource.is_empty() {
             keep_allocated(new, old);
-            return Self::between(request, new, Some(old)).await;
+            return Self::between(allocator, request, new, Some(old)).await;
         }
         Ok(Self::default())
     }
 
     /// Releases everything that a deleted Service held.
-    pub async fn of_deleted(request: &ResourceRequest, object: &Value) -> Result<Self, Status> {
+    pub async fn of_deleted(allocator: &Allocator, request: &ResourceRequest, object: &Value) -> Result<Self, Status> {
         if !is_service(request) {
             return Ok(Self::default());
         }
@@ -66,7 +72,7 @@ impl Allocations {
         let ports = match held_ports(object) {
             held if held.is_empty() => None,
             held => {
-                let mut map = PortMap::read(&request.app).await?;
+                let mut map = PortMap::read(allocator, &request.objects).await?;
                 for port in held {
                     map.claimed.release(port);
                 }
@@ -77,9 +83,14 @@ impl Allocations {
     }
 
     /// Claims the node ports that were chosen for `service`. `false`: another Service has taken one since.
-    pub async fn claim_ports(&mut self, request: &ResourceRequest, service: &Value) -> Result<bool, Status> {
+    pub async fn claim_ports(
+        &mut self,
+        allocator: &Allocator,
+        request: &ResourceRequest,
+        service: &Value,
+    ) -> Result<bool, Status> {
         let Some(before) = self.ports_before.take() else { return Ok(true) };
-        let map = self.ports.insert(PortMap::read(&request.app).await?);
+        let map = self.ports.insert(PortMap::read(allocator, &request.objects).await?);
         // The Service names all its ports by now, so none is drawn.
         Ok(map.claimed.allocate(&mut service.clone(), &before, 0).is_ok())
     }
@@ -109,17 +120,22 @@ impl Allocations {
         }
     }
 
-    async fn between(request: &ResourceRequest, new: &mut Value, old: Option<&Value>) -> Result<Self, Status> {
+    async fn between(
+        allocator: &Allocator,
+        request: &ResourceRequest,
+        new: &mut Value,
+        old: Option<&Value>,
+    ) -> Result<Self, Status> {
         if !is_service(request) {
             return Ok(Self::default());
         }
 
-        let ranges = &request.app.settings.service_ranges;
+        let ranges = &allocator.ranges;
         let explicit = held_addresses(new);
         let before: BTreeSet<IpAddr> = old.map(held_addresses).unwrap_or_default().into_iter().collect();
         // A Service keeps an address whose ServiceCIDR is being deleted.
         for ip in explicit.iter().filter(|ip| !before.contains(ip)) {
-            check_range(request, new, *ip).await?;
+            check_range(allocator, request, new, *ip).await?;
         }
 
         match settle_families(new, ranges) {
@@ -144,7 +160,7 @@ impl Allocations {
 
         let ports = old.map(held_ports).unwrap_or_default();
         if !is_settled(new, &ports) {
-            let mut map = PortMap::read(&request.app).await?;
+            let mut map = PortMap::read(allocator, &request.objects).await?;
             let entropy = request.ctx.entropy ^ rand::random::<u64>();
             map.claimed.allocate(new, &ports, entropy).map_err(|refusal| port_refused(request, new, &refusal))?;
             allocations.ports_before = Some(ports);
@@ -157,8 +173,13 @@ fn is_service(request: &ResourceRequest) -> bool {
     request.served.descriptor.gvk.group.is_empty() && request.served.descriptor.gvk.kind == "Service"
 }
 
-async fn check_range(request: &ResourceRequest, service: &Value, ip: IpAddr) -> Result<(), Status> {
-    let own = &request.app.settings.service_ranges;
+async fn check_range(
+    allocator: &Allocator,
+    request: &ResourceRequest,
+    service: &Value,
+    ip: IpAddr,
+) -> Result<(), Status> {
+    let own = &allocator.ranges;
     let contains = |range: &IpNet| range.contains(&ip);
     if own.iter().any(contains) || service_cidrs(request).await?.iter().any(contains) {
         return Ok(());
@@ -172,7 +193,7 @@ async fn check_range(request: &ResourceRequest, service: &Value, ip: IpAddr) -> 
 /// The ranges of the ServiceCIDRs that give out addresses. They are read from the store, so that one which was just created or
 /// deleted through another master counts.
 async fn service_cidrs(request: &ResourceRequest) -> Result<Vec<IpNet>, Status> {
-    let all = request.app.objects.all_stored("networking.k8s.io", "servicecidrs").await?;
+    let all = request.objects.all_stored("networking.k8s.io", "servicecidrs").await?;
     Ok(all.iter().flat_map(allocatable_ranges).collect())
 }
 
@@ -194,7 +215,7 @@ async fn choose_addresses(
 }
 
 async fn free_ip(request: &ResourceRequest, range: &IpNet) -> Result<IpAddr, Status> {
-    let known = request.app.objects.all_cached("networking.k8s.io", "ipaddresses", "").await?;
+    let known = request.objects.all_cached("networking.k8s.io", "ipaddresses", "").await?;
     let used: BTreeSet<IpAddr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
     let pick_from = |range: &IpNet| pick(range, rand::random::<u64>(), |ip| !used.contains(&ip));
     if let Some(ip) = pick_from(range) {
@@ -209,11 +230,11 @@ async fn free_ip(request: &ResourceRequest, range: &IpNet) -> Result<IpAddr, Sta
 /// Addresses are claimed by their IPAddress object, as upstream's allocator does (KEP-1880), so that a stock API server
 /// on the same store respects the claim.
 fn address_key(request: &ResourceRequest, ip: IpAddr) -> String {
-    request.app.objects.path(&format!("ipaddresses/{ip}"))
+    request.objects.path(&format!("ipaddresses/{ip}"))
 }
 
 fn address_claim(request: &ResourceRequest, service: &Value, ip: IpAddr) -> Result<Bytes, Status> {
-    let served = request.app.objects.registry.preferred("networking.k8s.io", "ipaddresses");
+    let served = request.objects.registry.preferred("networking.k8s.io", "ipaddresses");
     let served = served.ok_or_else(|| Status::internal_error("IPAddress is not served"))?;
     let uid = uuid::Uuid::new_v4().to_string();
     served.encode(&ip_address(ip, meta::namespace(service), meta::name(service), &uid, &request.ctx.now_text()))

@@ -6,6 +6,8 @@
 //! no longer holds it. The allocation logic is in `xebec_apiserver_core::service`.
 
 mod allocations;
+mod allocator;
 mod node_ports;
 
 pub use allocations::Allocations;
+pub use allocator::Allocator;

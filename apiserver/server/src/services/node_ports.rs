@@ -2,7 +2,8 @@
 //! `pkg/registry/core/service/allocator/storage/storage.go`): a stock API server on the same store sees them, and we see
 //! what it claims.
 
-use crate::app::App;
+use super::Allocator;
+use crate::objects::Objects;
 use crate::store::{Compare, Txn};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
@@ -25,18 +26,18 @@ pub(super) struct PortMap {
 
 impl PortMap {
     /// Reads the allocations; if there are none yet, or they are of another range, they are rebuilt from the Services.
-    pub(super) async fn read(app: &App) -> Result<Self, Status> {
-        let turn = app.lock_node_ports().await;
-        let key = app.objects.path(KEY);
-        let range = &app.settings.node_ports;
-        let (found, _) = app.objects.store.get(&key).await?;
+    pub(super) async fn read(allocator: &Allocator, objects: &Objects) -> Result<Self, Status> {
+        let turn = allocator.lock_node_ports().await;
+        let key = objects.path(KEY);
+        let range = &allocator.node_ports;
+        let (found, _) = objects.store.get(&key).await?;
         let revision = found.as_ref().map_or(0, |kv| kv.mod_revision);
         let unreadable = |error: codec::Error| Status::internal_error(&format!("{key}: {error}"));
         let stored = found.map(|kv| codec::decode_any(&kv.value)).transpose().map_err(unreadable)?;
 
         let claimed = match stored.as_ref().and_then(|object| PortBitmap::from_range_allocation(range, object)) {
             Some(claimed) => claimed,
-            None => PortBitmap::of_services(range, &app.objects.all_stored("", "services").await?),
+            None => PortBitmap::of_services(range, &objects.all_stored("", "services").await?),
         };
         Ok(Self { claimed, key, revision, stored, _turn: turn })
     }

@@ -4,10 +4,11 @@ use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
 use super::partial::{self, Undecoded};
 use super::quota::Charges;
-use super::{ObjectUpdater, WrittenObject};
-use crate::admission::{Admission, Speculation, announce_change};
-use crate::handlers::ResourceRequest;
+use super::{ObjectUpdater, Pipeline, WrittenObject};
+use crate::admission::Admission;
+use crate::freshness::{Speculation, announce_change};
 use crate::objects::Stored;
+use crate::request::ResourceRequest;
 use crate::services::Allocations;
 use crate::store::{Compare, Txn};
 use serde_json::Value;
@@ -57,6 +58,7 @@ struct Write {
 /// # Errors
 /// The commit has failed, and may have been applied; or its fencing token is not current.
 pub(super) async fn attempt(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     stored: Stored,
     partial: Option<Partial<'_>>,
@@ -64,14 +66,14 @@ pub(super) async fn attempt(
     change: &mut dyn ObjectUpdater,
 ) -> Result<Outcome, Status> {
     // The stored object is freed here, while it is still in the CPU's cache.
-    let write = match decide(request, stored, partial, options, change).await {
+    let write = match decide(pipeline, request, stored, partial, options, change).await {
         Ok(Decision::Commit(write)) => write,
         Ok(Decision::NothingToStore(object)) => return Ok(Outcome::NotStored(Ok(WrittenObject::Decoded(object)))),
         Ok(Decision::Conflict) => return Ok(Outcome::Conflict),
         Err(rejection) => return Ok(Outcome::NotStored(Err(rejection))),
     };
 
-    Ok(match commit(&request.app, write.txn, request.fence.as_ref()).await? {
+    Ok(match commit(&request.objects, write.txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => {
             Outcome::Committed(write.object.committed_at(write.last_revision.unwrap_or(revision))?)
         }
@@ -83,6 +85,7 @@ pub(super) async fn attempt(
 }
 
 async fn decide(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     stored: Stored,
     partial: Option<Partial<'_>>,
@@ -95,12 +98,13 @@ async fn decide(
     check_update_preconditions(&served.descriptor, &new, old)?;
 
     let old_scale = scale_of(request, old);
+    let admitted_old = old_scale.as_ref().or(Some(old));
     let admission =
-        Admission::new(request, Operation::Update, Options::Write(options), old_scale.as_ref().or(Some(old)));
+        Admission::new(&pipeline.admission, request, Operation::Update, Options::Write(options), admitted_old);
     prepare(request, &admission, &mut new, old).await?;
 
     let removes = deletion::completes_deletion(&served.descriptor, &new);
-    let mut allocations = match Allocations::for_update(request, &mut new, old).await {
+    let mut allocations = match Allocations::for_update(&pipeline.allocator, request, &mut new, old).await {
         // A full range must not keep a Service from going away.
         Err(_) if removes => Allocations::default(),
         chosen => chosen?,
@@ -108,10 +112,14 @@ async fn decide(
     admission.validate(scale_of(request, &new).as_ref().unwrap_or(&new)).await?;
 
     let attributes = admission.attributes(meta::name(old));
-    let charges = if removes { Charges::default() } else { Charges::of(request, &attributes, &new).await? };
+    let charges = if removes {
+        Charges::default()
+    } else {
+        Charges::of(&pipeline.quota_locks, request, &attributes, &new).await?
+    };
     if removes {
-        allocations = Allocations::of_deleted(request, old).await?;
-    } else if !allocations.claim_ports(request, &new).await? {
+        allocations = Allocations::of_deleted(&pipeline.allocator, request, old).await?;
+    } else if !allocations.claim_ports(&pipeline.allocator, request, &new).await? {
         return Ok(Decision::Conflict);
     }
 
@@ -120,7 +128,7 @@ async fn decide(
     let mut encoded = encode_keeping(request, &stored, &mut new, &[kept]).await?;
     let is_unchanged = is_unchanged(request, &stored, &new, &encoded, partial.is_some()).await?;
     if !removes {
-        new = request.app.objects.as_read(served, new, &encoded).await?;
+        new = request.objects.as_read(served, new, &encoded).await?;
     }
     if is_unchanged || options.dry_run {
         return Ok(Decision::NothingToStore(new));
@@ -192,7 +200,7 @@ pub(super) async fn is_unchanged(
     }
 
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
-    let old = request.app.objects.encode(served, &stored.object).await?;
+    let old = request.objects.encode(served, &stored.object).await?;
     Ok(old == encoded || (is_partial && partial::is_same_where_decoded(encoded, &old)))
 }
 

@@ -2,8 +2,8 @@
 //! round trip reorders the metrics. So what a write does not own is taken from the stored v2. An immutable spec with
 //! fields that the written version lacks is kept in the same way.
 
-use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
+use crate::request::ResourceRequest;
 use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
@@ -17,7 +17,7 @@ pub(super) async fn encode_keeping(
     kept: &[&str],
 ) -> Result<Bytes, Status> {
     let served = &request.served;
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     if served.descriptor.is("autoscaling", "HorizontalPodAutoscaler")
         && served.converts()
         && let Ok(mut before) = codec::decode_any(&stored.bytes)

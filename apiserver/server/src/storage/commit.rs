@@ -1,7 +1,7 @@
 //! The last step of every write: one transaction of the store, with the leader's fence if the client carries one.
 
-use crate::app::App;
 use crate::leadership::Fence;
+use crate::objects::Objects;
 use crate::store::{Outcome, Timing, Txn};
 use xebec_api::Status;
 use xebec_failpoints::{Failpoint, is_enabled};
@@ -18,15 +18,15 @@ pub enum Commit {
 ///
 /// # Errors
 /// 409 `LeadershipLost`; otherwise what the store's failure means.
-pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Commit, Status> {
+pub async fn commit(objects: &Objects, mut txn: Txn, fence: Option<&Fence>) -> Result<Commit, Status> {
     let fence = if is_enabled(Failpoint::IgnoreFencingToken) { None } else { fence };
     txn.checks.extend(fence.map(Fence::check));
 
-    let current = match app.objects.store.commit_at(&txn, Timing::WithConcurrent).await? {
+    let current = match objects.store.commit_at(&txn, Timing::WithConcurrent).await? {
         Outcome::Committed(revision) => {
             let keys = txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes);
             for key in keys {
-                app.objects.own_writes.record(key, revision);
+                objects.own_writes.record(key, revision);
             }
             return Ok(Commit::Done(revision));
         }

@@ -2,9 +2,10 @@
 
 use super::commit::{Commit, commit};
 use super::quota::Charges;
-use super::{Written, WrittenObject};
-use crate::admission::{Admission, announce_change};
-use crate::handlers::ResourceRequest;
+use super::{Pipeline, Written, WrittenObject};
+use crate::admission::Admission;
+use crate::freshness::announce_change;
+use crate::request::ResourceRequest;
 use crate::services::Allocations;
 use crate::store::{Compare, Txn};
 use serde_json::{Map, Value};
@@ -40,18 +41,19 @@ impl RetryCopy {
 
 /// Stores a new object; 409 if its name is taken.
 pub async fn create_object(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     object: Value,
     options: &WriteOptions,
 ) -> Result<Written, Status> {
     let creation = if !options.dry_run && hooks(&request.served.descriptor).is_created_speculatively {
         let copy = RetryCopy::of(&object);
-        match create_speculatively(request, object, options).await? {
+        match create_speculatively(pipeline, request, object, options).await? {
             Some(creation) => creation,
-            None => try_create(request, copy.object()?, options, None).await?,
+            None => try_create(pipeline, request, copy.object()?, options, None).await?,
         }
     } else {
-        try_create(request, object, options, None).await?
+        try_create(pipeline, request, object, options, None).await?
     };
 
     match creation {
@@ -63,17 +65,19 @@ pub async fn create_object(
 
 /// An attempt that saves the read of the admission revision. `None` if it has stored nothing, and so proves nothing.
 async fn create_speculatively(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     object: Value,
     options: &WriteOptions,
 ) -> Result<Option<Creation>, Status> {
-    let speculation = request.freshness.speculate(&request.app.objects, &request.served).await?;
-    let creation = try_create(request, object, options, speculation.check.as_ref()).await;
+    let speculation = request.freshness.speculate(&request.objects, &request.served).await?;
+    let creation = try_create(pipeline, request, object, options, speculation.check.as_ref()).await;
     Ok(creation.ok().filter(|creation| !matches!(creation, Creation::NameTaken(_))))
 }
 
 /// Mutating admission runs once, however often the commit is retried. `assumed` is the compare of a speculation.
 pub(super) async fn try_create(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     mut object: Value,
     options: &WriteOptions,
@@ -88,7 +92,7 @@ pub(super) async fn try_create(
     request.rules().default(&mut object);
     request.check_limits(&object, None)?;
 
-    let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
+    let admission = Admission::new(&pipeline.admission, request, Operation::Create, Options::Write(options), None);
     admission.mutate(&mut object).await?;
     // After mutating admission, which may give an object its name.
     check_name(&object, &request.info.name)?;
@@ -102,7 +106,7 @@ pub(super) async fn try_create(
             default_labels(&mut new, &object);
         }
         request.recorder.warn_all(request.rules().warnings(&new, None));
-        match (insert(request, &admission, new, options, crd_exists.as_ref(), assumed).await?, &copy) {
+        match (insert(pipeline, request, &admission, new, options, crd_exists.as_ref(), assumed).await?, &copy) {
             (Creation::NameTaken(_), Some(copy)) => object = copy.object()?,
             (creation, _) => return Ok(creation),
         }
@@ -113,6 +117,7 @@ pub(super) async fn try_create(
 
 /// Runs validating admission, and commits the object with its allocations and quota charges.
 async fn insert(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     admission: &Admission<'_>,
     mut new: Value,
@@ -120,20 +125,20 @@ async fn insert(
     crd_exists: Option<&Compare>,
     assumed: Option<&Compare>,
 ) -> Result<Creation, Status> {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let served = &request.served;
     let namespace = &meta::namespace(&new).to_owned();
     let name = &meta::name(&new).to_owned();
     let unallocated = Allocations::apply_to(request).then(|| new.clone());
 
     for attempt in 0..COMMIT_ATTEMPTS_MAX {
-        let mut allocations = Allocations::for_create(request, &mut new).await?;
+        let mut allocations = Allocations::for_create(&pipeline.allocator, request, &mut new).await?;
         // A Service has other addresses and ports in each attempt.
         if attempt == 0 || unallocated.is_some() {
             admission.validate(&new).await?;
         }
 
-        let charges = Charges::of(request, &admission.attributes(name), &new).await?;
+        let charges = Charges::of(&pipeline.quota_locks, request, &admission.attributes(name), &new).await?;
         if options.dry_run {
             if served.descriptor.custom.is_some() {
                 let encoded = objects.encode(served, &new).await?;
@@ -144,7 +149,7 @@ async fn insert(
                 None => Creation::Created(WrittenObject::Decoded(new)),
             });
         }
-        if !allocations.claim_ports(request, &new).await? {
+        if !allocations.claim_ports(&pipeline.allocator, request, &new).await? {
             new = unallocated.clone().unwrap_or(new);
             continue;
         }
@@ -165,7 +170,7 @@ async fn insert(
         let assumed_index = assumed.map(|_| txn.checks.len());
         txn.checks.extend(assumed.cloned());
 
-        match commit(&request.app, txn, request.fence.as_ref()).await {
+        match commit(&request.objects, txn, request.fence.as_ref()).await {
             Err(status) => return Ok(Creation::CommitFailed(status)),
             Ok(Commit::Done(revision)) => {
                 return Ok(object.committed_at(revision).map_or_else(Creation::CommitFailed, Creation::Created));
@@ -195,7 +200,7 @@ fn crd_exists(request: &ResourceRequest, name: &str) -> Result<Option<Compare>, 
         let why = "create not allowed while custom resource definition is terminating";
         return Err(Status::forbidden(&descriptor.resource, name, why));
     }
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     Ok(Some(Compare::Present { key: objects.key(objects.definitions(), "", &descriptor.resource.to_string()) }))
 }
 
@@ -217,7 +222,7 @@ async fn name_taken(request: &ResourceRequest, name: &str) -> Status {
     let descriptor = &request.served.descriptor;
     let (resource, namespace) =
         (&descriptor.resource, if descriptor.namespaced { &request.info.namespace } else { "" });
-    match request.app.objects.get(&request.served, namespace, name).await {
+    match request.objects.get(&request.served, namespace, name).await {
         Ok(Some(stored)) if meta::deletion_timestamp(&stored.object).is_some() => Status::being_deleted(resource, name),
         _ => Status::already_exists(resource, name),
     }

@@ -1,11 +1,13 @@
 //! Delete and deletecollection.
 
+use super::Pipeline;
 use super::attempt::is_unchanged;
 use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
-use crate::admission::{Admission, announce_change};
-use crate::handlers::ResourceRequest;
+use crate::admission::Admission;
+use crate::freshness::announce_change;
 use crate::objects::Stored;
+use crate::request::ResourceRequest;
 use crate::services::Allocations;
 use crate::store::{Compare, Txn};
 use serde_json::Value;
@@ -26,15 +28,20 @@ pub enum Deleted {
 }
 
 /// Deletes one object.
-pub async fn delete_object(request: &ResourceRequest, name: &str, options: &DeleteOptions) -> Result<Deleted, Status> {
+pub async fn delete_object(
+    pipeline: &Pipeline,
+    request: &ResourceRequest,
+    name: &str,
+    options: &DeleteOptions,
+) -> Result<Deleted, Status> {
     let descriptor = &request.served.descriptor;
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
         let stored = super::read_for_write(request, name).await?;
         let Some(stored) = stored else { return Err(Status::not_found(&descriptor.resource, name)) };
-        Admission::new(request, Operation::Delete, Options::Delete(options), Some(&stored.object))
+        Admission::new(&pipeline.admission, request, Operation::Delete, Options::Delete(options), Some(&stored.object))
             .admit(&mut Value::Null)
             .await?;
-        if let Some(deleted) = try_delete(request, stored, options).await? {
+        if let Some(deleted) = try_delete(pipeline, request, stored, options).await? {
             return Ok(deleted);
         }
         if options.resource_version.is_some() {
@@ -49,12 +56,13 @@ async fn is_outdated(request: &ResourceRequest, stored: &Stored) -> Result<bool,
     if request.served.descriptor.custom.is_none() {
         return Ok(false);
     }
-    let encoded = request.app.objects.encode(&request.served, &stored.object).await?;
+    let encoded = request.objects.encode(&request.served, &stored.object).await?;
     Ok(!is_unchanged(request, stored, &stored.object, &encoded, false).await?)
 }
 
 /// One attempt; `None` after a conflict.
 async fn try_delete(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     stored: Stored,
     options: &DeleteOptions,
@@ -69,7 +77,7 @@ async fn try_delete(
 
     // Held until the transaction is committed: writes that change the claimed node ports take turns.
     let allocations = match decision {
-        Deletion::DeleteNow => Allocations::of_deleted(request, &stored.object).await?,
+        Deletion::DeleteNow => Allocations::of_deleted(&pipeline.allocator, request, &stored.object).await?,
         _ => Allocations::default(),
     };
 
@@ -82,7 +90,7 @@ async fn try_delete(
         }
         Deletion::MarkAndUpdate(mut marked) => {
             let encoded = encode_keeping(request, &stored, &mut marked, &["spec", "status"]).await?;
-            let marked = request.app.objects.as_read(&request.served, marked, &encoded).await?;
+            let marked = request.objects.as_read(&request.served, marked, &encoded).await?;
             txn.puts.push((stored.key.clone(), encoded));
             (marked, false)
         }
@@ -90,7 +98,7 @@ async fn try_delete(
 
     if !options.dry_run {
         announce_change(&request.served, &mut txn);
-        match commit(&request.app, txn, request.fence.as_ref()).await? {
+        match commit(&request.objects, txn, request.fence.as_ref()).await? {
             Commit::Done(revision) => meta::set_resource_version(&mut object, revision.unsigned_abs()),
             Commit::Refused(_) => return Ok(None),
         }

@@ -1,7 +1,7 @@
 //! Partial updates: a status update, a binding or a Lease's renewal goes through the write pipeline without the bulk of its
 //! object, which stays in its stored bytes.
 
-use crate::handlers::ResourceRequest;
+use crate::request::ResourceRequest;
 use bytes::Bytes;
 use std::sync::LazyLock;
 use xebec_api::codec::{self, FieldMask};

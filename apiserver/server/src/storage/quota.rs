@@ -1,13 +1,37 @@
 //! The ResourceQuotas that a write is charged to, in the write's own transaction.
 
-use crate::handlers::ResourceRequest;
+use crate::request::ResourceRequest;
 use crate::store::{Compare, Txn};
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::sync::OwnedMutexGuard;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use xebec_api::{Accounting, Status, meta};
 use xebec_apiserver_core::admission::{Attributes, quota};
 use xebec_failpoints::{Failpoint, is_enabled};
+
+/// Locks that namespaces share for writes that are charged to a quota.
+const QUOTA_LOCKS: usize = 64;
+
+/// The turns of this server's writes at quotas.
+pub(super) struct QuotaLocks([Arc<Mutex<()>>; QUOTA_LOCKS]);
+
+impl Default for QuotaLocks {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Arc::default()))
+    }
+}
+
+impl QuotaLocks {
+    /// Serializes this server's writes that are charged to a namespace's quotas. Taken before the node ports' lock.
+    async fn lock(&self, namespace: &str) -> OwnedMutexGuard<()> {
+        let mut hasher = DefaultHasher::new();
+        namespace.hash(&mut hasher);
+        let index = hasher.finish() as usize % QUOTA_LOCKS;
+        Arc::clone(&self.0[index]).lock_owned().await
+    }
+}
 
 /// A quota as the write leaves it.
 struct Charged {
@@ -26,13 +50,18 @@ pub struct Charges {
 
 impl Charges {
     /// Charges what `object` uses beyond the stored object.
-    pub async fn of(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<Self, Status> {
+    pub(super) async fn of(
+        locks: &QuotaLocks,
+        request: &ResourceRequest,
+        attributes: &Attributes<'_>,
+        object: &Value,
+    ) -> Result<Self, Status> {
         let admitted = &attributes.request;
         if !quota::is_charged(admitted) && !quota::changes_scope(admitted, object) {
             return Ok(Self::default());
         }
 
-        let objects = &request.app.objects;
+        let objects = &request.objects;
         let namespace = request.info.namespace.as_str();
         let served = objects.registry.preferred("", "resourcequotas").expect("quotas are built in");
         request.freshness.cache(objects, served).await?;
@@ -45,7 +74,7 @@ impl Charges {
 
         // Boxed, so that the futures of writes without a quota stay small.
         let accounting = Box::pin(accounting(request, object)).await?;
-        let turn = request.app.lock_quotas(namespace).await;
+        let turn = locks.lock(namespace).await;
         let mut found = Vec::new();
         let mut revisions = Vec::new();
         for name in known.iter().map(meta::name) {
@@ -80,7 +109,7 @@ impl Charges {
 /// How `object` is charged. A ResourceClaim's usage depends on the classes, and on the pod that it is made for.
 async fn accounting(request: &ResourceRequest, object: &Value) -> Result<Accounting, Status> {
     const GROUP: &str = "resource.k8s.io";
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let namespace = request.info.namespace.as_str();
     if !objects.registry.features().is_on("DRAExtendedResource") {
         return Ok(Accounting::default());

@@ -12,9 +12,9 @@
 use super::attempt::{Outcome, Partial, attempt};
 use super::create::{Creation, try_create};
 use super::partial::{self, Undecoded};
-use super::{Written, WrittenObject};
-use crate::handlers::ResourceRequest;
+use super::{Pipeline, Written, WrittenObject};
 use crate::objects::Stored;
+use crate::request::ResourceRequest;
 use crate::store::Kv;
 use serde_json::Value;
 use xebec_api::Status;
@@ -48,6 +48,7 @@ enum Source {
 
 /// Stores a new version of an object, or deletes it if the change removed the last thing that kept it.
 pub async fn update_object(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     name: &str,
     options: &WriteOptions,
@@ -55,7 +56,7 @@ pub async fn update_object(
 ) -> Result<Written, Status> {
     let written = |object| Written { object, created: false };
     let may_be_partial = !options.dry_run && partial::applies_to(request) && change.accepts_partial_object();
-    let mut source = match request.app.objects.guess(&request.served, &request.info.namespace, name) {
+    let mut source = match request.objects.guess(&request.served, &request.info.namespace, name) {
         Some(cached) if may_be_partial => Source::PartOfCached(cached),
         Some(cached) => Source::Cached(cached),
         None => Source::Store,
@@ -68,7 +69,7 @@ pub async fn update_object(
             source = match source {
                 Source::PartOfCached(cached) => Source::Cached(cached),
                 Source::Cached(_) => Source::Store,
-                Source::Store => match create_absent(request, name, options, change).await? {
+                Source::Store => match create_absent(pipeline, request, name, options, change).await? {
                     Creation::Created(object) => return Ok(Written { object, created: true }),
                     Creation::NameTaken(_) => Source::Store,
                     Creation::CommitFailed(status) => return Err(status),
@@ -82,7 +83,7 @@ pub async fn update_object(
             return result.map(written);
         }
 
-        source = match (attempt(request, stored, partial, options, change).await?, source) {
+        source = match (attempt(pipeline, request, stored, partial, options, change).await?, source) {
             (Outcome::Committed(object), _) => return Ok(written(object)),
             (Outcome::Conflict, _) => Source::Store,
             (Outcome::NotStored(_), Source::PartOfCached(cached)) => Source::Cached(cached),
@@ -102,7 +103,7 @@ async fn read<'a>(
     name: &str,
     source: &Source,
 ) -> Result<Option<(Stored, Option<Partial<'a>>)>, Status> {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let key = || objects.key(&request.served, &request.info.namespace, name);
     match source {
         Source::PartOfCached(cached) => {
@@ -121,12 +122,13 @@ async fn read<'a>(
 }
 
 async fn create_absent(
+    pipeline: &Pipeline,
     request: &ResourceRequest,
     name: &str,
     options: &WriteOptions,
     change: &mut dyn ObjectUpdater,
 ) -> Result<Creation, Status> {
     let object = change.absent()?.ok_or_else(|| Status::not_found(&request.served.descriptor.resource, name))?;
-    request.authorize_create().await?;
-    Box::pin(try_create(request, object, options, None)).await
+    request.authorize_create(&pipeline.authorizer).await?;
+    Box::pin(try_create(pipeline, request, object, options, None)).await
 }

@@ -3,7 +3,7 @@
 use super::params::{collect_params, served_kind};
 use super::source::BoundPolicy;
 use crate::admission::lookups::with_snapshot;
-use crate::handlers::ResourceRequest;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::Status;
@@ -64,7 +64,7 @@ async fn bound<'a>(
 ) -> Result<Result<Vec<Bound<'a>>, String>, Status> {
     let mut param_resource = None;
     if let Some(kind) = &policy.param_kind {
-        param_resource = served_kind(&request.app.objects, kind).await;
+        param_resource = served_kind(&request.objects, kind).await;
         if param_resource.is_none() {
             return Ok(Err(format!("failed to find resource referenced by paramKind: '{kind}'")));
         }

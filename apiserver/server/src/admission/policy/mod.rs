@@ -11,7 +11,9 @@ use super::authorizer::with_authorizer;
 use super::equivalent::Equivalents;
 use super::lookups::with_snapshot;
 use super::webhooks::Reinvocation;
-use crate::handlers::ResourceRequest;
+use crate::admission::Chain;
+use crate::authz::Authorizer;
+use crate::request::ResourceRequest;
 use futures::FutureExt as _;
 use invocations::{Bound, Matched, matching};
 use serde_json::Value;
@@ -23,6 +25,7 @@ use xebec_apiserver_core::cel::AccessDecisions;
 
 /// The variables that are the same for all bindings and params of one policy.
 struct Context<'a> {
+    authorizer: &'a Authorizer,
     request: &'a ResourceRequest,
     equivalents: &'a Equivalents<'a>,
     seen_as: &'a Target,
@@ -33,6 +36,7 @@ struct Context<'a> {
 
 impl<'a> Context<'a> {
     async fn new(
+        authorizer: &'a Authorizer,
         request: &'a ResourceRequest,
         attributes: &Attributes<'_>,
         equivalents: &'a Equivalents<'a>,
@@ -48,6 +52,7 @@ impl<'a> Context<'a> {
 
         let old_object = equivalents.convert_to(seen_as, attributes.request.old.unwrap_or(&Value::Null)).await?;
         Ok(Self {
+            authorizer,
             request,
             equivalents,
             seen_as,
@@ -71,7 +76,10 @@ impl<'a> Context<'a> {
     ) -> Result<Result<bool, String>, Status> {
         let seen = self.equivalents.convert_to(self.seen_as, object).await?;
         let inputs = self.inputs(&seen, params);
-        Ok(with_authorizer(self.request, decisions, |decisions| policy.conditions.evaluate(&inputs, decisions)).await)
+        Ok(with_authorizer(self.authorizer, self.request, decisions, |decisions| {
+            policy.conditions.evaluate(&inputs, decisions)
+        })
+        .await)
     }
 
     /// The object after one mutation; the inner error is for the failure policy.
@@ -83,8 +91,10 @@ impl<'a> Context<'a> {
     ) -> Result<Result<Value, String>, Status> {
         let seen = self.equivalents.convert_to(self.seen_as, object).await?;
         let inputs = self.inputs(&seen, params);
-        let patch =
-            with_authorizer(self.request, decisions, |decisions| policy.patch(mutation, &inputs, decisions)).await;
+        let patch = with_authorizer(self.authorizer, self.request, decisions, |decisions| {
+            policy.patch(mutation, &inputs, decisions)
+        })
+        .await;
         let descriptor = &self.equivalents.resource(self.seen_as).descriptor;
         match patch.and_then(|patch| patch.apply(descriptor, &self.seen_as.kind, &seen)) {
             Ok(patched) => self.equivalents.convert_back(self.seen_as, &patched).await.map(Ok),
@@ -95,6 +105,7 @@ impl<'a> Context<'a> {
 
 /// One round of the mutating policies. All are matched against the object as it is before the round.
 pub async fn mutate(
+    chain: &Chain,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     object: &mut Value,
@@ -105,16 +116,17 @@ pub async fn mutate(
         return Ok(());
     }
 
-    let policies = request.app.policies.current(request, attributes, true).await?;
+    let policies = chain.policies.current(request, attributes, true).await?;
     if policies.is_empty() {
         return Ok(());
     }
 
     // Boxed, to keep its state out of the future of every request.
-    run_mutating(request, attributes, &policies, object, reinvocation).boxed().await
+    run_mutating(&chain.authorizer, request, attributes, &policies, object, reinvocation).boxed().await
 }
 
 async fn run_mutating(
+    authorizer: &Authorizer,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     policies: &[BoundPolicy],
@@ -132,7 +144,7 @@ async fn run_mutating(
             }
         };
 
-        let context = Context::new(request, attributes, &equivalents, seen_as).await?;
+        let context = Context::new(authorizer, request, attributes, &equivalents, seen_as).await?;
         for Bound { binding, params } in bindings {
             let failed = |error: &str| policy.mutation_failed(attributes, Some(binding), error);
             let all_params = match params {
@@ -173,15 +185,21 @@ async fn run_mutating(
 }
 
 /// The validating policies. All run, for their warnings and audit annotations; the client gets the first denial.
-pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
-    let policies = request.app.policies.current(request, attributes, false).await?;
+pub async fn validate(
+    chain: &Chain,
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    object: &Value,
+) -> Result<(), Status> {
+    let policies = chain.policies.current(request, attributes, false).await?;
     if policies.is_empty() {
         return Ok(());
     }
-    run_validating(request, attributes, &policies, object).boxed().await
+    run_validating(&chain.authorizer, request, attributes, &policies, object).boxed().await
 }
 
 async fn run_validating(
+    authorizer: &Authorizer,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     policies: &[BoundPolicy],
@@ -199,13 +217,14 @@ async fn run_validating(
             }
         };
 
-        let context = Context::new(request, attributes, &equivalents, seen_as).await?;
+        let context = Context::new(authorizer, request, attributes, &equivalents, seen_as).await?;
         let seen = equivalents.convert_to(seen_as, object).await?;
         for Bound { binding, params } in bindings {
             let params = params.inspect_err(|error| report.add_error(policy, Some(binding), error));
             for params in params.unwrap_or_default() {
                 let inputs = context.inputs(&seen, &params);
-                let validated = with_authorizer(request, &mut decisions, |known| policy.validate(&inputs, known)).await;
+                let validated =
+                    with_authorizer(authorizer, request, &mut decisions, |known| policy.validate(&inputs, known)).await;
                 report.add(attributes, policy, binding, validated);
             }
         }

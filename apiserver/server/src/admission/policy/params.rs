@@ -1,9 +1,10 @@
 //! The params of policies: reading them, and the permission that referring to them takes.
 
 use crate::admission::authorizer::decide;
-use crate::handlers::ResourceRequest;
+use crate::authz::Authorizer;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use crate::request::ResourceRequest;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ pub(super) async fn collect_params(
     binding: &Binding,
     namespace: &str,
 ) -> Result<Vec<Value>, String> {
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let query = binding.locate_params(served.descriptor.namespaced, namespace).map_err(|error| error.to_string())?;
     let found = match query {
         None => return Ok(vec![Value::Null]),
@@ -87,6 +88,7 @@ async fn select(
 /// # Errors
 /// 422, as upstream.
 pub async fn authorize_params(
+    authorizer: &Authorizer,
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     object: &Value,
@@ -98,7 +100,7 @@ pub async fn authorize_params(
 
     let spec = &object["spec"];
     let is_changed = |field: &str| attributes.request.old.is_none_or(|old| old["spec"][field] != spec[field]);
-    let objects = &request.app.objects;
+    let objects = &request.objects;
     let user = &request.ctx.user.name;
     let (field, kind, detail) = if spec["paramKind"].is_object() && is_changed("paramKind") {
         let kind = meta::kind(&spec["paramKind"]);
@@ -132,7 +134,7 @@ pub async fn authorize_params(
     let name = stated("name");
     let check = AccessCheck { verb: verb.into(), group, resource: plural, namespace, name, ..AccessCheck::default() };
 
-    if decide(request, &check).await.allowed {
+    if decide(authorizer, request, &check).await.allowed {
         return Ok(());
     }
     request.served.descriptor.invalid_unless_empty(object, &[Error::forbidden(&Path::new(field), detail)])

@@ -1,6 +1,6 @@
 //! The policies and bindings in effect, each compiled once for each revision.
 
-use crate::handlers::ResourceRequest;
+use crate::request::ResourceRequest;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl<T> Compiled<T> {
         resource: &str,
         compile: fn(&Value) -> T,
     ) -> Result<ByName<T>, Status> {
-        let objects = &request.app.objects;
+        let objects = &request.objects;
         let served = objects.registry.preferred("admissionregistration.k8s.io", resource);
         let cache = request.freshness.cache(objects, served.expect("admission policies are built in")).await?;
 

@@ -93,7 +93,7 @@ impl Freshness {
     }
 
     /// Fails a speculative attempt, which is then repeated in earnest. Webhooks and policies see only whole objects, and once.
-    pub(super) fn reject_speculation(&self) -> Result<(), Status> {
+    pub fn reject_speculation(&self) -> Result<(), Status> {
         match *self.speculative.lock() {
             Some(_) => Err(Status::internal_error("a webhook or a policy matches a speculative write")),
             None => Ok(()),
@@ -118,6 +118,6 @@ impl Freshness {
 
 /// The revision from which `cache` has every change made before the request; `None` if there is none that it could be
 /// waited for: changes of the resource are not announced, or the store cannot report a watch's progress.
-pub(super) fn guaranteed_revision(served: &ServedResource, cache: &Cache, announced: i64) -> Option<i64> {
+pub fn guaranteed_revision(served: &ServedResource, cache: &Cache, announced: i64) -> Option<i64> {
     (is_announced(served) && cache.is_exact()).then_some(announced)
 }

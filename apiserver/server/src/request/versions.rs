@@ -11,7 +11,7 @@ use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::Target;
 use xebec_apiserver_core::patch::apply::versions::{Version, Versions, across_versions};
 
-use crate::handlers::ResourceRequest;
+use super::ResourceRequest;
 use crate::registry::ServedResource;
 
 /// Webhook calls for one attempt of a write. Each version that a manager has used takes up to four.
@@ -36,10 +36,7 @@ impl ResourceRequest {
     }
 
     /// Runs `compute` until it has had all conversions that it needs.
-    pub(super) async fn with_conversions(
-        &self,
-        mut compute: impl FnMut() -> Result<Value, Status>,
-    ) -> Result<Value, Status> {
+    pub async fn with_conversions(&self, mut compute: impl FnMut() -> Result<Value, Status>) -> Result<Value, Status> {
         for _ in 0..=CONVERSIONS_MAX {
             let result = compute();
             let missing = self.conversions.0.lock().missing.take();
@@ -48,7 +45,7 @@ impl ResourceRequest {
                 return result;
             };
 
-            let converted = self.app.objects.convert(&wanted, object.clone(), &wanted.descriptor.gvk).await?;
+            let converted = self.objects.convert(&wanted, object.clone(), &wanted.descriptor.gvk).await?;
             self.conversions.0.lock().answered.push((object, converted));
         }
 
@@ -61,7 +58,7 @@ impl ResourceRequest {
     fn in_version(&self, api_version: &str) -> Option<Arc<ServedResource>> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let plural = &self.served.descriptor.resource.resource;
-        let objects = &self.app.objects;
+        let objects = &self.objects;
 
         let found = match self.served.descriptor.custom {
             Some(_) => objects.crd_registry().version(&format!("{plural}.{group}"), version).cloned(),

@@ -1,0 +1,106 @@
+//! A request for a resource, a client's or the server's own, as handlers, the write pipeline and admission share it.
+
+mod memory;
+mod selectors;
+mod versions;
+
+pub use memory::RequestMemory;
+pub use selectors::Filter;
+pub use versions::Conversions;
+
+use crate::authz::Authorizer;
+use crate::freshness::Freshness;
+use crate::http::options_status;
+use crate::leadership::Fence;
+use crate::objects::Objects;
+use crate::registry::ServedResource;
+use http::HeaderMap;
+use serde_json::Value;
+use std::sync::Arc;
+use xebec_api::Status;
+use xebec_apiserver_core::limits::{self, Extent};
+use xebec_apiserver_core::rbac::Attributes;
+use xebec_apiserver_core::registry::write::WriteRules;
+use xebec_apiserver_core::request::{Query, RequestInfo, Wanted, WriteOptions};
+use xebec_apiserver_core::table::IncludeObject;
+use xebec_apiserver_core::{Recorder, RequestContext};
+
+/// One authorized request for a resource.
+pub struct ResourceRequest {
+    /// The objects that it reads and writes.
+    pub objects: Arc<Objects>,
+    /// Verb, resource, namespace and name, from the URL.
+    pub info: RequestInfo,
+    /// The URL's query parameters.
+    pub query: Query,
+    /// User, time and fresh randomness.
+    pub ctx: RequestContext,
+    /// The resource, in the requested version.
+    pub served: Arc<ServedResource>,
+    /// The fencing token: writes fail once the client is no longer the leader.
+    pub fence: Option<Fence>,
+    /// The negotiated encoding and form of the response.
+    pub wanted: Wanted,
+    /// Whether JSON is acceptable where there is no protobuf.
+    pub accepts_json: bool,
+    /// The HTTP headers; empty for the server's own requests.
+    pub headers: HeaderMap,
+    /// Takes warnings and audit annotations.
+    pub recorder: Arc<Recorder>,
+    /// Which parts of the admission chain see it.
+    pub admission: AdmissionScope,
+    /// The revision that caches must reach before admission reads them.
+    pub freshness: Arc<Freshness>,
+    /// What conversion webhooks have answered for the tracking of field ownership.
+    pub conversions: Conversions,
+    /// Its part of the memory for large requests.
+    pub memory: RequestMemory,
+}
+
+/// Which parts of the admission chain see a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdmissionScope {
+    /// A client's request: all.
+    Full,
+    /// The server's own write: built-in plugins only, so that no webhook can keep a master from starting.
+    BuiltIn,
+    /// A write that carries out a request which is already admitted, such as the pod update of a Binding: none.
+    Admitted,
+}
+
+impl ResourceRequest {
+    /// Checks that the caller may also `create` this resource. PUT and apply that create an object need it, and so do
+    /// exec, attach and port forwarding, which WebSocket clients open with a GET.
+    pub async fn authorize_create(&self, authorizer: &Authorizer) -> Result<(), Status> {
+        let asked = Attributes { verb: "create", ..Attributes::of_request(&self.ctx.user, &self.info) };
+        authorizer.check_attributes(&asked).await
+    }
+
+    /// Checks the limits of the object to be written, and reserves the memory that its write takes: YAML aliases and
+    /// patches make a large object from a small body.
+    pub fn check_limits(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
+        let extent = Extent::of(object);
+        limits::check_measured(object, extent, old)?;
+        self.memory.reserve_for(extent)
+    }
+
+    /// The rules of its kind in the cluster's release.
+    pub fn rules(&self) -> WriteRules<'_> {
+        WriteRules::new(&self.served.descriptor, self.objects.registry.features())
+    }
+
+    /// The release that is served now.
+    pub fn release(&self) -> xebec_api::Release {
+        self.objects.registry.features().release
+    }
+
+    /// Options of a write; `kind` names them in errors.
+    pub fn write_options(&self, kind: &'static str) -> Result<WriteOptions, Status> {
+        WriteOptions::parse(&self.query, kind).map_err(options_status)
+    }
+}
+
+/// What the client wants in the `object` of each row of a Table.
+pub fn include_object(query: &Query) -> IncludeObject {
+    IncludeObject::parse(query.get("includeObject").unwrap_or_default()).unwrap_or(IncludeObject::Metadata)
+}
