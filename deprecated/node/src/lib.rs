@@ -55,7 +55,8 @@ pub mod routes {
 }
 
 pub mod volumes {
+    pub use live::objects::Tokens;
     pub use live::volumes::{
-        HollowVolumes, HostVolumes, Mounted, Mounts, PodDirVolumes, Tokens, VolumeError, VolumeRequest, Volumes,
+        HollowVolumes, HostVolumes, Mounted, Mounts, PodDirVolumes, VolumeError, VolumeRequest, Volumes,
     };
 }

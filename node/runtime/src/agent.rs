@@ -20,12 +20,14 @@ use xebec_node_core::{
 };
 
 use crate::{
-    DevicePlugins, Error, Flags,
     bootstrap::{self, CsrSpec, Identities},
     cgroups::CgroupOptions,
     credentials::NodeCredentials,
     cri::CriRuntime,
+    device_plugins::DevicePlugins,
     dra,
+    error::Error,
+    flags::Flags,
     hollow::HollowRuntime,
     kubelet::{CtrImporter, HostKind, ImageImporter, Kubelet, Settings, evict_under_pressure, rotate_logs},
     machine::{self, Machine},

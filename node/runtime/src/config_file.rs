@@ -9,7 +9,7 @@ use xebec_node_core::{
     resources,
 };
 
-use crate::{Flags, flags::GoDuration, node_object::parse_taint};
+use crate::{flags::Flags, go_duration::GoDuration, node_object::parse_taint};
 
 /// A field, the ID of its flag, and a function that copies the flag's value.
 type Field = (&'static str, &'static str, fn(&mut Flags, &Flags));

@@ -10,7 +10,7 @@ use std::{
 use tokio::process::Command;
 use xebec_node_core::proxy::{Family, UdpTarget};
 
-use crate::{network::set_sysctl, process};
+use crate::{kernel::set_sysctl, process};
 
 const SETTINGS_DIR: &str = "/proc/sys/net/netfilter";
 /// kube-proxy's `--conntrack-min`.

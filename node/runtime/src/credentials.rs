@@ -10,8 +10,7 @@ use serde_json::json;
 use tokio::{process::Command, sync::Mutex, time::Instant};
 use xebec_node_core::credentials::{self, Credential, Keyring};
 
-use crate::flags::GoDuration;
-use crate::process;
+use crate::{go_duration::GoDuration, process};
 
 const API_VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
 

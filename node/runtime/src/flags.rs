@@ -1,6 +1,6 @@
 //! The command line of `xebec node`, with upstream's kubelet flag names where upstream has the flag.
 
-use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr, time::Duration};
+use std::{net::IpAddr, path::PathBuf};
 
 use clap::{ArgMatches, Command, parser::ValueSource};
 use jiff::SignedDuration;
@@ -13,8 +13,8 @@ use xebec_node_core::{
 };
 
 use crate::{
-    Error, hollow_watches::HollowFlags, kubelet::ImageCollector, manager_flags::ManagerConfig,
-    resource_flags::ResourceFlags, server::LogAccess,
+    error::Error, go_duration::GoDuration, hollow_watches::HollowFlags, kubelet::ImageCollector,
+    manager_flags::ManagerConfig, resource_flags::ResourceFlags, server::LogAccess,
 };
 
 /// Flags of the node agent.
@@ -379,27 +379,6 @@ impl clap::Args for Given {
     }
 }
 
-/// A duration as Kubernetes components write it, such as `1m30s`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GoDuration(pub Duration);
-
-impl FromStr for GoDuration {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        // Releases up to 0.3 also took forms that Go lacks, such as `PT30S` and `1m 30s`.
-        let released = || text.parse::<jiff::SignedDuration>().ok()?.try_into().ok();
-        let duration = xebec_duration::parse(text).ok().or_else(released);
-        duration.map(Self).ok_or_else(|| format!("{text:?} is not a duration such as 30s or 1m30s"))
-    }
-}
-
-impl fmt::Display for GoDuration {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}s", self.0.as_secs_f64())
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use clap::{Args as _, FromArgMatches as _};
@@ -436,13 +415,5 @@ pub(crate) mod tests {
 
         assert!(!is_collected("--image-gc-high-threshold=100"));
         assert!(is_collected("--image-gc-high-threshold=100 --image-maximum-gc-age=1h"));
-    }
-
-    #[test]
-    fn a_duration_has_gos_syntax_or_that_of_earlier_releases() {
-        for (text, seconds) in [("0", 0), (".5m", 30), ("1m30s", 90), ("PT30S", 30), ("1m 30s", 90)] {
-            assert_eq!(text.parse(), Ok(GoDuration(Duration::from_secs(seconds))), "{text}");
-        }
-        assert!("-1s".parse::<GoDuration>().is_err() && "30".parse::<GoDuration>().is_err());
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     fs, io,
     os::{fd::AsRawFd as _, unix::fs::DirBuilderExt as _},
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -13,7 +13,10 @@ use tokio::{
     net::{UnixListener, UnixStream},
     task::JoinSet,
 };
-use tonic::service::Routes;
+use tonic::{
+    service::Routes,
+    transport::{Channel, Endpoint},
+};
 use tower::ServiceExt as _;
 use xebec_h2_authority::Rewriting;
 
@@ -68,6 +71,16 @@ pub(crate) async fn serve(listener: UnixListener, routes: Routes) {
             }
         }
     }
+}
+
+/// A gRPC channel to a unix socket. It is dialed on the first RPC, and again after the server restarted.
+pub(crate) fn unix_channel(path: PathBuf) -> Channel {
+    let dial = tower::service_fn(move |_: http::Uri| {
+        let path = path.clone();
+        async move { connect(&path).await.map(TokioIo::new) }
+    });
+    // The address only fills the HTTP/2 authority, which a unix socket does not use.
+    Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial)
 }
 
 #[cfg(test)]

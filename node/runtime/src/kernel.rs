@@ -83,6 +83,12 @@ pub(crate) fn has_swap_accounting(mount: &Path) -> bool {
     cgroups.any(|dir| dir.join("memory.swap.max").exists() || dir.join("memory.memsw.limit_in_bytes").exists())
 }
 
+pub(crate) fn set_sysctl(path: &Path, value: &str) {
+    if let Err(error) = fs::write(path, value) {
+        tracing::warn!(path = %path.display(), %error, "failed to set a sysctl");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

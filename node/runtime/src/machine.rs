@@ -8,7 +8,7 @@ use k8s_openapi::{
 };
 use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity};
 
-use crate::{Flags, kernel};
+use crate::{flags::Flags, kernel};
 
 /// Version of the kubelet API we are compatible with.
 pub(crate) const KUBELET_VERSION: &str = xebec_api::version::VERSION;

@@ -11,7 +11,7 @@ use xebec_node_core::{
     resources::{self, Amounts},
 };
 
-use crate::{Error, Flags, kubelet::Settings, machine::Machine, topology};
+use crate::{error::Error, flags::Flags, kubelet::Settings, machine::Machine, topology};
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ManagerFlags {

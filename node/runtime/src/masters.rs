@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, balancer};
 use xebec_machine::files::write_atomically;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Time between two resolutions of the host names, and while none resolves.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(30);

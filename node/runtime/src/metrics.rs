@@ -1,6 +1,9 @@
 //! The durations and counts that kube-prometheus reads of a kubelet and of kube-proxy, under upstream's names.
 
-use xebec_metrics::{Counter, DEFAULT_BUCKETS, Gauge, Histogram};
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use xebec_metrics::{Counter, DEFAULT_BUCKETS, Gauge, Histogram, text};
 
 /// The prefixes of what the kubelet's `/metrics` has of these.
 pub(crate) const KUBELET_PREFIXES: [&str; 6] =
@@ -56,4 +59,27 @@ pub(crate) async fn storage_operation<T, E>(name: &str, operation: impl Future<O
     let status = if result.is_ok() { "success" } else { "fail-unknown" };
     STORAGE_OPERATION.observe(&[("operation_name", name), ("status", status)], started.elapsed().as_secs_f64());
     result
+}
+
+/// One kubelet's counters of events, by name and rendered labels.
+#[derive(Default)]
+pub(crate) struct Counters(Mutex<BTreeMap<(&'static str, String), u64>>);
+
+impl Counters {
+    pub(crate) fn count(&self, name: &'static str, labels: &[(&str, &str)]) {
+        *self.0.lock().entry((name, text::label_set(labels))).or_default() += 1;
+    }
+
+    /// Drops the series of a pod that is gone, which bounds their number.
+    pub(crate) fn forget_pod(&self, uid: &str) {
+        let label = format!("pod_uid=\"{uid}\"");
+        self.0.lock().retain(|(_, labels), _| !labels.contains(&label));
+    }
+
+    /// The name, labels and count of each series whose name begins with `prefix`.
+    pub(crate) fn series(&self, prefix: &str) -> Vec<(&'static str, String, u64)> {
+        let all = self.0.lock();
+        let matching = all.iter().filter(|((name, _), _)| name.starts_with(prefix));
+        matching.map(|((name, labels), count)| (*name, labels.clone(), *count)).collect()
+    }
 }

@@ -1,6 +1,5 @@
 //! The node's network services: the pod network, NetworkPolicies, the service proxy, load balancers' addresses and DNS.
 
-pub(crate) mod checkpoint;
 mod cni;
 mod firewall;
 mod saved_cache;
@@ -28,13 +27,15 @@ use xebec_node_core::{
     proxy::{Family, Options, Ruleset},
 };
 
-use self::{checkpoint::Checkpoint, saved_cache::SavedCache};
+use self::saved_cache::SavedCache;
 use crate::{
-    Enforcer, Flags,
     announcer::Announcer,
     dns::{self, failover::Failover},
+    flags::Flags,
+    kernel::set_sysctl,
     machine,
-    network_policy::Sources,
+    network_checkpoint::Checkpoint,
+    network_policy::{Enforcer, Sources},
     nftables,
     proxy::{HealthServers, Proxy},
     restart::{Loops, after_panics},
@@ -291,11 +292,5 @@ impl Network {
             }
             tokio::time::sleep(DNS_RETRY).await;
         }
-    }
-}
-
-pub(crate) fn set_sysctl(path: &Path, value: &str) {
-    if let Err(error) = fs::write(path, value) {
-        tracing::warn!(path = %path.display(), %error, "failed to set a sysctl");
     }
 }

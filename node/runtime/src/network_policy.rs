@@ -23,7 +23,7 @@ use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::policy_subjects::{Addresses, Subjects};
 
 use self::{rules::Rules, sandboxes::Sandboxes};
-use crate::{network::checkpoint::Checkpoint, nftables, runtime::Runtime};
+use crate::{network_checkpoint::Checkpoint, nftables, runtime::Runtime};
 
 /// Shortest time between two transactions.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -12,8 +12,10 @@ use xebec_node_core::{
 };
 
 use crate::{
-    Error, Flags, GoDuration,
     dra::DynamicResources,
+    error::Error,
+    flags::Flags,
+    go_duration::GoDuration,
     kernel,
     kubelet::{AllocationStore, Settings},
     machine::{self, Machine},

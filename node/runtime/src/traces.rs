@@ -15,7 +15,7 @@ use tower::Service;
 use xebec_node_core::pod;
 use xebec_traces::{Config, Span, SpanKind, Tracer};
 
-use crate::Error;
+use crate::error::Error;
 
 /// One for the process, as its metrics are.
 static TRACER: ArcSwapOption<Tracer> = ArcSwapOption::const_empty();

@@ -36,7 +36,7 @@ use xebec_node_core::{
 };
 
 use self::link::{Link, Received, Sockets};
-use crate::{network::checkpoint::Checkpoint, routes};
+use crate::{network_checkpoint::Checkpoint, routes};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Time between two looks at the Services while this node is a candidate for nothing.

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use xebec_node_core::{resource_managers::ReservedMemory, resources, shutdown::Schedule};
 
 use super::{Field, is_unset};
-use crate::Flags;
+use crate::flags::Flags;
 
 pub(super) const FIELDS: &[Field] = fields! {
     "crashLoopBackOff" => max_container_restart_period,

@@ -11,20 +11,19 @@ use std::{
 };
 
 use async_trait::async_trait;
-use hyper_util::rt::TokioIo;
-use tonic::{
-    Code,
-    transport::{Channel, Endpoint},
-};
+use tonic::Code;
 use xebec_node_core::{actual::Actual, labels, runtime_features::RuntimeFeatures};
 use xebec_proto::cri::{self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient};
 
-use crate::metrics;
-use crate::runtime::{
-    ContainerDetails, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo,
-    StreamRequest,
+use crate::{
+    grpc_socket::unix_channel,
+    metrics,
+    runtime::{
+        ContainerDetails, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo,
+        StreamRequest,
+    },
+    traces::TracedChannel,
 };
-use crate::traces::TracedChannel;
 
 /// Bound on ordinary calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,16 +73,6 @@ impl CriRuntime {
         let request = cri::ListContainersRequest { filter: Some(filter) };
         Ok(operation("list_containers", CALL_TIMEOUT, self.runtime.clone().list_containers(request)).await?.containers)
     }
-}
-
-/// A gRPC channel to a unix socket. It is dialed on the first RPC, and again after the server restarted.
-pub(crate) fn unix_channel(path: PathBuf) -> Channel {
-    let dial = tower::service_fn(move |_: http::Uri| {
-        let path = path.clone();
-        async move { crate::grpc_socket::connect(&path).await.map(TokioIo::new) }
-    });
-    // The address only fills the HTTP/2 authority, which a unix socket does not use.
-    Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial)
 }
 
 fn by_pod(pod_uid: Option<&str>) -> std::collections::HashMap<String, String> {

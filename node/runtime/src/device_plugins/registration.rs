@@ -5,14 +5,19 @@ use std::{collections::BTreeSet, fs, io, os::unix::fs::FileTypeExt, path::PathBu
 use tokio::net::UnixListener;
 use tonic::{Request, Response, Status, service::Routes};
 use xebec_node_core::devices::{self, Inventory};
-use xebec_proto::pluginregistration::PluginInfo;
+use xebec_proto::{
+    device_plugin::{
+        DevicePluginOptions, Empty, RegisterRequest,
+        device_plugin_client::DevicePluginClient,
+        registration_server::{Registration, RegistrationServer},
+    },
+    pluginregistration::PluginInfo,
+};
 
 use super::{DevicePlugins, Plugin};
-use crate::{cri::unix_channel, grpc_socket, kubelet::Kubelet};
-use xebec_proto::device_plugin::{
-    DevicePluginOptions, Empty, RegisterRequest,
-    device_plugin_client::DevicePluginClient,
-    registration_server::{Registration, RegistrationServer},
+use crate::{
+    grpc_socket::{self, unix_channel},
+    kubelet::Kubelet,
 };
 
 /// The socket's name, which plugins have built in.

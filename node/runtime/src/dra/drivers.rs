@@ -19,7 +19,10 @@ use xebec_node_core::{
 use xebec_proto::pluginregistration::PluginInfo;
 
 use super::{DraError, health::HealthWatch};
-use crate::{cri::unix_channel, grpc_socket, proto::dra as api};
+use crate::{
+    grpc_socket::{self, unix_channel},
+    proto::dra as api,
+};
 
 /// The services that the agent speaks, the preferred one first.
 const SERVICES: [&str; 2] = ["v1.DRAPlugin", "v1beta1.DRAPlugin"];

@@ -22,6 +22,7 @@ mod placement;
 mod pod_files;
 mod pod_key;
 mod pod_resize;
+mod pod_resources;
 mod pod_status;
 mod pod_volumes;
 mod pressure;
@@ -36,6 +37,7 @@ mod settings;
 mod shared_watch;
 mod start;
 mod static_pods;
+mod stats;
 mod stop;
 mod storage;
 mod terminate;
@@ -66,7 +68,7 @@ pub use settings::{HostKind, Settings};
 pub use terminate::NodeState;
 
 use self::{options::Detected, volume_certificates::CertificateWatches};
-use crate::{restart, server::Counters, stats::VolumeMeters};
+use crate::{metrics::Counters, restart, volumes::VolumeMeters};
 
 /// The time, so that tests can pass their own.
 pub trait Clock: Send + Sync + 'static {
@@ -116,7 +118,7 @@ pub struct Kubelet {
     /// Where each pod can be dialed, by UID, as of its last observation.
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
     /// Each pod's newest sandbox, by UID.
-    pub(crate) sandbox_ids: Mutex<HashMap<String, String>>,
+    sandbox_ids: Mutex<HashMap<String, String>>,
     pub(crate) volume_meters: VolumeMeters,
     certificate_watches: CertificateWatches,
     device_nodes: Mutex<DeviceNodes>,
@@ -218,7 +220,7 @@ impl Kubelet {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(self.clone().follow_claims_health()));
 
         if let Some(dir) = self.settings.kubelet_dir.clone() {
-            let served = crate::pod_resources::serve(self.clone(), dir);
+            let served = pod_resources::serve(self.clone(), dir);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve the PodResources API")));
         }
 

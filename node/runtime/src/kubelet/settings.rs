@@ -18,11 +18,12 @@ use xebec_node_core::{
 };
 
 use crate::{
-    DevicePlugins, Enforcer,
     cgroups::CgroupOptions,
     credentials::NodeCredentials,
+    device_plugins::DevicePlugins,
     dra::DynamicResources,
     kubelet::{AllocationStore, Clock, ImageImporter, SystemClock},
+    network_policy::Enforcer,
     objects::ObjectSource,
     runtime::Runtime,
     volumes::Volumes,

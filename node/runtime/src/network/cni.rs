@@ -13,8 +13,9 @@ use xebec_node_core::{
     pod_network::{self, Peer},
 };
 
-use super::{Network, checkpoint::Checkpoint, firewall};
+use super::{Network, firewall};
 use crate::{
+    network_checkpoint::Checkpoint,
     nftables::{self, Table},
     routes,
     runtime::{Runtime, RuntimeError},

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, cache::Cached};
 
-use super::checkpoint::Checkpoint;
+use crate::network_checkpoint::Checkpoint;
 
 /// Bounds of the pause between two writes.
 const PAUSE_MIN: Duration = Duration::from_millis(500);

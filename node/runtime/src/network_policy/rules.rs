@@ -10,7 +10,7 @@ use xebec_node_core::{
     policy_subjects::Subjects,
 };
 
-use crate::{network::checkpoint::Checkpoint, nftables::Table};
+use crate::{network_checkpoint::Checkpoint, nftables::Table};
 
 #[derive(Serialize, Deserialize)]
 struct Saved<P> {

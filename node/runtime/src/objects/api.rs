@@ -23,8 +23,7 @@ use xebec_node_core::{
     pod,
 };
 
-use super::{ObjectError, ObjectSource, VolumeObjects, tokens::Token, watches::Watches};
-use crate::volumes::Tokens;
+use super::{ObjectError, ObjectSource, Tokens, VolumeObjects, tokens::Token, watches::Watches};
 
 /// Time for one request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

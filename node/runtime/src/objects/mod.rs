@@ -9,10 +9,16 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
 use tokio::sync::watch;
-use xebec_node_core::{env::Objects, files::projected_tokens, pod};
+use xebec_node_core::{
+    env::Objects,
+    files::{ProjectedToken, projected_tokens},
+    pod,
+};
 
 pub use self::api::ApiObjects;
-use crate::volumes::Tokens;
+
+/// Tokens by their projections.
+pub type Tokens = BTreeMap<ProjectedToken, String>;
 
 /// Why an object is unavailable.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use http::{Response, header};
-use parking_lot::Mutex;
 use xebec_metrics::text;
 
 use super::{Body, full};
+use crate::metrics::Counters;
 
 type Labels<'a> = [(&'a str, &'a str)];
 
@@ -36,6 +36,13 @@ impl Exposition {
         );
     }
 
+    /// Adds the counters whose names begin with `prefix`.
+    pub(super) fn add_counters(&mut self, counters: &Counters, prefix: &str) {
+        for (name, labels, count) in counters.series(prefix) {
+            self.add_rendered(name, "counter", &labels, count as f64);
+        }
+    }
+
     fn add_rendered(&mut self, name: &str, kind: &'static str, labels: &str, value: f64) {
         let timestamp = self.timestamp.map(|millis| format!(" {millis}")).unwrap_or_default();
         self.families.entry(name.to_owned()).or_insert((kind, String::new())).1 +=
@@ -60,29 +67,6 @@ impl Exposition {
     }
 }
 
-/// Counters of events, by name and rendered labels.
-#[derive(Default)]
-pub(crate) struct Counters(Mutex<BTreeMap<(&'static str, String), u64>>);
-
-impl Counters {
-    pub(crate) fn count(&self, name: &'static str, labels: &Labels<'_>) {
-        *self.0.lock().entry((name, text::label_set(labels))).or_default() += 1;
-    }
-
-    /// Drops the series of a pod that is gone, which bounds their number.
-    pub(crate) fn forget_pod(&self, uid: &str) {
-        let label = format!("pod_uid=\"{uid}\"");
-        self.0.lock().retain(|(_, labels), _| !labels.contains(&label));
-    }
-
-    /// Adds the counters whose names begin with `prefix`.
-    pub(super) fn expose(&self, prefix: &str, exposition: &mut Exposition) {
-        for ((name, labels), count) in self.0.lock().iter().filter(|((name, _), _)| name.starts_with(prefix)) {
-            exposition.add_rendered(name, "counter", labels, *count as f64);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,7 +78,7 @@ mod tests {
         ["a", "b", "a"].into_iter().for_each(|uid| counters.count("x_total", &[("pod_uid", uid)]));
         counters.forget_pod("b");
         exposition.add("y", &[("image", "\"\n")], 0.5);
-        counters.expose("x", &mut exposition);
+        exposition.add_counters(&counters, "x");
         assert_eq!(
             exposition.text(),
             "# TYPE x_total counter\nx_total{pod_uid=\"a\"} 2\n# TYPE y gauge\ny{image=\"\\\"\\n\"} 0.5\n"

@@ -29,7 +29,7 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
             // The kubelet's own metrics matter most when the runtime is down.
             let snapshot = context.stats.snapshot(kubelet).await.unwrap_or_default();
             metrics = own(&kubelet.settings.node_name, &snapshot);
-            kubelet.counters.expose("kubelet_", &mut metrics);
+            metrics.add_counters(&kubelet.counters, "kubelet_");
 
             let mounted: usize = kubelet.volume_meters.count();
             let mut desired = 0;
@@ -45,7 +45,7 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
             metrics.add("kubernetes_build_info", &version, 1.0);
             metrics.append(xebec_metrics::encode(&crate::metrics::KUBELET_PREFIXES));
         }
-        ["probes"] => kubelet.counters.expose("prober_", &mut metrics),
+        ["probes"] => metrics.add_counters(&kubelet.counters, "prober_"),
         ["slis"] => {
             for (name, is_ok) in [("ping", true), ("syncloop", watchdog::stalled_loop().is_none())] {
                 metrics.add("kubernetes_healthcheck", &[("name", name), ("type", "healthz")], is_ok.into());

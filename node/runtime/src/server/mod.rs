@@ -36,8 +36,8 @@ use xebec_client::{
 };
 use xebec_pki::{ServerTls, server_config};
 
-pub(crate) use self::{exposition::Counters, node_logs::LogAccess};
-use crate::{Error, Flags, bootstrap::Identities, config_file, kubelet::Kubelet, watchdog};
+pub(crate) use self::node_logs::LogAccess;
+use crate::{bootstrap::Identities, config_file, error::Error, flags::Flags, kubelet::Kubelet, watchdog};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;

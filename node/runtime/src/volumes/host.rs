@@ -11,10 +11,11 @@ use xebec_node_core::{
 };
 
 use super::{
-    Mounted, Mounts, Tokens, VolumeError, VolumeRequest, Volumes,
+    Mounted, Mounts, VolumeError, VolumeRequest, Volumes,
     directory::{self, Location},
     request::set_up_all,
 };
+use crate::objects::Tokens;
 
 /// Volumes as directories of this host.
 #[derive(Debug, Clone)]

@@ -8,6 +8,7 @@ mod directory;
 mod host;
 mod host_path;
 mod local;
+mod meters;
 pub(crate) mod mount_table;
 mod node;
 mod ownership;
@@ -23,12 +24,12 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
     env::{DownwardValues, Objects},
-    files::{self, ProjectedToken},
+    files,
 };
 
-pub(crate) use self::{csi::DriverStats, node::NodeVolumes};
 pub use self::{host::HostVolumes, pod_dir::PodDirVolumes, request::VolumeRequest};
-use crate::objects::ObjectError;
+pub(crate) use self::{meters::VolumeMeters, node::NodeVolumes};
+use crate::objects::{ObjectError, Tokens};
 
 /// A volume that is in place.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,9 +42,6 @@ pub struct Mounted {
 
 /// A pod's volumes by name.
 pub type Mounts = BTreeMap<String, Mounted>;
-
-/// Tokens by their projections.
-pub type Tokens = BTreeMap<ProjectedToken, String>;
 
 /// Why a volume is not in place.
 #[derive(Debug, thiserror::Error)]

@@ -20,7 +20,7 @@ use xebec_node_core::{
 };
 
 use super::{
-    HostVolumes, Mounted, Mounts, PodDirVolumes, Tokens, VolumeError, VolumeRequest, Volumes,
+    HostVolumes, Mounted, Mounts, PodDirVolumes, VolumeError, VolumeRequest, Volumes,
     csi::{Csi, Source},
     deletions,
     local::LocalDirs,
@@ -28,7 +28,7 @@ use super::{
     records::{Kind, Record, Records},
     request::set_up_all,
 };
-use crate::kubelet::Kubelet;
+use crate::{kubelet::Kubelet, objects::Tokens};
 
 /// Time between two looks for orphaned volumes and for local volumes to delete.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);

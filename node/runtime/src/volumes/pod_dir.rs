@@ -14,10 +14,11 @@ use xebec_node_core::{
 };
 
 use super::{
-    HostVolumes, Mounted, Mounts, Tokens, VolumeError, VolumeRequest, Volumes,
+    HostVolumes, Mounted, Mounts, VolumeError, VolumeRequest, Volumes,
     directory::{self, Location},
     request::set_up_all,
 };
+use crate::objects::Tokens;
 
 /// The plugins whose data ends with the pod.
 const EPHEMERAL_PLUGINS: [&str; 5] = ["configmap", "downward-api", "empty-dir", "projected", "secret"];

@@ -14,8 +14,8 @@ use xebec_node_core::{
     validate::path_component,
 };
 
-use super::{Mounts, Tokens, VolumeError, Volumes};
-use crate::objects::VolumeObjects;
+use super::{Mounts, VolumeError, Volumes, csi::DriverStats};
+use crate::objects::{Tokens, VolumeObjects};
 
 /// The argument of [`Volumes::set_up`].
 pub struct VolumeRequest {
@@ -31,7 +31,7 @@ pub struct VolumeRequest {
     /// Events for the pod, with their reasons and messages.
     pub(crate) events: Mutex<Vec<(EventType, &'static str, String)>>,
     /// Set with the volume, if its driver measures it.
-    pub(crate) driver_stats: Mutex<Option<super::DriverStats>>,
+    pub(crate) driver_stats: Mutex<Option<DriverStats>>,
 }
 
 impl VolumeRequest {

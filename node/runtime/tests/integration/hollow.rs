@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 use xebec_node::{
     hollow::HollowRuntime,
     kubelet::{HostKind, Kubelet, PodUpdate, Settings},
-    objects::NoObjects,
-    volumes::{HollowVolumes, Mounts, Tokens, VolumeError, Volumes},
+    objects::{NoObjects, Tokens},
+    volumes::{HollowVolumes, Mounts, VolumeError, Volumes},
 };
 use xebec_node_core::env::{DownwardValues, Objects};
 

@@ -30,7 +30,7 @@ use xebec_proto::{
 };
 
 use super::{Csi, call};
-use crate::{cri::unix_channel, device_plugins, kubelet::Kubelet, volumes::api_error};
+use crate::{device_plugins, grpc_socket::unix_channel, kubelet::Kubelet, volumes::api_error};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// First and longest pause after a registration has failed.

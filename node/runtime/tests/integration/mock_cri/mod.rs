@@ -23,8 +23,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_node::{
     cri::CriRuntime,
     kubelet::{AllocationStore, Kubelet, PodUpdate, Settings},
-    objects::{ObjectError, ObjectSource},
-    volumes::{HostVolumes, PodDirVolumes, Tokens},
+    objects::{ObjectError, ObjectSource, Tokens},
+    volumes::{HostVolumes, PodDirVolumes},
 };
 use xebec_node_core::env::Objects;
 use xebec_proto::cri;

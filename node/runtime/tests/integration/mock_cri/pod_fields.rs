@@ -15,12 +15,7 @@ use xebec_api::{
     Release,
     schema::{Field, Type, built_in_schema, releases::field_since},
 };
-use xebec_node::{
-    cri::CriRuntime,
-    kubelet::Settings,
-    runtime::Runtime as _,
-    volumes::{Tokens, Volumes as _},
-};
+use xebec_node::{cri::CriRuntime, kubelet::Settings, objects::Tokens, runtime::Runtime as _, volumes::Volumes as _};
 use xebec_node_core::{
     admit,
     byte_budget::ByteBudget,

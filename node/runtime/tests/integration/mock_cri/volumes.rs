@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use xebec_node::{
     kubelet::PodUpdate,
-    objects::{NoObjects, ObjectError, ObjectSource},
-    volumes::Tokens,
+    objects::{NoObjects, ObjectError, ObjectSource, Tokens},
 };
 use xebec_node_core::env::Objects;
 

@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use xebec_node_core::pod;
 
-use super::{
+use super::csi::DriverStats;
+use crate::stats::{
     Volume,
     host::{DiskUsage, FileSystem},
 };
-use crate::volumes::DriverStats;
 
 /// Time after which the previous measurement is used instead.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -131,7 +131,7 @@ impl VolumeMeters {
         self.0.lock().remove(pod_uid);
     }
 
-    pub(super) async fn read(&self, pod_uid: &str) -> Vec<Volume> {
+    pub(crate) async fn read(&self, pod_uid: &str) -> Vec<Volume> {
         let meters = self.0.lock().get(pod_uid).cloned().unwrap_or_default();
         join_all(meters.into_values().map(Meter::read)).await.into_iter().flatten().collect()
     }

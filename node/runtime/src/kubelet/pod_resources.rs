@@ -23,9 +23,9 @@ use xebec_node_core::{
     resources::Amounts,
 };
 
+use super::Kubelet;
 use crate::{
     grpc_socket,
-    kubelet::Kubelet,
     proto::v1::{
         self as api,
         pod_resources_lister_server::{PodResourcesLister, PodResourcesListerServer},
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Serves the API below the kubelet's directory until the kubelet stops.
-pub(crate) async fn serve(kubelet: Arc<Kubelet>, kubelet_dir: PathBuf) -> io::Result<()> {
+pub(super) async fn serve(kubelet: Arc<Kubelet>, kubelet_dir: PathBuf) -> io::Result<()> {
     let socket = kubelet_dir.join("pod-resources/kubelet.sock");
     grpc_socket::vacate(&socket).await?;
 
