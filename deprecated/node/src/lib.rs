@@ -37,7 +37,8 @@ pub mod kubelet {
     pub use crate::wrappers::kubelet::{
         HostOptions, Kubelet, LogPaths, Options, Parts, Settings, collect_images, evict_under_pressure, rotate_logs,
     };
-    pub use live::kubelet::{AllocationStore, Clock, CtrImporter, ImageImporter, NodeState, PodUpdate, SystemClock};
+    pub use live::kubelet::{AllocationStore, Clock, CtrImporter, ImageImporter, PodUpdate, SystemClock};
+    pub use live::node_state::NodeState;
 }
 
 pub mod objects {

@@ -233,8 +233,9 @@ pub(crate) async fn run(
     }
 
     if let Some(volumes) = node_volumes {
+        let kubelet_dir = kubelet.settings.kubelet_dir.clone().expect("a real node has one");
         loops.spawn("volumes", (kubelet.clone(), pods.clone(), nodes.clone()), move |(kubelet, pods, nodes)| {
-            volumes.clone().maintain(kubelet, pods, nodes)
+            crate::volume_maintenance::run(volumes.clone(), kubelet, kubelet_dir.clone(), pods, nodes)
         });
     } else {
         loops

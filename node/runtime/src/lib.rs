@@ -39,8 +39,10 @@ mod network_checkpoint;
 mod network_policy;
 mod nftables;
 mod node_object;
+pub mod node_state;
 pub mod objects;
 mod peers;
+mod plugin_watcher;
 mod process;
 mod proto;
 pub mod proxy;
@@ -55,6 +57,7 @@ mod shutdown;
 mod stats;
 mod topology;
 mod traces;
+mod volume_maintenance;
 pub mod volumes;
 mod watchdog;
 

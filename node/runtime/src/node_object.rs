@@ -18,7 +18,7 @@ use xebec_api::Release;
 use xebec_client::Cache;
 
 pub(crate) use self::{hedged_client::HedgedClient, lease::heartbeat_period, registration::parse_taint};
-use crate::{kubelet::NodeState, machine::Machine, runtime::Runtime, runtime_report::Reporter};
+use crate::{machine::Machine, node_state::NodeState, runtime::Runtime, runtime_report::Reporter};
 
 /// Time between two checks of a ready Node.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);

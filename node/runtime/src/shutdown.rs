@@ -50,7 +50,7 @@ async fn follow_logind(kubelet: &Arc<Kubelet>, schedule: &Schedule) -> io::Resul
             kubelet.shut_down_in_stages(&schedule).await;
             drop(lock.take());
         } else {
-            kubelet.set_node_state(|state| state.is_shutting_down = false);
+            kubelet.node_state.update(|state| state.is_shutting_down = false);
             lock = Some(logind.take_delay_lock().await?);
         }
     }

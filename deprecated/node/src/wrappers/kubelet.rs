@@ -3,6 +3,15 @@
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use live::{
+    DevicePlugins,
+    cgroups::CgroupOptions,
+    credentials::NodeCredentials,
+    kubelet::{AllocationStore, Clock, ImageImporter, PodUpdate},
+    node_state::NodeState,
+    objects::ObjectSource,
+    volumes::Volumes,
+};
 use tokio::sync::watch::Receiver;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Recorder};
@@ -13,14 +22,6 @@ use xebec_node_core::{
 };
 
 use super::{foreign_runtime::ForeignRuntime, runtime::Runtime};
-use live::{
-    DevicePlugins,
-    cgroups::CgroupOptions,
-    credentials::NodeCredentials,
-    kubelet::{AllocationStore, Clock, ImageImporter, NodeState, PodUpdate},
-    objects::ObjectSource,
-    volumes::Volumes,
-};
 
 /// What stays the same while a kubelet runs.
 #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]

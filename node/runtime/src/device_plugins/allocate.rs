@@ -11,14 +11,15 @@ use xebec_node_core::{
     devices::{Allocated, Choice},
     extended_resources, pod,
 };
-use xebec_proto::cri;
+use xebec_proto::{
+    cri,
+    device_plugin::{
+        AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
+        PreStartContainerRequest, PreferredAllocationRequest,
+    },
+};
 
 use super::{DevicePlugins, Plugin};
-use crate::kubelet::Kubelet;
-use xebec_proto::device_plugin::{
-    AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
-    PreStartContainerRequest, PreferredAllocationRequest,
-};
 
 /// Time for a plugin to respond (upstream's `KubeletPreStartContainerRPCTimeoutInSecs`).
 const RPC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,9 +47,11 @@ pub(crate) enum AllocateError {
 impl DevicePlugins {
     /// Assigns the devices that a container asks for, and adds what their plugins return to its configuration. A restarted
     /// container gets the same devices and the same response, also while the plugin is away.
+    ///
+    /// `align` narrows the choice of a resource's devices to those that the container's placement allows.
     pub(crate) async fn allocate(
         &self,
-        kubelet: &Kubelet,
+        align: &impl Fn(&str, Choice) -> Result<Choice, String>,
         pod: &Pod,
         spec: &Container,
         sandbox_id: &str,
@@ -60,7 +63,7 @@ impl DevicePlugins {
             let saved = self.inventory.lock().allocated(pod::uid(pod), &spec.name, &resource).cloned();
             let allocated = match saved {
                 Some(saved) if saved.sandbox_id == sandbox_id => saved,
-                _ => self.ask_plugin(kubelet, pod, &spec.name, &resource, count, sandbox_id).await?,
+                _ => self.ask_plugin(align, pod, &spec.name, &resource, count, sandbox_id).await?,
             };
             extend(config, ContainerAllocateResponse::decode(allocated.response.0.as_slice())?);
 
@@ -79,7 +82,7 @@ impl DevicePlugins {
 
     async fn ask_plugin(
         &self,
-        kubelet: &Kubelet,
+        align: &impl Fn(&str, Choice) -> Result<Choice, String>,
         pod: &Pod,
         container: &str,
         resource: &str,
@@ -87,7 +90,7 @@ impl DevicePlugins {
         sandbox_id: &str,
     ) -> Result<Allocated, AllocateError> {
         let mut plugin = self.plugin(resource)?;
-        let devices_ids = self.assign(kubelet, &mut plugin, pod, container, resource, count).await?;
+        let devices_ids = self.assign(align, &mut plugin, pod, container, resource, count).await?;
 
         let container_requests = vec![ContainerAllocateRequest { devices_ids }];
         let responses = call(resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
@@ -107,7 +110,7 @@ impl DevicePlugins {
 
     async fn assign(
         &self,
-        kubelet: &Kubelet,
+        align: &impl Fn(&str, Choice) -> Result<Choice, String>,
         plugin: &mut Plugin,
         pod: &Pod,
         container: &str,
@@ -118,7 +121,7 @@ impl DevicePlugins {
         let _exclusive = turn.lock().await;
         let choice =
             self.inventory.lock().choice(pod, container, resource, count).map_err(AllocateError::Unavailable)?;
-        let choice = kubelet.aligned_choice(pod, container, resource, choice).map_err(AllocateError::Unavailable)?;
+        let choice = align(resource, choice).map_err(AllocateError::Unavailable)?;
         let picked = choice.pick(&preferred(plugin, resource, &choice).await?);
 
         let mut inventory = self.inventory.lock();

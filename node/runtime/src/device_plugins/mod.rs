@@ -4,7 +4,7 @@ mod allocate;
 mod registration;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fs, io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -16,11 +16,11 @@ use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     device_health::{self, ContainerHealth},
     devices::Inventory,
+    resource_managers::{DeviceNodes, Devices, NumaMask},
 };
+use xebec_proto::device_plugin::{Device, DevicePluginOptions, device_plugin_client::DevicePluginClient};
 
-use xebec_proto::device_plugin::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
-
-pub(crate) use registration::{add_discovered, serve};
+pub(crate) use registration::DeviceRegistry;
 
 /// The file in the data directory that keeps the inventory.
 const CHECKPOINT: &str = "devices.json";
@@ -39,6 +39,7 @@ pub struct DevicePlugins {
     dir: PathBuf,
     checkpoint: PathBuf,
     inventory: Mutex<Inventory>,
+    numa_nodes: Mutex<DeviceNodes>,
     /// By resource name.
     plugins: Mutex<HashMap<String, Plugin>>,
     /// Held from choosing devices until they are recorded. By resource name, so that a plugin that hangs delays no other.
@@ -60,11 +61,38 @@ impl DevicePlugins {
             |error| io::Error::other(format!("{}: {error}; drain the node and delete the file", checkpoint.display()));
         let inventory = Mutex::new(inventory.map_err(remedy)?);
 
-        Ok(Self { dir: dir.to_owned(), checkpoint, inventory, plugins: Mutex::default(), turns: Mutex::default() })
+        Ok(Self {
+            dir: dir.to_owned(),
+            checkpoint,
+            inventory,
+            numa_nodes: Mutex::default(),
+            plugins: Mutex::default(),
+            turns: Mutex::default(),
+        })
     }
 
     pub(crate) fn inventory(&self) -> Inventory {
         self.inventory.lock().clone()
+    }
+
+    /// The devices and their NUMA nodes.
+    pub(crate) fn devices(&self) -> Devices {
+        let inventory = self.inventory();
+        Devices { inventory, nodes: self.numa_nodes.lock().clone() }
+    }
+
+    /// Records the NUMA nodes of the devices that a plugin lists.
+    fn set_numa_nodes(&self, resource: &str, devices: &[Device]) {
+        let mut by_id = BTreeMap::new();
+        for device in devices {
+            // Plugins pass on the kernel's -1 for a device without a node.
+            let nodes = device.topology.iter().flat_map(|topology| &topology.nodes);
+            let mask: NumaMask = nodes.filter_map(|node| u16::try_from(node.id).ok()).collect();
+            if !mask.is_empty() {
+                by_id.insert(device.id.clone(), mask);
+            }
+        }
+        self.numa_nodes.lock().insert(resource.to_owned(), by_id);
     }
 
     pub(crate) fn health(&self, pod_uid: &str, container: &str) -> ContainerHealth {

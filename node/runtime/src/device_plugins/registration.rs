@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, fs, io, os::unix::fs::FileTypeExt, path::PathBuf, sync::Arc, time::Duration};
 
-use tokio::net::UnixListener;
+use tokio::{net::UnixListener, sync::watch};
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, service::Routes};
 use xebec_node_core::devices::{self, Inventory};
 use xebec_proto::{
@@ -17,7 +18,7 @@ use xebec_proto::{
 use super::{DevicePlugins, Plugin};
 use crate::{
     grpc_socket::{self, unix_channel},
-    kubelet::Kubelet,
+    node_state::SharedNodeState,
 };
 
 /// The socket's name, which plugins have built in.
@@ -31,33 +32,18 @@ const RETURN_MAX: Duration = Duration::from_secs(300);
 /// The most resources that plugins may register.
 const RESOURCES_MAX: usize = 256;
 
+/// Takes the registrations of plugins, and keeps the inventory and the node's state current with their devices.
 #[derive(Clone)]
-struct Registry {
-    kubelet: Arc<Kubelet>,
+pub(crate) struct DeviceRegistry {
     devices: Arc<DevicePlugins>,
-}
-
-/// Takes registrations until the kubelet stops.
-pub(crate) async fn serve(kubelet: Arc<Kubelet>, devices: Arc<DevicePlugins>) -> io::Result<()> {
-    let registry = Registry { kubelet, devices };
-    registry.publish(|_| {});
-    let dir = &registry.devices.dir;
-    grpc_socket::vacate(&dir.join(SOCKET)).await?;
-
-    // A plugin learns of the kubelet's restart from the deletion of its socket, and registers again.
-    for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket())) {
-        fs::remove_file(entry.path())?;
-    }
-
-    let listener = UnixListener::bind(dir.join(SOCKET))?;
-    let stop = registry.kubelet.stop.clone();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(registry.clone().expire_saved()));
-    stop.run_until_cancelled(grpc_socket::serve(listener, Routes::new(RegistrationServer::new(registry)))).await;
-    Ok(())
+    node_state: SharedNodeState,
+    /// The UIDs that [`Self::next_affected_pods`] has yet to return.
+    affected_pods: watch::Sender<BTreeSet<String>>,
+    stop: CancellationToken,
 }
 
 #[tonic::async_trait]
-impl Registration for Registry {
+impl Registration for DeviceRegistry {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<Empty>, Status> {
         let RegisterRequest { version, endpoint, resource_name, options } = request.into_inner();
         if version != API_VERSION {
@@ -74,17 +60,43 @@ impl Registration for Registry {
     }
 }
 
-/// Takes a plugin that has put its socket into `plugins_registry`, as the SR-IOV plugin does wherever that directory exists.
-pub(crate) fn add_discovered(kubelet: &Arc<Kubelet>, info: &PluginInfo, socket: PathBuf) -> io::Result<()> {
-    let devices = kubelet.settings.device_plugins.clone().ok_or(io::ErrorKind::Unsupported)?;
-    if !info.supported_versions.iter().any(|version| version == API_VERSION) {
-        return Err(io::Error::other(format!("a device plugin must support {API_VERSION}")));
+impl DeviceRegistry {
+    pub(crate) fn new(devices: Arc<DevicePlugins>, node_state: SharedNodeState, stop: CancellationToken) -> Self {
+        Self { devices, node_state, affected_pods: watch::Sender::default(), stop }
     }
-    let registry = Registry { kubelet: kubelet.clone(), devices };
-    registry.add(info.name.clone(), socket, DevicePluginOptions::default()).map_err(io::Error::other)
-}
 
-impl Registry {
+    /// Takes registrations until the kubelet stops.
+    pub(crate) async fn serve(self) -> io::Result<()> {
+        self.publish(|_| {});
+        let dir = &self.devices.dir;
+        grpc_socket::vacate(&dir.join(SOCKET)).await?;
+
+        // A plugin learns of the kubelet's restart from the deletion of its socket, and registers again.
+        for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket())) {
+            fs::remove_file(entry.path())?;
+        }
+
+        let listener = UnixListener::bind(dir.join(SOCKET))?;
+        let stop = self.stop.clone();
+        tokio::spawn(stop.clone().run_until_cancelled_owned(self.clone().expire_saved()));
+        stop.run_until_cancelled(grpc_socket::serve(listener, Routes::new(RegistrationServer::new(self)))).await;
+        Ok(())
+    }
+
+    /// Takes a plugin that has put its socket into `plugins_registry`, as the SR-IOV plugin does wherever that directory exists.
+    pub(crate) fn add_discovered(&self, info: &PluginInfo, socket: PathBuf) -> io::Result<()> {
+        if !info.supported_versions.iter().any(|version| version == API_VERSION) {
+            return Err(io::Error::other(format!("a device plugin must support {API_VERSION}")));
+        }
+        self.add(info.name.clone(), socket, DevicePluginOptions::default()).map_err(io::Error::other)
+    }
+
+    /// Waits until the health of a resource in use has changed, and returns the UIDs of the pods that use it.
+    pub(crate) async fn next_affected_pods(&self) -> BTreeSet<String> {
+        self.affected_pods.subscribe().wait_for(|uids| !uids.is_empty()).await.expect("`self` holds a sender");
+        self.affected_pods.send_replace(BTreeSet::new())
+    }
+
     fn add(&self, resource_name: String, socket: PathBuf, options: DevicePluginOptions) -> Result<(), Status> {
         if !devices::is_extended_resource(&resource_name) {
             return Err(Status::invalid_argument(format!("the ResourceName {resource_name:?} is invalid")));
@@ -93,7 +105,7 @@ impl Registry {
         let plugin = Plugin {
             client: DevicePluginClient::new(unix_channel(socket)),
             options,
-            replaced: self.kubelet.stop.child_token(),
+            replaced: self.stop.child_token(),
         };
 
         let mut plugins = self.devices.plugins.lock();
@@ -155,7 +167,7 @@ impl Registry {
 
         let mut lists = client.list_and_watch(Empty {}).await?.into_inner();
         while let Some(list) = lists.message().await? {
-            self.kubelet.set_device_nodes(resource, &list.devices);
+            self.devices.set_numa_nodes(resource, &list.devices);
             let devices: Vec<_> =
                 list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
             self.set_devices(resource, &devices);
@@ -163,7 +175,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Also wakes the pods whose status may show the change.
+    /// Also records the pods whose status may show the change.
     fn change_health(&self, resource: &str, change: impl FnOnce(&mut Inventory)) {
         let mut users = BTreeSet::new();
         self.publish(|inventory| {
@@ -174,14 +186,12 @@ impl Registry {
             }
         });
 
-        for uid in users {
-            self.kubelet.wake(&uid);
-        }
+        self.affected_pods.send_modify(|uids| uids.extend(users));
     }
 
     fn publish(&self, change: impl FnOnce(&mut Inventory)) {
         let mut inventory = self.devices.inventory.lock();
         change(&mut inventory);
-        self.kubelet.set_node_state(|state| state.devices = inventory.counts());
+        self.node_state.update(|state| state.devices = inventory.counts());
     }
 }

@@ -117,7 +117,7 @@ impl Kubelet {
     }
 
     fn admit_on(&self, pod: &Pod, node: Option<&Node>) -> Result<Vec<String>, Denial> {
-        let state = self.node_state.borrow().clone();
+        let state = self.node_state.get();
         if state.is_shutting_down {
             return Err(termination::shutdown_rejection().into());
         }

@@ -29,6 +29,16 @@ impl Kubelet {
         all
     }
 
+    /// Wakes the pods whose status may show a change that a device plugin reports. Runs until it is dropped.
+    pub(super) async fn follow_plugins_health(self: Arc<Self>) {
+        let Some(registry) = &self.device_registry else { return };
+        loop {
+            for uid in registry.next_affected_pods().await {
+                self.wake(&uid);
+            }
+        }
+    }
+
     /// Wakes the pods that have claims whenever a DRA driver reports a change. Runs until it is dropped.
     pub(super) async fn follow_claims_health(self: Arc<Self>) {
         let Some(resources) = &self.settings.dynamic_resources else { return };

@@ -56,7 +56,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, EventType, ObjectKey};
-use xebec_node_core::{labels, pod, resource_managers::DeviceNodes, static_pod};
+use xebec_node_core::{labels, pod, static_pod};
 
 pub use allocation_store::AllocationStore;
 pub use archives::{CtrImporter, ImageImporter};
@@ -65,10 +65,11 @@ pub use image_gc::ImageCollector;
 pub use logs::{LogPaths, rotate_logs};
 pub use pressure::evict_under_pressure;
 pub use settings::{HostKind, Settings};
-pub use terminate::NodeState;
 
 use self::{options::Detected, volume_certificates::CertificateWatches};
-use crate::{metrics::Counters, restart, volumes::VolumeMeters};
+use crate::{
+    device_plugins::DeviceRegistry, metrics::Counters, node_state::SharedNodeState, restart, volumes::VolumeMeters,
+};
 
 /// The time, so that tests can pass their own.
 pub trait Clock: Send + Sync + 'static {
@@ -121,12 +122,13 @@ pub struct Kubelet {
     sandbox_ids: Mutex<HashMap<String, String>>,
     pub(crate) volume_meters: VolumeMeters,
     certificate_watches: CertificateWatches,
-    device_nodes: Mutex<DeviceNodes>,
+    /// `None` without device plugins.
+    pub(crate) device_registry: Option<DeviceRegistry>,
     /// Signals that a pod has freed resources, or taken exclusive CPUs.
     resources_changed: tokio::sync::watch::Sender<()>,
     /// The pods of the manifest files; `None` until those have been read.
     static_pods: Mutex<Option<Vec<Arc<Pod>>>>,
-    node_state: tokio::sync::watch::Sender<NodeState>,
+    pub(crate) node_state: SharedNodeState,
     pub(crate) counters: Counters,
     pub(crate) stop: CancellationToken,
 }
@@ -134,6 +136,12 @@ pub struct Kubelet {
 impl Kubelet {
     /// A kubelet without pods yet.
     pub fn start(settings: Settings, stop: CancellationToken) -> Arc<Self> {
+        let node_state = SharedNodeState::default();
+        let device_registry = settings
+            .device_plugins
+            .clone()
+            .map(|devices| DeviceRegistry::new(devices, node_state.clone(), stop.clone()));
+
         Arc::new(Self {
             host: host::of(settings.host),
             puller: pull::Puller::new(&settings.data_dir, settings.parallel_pulls_max),
@@ -142,9 +150,9 @@ impl Kubelet {
             settings,
             volume_meters: VolumeMeters::default(),
             certificate_watches: CertificateWatches::default(),
-            device_nodes: Mutex::default(),
+            device_registry,
             resources_changed: Default::default(),
-            node_state: Default::default(),
+            node_state,
             counters: Counters::default(),
             workers: Mutex::default(),
             last_admission: Mutex::default(),
@@ -212,8 +220,9 @@ impl Kubelet {
             tokio::spawn(self.stop.clone().run_until_cancelled_owned(follow));
         }
 
-        if let Some(devices) = self.settings.device_plugins.clone() {
-            let served = crate::device_plugins::serve(self.clone(), devices);
+        if let Some(registry) = self.device_registry.clone() {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(self.clone().follow_plugins_health()));
+            let served = registry.serve();
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve device plugins")));
         }
 
@@ -279,7 +288,7 @@ impl Kubelet {
         self.workers.lock().contains_key(uid)
     }
 
-    pub(crate) fn wake(&self, uid: &str) -> bool {
+    fn wake(&self, uid: &str) -> bool {
         self.workers.lock().get(uid).map(Handle::wake).is_some()
     }
 

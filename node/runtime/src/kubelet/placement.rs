@@ -4,38 +4,22 @@
 //! rejected only if it would also fail once the pods that are ending have gone. Otherwise its worker tries again at each
 //! step, and creates no sandbox meanwhile.
 
-use std::{collections::BTreeMap, io};
+use std::io;
 
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
     devices::Choice,
     pod,
-    resource_managers::{Devices, Managers, NumaMask, memory_amounts},
+    resource_managers::{Devices, Managers, memory_amounts},
     security::Rejection,
 };
 
 use super::Kubelet;
-use xebec_proto::device_plugin::Device;
 
 impl Kubelet {
-    /// Records the NUMA nodes of the devices that a plugin lists.
-    pub(crate) fn set_device_nodes(&self, resource: &str, devices: &[Device]) {
-        let mut by_id = BTreeMap::new();
-        for device in devices {
-            // Plugins pass on the kernel's -1 for a device without a node.
-            let nodes = device.topology.iter().flat_map(|topology| &topology.nodes);
-            let mask: NumaMask = nodes.filter_map(|node| u16::try_from(node.id).ok()).collect();
-            if !mask.is_empty() {
-                by_id.insert(device.id.clone(), mask);
-            }
-        }
-        self.device_nodes.lock().insert(resource.to_owned(), by_id);
-    }
-
     /// The plugins' devices and their NUMA nodes.
-    pub(crate) fn devices(&self) -> Devices {
-        let inventory = self.settings.device_plugins.as_ref().map(|plugins| plugins.inventory()).unwrap_or_default();
-        Devices { inventory, nodes: self.device_nodes.lock().clone() }
+    pub(super) fn devices(&self) -> Devices {
+        self.settings.device_plugins.as_ref().map(|plugins| plugins.devices()).unwrap_or_default()
     }
 
     /// Calls `decide` with the node's managers; `None` if it has none.
@@ -80,7 +64,7 @@ impl Kubelet {
     }
 
     /// The part of a starting container's `choice` that its placement allows.
-    pub(crate) fn aligned_choice(
+    pub(super) fn aligned_choice(
         &self,
         pod: &Pod,
         container: &str,

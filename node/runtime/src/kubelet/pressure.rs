@@ -42,7 +42,7 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
     let work = async {
         loop {
             let verdict = monitor.observe(&policy, &measure(&kubelet).await, began.elapsed());
-            kubelet.set_node_state(|state| state.pressure = verdict.conditions);
+            kubelet.node_state.update(|state| state.pressure = verdict.conditions);
             if let Some(shortage) = verdict.shortage {
                 kubelet.node_warning(
                     "EvictionThresholdMet",

@@ -1,39 +1,18 @@
-//! The node's own state, and the pods that the kubelet ends because of it.
+//! The pods that the kubelet ends because of the node's state.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{eviction::Pressure, pod, shutdown::Schedule, termination::Termination};
+use xebec_node_core::{pod, shutdown::Schedule, termination::Termination};
 
 use super::{Handle, Kubelet};
-
-/// What the kubelet contributes to its Node's status, and admits pods by.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeState {
-    /// The pressure conditions that are true.
-    pub pressure: BTreeSet<Pressure>,
-    /// Whether the machine is shutting down.
-    pub is_shutting_down: bool,
-    /// The capacity and allocatable of each device plugin's resource.
-    pub devices: BTreeMap<String, (usize, usize)>,
-}
+use crate::node_state::NodeState;
 
 impl Kubelet {
     /// The node's state, and its changes.
     pub fn node_state(&self) -> tokio::sync::watch::Receiver<NodeState> {
         self.node_state.subscribe()
-    }
-
-    pub(crate) fn set_node_state(&self, change: impl FnOnce(&mut NodeState)) {
-        self.node_state.send_if_modified(|state| {
-            let before = state.clone();
-            change(state);
-            *state != before
-        });
     }
 
     /// The pods that run or are about to, and that have no order to end.
@@ -61,7 +40,7 @@ impl Kubelet {
     /// Rejects new pods from now on, and stops the running ones: the highest priorities last. Returns within the
     /// schedule's total.
     pub async fn shut_down_in_stages(&self, schedule: &Schedule) {
-        self.set_node_state(|state| state.is_shutting_down = true);
+        self.node_state.update(|state| state.is_shutting_down = true);
         for (priority, time) in schedule.stages() {
             let pods = self.active_pods();
             let group = pods.iter().filter(|pod| schedule.stage_of(pod) == Some(priority));

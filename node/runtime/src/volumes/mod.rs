@@ -2,7 +2,7 @@
 
 mod api_error;
 mod atomic;
-mod csi;
+pub(crate) mod csi;
 pub(crate) mod deletions;
 mod directory;
 mod host;

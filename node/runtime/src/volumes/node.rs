@@ -6,17 +6,16 @@ use std::{
     os::unix::fs::{MetadataExt as _, symlink},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{NFSVolumeSource, Node, Pod};
 use parking_lot::Mutex;
 use xebec_api::typed::csi::LOCAL_DRIVER;
-use xebec_client::{Cache, EventType, ObjectKey};
+use xebec_client::EventType;
 use xebec_node_core::{
     env::{DownwardValues, Objects},
-    labels, pod,
+    pod,
 };
 
 use super::{
@@ -28,16 +27,11 @@ use super::{
     records::{Kind, Record, Records},
     request::set_up_all,
 };
-use crate::{kubelet::Kubelet, objects::Tokens};
-
-/// Time between two looks for orphaned volumes and for local volumes to delete.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
-/// Pause after a failure of that.
-const MAINTENANCE_RETRY: Duration = Duration::from_secs(30);
+use crate::objects::Tokens;
 
 pub(crate) struct NodeVolumes {
     pod_dirs: PodDirVolumes,
-    pub(super) csi: Csi,
+    pub(crate) csi: Csi,
     local: LocalDirs,
     records: Arc<Records>,
     /// The pod UIDs and names of the volumes that this process has set up. Others are set up again, since the machine may have
@@ -205,38 +199,20 @@ impl NodeVolumes {
         futures::future::join_all(all).await.into_iter().collect()
     }
 
-    /// Registers CSI drivers, unmounts the volumes of pods that went while the agent was away, and deletes local volumes.
-    pub(crate) async fn maintain(self: Arc<Self>, kubelet: Arc<Kubelet>, pods: Cache<Pod>, nodes: Cache<Node>) {
-        let cleanup = async {
-            tokio::join!(pods.synced(), nodes.synced());
-            let mut pause = MAINTENANCE_INTERVAL;
-            loop {
-                tokio::time::sleep(pause).await;
-
-                let node = nodes.get(&ObjectKey::cluster(&self.csi.node_name));
-                self.adopt_orphans(&kubelet, &pods);
-                if let Some(node) = &node {
-                    self.csi.check_in_use(node).await;
-                }
-                let results = [self.delete_local(node.as_deref()).await, self.csi.report_in_use().await];
-                let error = results.into_iter().find_map(Result::err);
-                if let Some(error) = &error {
-                    tracing::warn!(%error, "failed to clean up volumes; retrying");
-                }
-                pause = if error.is_some() { MAINTENANCE_RETRY } else { MAINTENANCE_INTERVAL };
-            }
-        };
-
-        tokio::join!(self.csi.register_drivers(&kubelet), self.csi.update_attach_limits(), cleanup);
+    /// The UIDs of the pods that have persistent volumes here.
+    pub(crate) fn pods(&self) -> Vec<String> {
+        self.records.pods()
     }
 
-    fn adopt_orphans(&self, kubelet: &Arc<Kubelet>, pods: &Cache<Pod>) {
-        for uid in self.records.pods().into_iter().filter(|uid| !kubelet.has_worker(uid) && !labels::is_static_uid(uid))
-        {
-            if !pods.list().iter().any(|pod| pod::uid(pod) == uid) {
-                kubelet.adopt_uid(uid);
-            }
+    /// Deletes the local volumes that the Node orders deleted, and corrects its list of volumes in use. Returns the first error.
+    pub(crate) async fn sync_with_node(&self, node: Option<&Node>) -> io::Result<()> {
+        if let Some(node) = node {
+            self.csi.check_in_use(node).await;
         }
+
+        let deleted = self.delete_local(node).await;
+        let reported = self.csi.report_in_use().await;
+        deleted.and(reported)
     }
 
     /// Carries out the orders in the Node's annotations, and returns the first error.

@@ -84,8 +84,10 @@ impl PodHost for LinuxHost {
 
         let kubelet = &inputs.kubelet;
         if let Some(devices) = &kubelet.settings.device_plugins {
+            let align =
+                |resource: &str, choice| kubelet.aligned_choice(&inputs.pod, &inputs.spec.name, resource, choice);
             let allocated =
-                devices.allocate(kubelet, &inputs.pod, &inputs.spec, &inputs.sandbox_id, &mut container).await;
+                devices.allocate(&align, &inputs.pod, &inputs.spec, &inputs.sandbox_id, &mut container).await;
             allocated.map_err(NotStarted::config)?;
         }
         if let Some(resources) = &kubelet.settings.dynamic_resources {

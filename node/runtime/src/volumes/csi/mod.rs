@@ -44,7 +44,7 @@ impl Drivers {
     }
 }
 
-pub(super) struct Csi {
+pub(crate) struct Csi {
     /// `--kubelet-dir`.
     dir: PathBuf,
     pub(super) node_name: String,
@@ -131,7 +131,11 @@ struct CallError {
     status: Status,
 }
 
-async fn call<T>(name: &'static str, rpc: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> io::Result<T> {
+/// Bounds a plugin's RPC in time, and words its failure as a kubelet does.
+pub(crate) async fn call<T>(
+    name: &'static str,
+    rpc: impl Future<Output = tonic::Result<tonic::Response<T>>>,
+) -> io::Result<T> {
     let timed_out = |_| Err(Status::deadline_exceeded(format!("the driver did not respond within {CALL_TIMEOUT:?}")));
     let response = tokio::time::timeout(CALL_TIMEOUT, rpc).await.unwrap_or_else(timed_out);
     response.map(tonic::Response::into_inner).map_err(|status| io::Error::other(CallError { name, status }))

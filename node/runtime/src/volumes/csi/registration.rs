@@ -1,16 +1,13 @@
-//! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode. Device plugins and
-//! DRA drivers register there too. Each socket is registered by itself, so a plugin that hangs delays no other.
+//! The registered CSI drivers, which the node publishes in its CSINode.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    fs, io,
-    os::unix::fs::{FileTypeExt as _, MetadataExt as _},
-    path::{Path, PathBuf},
-    sync::Arc,
+    collections::{BTreeMap, HashSet},
+    io,
+    path::Path,
     time::Duration,
 };
 
-use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc, stream::FuturesUnordered};
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use k8s_openapi::api::{
     core::v1::Node,
     storage::v1::{CSIDriver, CSINode, CSINodeDriver, VolumeNodeResources},
@@ -19,120 +16,34 @@ use kube::{
     Resource as _,
     api::{Api, Patch, PatchParams, PostParams},
 };
-use parking_lot::Mutex;
 use serde_json::json;
-use tokio::time::Instant;
-use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 use xebec_proto::{
     csi::v1::{Empty, NodeGetInfoResponse, node_client::NodeClient},
-    pluginregistration::{InfoRequest, PluginInfo, RegistrationStatus, registration_client::RegistrationClient},
+    pluginregistration::PluginInfo,
 };
 
 use super::{Csi, call};
-use crate::{device_plugins, grpc_socket::unix_channel, kubelet::Kubelet, volumes::api_error};
+use crate::{grpc_socket::unix_channel, volumes::api_error};
 
-const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// First and longest pause after a registration has failed.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(120);
-/// A plugin answers `GetInfo` from memory.
-const GET_INFO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Sockets that are registered, or wait for a retry, at one time. Further ones wait.
-const REGISTRATIONS_MAX: usize = 256;
-/// Levels of directories in which sockets are found.
-const DEPTH_MAX: usize = 4;
+/// Time between two looks for drivers whose attach limit is due, and the shortest between two updates of one.
+const UPDATE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// Time after which the CSIDriver of a driver without an update period is read again.
+const PERIOD_RECHECK: Duration = Duration::from_secs(120);
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 
-/// A socket's path, inode and change time: a driver that restarts makes a new one.
-type Socket = (PathBuf, u64, i64, i64);
-
-/// The name of each socket's plugin, from when it has said it until its registration fails or the socket goes.
-type Names = Mutex<HashMap<Socket, String>>;
-
 impl Csi {
-    pub(in crate::volumes) async fn register_drivers(&self, kubelet: &Arc<Kubelet>) {
-        let dir = self.dir.join("plugins_registry");
-        for dir in [&dir, &self.dir.join("plugins"), &self.dir.join("pods")] {
-            if let Err(error) = fs::create_dir_all(dir) {
-                tracing::error!(dir = %dir.display(), %error, "failed to create a directory for CSI drivers");
-            }
-        }
-        let names = &Names::default();
-        let (found, sockets) = mpsc::channel::<(Socket, CancellationToken)>(0);
-        let registering = sockets.for_each_concurrent(REGISTRATIONS_MAX, |(socket, gone)| async move {
-            gone.run_until_cancelled(self.register_until_done(kubelet, &socket, names)).await;
-        });
-        tokio::join!(self.scan(&dir, found, names), registering.boxed());
+    /// Forgets the drivers whose names `keep` rejects, and returns whether there were any.
+    pub(crate) fn remove_drivers(&self, keep: impl Fn(&str) -> bool) -> bool {
+        self.drivers.0.lock().extract_if(|name, _| !keep(name)).count() > 0
     }
 
-    /// Reports new sockets, and withdraws the drivers whose sockets have gone.
-    async fn scan(&self, dir: &Path, mut found: mpsc::Sender<(Socket, CancellationToken)>, names: &Names) {
-        let began = Instant::now();
-        let mut known = HashMap::<Socket, DropGuard>::new();
-        let mut is_published = false;
-        loop {
-            let present = sockets(dir);
-            known.retain(|socket, _| present.contains(socket));
-            names.lock().retain(|socket, _| present.contains(socket));
-            for socket in present {
-                if !known.contains_key(&socket) {
-                    let gone = CancellationToken::new();
-                    known.insert(socket.clone(), gone.clone().drop_guard());
-                    found.send((socket, gone)).await.ok();
-                }
-            }
-
-            let is_registered = |name: &str| names.lock().values().any(|own| own == name);
-            is_published &= self.drivers.0.lock().extract_if(|name, _| !is_registered(name)).count() == 0;
-            if !is_published {
-                // After a restart of the agent, the CSINode's drivers stay until all plugins have had time to say their names.
-                let are_names_known = names.lock().len() == known.len() || began.elapsed() > GET_INFO_TIMEOUT;
-                let withdraw = |drivers: &mut Vec<CSINodeDriver>| {
-                    drivers.retain(|driver| !are_names_known || is_registered(&driver.name));
-                };
-                match self.update_csi_node(withdraw).await {
-                    Ok(()) => is_published = are_names_known,
-                    Err(error) => tracing::debug!(%error, "failed to update the CSINode; retrying"),
-                }
-            }
-
-            tokio::time::sleep(SCAN_INTERVAL).await;
-        }
+    /// Removes the drivers whose names `keep` rejects from the CSINode, which it creates if there is none.
+    pub(crate) async fn withdraw_drivers(&self, keep: impl Fn(&str) -> bool) -> Result<(), kube::Error> {
+        self.update_csi_node(|drivers| drivers.retain(|driver| keep(&driver.name))).await
     }
 
-    async fn register_until_done(&self, kubelet: &Arc<Kubelet>, socket: &Socket, names: &Names) {
-        let mut pause = RETRY_MIN;
-        while let Err(error) = self.register(kubelet, socket, names).await {
-            names.lock().remove(socket);
-            tracing::warn!(socket = %socket.0.display(), %error, "failed to register a plugin; retrying");
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
-        }
-    }
-
-    async fn register(&self, kubelet: &Arc<Kubelet>, found: &Socket, names: &Names) -> io::Result<()> {
-        let socket = found.0.as_path();
-        let mut plugin = RegistrationClient::new(unix_channel(socket.to_owned()));
-        let info = tokio::time::timeout(GET_INFO_TIMEOUT, call("GetInfo", plugin.get_info(InfoRequest {}))).await??;
-        names.lock().insert(found.clone(), info.name.clone());
-
-        let result = match info.r#type.as_str() {
-            "DevicePlugin" => device_plugins::add_discovered(kubelet, &info, endpoint(&info, socket)),
-            "DRAPlugin" => match &kubelet.settings.dynamic_resources {
-                Some(resources) => resources.drivers.register(&info, socket, endpoint(&info, socket)),
-                None => Err(io::ErrorKind::Unsupported.into()),
-            },
-            _ => self.add_driver(&info, socket).await,
-        };
-
-        let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        let status = RegistrationStatus { plugin_registered: result.is_ok(), error };
-        let notified = call("NotifyRegistrationStatus", plugin.notify_registration_status(status)).await;
-        result.and(notified).map(drop)
-    }
-
-    pub(super) async fn add_driver(&self, info: &PluginInfo, socket: &Path) -> io::Result<()> {
+    pub(crate) async fn add_driver(&self, info: &PluginInfo, endpoint: &Path) -> io::Result<()> {
         if info.r#type != "CSIPlugin"
             || !info.supported_versions.iter().any(|version| version.trim_start_matches('v').starts_with("1."))
         {
@@ -143,7 +54,7 @@ impl Csi {
             )));
         }
 
-        let channel = unix_channel(endpoint(info, socket));
+        let channel = unix_channel(endpoint.to_owned());
         self.publish_driver(&info.name, NodeClient::new(channel.clone())).await?;
         self.drivers.0.lock().insert(info.name.clone(), channel);
         tracing::info!(driver = info.name, "CSI driver registered");
@@ -151,13 +62,13 @@ impl Csi {
     }
 
     /// Asks drivers for their attach limit again, as often as their `nodeAllocatableUpdatePeriodSeconds` says.
-    pub(in crate::volumes) async fn update_attach_limits(&self) {
+    pub(crate) async fn update_attach_limits(&self) {
         let mut busy = HashSet::<String>::new();
         let mut updates = FuturesUnordered::new();
         loop {
             tokio::select! {
                 Some(name) = updates.next() => busy.retain(|other| *other != name),
-                () = tokio::time::sleep(SCAN_INTERVAL) => {}
+                () = tokio::time::sleep(UPDATE_INTERVAL_MIN) => {}
             }
 
             // Each by itself, so that a driver that hangs delays no other.
@@ -166,7 +77,7 @@ impl Csi {
                 if busy.insert(name.clone()) {
                     updates.push(async move {
                         let pause = self.update_attach_limit(&name, NodeClient::new(channel)).await;
-                        tokio::time::sleep(pause.max(SCAN_INTERVAL)).await;
+                        tokio::time::sleep(pause.max(UPDATE_INTERVAL_MIN)).await;
                         name
                     });
                 }
@@ -178,7 +89,7 @@ impl Csi {
     pub(super) async fn update_attach_limit(&self, name: &str, driver: NodeClient<Channel>) -> Duration {
         let object = Api::<CSIDriver>::all(self.client.clone()).get(name).await.ok();
         let seconds = object.and_then(|object| u32::try_from(object.spec.node_allocatable_update_period_seconds?).ok());
-        let Some(seconds) = seconds else { return RETRY_MAX };
+        let Some(seconds) = seconds else { return PERIOD_RECHECK };
 
         if let Err(error) = self.publish_driver(name, driver).await {
             tracing::warn!(driver = name, %error, "failed to update a CSI driver's attach limit");
@@ -254,51 +165,5 @@ impl Csi {
             nodes.patch(&self.node_name, &PatchParams::default(), &patch).await?;
         }
         Ok(())
-    }
-}
-
-/// Where a plugin serves its own API.
-fn endpoint(info: &PluginInfo, socket: &Path) -> PathBuf {
-    if info.endpoint.is_empty() { socket.to_owned() } else { info.endpoint.trim_start_matches("unix://").into() }
-}
-
-/// As a kubelet, also in subdirectories.
-fn sockets(dir: &Path) -> Vec<Socket> {
-    let mut sockets = Vec::new();
-    let mut dirs = vec![(dir.to_owned(), 1)];
-    while let Some((dir, depth)) = dirs.pop() {
-        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
-            let Ok(found) = entry.metadata() else { continue };
-            if found.file_type().is_socket() {
-                sockets.push((entry.path(), found.ino(), found.ctime(), found.ctime_nsec()));
-            } else if found.is_dir() && depth < DEPTH_MAX {
-                dirs.push((entry.path(), depth + 1));
-            }
-        }
-    }
-    sockets
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::net::UnixListener;
-
-    use super::*;
-
-    #[test]
-    fn only_visible_sockets_are_plugins_and_a_replaced_one_is_new() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("vendor")).unwrap();
-        let [visible, hidden] = ["vendor/a.sock", ".b.sock"].map(|name| dir.path().join(name));
-        let _listeners = [&visible, &hidden].map(|path| UnixListener::bind(path).unwrap());
-        fs::write(dir.path().join("file"), "").unwrap();
-
-        let before = sockets(dir.path());
-        assert_eq!(before.len(), 1);
-        assert_eq!(before[0].0, visible);
-
-        fs::rename(hidden, visible).unwrap();
-        assert_ne!(sockets(dir.path())[0], before[0]);
     }
 }
