@@ -1,5 +1,8 @@
 //! The command line of `xebec node`, with upstream's kubelet flag names where upstream has the flag.
 
+pub(crate) mod managers;
+mod resources;
+
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::{ArgMatches, Command, parser::ValueSource};
@@ -12,9 +15,11 @@ use xebec_node_core::{
     shutdown::Schedule,
 };
 
+use self::managers::ManagerConfig;
+pub use self::resources::ResourceFlags;
 use crate::{
-    error::Error, go_duration::GoDuration, hollow_watches::HollowFlags, kubelet::ImageCollector,
-    manager_flags::ManagerConfig, resource_flags::ResourceFlags, server::LogAccess,
+    error::Error, go_duration::GoDuration, identity::IdentitySources, kubelet::ImageCollector,
+    machine::CapacityOptions, network::NetworkConfig, server::LogAccess,
 };
 
 /// Flags of the node agent.
@@ -269,12 +274,55 @@ impl Flags {
         self.image_collector()?;
         self.log_access()?;
         self.resources.cgroup_policy()?;
-        ManagerConfig::parse(self).map(drop)
+        ManagerConfig::parse(&self.resources).map(drop)
     }
 
     /// The ranges of all pods, one for each IP family.
     pub(crate) fn cluster_cidrs(&self) -> Vec<ipnet::IpNet> {
         [self.cluster_cidr].into_iter().chain(self.secondary.cluster_cidr).collect()
+    }
+
+    pub(crate) fn identity_sources(&self) -> IdentitySources<'_> {
+        IdentitySources {
+            kubeconfig: self.kubeconfig.as_deref(),
+            ca_cert_hash: self.ca_cert_hash.as_deref(),
+            token: self.token.as_deref(),
+        }
+    }
+
+    /// Those of a real node.
+    pub(crate) fn capacity_options(&self) -> CapacityOptions<'_> {
+        CapacityOptions {
+            has_containers: true,
+            pods_dir: &self.kubelet_dir,
+            max_pods: self.max_pods,
+            overrides: &self.capacity,
+            system_reserved: &self.system_reserved,
+            kube_reserved: &self.kube_reserved,
+            reserved_cpus: self.resources.reserved_cpus.as_ref(),
+            eviction_hard: self.eviction_hard.main_thresholds(),
+        }
+    }
+
+    pub(crate) fn network_config(&self) -> NetworkConfig {
+        NetworkConfig {
+            data_dir: self.data_dir.clone(),
+            node_ip: self.node_ip,
+            cluster_cidrs: self.cluster_cidrs(),
+            pod_network: self.pod_network,
+            cni_conf_dir: self.cni_conf_dir.clone(),
+            network_plugin_mtu: self.network_plugin_mtu,
+            disable_network_policy: self.disable_network_policy,
+            disable_proxy: self.disable_proxy,
+            nodeport_addresses: self.nodeport_addresses.clone(),
+            proxy_healthz_port: self.proxy_healthz_port,
+            conntrack_max_per_core: self.conntrack_max_per_core,
+            disable_dns: self.disable_dns,
+            cluster_dns: self.cluster_dns.clone(),
+            cluster_domain: self.cluster_domain.clone(),
+            resolv_conf: self.resolv_conf.clone(),
+            dns_stub_domains: self.dns_stub_domain.clone(),
+        }
     }
 
     pub(crate) fn hard_thresholds(&self) -> Signals<Threshold> {
@@ -351,6 +399,13 @@ impl Flags {
             _ => Ok(LogAccess::Files),
         }
     }
+}
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct HollowFlags {
+    /// Let hollow nodes open the watches of real ones, and read the ConfigMaps, Secrets and tokens of their pods' volumes.
+    #[arg(long, requires = "hollow")]
+    pub hollow_watches: bool,
 }
 
 /// The IDs of the flags that the command line has, and that a configuration file therefore does not set.

@@ -19,13 +19,6 @@ const RETRY: Duration = Duration::from_secs(2);
 /// Size beyond which a [`Tail`] drops all before its last whole event.
 const TAIL_BYTES_MAX: usize = 32 * 1024;
 
-#[derive(Clone, Debug, Default, clap::Args)]
-pub struct HollowFlags {
-    /// Let hollow nodes open the watches of real ones, and read the ConfigMaps, Secrets and tokens of their pods' volumes.
-    #[arg(long, requires = "hollow")]
-    pub hollow_watches: bool,
-}
-
 /// Watches for ever.
 pub(crate) async fn run(client: kube::Client) {
     let projecting = peers::projecting(client.clone());

@@ -3,6 +3,20 @@
 //!
 //! [`run()`] is the component's entry, [`Flags`] its command line. The agent is fail-static: neither its own end
 //! nor the loss of every master touches a running container.
+//!
+//! # Layers
+//!
+//! Top-level modules import each other in one direction, which `cargo xtask tidy` checks. From the top:
+//!
+//! 1. `run` starts one real node or many hollow ones, and `agent` puts each together.
+//! 2. `flags` and `config_file` make each part's options. No module below reads the flags.
+//! 3. `server`, `shutdown` and `volume_maintenance` act on a running kubelet. `node_object` and `network`, with its services,
+//!    run beside it.
+//! 4. `kubelet` runs the pods.
+//! 5. `cri`, `hollow`, `volumes`, `objects`, `cgroups`, `device_plugins`, `dra` and `network_policy` are what it acts through.
+//!    None knows the kubelet: what they report goes through a channel, such as `node_state`.
+//! 6. The rest has shared types (`runtime`, `error`), the node's `identity`, and access to the machine (`machine`, `kernel`,
+//!    `stats`, `nftables`).
 
 #![forbid(unsafe_code)]
 
@@ -27,11 +41,11 @@ mod go_duration;
 mod grpc_socket;
 pub mod hollow;
 mod hollow_watches;
+mod identity;
 mod kernel;
 pub mod kubelet;
 mod logind;
 pub mod machine;
-mod manager_flags;
 mod masters;
 mod metrics;
 mod network;
@@ -46,7 +60,6 @@ mod plugin_watcher;
 mod process;
 mod proto;
 pub mod proxy;
-mod resource_flags;
 mod restart;
 pub mod routes;
 mod run;
@@ -66,7 +79,5 @@ pub use device_plugins::DevicePlugins;
 pub use error::Error;
 pub use flags::Flags;
 pub use go_duration::GoDuration;
-pub use hollow_watches::HollowFlags;
 pub use network_policy::Enforcer;
-pub use resource_flags::ResourceFlags;
 pub use run::run;

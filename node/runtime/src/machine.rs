@@ -6,9 +6,11 @@ use k8s_openapi::{
     api::core::v1::{NodeSwapStatus, NodeSystemInfo},
     apimachinery::pkg::api::resource::Quantity,
 };
-use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity};
+use xebec_node_core::{
+    cgroup::Limits, cpu_set::CpuSet, eviction::Thresholds, resolv, resources, security::HostSecurity,
+};
 
-use crate::{flags::Flags, kernel};
+use crate::kernel;
 
 /// Version of the kubelet API we are compatible with.
 pub(crate) const KUBELET_VERSION: &str = xebec_api::version::VERSION;
@@ -28,6 +30,22 @@ pub struct Machine {
     pub allocatable: Resources,
     /// The cgroup limits of all pods together.
     pub all_pods: Limits,
+}
+
+/// What a node's capacity and allocatable resources depend on, beside the machine. The lists have `name=quantity`.
+pub(crate) struct CapacityOptions<'a> {
+    /// Without containers, a node has no huge pages and keeps no margin for eviction.
+    pub(crate) has_containers: bool,
+    /// Its file system is the node's ephemeral storage. It need not exist yet.
+    pub(crate) pods_dir: &'a Path,
+    pub(crate) max_pods: u32,
+    /// Reported in place of what is measured.
+    pub(crate) overrides: &'a [String],
+    pub(crate) system_reserved: &'a [String],
+    pub(crate) kube_reserved: &'a [String],
+    /// In place of the `cpu` of both reservations.
+    pub(crate) reserved_cpus: Option<&'a CpuSet>,
+    pub(crate) eviction_hard: Thresholds,
 }
 
 fn meminfo(field: &str) -> u64 {
@@ -85,30 +103,28 @@ pub fn pids_max() -> u64 {
 }
 
 impl Machine {
-    /// The machine's capacity, with the flags' overrides and reservations.
+    /// The machine's capacity, with the overrides and reservations.
     ///
     /// # Errors
-    /// A flag is no list of `name=quantity`.
-    pub fn measure(flags: &Flags) -> Result<Self, String> {
-        let has_containers = flags.hollow.is_none();
-        let pods_dir = if has_containers { &flags.kubelet_dir } else { &flags.data_dir };
-        let disk_bytes = pods_dir.ancestors().find(|dir| dir.exists()).map_or(0, |dir| disk(dir).0);
-        let huge_pages = if has_containers { kernel::huge_pages() } else { BTreeMap::new() };
+    /// A list has an entry that is not `name=quantity`, or reserves a resource that the node lacks.
+    pub(crate) fn measure(options: &CapacityOptions<'_>) -> Result<Self, String> {
+        let disk_bytes = options.pods_dir.ancestors().find(|dir| dir.exists()).map_or(0, |dir| disk(dir).0);
+        let huge_pages = if options.has_containers { kernel::huge_pages() } else { BTreeMap::new() };
 
         let mut capacity: Resources = [
             ("cpu".to_owned(), Quantity(kernel::cpu_count().to_string())),
             ("memory".to_owned(), Quantity(format!("{}Ki", memory_bytes() / 1024))),
             ("ephemeral-storage".to_owned(), Quantity(disk_bytes.to_string())),
-            ("pods".to_owned(), Quantity(flags.max_pods.to_string())),
+            ("pods".to_owned(), Quantity(options.max_pods.to_string())),
         ]
         .into();
         capacity.extend(huge_pages.iter().map(|(size, bytes)| (size.resource(), resources::binary_quantity(*bytes))));
-        capacity.extend(resources::parse_list(&flags.capacity)?);
+        capacity.extend(resources::parse_list(options.overrides)?);
 
         let mut allocatable = capacity.clone();
         let mut reserved =
-            [resources::parse_list(&flags.system_reserved)?, resources::parse_list(&flags.kube_reserved)?];
-        if let Some(cpus) = &flags.resources.reserved_cpus {
+            [resources::parse_list(options.system_reserved)?, resources::parse_list(options.kube_reserved)?];
+        if let Some(cpus) = options.reserved_cpus {
             reserved[0].insert("cpu".into(), Quantity(cpus.len().to_string()));
             reserved[1].remove("cpu");
         }
@@ -138,12 +154,12 @@ impl Machine {
         };
 
         // Pods are evicted at the hard thresholds, so the scheduler must not count on what lies beyond them.
-        let hard = flags.eviction_hard.main_thresholds();
+        let hard = options.eviction_hard;
         let margins = [
             ("memory", hard.memory_available, huge_pages.values().sum::<i64>().unsigned_abs()),
             ("ephemeral-storage", hard.nodefs_available, 0),
         ];
-        if has_containers {
+        if options.has_containers {
             for (name, threshold, set_aside) in margins {
                 let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
                 let left =

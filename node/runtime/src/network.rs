@@ -7,7 +7,7 @@ mod saved_cache;
 use std::{
     fs,
     net::{IpAddr, SocketAddr},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -31,7 +31,6 @@ use self::saved_cache::SavedCache;
 use crate::{
     announcer::Announcer,
     dns::{self, failover::Failover},
-    flags::Flags,
     kernel::set_sysctl,
     machine,
     network_checkpoint::Checkpoint,
@@ -50,9 +49,33 @@ const REMOVAL_ATTEMPTS_MAX: u32 = 10;
 /// Pause before DNS tries again to listen.
 const DNS_RETRY: Duration = Duration::from_secs(2);
 
+/// The flags of the network services, under their names.
+pub(crate) struct NetworkConfig {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) node_ip: Option<IpAddr>,
+    /// One for each IP family.
+    pub(crate) cluster_cidrs: Vec<IpNet>,
+
+    pub(crate) pod_network: Mode,
+    pub(crate) cni_conf_dir: PathBuf,
+    pub(crate) network_plugin_mtu: u32,
+    pub(crate) disable_network_policy: bool,
+
+    pub(crate) disable_proxy: bool,
+    pub(crate) nodeport_addresses: Vec<IpNet>,
+    pub(crate) proxy_healthz_port: u16,
+    pub(crate) conntrack_max_per_core: u64,
+
+    pub(crate) disable_dns: bool,
+    pub(crate) cluster_dns: Vec<IpAddr>,
+    pub(crate) cluster_domain: String,
+    pub(crate) resolv_conf: PathBuf,
+    pub(crate) dns_stub_domains: Vec<dns::StubDomain>,
+}
+
 #[derive(Clone)]
 pub(crate) struct Network {
-    flags: Arc<Flags>,
+    config: Arc<NetworkConfig>,
     node_name: String,
     /// Only the fields that [`node_network::project`] keeps.
     nodes: SavedCache<Node>,
@@ -63,24 +86,24 @@ pub(crate) struct Network {
 impl Network {
     /// Begins with the objects that the last run saved, until the caches are synced.
     pub(crate) fn open(
-        flags: Flags,
+        config: NetworkConfig,
         node_name: String,
         nodes: Cache<Node>,
         services: Cache<Service>,
         slices: Cache<EndpointSlice>,
     ) -> Self {
-        let checkpoint = |name| Checkpoint::new(&flags.data_dir, name);
+        let checkpoint = |name| Checkpoint::new(&config.data_dir, name);
         Self {
             nodes: SavedCache::open(nodes, checkpoint("nodes"), node_network::project),
             services: SavedCache::open(services, checkpoint("services"), saved_cache::strip_service),
             slices: SavedCache::open(slices, checkpoint("endpointslices"), saved_cache::strip_slice),
-            flags: Arc::new(flags),
+            config: Arc::new(config),
             node_name,
         }
     }
 
     pub(crate) fn enforce_policies(&self, loops: &mut Loops, enforcer: Arc<Enforcer>, sources: Sources) {
-        let checkpoint = Checkpoint::new(&self.flags.data_dir, "policies");
+        let checkpoint = Checkpoint::new(&self.config.data_dir, "policies");
         let dns_addresses = self.dns_addresses();
         loops.spawn("network policy", sources, move |sources| {
             enforcer.clone().run(sources, checkpoint.clone(), dns_addresses.clone())
@@ -100,12 +123,12 @@ impl Network {
         loops.tasks.spawn(self.slices.clone().run(stop.clone()));
         loops.spawn("network cleanup", self.clone(), Self::remove_disabled);
 
-        if self.flags.pod_network != Mode::None {
+        if self.config.pod_network != Mode::None {
             self.enable_forwarding();
             loops.spawn("pod network", (self.clone(), runtime), |(network, runtime)| network.keep_pod_network(runtime));
             loops.spawn("routes", self.clone(), Self::keep_routes);
         }
-        if !self.flags.disable_proxy {
+        if !self.config.disable_proxy {
             loops.spawn("service proxy", (self.clone(), own_node.clone()), |(network, own_node)| {
                 network.run_proxy(own_node)
             });
@@ -113,22 +136,26 @@ impl Network {
         if !self.dns_addresses().is_empty() {
             self.start_dns(loops, stop);
         }
-        loops.spawn("announcer", (self, own_node), |(Self { flags, node_name, nodes, services, slices }, own_node)| {
-            let checkpoint = Checkpoint::new(&flags.data_dir, "announced");
-            Announcer {
-                node_name,
-                own_node,
-                nodes: nodes.cache,
-                services: services.cache,
-                slices: slices.cache,
-                checkpoint,
-            }
-            .run()
-        });
+        loops.spawn(
+            "announcer",
+            (self, own_node),
+            |(Self { config, node_name, nodes, services, slices }, own_node)| {
+                let checkpoint = Checkpoint::new(&config.data_dir, "announced");
+                Announcer {
+                    node_name,
+                    own_node,
+                    nodes: nodes.cache,
+                    services: services.cache,
+                    slices: slices.cache,
+                    checkpoint,
+                }
+                .run()
+            },
+        );
     }
 
     fn start_dns(&self, loops: &mut Loops, stop: &CancellationToken) {
-        let has_other_cni = self.flags.pod_network == Mode::None;
+        let has_other_cni = self.config.pod_network == Mode::None;
         if has_other_cni {
             tracing::warn!(
                 "kube-dns has no endpoints; a CNI plugin that handles Services in eBPF needs --disable-dns and CoreDNS"
@@ -136,11 +163,11 @@ impl Network {
         }
         let failover = Failover {
             addresses: self.dns_addresses(),
-            domain: self.flags.cluster_domain.clone(),
+            domain: self.config.cluster_domain.clone(),
             node_name: self.node_name.clone(),
             nodes: self.nodes.cache.clone(),
             cluster_cidrs: if has_other_cni { Vec::new() } else { self.cluster_cidrs() },
-            has_other_proxy: self.flags.disable_proxy,
+            has_other_proxy: self.config.disable_proxy,
             listen_port: Arc::default(),
         };
 
@@ -172,13 +199,13 @@ impl Network {
         let mut is_complete = true;
         let removal = |table| format!("add table inet {table}\ndelete table inet {table}\n");
         let mut transaction = String::new();
-        if self.flags.disable_proxy {
+        if self.config.disable_proxy {
             transaction += &Ruleset::removal();
         }
-        if self.flags.disable_network_policy || self.flags.pod_network == Mode::None {
+        if self.config.disable_network_policy || self.config.pod_network == Mode::None {
             transaction += &removal(network_policy::TABLE);
         }
-        if self.flags.pod_network == Mode::None {
+        if self.config.pod_network == Mode::None {
             transaction += &removal(egress::TABLE);
             if let Err(error) = self.remove_pod_network().await {
                 tracing::warn!(%error, "failed to remove the built-in pod network");
@@ -210,7 +237,7 @@ impl Network {
     async fn keep_routes(self) {
         self.wait_for_masters().await;
         let cluster = self.cluster_cidrs();
-        routes::follow(self.node_name, self.flags.pod_network, cluster, self.nodes.cache).await;
+        routes::follow(self.node_name, self.config.pod_network, cluster, self.nodes.cache).await;
     }
 
     async fn run_proxy(self, own_node: Cache<Node>) {
@@ -218,16 +245,16 @@ impl Network {
         let proxy = Proxy {
             ipv4: self.proxy_options(),
             ipv6: self.has_ipv6().then(|| self.proxy_options()),
-            node_port_ranges: self.flags.nodeport_addresses.clone(),
+            node_port_ranges: self.config.nodeport_addresses.clone(),
             nodes: self.nodes.cache,
-            health: HealthServers::new(self.flags.proxy_healthz_port, own_node),
-            conntrack_max_per_core: Some(self.flags.conntrack_max_per_core),
+            health: HealthServers::new(self.config.proxy_healthz_port, own_node),
+            conntrack_max_per_core: Some(self.config.conntrack_max_per_core),
         };
         proxy.run(self.services.cache, self.slices.cache).await;
     }
 
     fn cluster_cidrs(&self) -> Vec<IpNet> {
-        self.flags.cluster_cidrs()
+        self.config.cluster_cidrs.clone()
     }
 
     fn has_ipv6(&self) -> bool {
@@ -236,11 +263,11 @@ impl Network {
 
     /// The first of each family.
     fn dns_addresses(&self) -> Vec<IpAddr> {
-        if self.flags.disable_dns {
+        if self.config.disable_dns {
             return Vec::new();
         }
 
-        let first = |is_ipv4| self.flags.cluster_dns.iter().copied().find(|address| address.is_ipv4() == is_ipv4);
+        let first = |is_ipv4| self.config.cluster_dns.iter().copied().find(|address| address.is_ipv4() == is_ipv4);
         [true, false].into_iter().filter_map(first).collect()
     }
 
@@ -272,18 +299,18 @@ impl Network {
 
     async fn serve_dns(self, address: IpAddr, port: u16, stop: CancellationToken) {
         // Cluster DNS runs on the host's network, so it can use a loopback resolver.
-        let servers = machine::read_resolv(&self.flags.resolv_conf).unwrap_or_default().servers;
+        let servers = machine::read_resolv(&self.config.resolv_conf).unwrap_or_default().servers;
         let upstreams = servers
             .iter()
             .filter_map(|server| server.parse().ok())
-            .filter(|server| !self.flags.cluster_dns.contains(server));
+            .filter(|server| !self.config.cluster_dns.contains(server));
         let settings = dns::Settings {
             address,
             port,
             interface: Some(dns::interface::NAME.to_owned()),
-            domain: self.flags.cluster_domain.clone(),
+            domain: self.config.cluster_domain.clone(),
             upstreams: upstreams.map(|server| SocketAddr::new(server, dns::PORT)).collect(),
-            stub_domains: self.flags.dns_stub_domain.clone(),
+            stub_domains: self.config.dns_stub_domains.clone(),
         };
         loop {
             match dns::Server::listen(settings.clone()).await {

@@ -10,7 +10,10 @@ use xebec_node_core::{
     eviction::{Signals, Threshold, Thresholds},
 };
 
-use live::{Error, GoDuration, HollowFlags, ResourceFlags, flags::Given};
+use live::{
+    Error, GoDuration,
+    flags::{Given, HollowFlags, ResourceFlags},
+};
 
 /// Runs the node agent until `stop` is cancelled. No container is touched when it ends.
 #[deprecated(note = "run `xebec node`")]

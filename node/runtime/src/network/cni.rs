@@ -38,7 +38,7 @@ impl Network {
         let key = ObjectKey::cluster(&self.node_name);
         let mut table = Table::new(["inet", egress::TABLE, egress::CHAIN]);
         // The CNI configuration is rewritten before the pods of its former ranges are stopped, and the agent may restart between.
-        let checkpoint = Checkpoint::new(&self.flags.data_dir, "former-ranges");
+        let checkpoint = Checkpoint::new(&self.config.data_dir, "former-ranges");
         let mut former_ranges: Vec<IpNet> = checkpoint.load().unwrap_or_default();
         former_ranges.extend(pod_addresses::configured_ranges(&self.cni_config()));
 
@@ -83,16 +83,16 @@ impl Network {
 
     /// `None` if the node's address is on none of its network interfaces, as behind NAT.
     async fn pod_mtu(&self) -> Option<u32> {
-        if self.flags.network_plugin_mtu > 0 {
-            return Some(self.flags.network_plugin_mtu);
+        if self.config.network_plugin_mtu > 0 {
+            return Some(self.config.network_plugin_mtu);
         }
 
-        let own = self.flags.node_ip?;
+        let own = self.config.node_ip?;
         let interfaces = routes::interfaces().ok()?;
         let (uplink, _) = interfaces.iter().find(|(_, subnet)| subnet.addr() == own)?;
         let uplink_mtu = link_mtu(uplink).await.filter(|mtu| *mtu <= MTU_MAX)?;
 
-        let mode = self.flags.pod_network;
+        let mode = self.config.pod_network;
         let links: Vec<IpNet> = interfaces.iter().map(|(_, subnet)| *subnet).collect();
         let hops = pod_network::hops(mode, &links, self.nodes.cache.list().iter().map(|node| Peer::of(node)));
         Some(pod_network::pod_mtu(mode, own, uplink_mtu, &hops))
@@ -101,7 +101,7 @@ impl Network {
     /// Removes what an earlier run has left, so that no pod starts on a network that nobody maintains.
     pub(super) async fn remove_pod_network(&self) -> io::Result<()> {
         // Another plugin may have renamed the file already, as Cilium does.
-        let path = self.flags.cni_conf_dir.join(cni::FILE_NAME);
+        let path = self.config.cni_conf_dir.join(cni::FILE_NAME);
         if path.exists() {
             fs::remove_file(path)?;
         }
@@ -115,13 +115,13 @@ impl Network {
 
     /// Empty if there is none.
     fn cni_config(&self) -> String {
-        fs::read_to_string(self.flags.cni_conf_dir.join(cni::FILE_NAME)).unwrap_or_default()
+        fs::read_to_string(self.config.cni_conf_dir.join(cni::FILE_NAME)).unwrap_or_default()
     }
 
     fn write_cni_config(&self, ranges: &[IpNet], mtu: u32) {
-        let dir = &self.flags.cni_conf_dir;
+        let dir = &self.config.cni_conf_dir;
         let path = dir.join(cni::FILE_NAME);
-        let own = cni::conflist(ranges, mtu, &self.flags.data_dir.join("cni-leases").to_string_lossy());
+        let own = cni::conflist(ranges, mtu, &self.config.data_dir.join("cni-leases").to_string_lossy());
         let Some(text) = cni::updated(&self.cni_config(), &own) else { return };
 
         match fs::create_dir_all(dir).and_then(|()| write_atomically(&path, text.as_bytes(), 0o644)) {

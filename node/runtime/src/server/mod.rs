@@ -37,7 +37,7 @@ use xebec_client::{
 use xebec_pki::{ServerTls, server_config};
 
 pub(crate) use self::node_logs::LogAccess;
-use crate::{bootstrap::Identities, config_file, error::Error, flags::Flags, kubelet::Kubelet, watchdog};
+use crate::{bootstrap::Identities, kubelet::Kubelet, watchdog};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;
@@ -64,19 +64,11 @@ pub(crate) struct ServerIdentity {
 
 /// What the flags decide about responses.
 pub(crate) struct Options {
-    config: serde_json::Value,
-    cluster_cidrs: Vec<ipnet::IpNet>,
-    log_access: LogAccess,
-}
-
-impl Options {
-    pub(crate) fn of(flags: &Flags) -> Result<Self, Error> {
-        Ok(Self {
-            config: config_file::effective(flags),
-            cluster_cidrs: flags.cluster_cidrs(),
-            log_access: flags.log_access()?,
-        })
-    }
+    /// The `KubeletConfiguration` in effect, for `/configz`.
+    pub(crate) config: serde_json::Value,
+    /// Where tunnels may lead, beside this node's own pods.
+    pub(crate) cluster_cidrs: Vec<ipnet::IpNet>,
+    pub(crate) log_access: LogAccess,
 }
 
 /// What requests are served with.
@@ -89,13 +81,6 @@ pub(crate) struct Context {
     node_logs: node_logs::NodeLogs,
     /// The `KubeletConfiguration` in effect.
     config: serde_json::Value,
-}
-
-/// Listens where the flags say; hollow nodes take any port.
-pub(crate) async fn listen(flags: &Flags) -> Result<TcpListener, Error> {
-    let port = if flags.hollow.is_some() { 0 } else { flags.port };
-    let address = std::net::SocketAddr::new(flags.address, port);
-    TcpListener::bind(address).await.map_err(|error| Error::io(format!("failed to listen on {address}"), error))
 }
 
 /// Serves until `stop`, from when there is a certificate to show.
