@@ -47,7 +47,7 @@ pub mod objects {
 
 pub mod proxy {
     pub use crate::wrappers::network::run_proxy as run;
-    pub use live::proxy::{Error, clean_up};
+    pub use crate::wrappers::proxy::{Error, clean_up};
 }
 
 pub mod routes {

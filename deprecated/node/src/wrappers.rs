@@ -6,6 +6,7 @@ mod foreign_runtime;
 pub(crate) mod kubelet;
 pub(crate) mod network;
 mod own_runtime;
+pub(crate) mod proxy;
 pub mod runtime;
 
 use prost::Message;

@@ -51,7 +51,7 @@ mod metrics;
 mod network;
 mod network_checkpoint;
 mod network_policy;
-mod nftables;
+pub mod nftables;
 mod node_object;
 pub mod node_state;
 pub mod objects;

@@ -12,7 +12,7 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Applies a transaction, all of it or nothing.
-pub(crate) async fn apply(transaction: &str) -> io::Result<()> {
+pub async fn apply(transaction: &str) -> io::Result<()> {
     process::output(Command::new("nft").args(["-f", "-"]), transaction.as_bytes(), TIMEOUT).await.map(drop)
 }
 

@@ -22,7 +22,7 @@ use tokio::{sync::Notify, time::Instant};
 use xebec_client::{ObjectKey, cache::Cache};
 use xebec_node_core::{
     pod_network::Peer,
-    proxy::{Options, Ruleset, health_checks, truncated_services},
+    proxy::{Options, health_checks, truncated_services},
 };
 
 pub use self::health::HealthServers;
@@ -41,34 +41,6 @@ const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// Why the proxy cannot change the node's rules.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// `nft` cannot be run.
-    #[error("failed to run {command}: {source}")]
-    Run {
-        /// The command.
-        command: &'static str,
-        /// Why.
-        #[source]
-        source: std::io::Error,
-    },
-    /// It ran and failed.
-    #[error("{command} failed: {message}")]
-    Failed {
-        /// The command.
-        command: &'static str,
-        /// Its first line of complaint.
-        message: String,
-    },
-    /// It did not end in time.
-    #[error("{command} timed out")]
-    Timeout {
-        /// The command.
-        command: &'static str,
-    },
-}
-
 /// The proxy of a node.
 pub struct Proxy {
     pub ipv4: Options,
@@ -80,11 +52,6 @@ pub struct Proxy {
     pub health: HealthServers,
     /// `None` leaves the settings of connection tracking alone.
     pub conntrack_max_per_core: Option<u64>,
-}
-
-/// Removes the tables. Only on request: an agent that merely ends leaves them.
-pub async fn clean_up() -> Result<(), Error> {
-    nftables::apply(&Ruleset::removal()).await.map_err(|source| Error::Run { command: "nft", source })
 }
 
 fn zone(node: &Node) -> Option<&str> {
