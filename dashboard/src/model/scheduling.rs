@@ -5,7 +5,10 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::Value;
 use xebec_api::meta;
-use xebec_scheduler_core::{Decision, NodeInfo, PodInfo, Profile, Reason, Snapshot, internal::CachedPod};
+use xebec_scheduler_core::{
+    NodeInfo, PodInfo, Profile, Snapshot,
+    internal::{CachedPod, Decision, Reason},
+};
 
 use super::{pod::PodSummary, text, usage::Amounts};
 

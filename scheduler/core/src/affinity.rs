@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
 use std::sync::Arc;
 
-use crate::filter::Reason;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, Term};
 use crate::profile::Profile;
+use crate::reason::Reason;
 use crate::snapshot::{PlacedTerms, Placement, Snapshot};
 use crate::topology::{Domain, TopologyKey};
 

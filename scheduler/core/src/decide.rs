@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use crate::affinity::Required;
 use crate::devices::PodClaims;
-use crate::features::{self, FEATURES_MISSING};
-use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals, rejects};
+use crate::features;
+use crate::filter::{named_nodes, refusals, rejects};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::{DECLARED_FEATURES, NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
+use crate::reason::Reason;
 use crate::score::scores;
 use crate::snapshot::Snapshot;
 use crate::spread::HardSpread;
@@ -204,7 +205,7 @@ impl<'a> Filters<'a> {
             return vec![problem.clone()];
         }
         if self.named_nodes.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
-            return vec![Reason::Claim(NOT_NAMED.to_owned())];
+            return vec![Reason::NotNamed];
         }
 
         // A node has to pass twice: a nominated pod takes room, but cannot be relied on to satisfy an affinity.
@@ -218,7 +219,7 @@ impl<'a> Filters<'a> {
 
     fn feature_refusal(&self, node: &NodeInfo) -> Option<Reason> {
         let is_declared = |feature: &&str| node.features.iter().any(|declared| declared == feature);
-        (!self.features.iter().all(is_declared)).then(|| Reason::Claim(FEATURES_MISSING.to_owned()))
+        (!self.features.iter().all(is_declared)).then_some(Reason::FeaturesMissing)
     }
 
     pub(crate) fn device_refusal(&self, node: &NodeInfo) -> Option<Reason> {

@@ -38,7 +38,7 @@ impl Profile {
         if pod.never_preempts || !self.preempts {
             return None;
         }
-        self.best_candidate(snapshot, &pod, unfit).ok()
+        self.best_candidate(snapshot, &pod, &unfit.complete()).ok()
     }
 }
 

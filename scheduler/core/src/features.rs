@@ -5,8 +5,6 @@ use xebec_api::declared_features::{RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS, US
 
 use crate::snapshot::Snapshot;
 
-pub(crate) const FEATURES_MISSING: &str = "node(s) didn't match Pod's required features";
-
 /// Empty while no node declares any feature: an API server that drops `status.declaredFeatures` would make every node seem to
 /// lack them.
 pub(crate) fn required(snapshot: &Snapshot, spec: &PodSpec) -> Vec<&'static str> {

@@ -2,18 +2,15 @@
 
 use k8s_openapi::api::core::v1::{PodSpec, Taint};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::LazyLock;
 use xebec_api::typed::{enums::TaintEffect, selector, taint::is_tolerated};
 
-use crate::devices::{is_device_error, is_device_reason};
-use crate::features::FEATURES_MISSING;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::{
-    DECLARED_FEATURES, DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY,
-    Profile, RESOURCES_FIT, TAINT_TOLERATION, TOPOLOGY_SPREAD,
+    NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, Profile, RESOURCES_FIT, TAINT_TOLERATION,
 };
+use crate::reason::Reason;
 
 /// The taint that goes with `spec.unschedulable`.
 static UNSCHEDULABLE_TAINT: LazyLock<Taint> = LazyLock::new(|| Taint {
@@ -21,128 +18,6 @@ static UNSCHEDULABLE_TAINT: LazyLock<Taint> = LazyLock::new(|| Taint {
     effect: TaintEffect::NoSchedule.to_string(),
     ..Taint::default()
 });
-/// The reason for the other nodes, if a pod's affinity lists its nodes by name.
-pub(crate) const NOT_NAMED: &str = "node(s) didn't satisfy plugin(s) [NodeAffinity]";
-
-/// Why a node is no place for a pod; its `Display` is upstream's text.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
-    /// The node is cordoned (plugin `NodeUnschedulable`).
-    Unschedulable,
-    /// The pod's `nodeName` is another node's (plugin `NodeName`).
-    OtherNodeRequested,
-    /// `TaintToleration`: the first taint that is not tolerated.
-    Tainted {
-        /// The key of the first taint that the pod does not tolerate.
-        key: String,
-        /// That taint's value; empty if it has none.
-        value: String,
-    },
-    /// The pod's node selector or required node affinity does not match (plugin `NodeAffinity`).
-    NodeAffinity,
-    /// Another pod uses one of the pod's host ports (plugin `NodePorts`).
-    PortTaken,
-    /// `NodeResourcesFit`: what is short, in upstream's words.
-    Resource(String),
-    /// A volume claim or a resource claim that the pod cannot use, or another reason without a variant of its own.
-    Claim(String),
-    /// `VolumeBinding`: a claim that should have its volume already.
-    ClaimUnbound,
-    /// `VolumeBinding`: a volume cannot be used on the node.
-    VolumeElsewhere,
-    /// `VolumeBinding`: a claim finds no volume on the node.
-    NoVolume,
-    /// The pod would exceed a constraint's `maxSkew` (plugin `PodTopologySpread`).
-    Spread,
-    /// `PodTopologySpread`, the node lacking the label.
-    SpreadLabelMissing,
-    /// `InterPodAffinity`: a required pod is not near.
-    Affinity,
-    /// `InterPodAffinity`: an unwanted pod is near.
-    AntiAffinity,
-    /// `InterPodAffinity`: a pod is near that does not want this one.
-    ExistingAntiAffinity,
-}
-
-impl Reason {
-    /// The plugin whose reason this is.
-    pub fn plugin(&self) -> &'static str {
-        match self {
-            Self::Unschedulable => NODE_UNSCHEDULABLE,
-            Self::OtherNodeRequested => NODE_NAME,
-            Self::Tainted { .. } => TAINT_TOLERATION,
-            Self::NodeAffinity => NODE_AFFINITY,
-            Self::PortTaken => NODE_PORTS,
-            Self::Resource(_) => RESOURCES_FIT,
-            Self::Claim(what) if what == NOT_NAMED => NODE_AFFINITY,
-            Self::Claim(what) if what == FEATURES_MISSING => DECLARED_FEATURES,
-            Self::Claim(what) if is_device_reason(what) => DYNAMIC_RESOURCES,
-            Self::Claim(_) | Self::ClaimUnbound | Self::VolumeElsewhere | Self::NoVolume => "VolumeBinding",
-            Self::Spread | Self::SpreadLabelMissing => TOPOLOGY_SPREAD,
-            Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => POD_AFFINITY,
-        }
-    }
-
-    /// Whether it ends the attempt, although other nodes may fit.
-    pub(crate) fn is_error(&self) -> bool {
-        matches!(self, Self::Claim(what) if is_device_error(what))
-    }
-
-    /// Whether it rejects the pod before any node is looked at (upstream's PreFilter).
-    pub(crate) fn is_of_pod(&self) -> bool {
-        match self {
-            Self::ClaimUnbound => true,
-            Self::Claim(what) => crate::volumes::CLAIM_PROBLEMS.iter().any(|start| what.starts_with(*start)),
-            _ => false,
-        }
-    }
-
-    /// Whether evicting other pods could remove it (upstream `Unschedulable`, not `UnschedulableAndUnresolvable`).
-    pub fn preemption_may_help(&self) -> bool {
-        match self {
-            Self::PortTaken | Self::Spread | Self::AntiAffinity | Self::ExistingAntiAffinity => true,
-            Self::Resource(_) => true,
-            Self::Claim(what) => {
-                [crate::volumes::CLAIM_IN_USE, crate::volumes::ATTACH_LIMIT].contains(&what.as_str())
-                    || what.ends_with(crate::volumes::DRIVER_MISSING)
-            }
-            Self::Unschedulable
-            | Self::OtherNodeRequested
-            | Self::Tainted { .. }
-            | Self::NodeAffinity
-            | Self::SpreadLabelMissing
-            | Self::ClaimUnbound
-            | Self::VolumeElsewhere
-            | Self::NoVolume
-            | Self::Affinity => false,
-        }
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unschedulable => f.write_str("node(s) were unschedulable"),
-            Self::OtherNodeRequested => f.write_str("node(s) didn't match the requested node name"),
-            // A pod's owner may have no permission to read nodes, so the taint is not named.
-            Self::Tainted { .. } => f.write_str("node(s) had untolerated taint(s)"),
-            Self::NodeAffinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
-            Self::PortTaken => f.write_str("node(s) didn't have free ports for the requested pod ports"),
-            Self::Resource(what) => f.write_str(what),
-            Self::Claim(what) => f.write_str(what),
-            Self::ClaimUnbound => f.write_str("pod has unbound immediate PersistentVolumeClaims"),
-            Self::VolumeElsewhere => f.write_str("node(s) didn't match PersistentVolume's node affinity"),
-            Self::NoVolume => f.write_str("node(s) didn't find available persistent volumes to bind"),
-            Self::Spread => f.write_str("node(s) didn't match pod topology spread constraints"),
-            Self::SpreadLabelMissing => {
-                f.write_str("node(s) didn't match pod topology spread constraints (missing required label)")
-            }
-            Self::Affinity => f.write_str("node(s) didn't match pod affinity rules"),
-            Self::AntiAffinity => f.write_str("node(s) didn't match pod anti-affinity rules"),
-            Self::ExistingAntiAffinity => f.write_str("node(s) didn't satisfy existing pods anti-affinity rules"),
-        }
-    }
-}
 
 /// The reasons of the first filter that rejects the node, in upstream's order; empty if none does.
 pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {

@@ -70,21 +70,26 @@ impl Snapshot {
         self.claim_plan(&self.pending(&cached(pod)), node).map(|plan| plan.steps)
     }
 
+    /// Whether the pod waits for victims that are terminating on its nominated node, and so must not preempt again.
+    pub fn awaits_victims(&self, uid: &str, unfit: &Unfit) -> bool {
+        self.has_terminating_victims(uid, &unfit.complete())
+    }
+
     /// A claim that no other pod uses, and whose devices keep this pod from a node on which it would fit.
     pub fn claim_to_deallocate(&self, pod: &Pod, unfit: &Unfit) -> Option<Arc<ResourceClaim>> {
-        self.blocking_claim(&self.pending(&cached(pod)), unfit)
+        self.blocking_claim(&self.pending(&cached(pod)), &unfit.complete())
     }
 }
 
 impl Profile {
     /// Decides where `pod` goes. The same snapshot and pod always give the same decision.
     pub fn schedule(&self, snapshot: &Snapshot, pod: &Pod) -> Decision {
-        self.decide(snapshot, &self.pending(snapshot, &cached(pod)))
+        Decision::of(self.decide(snapshot, &self.pending(snapshot, &cached(pod))))
     }
 
     /// Decides about preemption and nomination for a pod that [`Self::schedule`] has rejected.
     pub fn post_filter(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> PostFilter {
-        self.run_post_filter(snapshot, &self.pending(snapshot, &cached(pod)), unfit)
+        self.run_post_filter(snapshot, &self.pending(snapshot, &cached(pod)), &unfit.complete())
     }
 }
 

@@ -32,6 +32,8 @@
 //! ```
 
 #![forbid(unsafe_code)]
+// What this crate exports is promised for ever (docs/compatibility.md).
+#![warn(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 
 mod affinity;
 mod budget;
@@ -51,6 +53,8 @@ mod pod_groups;
 mod preempt;
 mod profile;
 mod queue;
+mod reason;
+mod released_decision;
 mod resources;
 mod score;
 mod selector;
@@ -62,17 +66,16 @@ mod visits;
 mod volumes;
 
 pub use config::{Config, ConfigError};
-pub use decide::{Decision, Unfit};
 #[allow(deprecated)]
 pub use deprecated::{preempt, schedule};
 pub use devices::{ClaimProblem, ClaimStep, DeviceInventory};
-pub use filter::Reason;
 pub use full_pods::{is_waiting_at_gate, occupied, scheduler_name};
 pub use node::NodeInfo;
 pub use pod::PodInfo;
 pub use preempt::{PostFilter, Preemption};
 pub use profile::Profile;
 pub use queue::{SchedulingQueue, Waiting};
+pub use released_decision::{Decision, Reason, Unfit};
 pub use resources::{Resources, quantity_milli, quantity_units};
 pub use snapshot::Snapshot;
 pub use volumes::VolumeStep;
@@ -80,9 +83,11 @@ pub use volumes::VolumeStep;
 /// For Xebec's own crates; it may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::decide::{Decision, Unfit};
     pub use crate::devices::{ClaimPlan, DeviceBinding, ExtendedResources, OwnClaim, Preparation, unreserve};
     pub use crate::hints::{ClusterEvent, NodeRoom, QueueingHint};
     pub use crate::pod::{affects_scheduling, is_gated, profile_name};
+    pub use crate::reason::Reason;
     pub use xebec_cached_pod::CachedPod;
 }
 

@@ -29,7 +29,7 @@ impl Snapshot {
 
     /// Whether a pod's victims are still terminating, so that it must not preempt more (upstream
     /// `PodEligibleToPreemptOthers`).
-    pub fn awaits_victims(&self, uid: &str, unfit: &Unfit) -> bool {
+    pub(crate) fn has_terminating_victims(&self, uid: &str, unfit: &Unfit) -> bool {
         let Some((pod, name)) = self.nominated.get(uid) else { return false };
         let Some(node) = self.node(name) else { return false };
         let may_fit = unfit.refused.get(&**name).is_some_and(|reasons| may_help(pod, node, reasons));

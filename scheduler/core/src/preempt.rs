@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::decide::{Filters, Unfit, summary};
-use crate::filter::Reason;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
+use crate::reason::Reason;
 use crate::resources::Resources;
 use crate::snapshot::Snapshot;
 
@@ -65,7 +65,7 @@ impl Profile {
         if pod.never_preempts {
             return without_victims(nominated, "not eligible due to preemptionPolicy=Never.");
         }
-        if snapshot.awaits_victims(&pod.uid, unfit) {
+        if snapshot.has_terminating_victims(&pod.uid, unfit) {
             return without_victims(nominated, "not eligible due to a terminating pod on the nominated node.");
         }
         let preemption = match self.best_candidate(snapshot, pod, unfit) {

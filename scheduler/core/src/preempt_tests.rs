@@ -1,8 +1,9 @@
 use serde_json::{Value, json};
 use xebec_cached_pod::CachedPod;
 
+use crate::decide::Decision;
 use crate::tests::{cluster, node, pod, schedule};
-use crate::{Decision, PostFilter, Profile, Snapshot};
+use crate::{PostFilter, Profile, Snapshot};
 
 fn running(name: &str, node: &str, priority: i32, day: u8) -> CachedPod {
     let spec = json!({"nodeName": node, "priority": priority, "overhead": {"cpu": "1"}});

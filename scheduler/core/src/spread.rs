@@ -5,10 +5,11 @@ use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::filter::{Reason, node_affinity_accepts, taints_tolerated};
+use crate::filter::{node_affinity_accepts, taints_tolerated};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
+use crate::reason::Reason;
 use crate::selector::{Labels, Selector};
 use crate::snapshot::Snapshot;
 use crate::topology::{Domain, TopologyKey};

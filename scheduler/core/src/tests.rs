@@ -1,4 +1,5 @@
-use crate::{Decision, Preemption, Profile, Snapshot, Unfit, VolumeStep};
+use crate::decide::{Decision, Unfit};
+use crate::{Preemption, Profile, Snapshot, VolumeStep};
 use k8s_openapi::api::core::v1::{Node, Service};
 use proptest::prelude::*;
 use serde_json::{Value, json};

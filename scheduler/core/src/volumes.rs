@@ -7,20 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use xebec_api::typed::{enums::ClaimPhase, volume};
 
-use crate::filter::Reason;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::reason::Reason;
 use crate::selector::term_accepts;
 use crate::snapshot::Snapshot;
-
-pub(crate) const CLAIM_IN_USE: &str =
-    "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
-pub(crate) const ATTACH_LIMIT: &str = "node(s) exceed max volume count";
-/// Follows the name of the driver.
-pub(crate) const DRIVER_MISSING: &str = " CSI driver is not installed on the node";
-const NO_CAPACITY: &str = "node(s) did not have enough free storage";
-/// How the reasons begin that reject a pod for its claims, whichever the node.
-pub(crate) const CLAIM_PROBLEMS: [&str; 3] = ["persistentvolumeclaim ", "PVC ", "waiting for ephemeral volume "];
 
 type Volume = Arc<PersistentVolume>;
 type Claim = Arc<PersistentVolumeClaim>;
@@ -72,7 +63,7 @@ impl Storage {
         let reports_capacity =
             self.drivers.get(&class.provisioner).is_some_and(|driver| driver.spec.storage_capacity == Some(true));
         if reports_capacity && !self.capacities.values().any(has_room) {
-            return Err(Reason::Claim(NO_CAPACITY.to_owned()));
+            return Err(Reason::NoCapacity);
         }
         Ok(())
     }
@@ -84,7 +75,7 @@ impl Storage {
         let ephemeral: BTreeSet<String> = ephemeral.map(|volume| format!("{}-{}", pod.name, volume.name)).collect();
         let get = |name: &String| self.claims.get(&(namespace.clone(), name.clone()));
         if let Some(name) = claim_names(pod).find(|name| get(name).is_none() && !ephemeral.contains(name)) {
-            return Err(Reason::Claim(format!("persistentvolumeclaim {name:?} not found")));
+            return Err(Reason::ClaimUnusable(format!("persistentvolumeclaim {name:?} not found")));
         }
 
         let mut claims = Vec::new();
@@ -113,7 +104,7 @@ impl Storage {
                     continue;
                 }
             };
-            return Err(Reason::Claim(problem));
+            return Err(Reason::ClaimUnusable(problem));
         }
         Ok(claims)
     }
@@ -345,13 +336,13 @@ impl PodVolumes {
         }
 
         if self.is_taken {
-            return vec![Reason::Claim(CLAIM_IN_USE.to_owned())];
+            return vec![Reason::ClaimInUse];
         }
         if let Some(driver) = self.required_drivers.iter().find(|driver| !self.storage.is_installed(driver, node)) {
-            return vec![Reason::Claim(format!("{driver}{DRIVER_MISSING}"))];
+            return vec![Reason::DriverMissing(driver.to_owned())];
         }
         if self.storage.exceeds_attach_limit(pod, node) {
-            return vec![Reason::Claim(ATTACH_LIMIT.to_owned())];
+            return vec![Reason::AttachLimit];
         }
 
         let mut reasons = Vec::new();
@@ -360,7 +351,7 @@ impl PodVolumes {
         }
         reasons.extend(self.plan(node).err());
         if reasons.is_empty() && !self.bound.iter().all(|volume| is_in_zone(volume, node)) {
-            reasons.push(Reason::Claim("node(s) had no available volume zone".to_owned()));
+            reasons.push(Reason::VolumeZone);
         }
         reasons
     }

@@ -12,9 +12,9 @@ use xebec_client::cache::Cache;
 use xebec_client::error_text::with_causes;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_scheduler_core::internal::{ClaimPlan, Preparation, QueueingHint, profile_name};
 use xebec_scheduler_core::{
-    ClaimProblem, ClaimStep, Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep,
+    ClaimProblem, ClaimStep, PodInfo, PostFilter, Preemption, Profile, Snapshot, VolumeStep,
+    internal::{ClaimPlan, Decision, Preparation, QueueingHint, Unfit, profile_name},
 };
 
 use crate::bind::{self, BindError};

@@ -6,7 +6,10 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::Node;
-use xebec_scheduler_core::{Decision, Profile, Snapshot, internal::CachedPod};
+use xebec_scheduler_core::{
+    Profile, Snapshot,
+    internal::{CachedPod, Decision},
+};
 
 use super::cluster::Cluster;
 

@@ -1,7 +1,10 @@
 //! The scheduler, on the generated cluster: each pod is taken off its node, and scheduled beside the others.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use xebec_scheduler_core::{Decision, Profile, Snapshot, internal::CachedPod};
+use xebec_scheduler_core::{
+    Profile, Snapshot,
+    internal::{CachedPod, Decision},
+};
 
 use super::cluster::Cluster;
 

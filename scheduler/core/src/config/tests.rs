@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::Decision;
+use crate::decide::Decision;
 use crate::tests::{cluster, cpu, node, pod, put_with, schedule, three};
 
 fn config(mut fields: Value) -> Result<Config, String> {

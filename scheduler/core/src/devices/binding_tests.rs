@@ -7,7 +7,7 @@ use super::{
     tests::{DRIVER, claim, cluster, outcome, parse, user_of, watch},
     unreserve,
 };
-use crate::{ClaimStep, Decision, Snapshot, tests::schedule};
+use crate::{ClaimStep, Snapshot, decide::Decision, tests::schedule};
 
 const ALLOCATED_AT: &str = "2027-01-01T12:00:00Z";
 const EARLIER: &str = "2027-01-01T11:00:00Z";

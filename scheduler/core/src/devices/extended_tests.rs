@@ -8,7 +8,8 @@ use super::{
     tests::{DRIVER, cluster, parse},
 };
 use crate::{
-    Decision, Profile, Snapshot,
+    Profile, Snapshot,
+    decide::Decision,
     hints::{ClusterEvent, QueueingHint},
     profile::{RESOURCES_FIT, Strategy},
     tests::{node, pod, schedule},

@@ -25,5 +25,5 @@ mod usage;
 pub use binding::{DeviceBinding, unreserve};
 pub use extended::{ExtendedResources, Preparation};
 pub use inventory::DeviceInventory;
+pub(crate) use plugin::PodClaims;
 pub use plugin::{ClaimPlan, ClaimProblem, ClaimStep, OwnClaim};
-pub(crate) use plugin::{PodClaims, is_device_error, is_device_reason};

@@ -21,27 +21,14 @@ use super::{
     search::{self, Pick},
     steps::Budget,
 };
-use crate::{NodeInfo, PodInfo, Reason, Snapshot, Unfit};
+use crate::{NodeInfo, PodInfo, Snapshot, decide::Unfit, reason::Reason};
 
 /// Pods that share one claim, as the API allows.
 const CONSUMERS_MAX: usize = 256;
 /// Alternatives of one request, as the API allows.
 const ALTERNATIVES_MAX: i64 = 8;
 
-const NOT_AVAILABLE: &str = "resourceclaim not available on the node";
 const IN_USE: &str = "resourceclaim in use";
-const FILTER_ERROR: &str = "running \"DynamicResources\"";
-/// How this plugin's reasons begin. `Reason` is released, and so cannot have variants for them.
-const REASONS: [&str; 6] =
-    ["resourceclaim ", "request ", "cannot allocate", "invalid resource pools", "timed out", FILTER_ERROR];
-
-pub(crate) fn is_device_reason(text: &str) -> bool {
-    REASONS.iter().any(|start| text.starts_with(start))
-}
-
-pub(crate) fn is_device_error(text: &str) -> bool {
-    text.starts_with(FILTER_ERROR)
-}
 
 /// Why a pod is not tried yet (upstream's PreEnqueue).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,21 +152,20 @@ impl<'a> PodClaims<'a> {
     /// Fails with the reason that holds on every node.
     pub(crate) fn new(snapshot: &'a Snapshot, pod: &PodInfo) -> Result<Self, Reason> {
         let inventory = &snapshot.devices;
-        let claims = claims_of(inventory, pod).map_err(|problem| Reason::Claim(problem.to_string()))?;
+        let claims = claims_of(inventory, pod).map_err(|problem| Reason::Devices(problem.to_string()))?;
         if claims.iter().any(|claim| other_consumers(claim, pod).count() >= CONSUMERS_MAX) {
-            return Err(Reason::Claim(IN_USE.to_owned()));
+            return Err(Reason::Devices(IN_USE.to_owned()));
         }
 
-        let reason = |error: AllocationError| Reason::Claim(error.to_string());
         let mut resolver = Resolver::new(inventory);
         let unallocated = claims.iter().copied().filter(|claim| allocation_of(claim).is_none());
-        let mut requests = resolver.requests(unallocated).map_err(reason)?;
+        let mut requests = resolver.requests(unallocated)?;
 
         let own_requests = extended::own_requests(inventory, pod);
         if !own_requests.is_empty() {
             let claim = Arc::new(extended::own_claim(pod, &[]));
             for own in &own_requests {
-                requests.push(resolver.own_request(&claim, own).map_err(reason)?);
+                requests.push(resolver.own_request(&claim, own)?);
             }
         }
         Ok(Self { inventory, claims, requests, own_requests, budget: Budget::of_attempt() })
@@ -193,9 +179,9 @@ impl<'a> PodClaims<'a> {
 
     pub(crate) fn refusal(&self, node: &NodeInfo) -> Option<Reason> {
         match self.allocate(node) {
-            Err(error) => Some(Reason::Claim(error.to_string())),
+            Err(error) => Some(error.into()),
             Ok(_) if self.claims.iter().all(|claim| is_available(self.inventory, claim, node)) => None,
-            Ok(_) => Some(Reason::Claim(NOT_AVAILABLE.to_owned())),
+            Ok(_) => Some(Reason::DevicesElsewhere),
         }
     }
 
@@ -271,7 +257,7 @@ impl Snapshot {
             return None;
         }
 
-        let only_reason = [Reason::Claim(NOT_AVAILABLE.to_owned())];
+        let only_reason = [Reason::DevicesElsewhere];
         let refused = unfit.refused.iter().filter(|(_, reasons)| **reasons == only_reason);
         let nodes: Vec<_> = refused.filter_map(|(name, _)| self.node(name)).collect();
 

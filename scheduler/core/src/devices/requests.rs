@@ -32,8 +32,17 @@ pub(super) enum AllocationError {
     #[error("timed out trying to allocate devices")]
     SearchTooLong,
     /// Stops the pod's scheduling on every node, so that a mistake in a claim does not go unnoticed.
-    #[error("running \"DynamicResources\" filter plugin: {0}")]
+    #[error("{0}")]
     Invalid(String),
+}
+
+impl From<AllocationError> for crate::reason::Reason {
+    fn from(error: AllocationError) -> Self {
+        match error {
+            AllocationError::Invalid(what) => Self::DeviceError(what),
+            other => Self::Devices(other.to_string()),
+        }
+    }
 }
 
 /// One entry of a claim's `spec.devices.requests`.

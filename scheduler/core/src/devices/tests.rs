@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use xebec_cached_pod::CachedPod;
 
 use crate::{
-    ClaimProblem, ClaimStep, Decision, PodInfo, Snapshot,
+    ClaimProblem, ClaimStep, PodInfo, Snapshot,
+    decide::Decision,
     tests::{pod, schedule, three},
 };
 
