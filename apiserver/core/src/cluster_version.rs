@@ -11,8 +11,8 @@ use xebec_api::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, meta, pod
 use crate::admission::newly_violated;
 use crate::default_changes::default_changes;
 use crate::registry::ResourceDescriptor;
-use crate::registry::hooks::{LaterDefault, of_built_in};
 use crate::registry::write::WriteRules;
+use crate::registry::{LaterDefault, strategy_of};
 use crate::validate;
 use crate::warnings::pod_template;
 
@@ -88,7 +88,7 @@ pub fn feature_changes(from: Features, to: Features) -> Vec<String> {
             _ => {}
         }
 
-        if let Some(LaterDefault { since_minor, description, .. }) = of_built_in(&resource.gvk()).later_default {
+        if let Some(LaterDefault { since_minor, description, .. }) = strategy_of(&resource.gvk()).later_default {
             match (since_minor <= from.release.minor(), since_minor <= to.release.minor()) {
                 (false, true) => changes.push(format!("{name} get the default {description}")),
                 (true, false) => changes.push(format!("{name} no longer get the default {description}")),

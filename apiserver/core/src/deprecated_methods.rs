@@ -1,11 +1,14 @@
 //! Released methods that have a successor. Rust allows a method only in the crate of its type; all other deprecated items are in
 //! the top-level `deprecated/`.
 
-use serde_json::Value;
-use xebec_api::Status;
-use xebec_api::codec::{Decoded, StrictError};
+use std::ops::Deref;
 
-use crate::admission::policy::{Binding, ParamQuery};
+use serde_json::Value;
+use xebec_api::codec::StrictError;
+use xebec_api::{GroupVersionKind, Status};
+
+use crate::User;
+use crate::admission::policy::{Binding, ParamQuery, Patch};
 use crate::admission::webhook::{Verdict, Webhook};
 use crate::admission::{Attributes, Plugins, PodSecurity, Request, Snapshot, Target};
 use crate::audit::Policy;
@@ -16,48 +19,7 @@ use crate::authz::config::WebhookConfig;
 use crate::custom::{ConversionReview, Kind};
 use crate::encryption::EncryptionConfig;
 use crate::registry::ResourceDescriptor;
-use crate::registry::write::WriteRules;
 use crate::validate::OLDEST;
-use crate::{RequestContext, User};
-
-impl ResourceDescriptor {
-    /// Makes a decoded, defaulted and admitted object ready to be stored for the first time. `attempt` numbers the tries at a
-    /// generated name.
-    ///
-    /// # Errors
-    /// 400 where the namespace contradicts the URL, 422 where validation fails.
-    #[deprecated(note = "knows only the rules of Kubernetes 1.35")]
-    pub fn before_create(
-        &self,
-        object: &mut Value,
-        namespace: &str,
-        ctx: &RequestContext,
-        attempt: u64,
-    ) -> Result<(), Status> {
-        WriteRules::new(self, OLDEST).before_create(object, namespace, ctx, attempt)
-    }
-
-    /// Makes a new version of an object ready to be stored. The preconditions are the caller's.
-    ///
-    /// # Errors
-    /// 400 where names contradict the URL, 422 where validation fails.
-    #[deprecated(note = "knows only the rules of Kubernetes 1.35")]
-    pub fn before_update(&self, new: &mut Value, old: &Value, subresource: &str) -> Result<(), Status> {
-        WriteRules::new(self, OLDEST).before_update(new, old, subresource)
-    }
-
-    /// The stored object with those fields of `sent` that a write to `subresource` may change.
-    #[deprecated(note = "knows only the rules of Kubernetes 1.35")]
-    pub fn confine(&self, subresource: &str, sent: Value, stored: &Value) -> Value {
-        WriteRules::new(self, OLDEST).confine(subresource, sent, stored)
-    }
-
-    /// The part of an applied configuration that `subresource` may change.
-    #[deprecated(note = "knows only the rules of Kubernetes 1.35")]
-    pub fn confine_configuration(&self, subresource: &str, configuration: &Value) -> Value {
-        WriteRules::new(self, OLDEST).confine_configuration(subresource, configuration)
-    }
-}
 
 impl Plugins {
     /// Runs the plugins that only reject.
@@ -186,16 +148,26 @@ impl Kind {
     }
 }
 
-impl ResourceDescriptor {
-    /// Brings a copy of the value into the form of the kind, with what strict validation rejects.
-    #[deprecated(note = "internal to the API server")]
-    pub fn decode(&self, value: &Value) -> Result<Decoded, String> {
-        self.decode_object(value.clone()).map_err(|error| error.to_string())
-    }
+/// The released form of a [`ResourceDescriptor`], or a pointer to one.
+pub trait ReleasedDescriptor {
+    fn complete(&self) -> ResourceDescriptor;
+}
 
-    /// Brings the value into the form of the kind, with what strict validation rejects.
+impl<T: Deref<Target: ReleasedDescriptor>> ReleasedDescriptor for T {
+    fn complete(&self) -> ResourceDescriptor {
+        self.deref().complete()
+    }
+}
+
+impl Patch {
+    /// The patched object, which is of `kind`: that of the resource, or of its subresource.
     #[deprecated(note = "internal to the API server")]
-    pub fn decode_owned(&self, value: Value) -> Result<Decoded, String> {
-        self.decode_object(value).map_err(|error| error.to_string())
+    pub fn apply(
+        &self,
+        resource: &impl ReleasedDescriptor,
+        kind: &GroupVersionKind,
+        object: &Value,
+    ) -> Result<Value, String> {
+        self.apply_to(&resource.complete(), kind, object)
     }
 }

@@ -47,5 +47,6 @@ pub mod validate;
 pub mod warnings;
 
 pub use context::{RequestContext, SYSTEM_MASTERS, User};
+pub use deprecated_methods::ReleasedDescriptor;
 pub use recorder::Recorder;
 pub use xebec_cel as cel;

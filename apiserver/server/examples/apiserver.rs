@@ -1,4 +1,4 @@
-//! The API server by itself: `cargo run -p xebec-apiserver --example apiserver -- --etcd-servers ...`.
+//! The API server by itself: `cargo run -p xebec-apiserver-internal --example apiserver -- --etcd-servers ...`.
 
 use clap::Parser as _;
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,7 @@
 //! What releases up to 0.4.0 exported as `xebec-apiserver-core`. The code is in `apiserver/core/`.
 
 #![forbid(unsafe_code)]
+#![allow(clippy::result_large_err, reason = "the released signatures")]
 #![allow(deprecated, reason = "names the released items")]
 
 mod wrappers;
@@ -197,15 +198,16 @@ pub mod rbac {
 
 pub mod registry {
     pub use crate::wrappers::Row;
+    pub use crate::wrappers::registry::{
+        ResourceDescriptor, Strategy, check_resource_version, check_update_preconditions, strategy_of,
+    };
     pub use live::registry::{
-        GenerationRule, ResourceDescriptor, StatusRule, Strategy, check_resource_version, check_update_preconditions,
-        stamp_volume_phase, strategy_of, validate_metadata, validate_metadata_update,
+        GenerationRule, StatusRule, stamp_volume_phase, validate_metadata, validate_metadata_update,
     };
 
     pub mod deletion {
-        pub use live::registry::deletion::{
-            Deletion, FOREGROUND, ORPHAN, completes_deletion, decide, returned, warning,
-        };
+        pub use crate::wrappers::registry::{completes_deletion, decide, returned, warning};
+        pub use live::registry::deletion::{Deletion, FOREGROUND, ORPHAN};
     }
 }
 

@@ -1,6 +1,7 @@
 //! Earlier names and forms of exported items.
 
 pub(crate) mod limits;
+pub(crate) mod registry;
 pub(crate) mod string_errors;
 pub(crate) mod validate;
 
@@ -74,9 +75,9 @@ pub fn v2_document(definitions: &[Value]) -> Value {
     document::v2_document(Release::OLDEST, definitions)
 }
 
-/// Renamed to [`live::registry::ResourceDescriptor`].
+/// Renamed to [`registry::ResourceDescriptor`].
 #[deprecated(note = "use `ResourceDescriptor`")]
-pub type Row = live::registry::ResourceDescriptor;
+pub type Row = registry::ResourceDescriptor;
 
 /// Renamed to [`Permission`].
 #[deprecated(note = "use `Permission`")]

@@ -35,7 +35,7 @@ pub struct ScalePaths {
 }
 
 /// The field names of a path such as `.spec.replicas`.
-pub(crate) fn steps(path: &str) -> Vec<&str> {
+pub fn steps(path: &str) -> Vec<&str> {
     path.trim_start_matches('.').split('.').collect()
 }
 

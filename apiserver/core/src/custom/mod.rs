@@ -33,7 +33,7 @@ pub(crate) use conform::check;
 pub(crate) use conversion::{REVIEW_VERSIONS, has_invalid_ca_bundle};
 pub(crate) use cost::{Cardinality, Costs};
 pub(crate) use definition::set_condition;
-pub(crate) use kind::steps;
+pub use kind::steps;
 pub(crate) use limits::exceeded_limit;
 pub(crate) use pruning::{Unknown, prune};
 pub(crate) use rule_types::RuleChecker;

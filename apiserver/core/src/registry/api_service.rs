@@ -16,8 +16,7 @@ pub(super) const API_SERVICE: Strategy = Strategy {
     default: crate::defaults::api_service,
     prepare_create,
     validate,
-    unconditional_update: false,
-    ..Strategy::DEFAULT
+    ..super::strategies::LIKE_CUSTOM
 };
 
 fn prepare_create(object: &mut Value, ctx: &RequestContext) {

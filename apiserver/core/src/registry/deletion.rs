@@ -7,8 +7,8 @@ use xebec_api::typed::enums::PodPhase;
 use xebec_api::{Status, meta, time};
 
 use super::descriptor::ResourceDescriptor;
-use super::hooks::{Termination, hooks};
 use super::preconditions::check_delete_preconditions;
+use super::strategy::Termination;
 use crate::context::RequestContext;
 use crate::custom;
 pub use crate::metadata::{FOREGROUND, ORPHAN};
@@ -40,26 +40,26 @@ pub fn decide(
 ) -> Result<Deletion, Status> {
     check_delete_preconditions(descriptor, object, options)?;
 
-    let hooks = hooks(descriptor);
-    if let Some(why) = (hooks.forbids_deletion)(object) {
+    let strategy = &descriptor.strategy;
+    if let Some(why) = (strategy.forbids_deletion)(object) {
         return Err(Status::forbidden(&descriptor.resource, meta::name(object), why));
     }
 
     let mut marked = object.clone();
-    if hooks.termination == Termination::Definition && meta::deletion_timestamp(object).is_none() {
+    if strategy.termination == Termination::Definition && meta::deletion_timestamp(object).is_none() {
         return Ok(Deletion::MarkAndUpdate(definition(marked, ctx)));
     }
 
-    if hooks.is_collected {
+    if strategy.is_collected {
         let has_policy = meta::finalizers(object).iter().any(|finalizer| matches!(*finalizer, ORPHAN | FOREGROUND));
-        change_finalizers(&mut marked, options.propagation.or(hooks.default_propagation.filter(|_| !has_policy)));
+        change_finalizers(&mut marked, options.propagation.or(strategy.default_propagation.filter(|_| !has_policy)));
     }
 
-    if hooks.termination == Termination::Namespace {
+    if strategy.termination == Termination::Namespace {
         return Ok(namespace(object, marked, ctx));
     }
 
-    let grace = (hooks.termination == Termination::Graceful).then(|| pod_grace_seconds(object, options));
+    let grace = (strategy.termination == Termination::Graceful).then(|| pod_grace_seconds(object, options));
     if meta::deletion_timestamp(object).is_some() {
         return Ok(already_deleting(object, marked, options, ctx.now));
     }
@@ -76,20 +76,20 @@ pub fn decide(
 /// The response to a DELETE that removed `object`: the object for the kinds that return it (upstream's
 /// `ReturnDeletedObject`), `None` where a Status is sent.
 pub fn returned(descriptor: &ResourceDescriptor, mut object: Value, ctx: &RequestContext) -> Option<Value> {
-    let hooks = hooks(descriptor);
-    if hooks.termination == Termination::Graceful {
+    let strategy = &descriptor.strategy;
+    if strategy.termination == Termination::Graceful {
         if meta::deletion_timestamp(&object).is_none() {
             mark(&mut object, ctx.now, 0);
         } else if meta::deletion_grace_period_seconds(&object) != Some(0) {
             set_deletion(&mut object, ctx.now, 0);
         }
     }
-    hooks.returns_deleted.then_some(object)
+    strategy.returns_deleted.then_some(object)
 }
 
 /// The warning for a client that deletes a Job without saying what becomes of its pods.
 pub fn warning(descriptor: &ResourceDescriptor, options: &DeleteOptions) -> Option<&'static str> {
-    hooks(descriptor).propagation_warning.filter(|_| options.propagation.is_none())
+    descriptor.strategy.propagation_warning.filter(|_| options.propagation.is_none())
 }
 
 /// Whether an update has removed the last thing that kept a dying object: then it is deleted instead of stored.
@@ -97,7 +97,7 @@ pub fn completes_deletion(descriptor: &ResourceDescriptor, updated: &Value) -> b
     if meta::deletion_timestamp(updated).is_none() || !meta::finalizers(updated).is_empty() {
         return false;
     }
-    if hooks(descriptor).termination == Termination::Namespace {
+    if descriptor.strategy.termination == Termination::Namespace {
         return meta::list_at(updated, &["spec", "finalizers"]).is_empty();
     }
     meta::deletion_grace_period_seconds(updated).unwrap_or(0) == 0

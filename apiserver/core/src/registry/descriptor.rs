@@ -7,9 +7,8 @@ use xebec_api::codec::{self, Decoded};
 use xebec_api::schema::{Type, built_in_schema};
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta};
 
-use super::hooks::hooks;
-use super::strategies::strategy_of;
-use super::strategy::{GenerationRule, StatusRule, Strategy};
+use super::strategies::{CUSTOM_STRATEGY, strategy_of};
+use super::strategy::{StatusRule, Strategy};
 use crate::context::RequestContext;
 use crate::custom::kind::DecodeError;
 use crate::table::Printer;
@@ -27,7 +26,7 @@ pub struct ResourceDescriptor {
     /// What becomes of `status`.
     pub status: StatusRule,
     /// The kind's own rules.
-    pub strategy: &'static Strategy,
+    pub strategy: Strategy,
     /// A custom resource's rules, from its CRD.
     pub custom: Option<Arc<custom::Kind>>,
 }
@@ -35,22 +34,16 @@ pub struct ResourceDescriptor {
 impl ResourceDescriptor {
     /// A kind with the built-in rules of its group and kind.
     pub fn new(gvk: GroupVersionKind, plural: &str, namespaced: bool, status: StatusRule) -> Self {
-        let strategy = strategy_of(&gvk.group, &gvk.kind);
+        let strategy = *strategy_of(&gvk);
         let resource = GroupResource::new(&*gvk.group, plural);
         Self { resource, gvk, namespaced, status, strategy, custom: None }
     }
 
-    /// A custom resource: its schema replaces a strategy.
+    /// A custom resource: its schema has its rules.
     pub fn custom(kind: Arc<custom::Kind>) -> Self {
-        const CUSTOM: Strategy = Strategy {
-            generation: GenerationRule::Content,
-            unconditional_update: false,
-            warnings: custom::warnings::of_object,
-            ..Strategy::DEFAULT
-        };
         let status = if kind.has_status { StatusRule::Subresource } else { StatusRule::Plain };
         let descriptor = Self::new(kind.gvk.clone(), &kind.plural, kind.namespaced, status);
-        Self { strategy: &CUSTOM, custom: Some(kind), ..descriptor }
+        Self { strategy: CUSTOM_STRATEGY, custom: Some(kind), ..descriptor }
     }
 
     /// Fills in absent fields; idempotent.
@@ -137,7 +130,7 @@ impl ResourceDescriptor {
         if errors.is_empty() {
             return Ok(());
         }
-        let group = hooks(self).error_group.unwrap_or(&self.gvk.group);
+        let group = self.strategy.error_group.unwrap_or(&self.gvk.group);
         let kind = GroupKind::new(group, &*self.gvk.kind);
         Err(Status::invalid(&kind, meta::name(object), errors))
     }
@@ -181,13 +174,13 @@ impl ResourceDescriptor {
 /// Fills in the absent fields of an object whose status is written. Pods and Nodes, whose status is written all the
 /// time, and custom resources get only those of the status.
 pub fn default_status(descriptor: &ResourceDescriptor, object: &mut Value) {
-    match (&descriptor.custom, hooks(descriptor).default_status) {
+    match (&descriptor.custom, descriptor.strategy.default_status) {
         (Some(kind), _) if kind.has_status => kind.default_status(object),
         (Some(_), _) => {}
         (None, Some(default_status)) => default_status(object),
         (None, None) => {
             descriptor.default(object);
-            (hooks(descriptor).round_trip)(object);
+            (descriptor.strategy.round_trip)(object);
         }
     }
 }

@@ -7,7 +7,6 @@
 mod api_service;
 pub mod deletion;
 pub mod descriptor;
-pub mod hooks;
 mod patches;
 mod preconditions;
 pub mod prepare;
@@ -20,5 +19,5 @@ pub use crate::metadata::{validate_metadata, validate_metadata_update};
 pub use descriptor::ResourceDescriptor;
 pub use preconditions::{check_resource_version, check_update_preconditions};
 pub use prepare::volume_status as stamp_volume_phase;
-pub use strategies::strategy_of;
-pub use strategy::{GenerationRule, StatusRule, Strategy};
+pub use strategies::{CUSTOM_STRATEGY, strategy_of};
+pub use strategy::{GenerationRule, LaterDefault, StatusRule, Strategy};

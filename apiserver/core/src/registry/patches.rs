@@ -3,33 +3,35 @@
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, codec};
 
-use super::hooks::{Hooks, hooks, of_built_in};
-use super::{ResourceDescriptor, StatusRule};
+use super::{ResourceDescriptor, StatusRule, Strategy, strategy_of};
 use crate::admission::policy::Patch;
+use crate::custom::Kind;
 use crate::patch::apply::{Target, Unowned, versions::Version};
 
 impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
     fn from(descriptor: &'a ResourceDescriptor) -> Self {
-        let schema = descriptor.custom.as_ref().and_then(|kind| kind.schema());
+        Self::of(&descriptor.gvk, descriptor.custom.as_deref(), descriptor.status, &descriptor.strategy)
+    }
+}
+
+impl<'a> Target<'a> {
+    /// A kind with the parts of its [`ResourceDescriptor`] that matter to a patch.
+    pub fn of(gvk: &'a GroupVersionKind, custom: Option<&'a Kind>, status: StatusRule, strategy: &Strategy) -> Self {
         Self {
-            gvk: &descriptor.gvk,
-            schema,
-            has_status: descriptor.status == StatusRule::Subresource,
+            gvk,
+            schema: custom.and_then(Kind::schema),
+            has_status: status == StatusRule::Subresource,
             versions: None,
             sent: None,
-            unowned: unowned(hooks(descriptor)),
+            unowned: Unowned { spec: strategy.has_unowned_spec, by_status: strategy.unowned_by_status },
         }
     }
 }
 
 impl<'a> From<&'a GroupVersionKind> for Target<'a> {
     fn from(gvk: &'a GroupVersionKind) -> Self {
-        Self { gvk, schema: None, has_status: false, versions: None, sent: None, unowned: unowned(of_built_in(gvk)) }
+        Self::of(gvk, None, StatusRule::Plain, strategy_of(gvk))
     }
-}
-
-fn unowned(hooks: &Hooks) -> Unowned {
-    Unowned { spec: hooks.has_unowned_spec, by_status: hooks.unowned_by_status }
 }
 
 impl Version for ResourceDescriptor {
@@ -44,7 +46,7 @@ impl Patch {
     ///
     /// # Errors
     /// The patch does not apply, or its result is too large or has unknown or mistyped fields.
-    pub fn apply(
+    pub fn apply_to(
         &self,
         resource: &ResourceDescriptor,
         kind: &GroupVersionKind,

@@ -4,7 +4,6 @@ use serde_json::Value;
 use xebec_api::{GroupKind, Status, field, meta};
 
 use super::descriptor::ResourceDescriptor;
-use super::hooks::hooks;
 use crate::request::DeleteOptions;
 
 /// Checks a PUT's or PATCH's own `metadata.resourceVersion` and `metadata.uid` against the stored object (apiserver
@@ -21,7 +20,7 @@ pub fn check_update_preconditions(descriptor: &ResourceDescriptor, new: &Value, 
 
     let version = meta::resource_version(new);
     if version.is_empty() {
-        if descriptor.strategy.unconditional_update && !hooks(descriptor).is_update_conditional {
+        if descriptor.strategy.unconditional_update {
             return Ok(());
         }
         let path = field::Path::new("metadata.resourceVersion");

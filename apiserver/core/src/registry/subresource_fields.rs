@@ -6,7 +6,6 @@ use xebec_api::declared_features::IN_PLACE_POD_LEVEL_RESOURCES_VERTICAL_SCALING;
 use xebec_api::meta;
 
 use super::StatusRule;
-use super::hooks::hooks;
 use super::write::WriteRules;
 use crate::patch::without_managed_fields_reusing;
 
@@ -75,7 +74,7 @@ impl<'a> WriteRules<'a> {
     fn writable_paths(self, subresource: &str) -> Vec<Vec<&'a str>> {
         match subresource {
             "status" | "approval" => {
-                let metadata = hooks(self.descriptor).status_metadata.iter().map(|field| vec!["metadata", *field]);
+                let metadata = self.descriptor.strategy.status_metadata.iter().map(|field| vec!["metadata", *field]);
                 metadata.chain([vec!["status"]]).collect()
             }
             "scale" => vec![self.descriptor.replicas_path()],

@@ -4,7 +4,6 @@ use serde_json::Value;
 use xebec_api::{Features, Status, field, meta, name_rules};
 
 use super::descriptor::{ResourceDescriptor, default_status};
-use super::hooks::hooks;
 use super::strategy::{GenerationRule, StatusRule};
 use crate::context::RequestContext;
 use crate::metadata::{validate_finalizers, validate_metadata_in, validate_metadata_update};
@@ -27,13 +26,13 @@ impl<'a> WriteRules<'a> {
 
     /// Fills in absent fields; idempotent.
     pub fn default(self, object: &mut Value) {
-        let hooks = hooks(self.descriptor);
-        match hooks.gated_defaults.filter(|gated| self.features.is_on(gated.gate)) {
+        let strategy = &self.descriptor.strategy;
+        match strategy.gated_defaults.filter(|gated| self.features.is_on(gated.gate)) {
             Some(gated) => (gated.apply)(object),
             None => self.descriptor.default(object),
         }
 
-        if let Some(later) = hooks.later_default
+        if let Some(later) = strategy.later_default
             && self.features.release.is_at_least(later.since_minor)
         {
             (later.apply)(object);
@@ -57,14 +56,14 @@ impl<'a> WriteRules<'a> {
     /// Fills in all that a new object gets by default, also what waits for admission.
     pub(crate) fn default_admitted(self, object: &mut Value) {
         self.default(object);
-        (hooks(self.descriptor).prepare_with_features)(self.features, "", object, None);
+        (self.descriptor.strategy.prepare_with_features)(self.features, "", object, None);
     }
 
     /// Gives an object the form that storing and reading it again would, with its defaults.
     fn canonicalize(self, object: &mut Value) -> Result<(), Status> {
         self.descriptor.canonicalize(object)?;
         self.default(object);
-        (hooks(self.descriptor).round_trip)(object);
+        (self.descriptor.strategy.round_trip)(object);
         Ok(())
     }
 
@@ -92,11 +91,11 @@ impl<'a> WriteRules<'a> {
             metadata.remove(field);
         }
 
-        if descriptor.status == StatusRule::Subresource && !hooks(descriptor).is_created_with_status {
+        if descriptor.status == StatusRule::Subresource && !descriptor.strategy.is_created_with_status {
             meta::remove(object, &["status"]);
         }
-        if self.generation_rule() != GenerationRule::None && hooks(descriptor).first_generation > 0 {
-            meta::set_generation(object, hooks(descriptor).first_generation);
+        if self.generation_rule() != GenerationRule::None && descriptor.strategy.first_generation > 0 {
+            meta::set_generation(object, descriptor.strategy.first_generation);
         }
 
         self.default_admitted(object);
@@ -134,7 +133,7 @@ impl<'a> WriteRules<'a> {
         keep_system_metadata(new, old);
         match subresource {
             "" => (descriptor.strategy.prepare_update)(new, old),
-            "status" => (hooks(descriptor).prepare_status)(new, old),
+            "status" => (descriptor.strategy.prepare_status)(new, old),
             _ => {}
         }
 
@@ -144,7 +143,7 @@ impl<'a> WriteRules<'a> {
         } else {
             default_status(descriptor, new);
         }
-        (hooks(descriptor).prepare_with_features)(self.features, subresource, new, Some(old));
+        (descriptor.strategy.prepare_with_features)(self.features, subresource, new, Some(old));
 
         // Binding is the scheduler's report of a fact, not a new desired state.
         if subresource != "binding" {
@@ -161,7 +160,7 @@ impl<'a> WriteRules<'a> {
     /// What the writer of a valid object should know. `old` is `None` for a create.
     pub fn warnings(self, new: &Value, old: Option<&Value>) -> Vec<String> {
         let mut warnings = (self.descriptor.strategy.warnings)(new, old);
-        warnings.extend((hooks(self.descriptor).later_warnings)(self.features.release, new, old));
+        warnings.extend((self.descriptor.strategy.later_warnings)(self.features.release, new, old));
         warnings.extend(excluded_rule_warnings(&self.descriptor.resource, new, self.features));
         warnings
     }
@@ -169,7 +168,7 @@ impl<'a> WriteRules<'a> {
     /// Drops the fields that are not served, and returns the errors that the canonical form would hide.
     fn screen(self, new: &mut Value, old: Option<&Value>) -> Vec<field::Error> {
         let Some(ty) = self.descriptor.built_in_type() else { return Vec::new() };
-        (hooks(self.descriptor).drop_gated)(new, self.features);
+        (self.descriptor.strategy.drop_gated)(new, self.features);
         let refused = validate::drop_unserved(self.features, ty, new, old);
         [refused, validate::operation(self.features, "sent", new, &Value::Null)].concat()
     }
@@ -187,10 +186,10 @@ impl<'a> WriteRules<'a> {
     fn metadata_errors(self, object: &Value) -> Vec<field::Error> {
         let descriptor = self.descriptor;
         let name_rule =
-            if self.is_on(hooks(descriptor).name_gate) { name_rules::dns_label } else { descriptor.strategy.name };
+            if self.is_on(descriptor.strategy.name_gate) { name_rules::dns_label } else { descriptor.strategy.name };
 
         let mut errors = validate_metadata_in(self.features.release, object, descriptor.namespaced, name_rule);
-        if hooks(descriptor).qualifies_finalizers {
+        if descriptor.strategy.qualifies_finalizers {
             errors.extend(validate_finalizers(object));
         }
         errors
@@ -241,7 +240,7 @@ impl<'a> WriteRules<'a> {
 
     /// A strategy's functions take no features: they are the rules of the oldest release, or a kind's own.
     fn asks_strategy(self) -> bool {
-        self.features == validate::OLDEST || hooks(self.descriptor).has_own_validation
+        self.features == validate::OLDEST || self.descriptor.strategy.has_own_validation
     }
 
     fn is_on(self, gate: Option<&str>) -> bool {
@@ -249,14 +248,14 @@ impl<'a> WriteRules<'a> {
     }
 
     fn generation_rule(self) -> GenerationRule {
-        let is_gated = self.is_on(hooks(self.descriptor).generation_gate);
+        let is_gated = self.is_on(self.descriptor.strategy.generation_gate);
         if is_gated { GenerationRule::Spec } else { self.descriptor.strategy.generation }
     }
 
     fn count_generation(self, new: &mut Value, old: &Value, subresource: &str) {
-        let hooks = hooks(self.descriptor);
+        let strategy = &self.descriptor.strategy;
         let status = self.descriptor.status;
-        let counted = hooks.counted_metadata.filter(|_| subresource.is_empty());
+        let counted = strategy.counted_metadata.filter(|_| subresource.is_empty());
         let changed = match self.generation_rule() {
             GenerationRule::None => return,
             _ if counted.is_some_and(|field| counted_entries(new, field) != counted_entries(old, field)) => true,
@@ -265,7 +264,7 @@ impl<'a> WriteRules<'a> {
         };
 
         // An object that was stored without a generation counts from where a new one starts.
-        let generation = meta::generation(old).max(hooks.first_generation) + i64::from(changed);
+        let generation = meta::generation(old).max(strategy.first_generation) + i64::from(changed);
         if generation > 0 {
             meta::set_generation(new, generation);
         }

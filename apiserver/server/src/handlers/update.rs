@@ -9,7 +9,6 @@ use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
 use xebec_apiserver_core::registry::descriptor::default_status;
-use xebec_apiserver_core::registry::hooks::hooks;
 use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
 
@@ -27,7 +26,7 @@ pub async fn create(pipeline: &Pipeline, request: &ResourceRequest, payload: &Pa
     let has_labels = meta::labels(&object).is_some_and(|labels| !labels.is_empty());
     track(request, &mut object, None);
     // Default labels may include those that are generated later, so they are defaulted again on the way to the store.
-    if !has_labels && hooks(&request.served.descriptor).default_labels.is_some() {
+    if !has_labels && request.served.descriptor.strategy.default_labels.is_some() {
         meta::remove(&mut object, &["metadata", "labels"]);
     }
 
@@ -93,7 +92,7 @@ fn track_changes(request: &ResourceRequest, new: &mut Value, stored: Option<&Val
     }
 
     request.rules().default(new);
-    (hooks(descriptor).round_trip)(new);
+    (descriptor.strategy.round_trip)(new);
     let stored = stored.map(|stored| request.rules().defaulted(stored));
     track_update(request.ownership_target(), new, stored.as_ref(), writer(request), &request.ctx);
 }
@@ -143,7 +142,7 @@ pub fn of_subresource(request: &ResourceRequest, stored: &Value, mut sent: Value
 
     let mut new = request.rules().confine(name, sent, stored);
     if is_status(request) {
-        (hooks(descriptor).merge_status)(name, &mut new, stored, &request.ctx)?;
+        (descriptor.strategy.merge_status)(name, &mut new, stored, &request.ctx)?;
     }
     Ok(new)
 }

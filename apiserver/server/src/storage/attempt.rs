@@ -14,7 +14,6 @@ use crate::store::{Compare, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::registry::hooks::hooks;
 use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
 use xebec_apiserver_core::subresource;
@@ -228,7 +227,7 @@ async fn prepare(
     }
 
     if name == "status" {
-        (hooks(descriptor).stamp_status)(new, old, &request.ctx);
+        (descriptor.strategy.stamp_status)(new, old, &request.ctx);
     }
     request.rules().before_update(new, old, name)?;
     if matches!(name, "" | "scale") {

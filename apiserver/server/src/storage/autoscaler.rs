@@ -7,7 +7,6 @@ use crate::request::ResourceRequest;
 use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
-use xebec_apiserver_core::registry::hooks::hooks;
 
 /// Encodes a new version of any object. An autoscaler in v1 first gets the `kept` top-level fields of the stored one.
 pub(super) async fn encode_keeping(
@@ -34,7 +33,7 @@ pub(super) async fn encode_keeping(
         return Ok(encoded);
     }
 
-    if hooks(&served.descriptor).keeps_stored_spec && served.converts() {
+    if served.descriptor.strategy.keeps_stored_spec && served.converts() {
         let unreadable = |error| Status::internal_error(&format!("the stored object cannot be read: {error}"));
         let mut whole = new.clone();
         whole["spec"] = codec::decode_any(&stored.bytes).map_err(unreadable)?["spec"].take();

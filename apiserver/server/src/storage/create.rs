@@ -11,7 +11,6 @@ use crate::store::{Compare, Txn};
 use serde_json::{Map, Value};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::registry::hooks::hooks;
 use xebec_apiserver_core::request::WriteOptions;
 
 /// Attempts at a generated name.
@@ -46,7 +45,7 @@ pub async fn create_object(
     object: Value,
     options: &WriteOptions,
 ) -> Result<Written, Status> {
-    let creation = if !options.dry_run && hooks(&request.served.descriptor).is_created_speculatively {
+    let creation = if !options.dry_run && request.served.descriptor.strategy.is_created_speculatively {
         let copy = RetryCopy::of(&object);
         match create_speculatively(pipeline, request, object, options).await? {
             Some(creation) => creation,
@@ -88,7 +87,7 @@ pub(super) async fn try_create(
     let crd_exists = crd_exists(request, meta::name(&object))?;
     descriptor.check_namespace(&mut object, namespace)?;
 
-    let default_labels = hooks(descriptor).default_labels.filter(|_| meta::labels(&object).is_none_or(Map::is_empty));
+    let default_labels = descriptor.strategy.default_labels.filter(|_| meta::labels(&object).is_none_or(Map::is_empty));
     request.rules().default(&mut object);
     request.check_limits(&object, None)?;
 

@@ -5,7 +5,6 @@ use crate::request::ResourceRequest;
 use bytes::Bytes;
 use std::sync::LazyLock;
 use xebec_api::codec::{self, FieldMask};
-use xebec_apiserver_core::registry::hooks::hooks;
 
 /// What these updates cannot change, and what neither their validation nor a built-in admission plugin reads.
 static UNREAD: LazyLock<FieldMask> = LazyLock::new(|| {
@@ -33,7 +32,7 @@ const OWNED_METADATA: [&str; 5] = ["labels", "annotations", "finalizers", "owner
 pub(super) fn applies_to(request: &ResourceRequest) -> bool {
     let is_report = match request.info.subresource.as_str() {
         "status" | "binding" => true,
-        _ => hooks(&request.served.descriptor).is_heartbeat,
+        _ => request.served.descriptor.strategy.is_heartbeat,
     };
     is_report && request.served.is_served_as_stored()
 }

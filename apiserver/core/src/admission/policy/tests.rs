@@ -102,7 +102,7 @@ fn mutations_merge_by_the_schema_and_stop_at_a_failed_test() {
     let mutate = |policy: Value| {
         assert_eq!(expression_errors(&policy), []);
         let policy = Policy::compile(&policy);
-        policy.patch(&policy.mutations[0], &inputs(&pod), &AccessDecisions::new()).unwrap()?.apply(&pods, &gvk, &pod)
+        policy.patch(&policy.mutations[0], &inputs(&pod), &AccessDecisions::new()).unwrap()?.apply_to(&pods, &gvk, &pod)
     };
 
     let containers =

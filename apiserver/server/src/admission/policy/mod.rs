@@ -96,7 +96,7 @@ impl<'a> Context<'a> {
         })
         .await;
         let descriptor = &self.equivalents.resource(self.seen_as).descriptor;
-        match patch.and_then(|patch| patch.apply(descriptor, &self.seen_as.kind, &seen)) {
+        match patch.and_then(|patch| patch.apply_to(descriptor, &self.seen_as.kind, &seen)) {
             Ok(patched) => self.equivalents.convert_back(self.seen_as, &patched).await.map(Ok),
             Err(error) => Ok(Err(error)),
         }
