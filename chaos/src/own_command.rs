@@ -15,7 +15,7 @@ use xebec_pki::ClientTls;
 
 /// A shell command with a name, from `NAME=COMMAND`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OwnCommand {
+pub struct OwnCommand {
     pub(crate) name: String,
     pub(crate) command: String,
 }

@@ -84,7 +84,7 @@ enum Task {
     /// Run a TCP load balancer in front of the API servers
     Balancer(xebec_client::BalancerFlags),
     /// Inject faults into a store or control plane under load, and check the clients' history
-    Chaos(Box<xebec_chaos::run::CommandLine>),
+    Chaos(Box<xebec_chaos::run::Flags>),
 }
 
 /// Runs the subcommand; exits with code 1 if it fails.

@@ -14,23 +14,23 @@ use xebec_chaos_core::{
     report::{Results, faults_left_out, render},
 };
 
-use super::options::{Export, RunOptions};
+use super::flags::{Export, Flags};
 
 /// Checks `history.jsonl` in a run's folder, and writes `report.html`, `verdicts.json` and the exports beside it. Returns
 /// the results, and a line for each reason for which faults were left out.
 ///
 /// # Errors
 /// The history cannot be read or the results not be written.
-pub(super) fn check_folder(folder: &Path, options: &RunOptions) -> Result<(Results, Vec<String>)> {
+pub(super) fn check_folder(folder: &Path, flags: &Flags) -> Result<(Results, Vec<String>)> {
     let path = folder.join("history.jsonl");
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let (history, mut settings) =
         settings::read(BufReader::new(file)).with_context(|| format!("{} is not a history", path.display()))?;
-    if let Some(outage_max) = options.outage_max {
+    if let Some(outage_max) = flags.outage_max {
         settings.outage_max = u64::try_from(outage_max.as_nanos())?;
     }
 
-    for format in &options.export {
+    for format in &flags.export {
         let (name, text) = match format {
             Export::Porcupine => ("porcupine.json", export::porcupine(&history)),
             Export::Elle => ("elle.edn", export::elle(&history)),

@@ -10,7 +10,6 @@ use xebec_chaos_disk::Names;
 use super::{
     DiskNames, Flags, Recorder,
     command_workload::{CommandClient, CommandWorkloads},
-    options::RunOptions,
     schedule::{ScheduledFault, schedule},
 };
 use crate::{
@@ -23,7 +22,6 @@ use crate::{
 /// One run.
 pub(super) struct Run<'line> {
     pub(super) flags: &'line Flags,
-    pub(super) options: &'line RunOptions,
     pub(super) seed: u64,
     pub(super) folder: &'line Path,
     pub(super) stop: &'line CancellationToken,
@@ -35,7 +33,7 @@ impl Run<'_> {
     pub(super) fn select_faults(&self, met: &[Need]) -> Result<Selection> {
         // With --endpoints, --faults is accepted whatever it names. The report lists those as left out.
         let names = if self.flags.endpoints.is_empty() { &self.flags.faults[..] } else { &[] };
-        Selection::new(names, &self.options.fault_command, met)
+        Selection::new(names, &self.flags.fault_command, met)
     }
 
     /// What members need so that these faults are possible.
@@ -45,8 +43,8 @@ impl Run<'_> {
             DiskNames::Journal => Names::Journal,
         };
         ClusterOptions {
-            members: self.options.members(),
-            arguments: self.options.member_arg.clone(),
+            members: self.flags.members(),
+            arguments: self.flags.member_arg.clone(),
             disks: faults.requires(Requirement::Disks).then_some(names),
             clocks: faults.requires(Requirement::Clocks) || faults.requires(Requirement::NodeClocks),
             upgrade_to: self.flags.upgrade_to.clone(),
@@ -55,7 +53,7 @@ impl Run<'_> {
 
     /// `outage_max` is the longest bound of the run's liveness checks.
     pub(super) fn schedule(&self, faults: &Selection, outage_max: Duration) -> Vec<ScheduledFault> {
-        schedule(&faults.chosen, self.flags.time, self.options.timing(outage_max), self.seed)
+        schedule(&faults.chosen, self.flags.time, self.flags.timing(outage_max), self.seed)
     }
 
     /// Begins the history; its time 0 is now.
@@ -63,12 +61,12 @@ impl Run<'_> {
         self.settle_disk().await?;
 
         let settings = RunSettings {
-            members: self.options.members().into(),
-            outage_max: u64::try_from(self.options.outage_max().as_nanos())?,
+            members: self.flags.members().into(),
+            outage_max: u64::try_from(self.flags.outage_max().as_nanos())?,
             workloads: workloads.iter().map(ToString::to_string).collect(),
             faults: faults.chosen.iter().map(|fault| fault.name.clone()).collect(),
             faults_left_out: faults.left_out.clone(),
-            faults_without_quorum: self.options.faults_without_quorum(),
+            faults_without_quorum: self.flags.faults_without_quorum(),
         };
         let recorder = Recorder::begin(&self.folder.join("history.jsonl"), &self.header(), &settings)?;
 
@@ -88,7 +86,7 @@ impl Run<'_> {
             pace: self.pace.clone(),
             stop: stop.clone(),
         };
-        CommandWorkloads::start(&self.options.workload_command, self.options.concurrency.unwrap_or(1), &client)
+        CommandWorkloads::start(&self.flags.workload_command, self.flags.concurrency.unwrap_or(1), &client)
     }
 
     /// Flushes the file system before the run. All hosts share it with whatever the machine did last, such as a build. A
@@ -101,7 +99,7 @@ impl Run<'_> {
 
     fn header(&self) -> Header {
         let flags = self.flags;
-        let members = self.options.members();
+        let members = self.flags.members();
         let system = match (&flags.etcd, flags.endpoints.is_empty()) {
             _ if flags.plane().is_some() => flags.plane_in_words(),
             (Some(etcd), _) => format!("{members} members of {}", etcd.display()),
@@ -110,7 +108,7 @@ impl Run<'_> {
         };
         Header {
             seed: self.seed,
-            command: flags.command(self.seed) + &self.options.arguments(),
+            command: flags.command(self.seed),
             started: jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
             system,
             machine: xebec_machine::describe(),

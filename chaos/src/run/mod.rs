@@ -2,14 +2,12 @@
 
 mod check;
 mod cleanup;
-mod command_line;
 mod command_workload;
 mod context;
 mod flags;
 mod live_checker;
 mod nemesis;
 mod observer;
-mod options;
 mod output;
 mod plane;
 mod probe;
@@ -19,8 +17,8 @@ mod runner;
 mod schedule;
 mod stall_detector;
 mod store;
+mod target;
 mod ticker;
 
-pub use command_line::CommandLine;
 pub use flags::{DiskNames, Flags};
 pub use recorder::{Counts, Recorder};

@@ -48,10 +48,10 @@ pub(super) async fn execute(run: &Run<'_>, choice: &Choice) -> Result<()> {
     if plan.is_some() && flags.upgrade_to.is_some() {
         basic.push(Requirement::Builds);
     }
-    let faults = run.select_faults(&capabilities(&basic, run.options.members().into()))?;
+    let faults = run.select_faults(&capabilities(&basic, run.flags.members().into()))?;
 
     let options = run.cluster_options(&faults);
-    let mut target = Target::start(choice, plan, run.folder, &options, run.options.request_timeout()).await?;
+    let mut target = Target::start(choice, plan, run.folder, &options, run.flags.request_timeout()).await?;
     let namespace = format!("chaos-{}-{}", run.seed, jiff::Timestamp::now().as_second());
     let outcome = work(run, &target, &namespace, &workloads, &faults).await;
 
@@ -109,7 +109,7 @@ async fn work(
         controllers: loops.controllers(),
         workers: target.hosts().map_or(0, |hosts| hosts.spec.workers),
     };
-    let turns = run.schedule(faults, run.options.outage_max() * RunSettings::CONTROL_LOOPS_FACTOR);
+    let turns = run.schedule(faults, run.flags.outage_max() * RunSettings::CONTROL_LOOPS_FACTOR);
     let fault_target = FaultTarget { hosts: target.hosts(), recorder: &recorder, environment: &environment };
     let live_checker = LiveChecker::begin(run.flags.until_violated, &recorder, run.stop);
     let broken = inject_faults(run.flags.time, turns, &fault_target, state, &live_checker.over).await;
@@ -118,7 +118,7 @@ async fn work(
     working.cancel();
     let mut ended = all_end(&mut clients, SETTLE_MAX).await;
     deadline.cancel();
-    ended = ended || all_end(&mut clients, CLIENTS_END_MAX + run.options.request_timeout()).await;
+    ended = ended || all_end(&mut clients, CLIENTS_END_MAX + run.flags.request_timeout()).await;
     let exited = commands.end().await;
 
     // After a violation there is no need to wait for the cluster to settle.
@@ -177,20 +177,20 @@ async fn start_clients(
     let mut number = run.seed;
     for workload in workloads {
         // Workloads that measure latency have a client for each figure, and are exempt from the rate limit.
-        let count = if workload.measures { workload.clients } else { run.options.clients(workload.clients) };
+        let count = if workload.measures { workload.clients } else { run.flags.clients(workload.clients) };
         let pace = if workload.measures { None } else { run.pace.clone() };
 
         for index in 0..count {
             number = number.wrapping_add(0x9e37_79b9);
             let rng = StdRng::seed_from_u64(number);
             let client = Client::new((index, count), rng, Arc::clone(recorder), Arc::clone(&members), "", stop.clone());
-            let client = client.at_pace(pace.clone()).with_timeout(run.options.request_timeout());
+            let client = client.at_pace(pace.clone()).with_timeout(run.flags.request_timeout());
             tasks.spawn((workload.work)(client, Arc::clone(stage)));
         }
     }
 
     if !workloads.is_empty() {
-        let timeout = run.options.outage_max();
+        let timeout = run.flags.outage_max();
         let apis = target.open_clients(timeout).await?.into_iter().map(|(_, api)| api).collect();
         let stage = Arc::clone(stage);
         let write = move |api, key: &str, value| plane::write_register(api, Arc::clone(&stage), key.to_owned(), value);

@@ -16,7 +16,6 @@ use super::{
     Flags,
     check::{check_folder, results},
     context::Run,
-    options::RunOptions,
 };
 
 /// Runs that may begin within one second with one seed, each in a folder of its own.
@@ -26,34 +25,28 @@ const SAME_SECOND_MAX: usize = 16;
 ///
 /// # Errors
 /// Something was violated or left undecided, or the run could not be made.
-pub(super) async fn run(flags: &Flags, options: &RunOptions, stop: &CancellationToken) -> Result<()> {
-    options.validate()?;
+pub(super) async fn run(flags: &Flags, stop: &CancellationToken) -> Result<()> {
+    flags.validate()?;
     if let Some(listing) = flags.listing() {
         print!("{listing}");
         return Ok(());
     }
     if let Some(folder) = &flags.judge {
-        return conclude(folder, options);
+        return conclude(folder, flags);
     }
     if !flags.summary.is_empty() {
         return summarize(&flags.summary);
     }
 
     let seed = flags.seed.unwrap_or_else(|| rand::rng().random_range(1..1_000_000_000));
-    match options.runs {
-        Some(count) if count > 1 => repeat(flags, options, seed, count, stop).await,
-        _ => run_once(flags, options, seed, &new_folder(&flags.out, seed)?, stop).await,
+    match flags.runs {
+        Some(count) if count > 1 => repeat(flags, seed, count, stop).await,
+        _ => run_once(flags, seed, &new_folder(&flags.out, seed)?, stop).await,
     }
 }
 
-async fn run_once(
-    flags: &Flags,
-    options: &RunOptions,
-    seed: u64,
-    folder: &Path,
-    stop: &CancellationToken,
-) -> Result<()> {
-    let run = Run { flags, options, seed, folder, stop, pace: flags.pace() };
+async fn run_once(flags: &Flags, seed: u64, folder: &Path, stop: &CancellationToken) -> Result<()> {
+    let run = Run { flags, seed, folder, stop, pace: flags.pace() };
     let outcome = match flags.plane() {
         Some(choice) => super::plane::execute(&run, &choice).await,
         None => super::store::execute(&run).await,
@@ -61,18 +54,18 @@ async fn run_once(
 
     // The history is checked even if the run failed.
     let is_recorded = folder.join("history.jsonl").exists();
-    let checked = if is_recorded { conclude(folder, options) } else { Ok(()) };
+    let checked = if is_recorded { conclude(folder, flags) } else { Ok(()) };
     outcome.and(checked)
 }
 
 /// Runs with consecutive seeds. A failed one does not stop the others, unless it could not even start.
-async fn repeat(flags: &Flags, options: &RunOptions, first: u64, count: u32, stop: &CancellationToken) -> Result<()> {
+async fn repeat(flags: &Flags, first: u64, count: u32, stop: &CancellationToken) -> Result<()> {
     let mut folders = Vec::new();
     let mut failed = Vec::new();
 
     for seed in (0..count).map(|number| first.wrapping_add(number.into())) {
         let folder = new_folder(&flags.out, seed)?;
-        if let Err(error) = run_once(flags, options, seed, &folder, stop).await {
+        if let Err(error) = run_once(flags, seed, &folder, stop).await {
             if !folder.join("verdicts.json").exists() {
                 return Err(error.context(format!("seed {seed}")));
             }
@@ -98,8 +91,8 @@ async fn repeat(flags: &Flags, options: &RunOptions, first: u64, count: u32, sto
 }
 
 /// Checks a run's history and prints the results; fails if a check does.
-fn conclude(folder: &Path, options: &RunOptions) -> Result<()> {
-    let (results, left_out) = check_folder(folder, options)?;
+fn conclude(folder: &Path, flags: &Flags) -> Result<()> {
+    let (results, left_out) = check_folder(folder, flags)?;
     for line in left_out {
         println!("{line}");
     }

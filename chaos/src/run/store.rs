@@ -37,7 +37,7 @@ pub(super) async fn execute(run: &Run<'_>) -> Result<()> {
     };
 
     let basic = store_capabilities(&program, run.flags.upgrade_to.is_some());
-    let faults = run.select_faults(&capabilities(&basic, run.options.members().into()))?;
+    let faults = run.select_faults(&capabilities(&basic, run.flags.members().into()))?;
 
     let mut cluster = StoreCluster::create(&program, run.folder, &run.cluster_options(&faults))?;
     let outcome = work(run, Some(cluster.hosts()), &workloads, &faults).await;
@@ -77,7 +77,7 @@ async fn work(run: &Run<'_>, hosts: Option<&Hosts>, workloads: &[&'static Worklo
     start_clients(run, workloads, &prefix, &recorder, &members, &working, &mut tasks);
     let commands = run.start_commands(&environment, &recorder, &working);
 
-    let turns = run.schedule(faults, run.options.outage_max());
+    let turns = run.schedule(faults, run.flags.outage_max());
     let target = FaultTarget { hosts, recorder: &recorder, environment: &environment };
     let state = || ClusterState::of_store(members.len(), leader.index());
     let live_checker = LiveChecker::begin(flags.until_violated, &recorder, run.stop);
@@ -86,7 +86,7 @@ async fn work(run: &Run<'_>, hosts: Option<&Hosts>, workloads: &[&'static Worklo
     // The history so far is checked whatever went wrong.
     working.cancel();
     observing.cancel();
-    let limit = CLIENTS_END_MAX + run.options.request_timeout();
+    let limit = CLIENTS_END_MAX + run.flags.request_timeout();
     let ended = tokio::time::timeout(limit, async { while tasks.join_next().await.is_some() {} }).await;
     let looked = live_checker.end().await;
     let exited = commands.end().await;
@@ -156,13 +156,13 @@ fn start_clients(
 ) {
     let mut number = run.seed;
     for workload in workloads {
-        let count = run.options.clients(workload.clients);
+        let count = run.flags.clients(workload.clients);
         for index in 0..count {
             number = number.wrapping_add(0x9e37_79b9);
             let rng = StdRng::seed_from_u64(number);
             let client =
                 Client::new((index, count), rng, Arc::clone(recorder), Arc::clone(members), prefix, stop.clone());
-            tasks.spawn((workload.work)(client.at_pace(run.pace.clone()).with_timeout(run.options.request_timeout())));
+            tasks.spawn((workload.work)(client.at_pace(run.pace.clone()).with_timeout(run.flags.request_timeout())));
         }
     }
 
@@ -173,6 +173,6 @@ fn start_clients(
             let key = format!("{prefix}{key}");
             async move { Ok(Answer { revision: Some(etcd.put(&key, value, 0).await?), ..Answer::default() }) }
         };
-        tasks.spawn(probe(members.to_vec(), run.options.outage_max(), Arc::clone(recorder), stop.clone(), write));
+        tasks.spawn(probe(members.to_vec(), run.flags.outage_max(), Arc::clone(recorder), stop.clone(), write));
     }
 }

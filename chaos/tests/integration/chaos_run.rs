@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use nix::fcntl::{Flock, FlockArg};
 use tokio_util::sync::CancellationToken;
-use xebec_chaos::run::CommandLine;
+use xebec_chaos::run::Flags;
 use xebec_machine::{cgroups, process::wait_for};
 
 /// Two runs of a development build at full load share two cores, so an election can take many times as long as usual.
@@ -62,14 +62,14 @@ const BEGUN_MAX: Duration = Duration::from_secs(120);
 #[derive(Parser)]
 struct Line {
     #[command(flatten)]
-    line: CommandLine,
+    line: Flags,
 }
 
 fn binary() -> Result<OsString> {
     env::var_os("XEBEC_BINARY").context("XEBEC_BINARY is not set: run `cargo xtask test`")
 }
 
-fn flags(out: &Path, arguments: &[&str]) -> Result<CommandLine> {
+fn flags(out: &Path, arguments: &[&str]) -> Result<Flags> {
     LazyLock::force(&LEFT_BEFORE);
 
     let binary = binary()?;

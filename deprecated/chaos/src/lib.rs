@@ -37,8 +37,8 @@ pub mod plane {
 }
 
 pub mod run {
-    pub use crate::wrappers::run;
-    pub use live::run::{CommandLine, Counts, DiskNames, Flags, Recorder};
+    pub use crate::wrappers::run::{CommandLine, Flags, run};
+    pub use live::run::{Counts, DiskNames, Recorder};
 }
 
 pub mod stores {

@@ -1,10 +1,6 @@
 //! Former names of exported items, and released items that have a successor.
 
-use anyhow::Result;
-use futures::future::LocalBoxFuture;
-use tokio_util::sync::CancellationToken;
-
-use live::run::{CommandLine, Flags};
+pub(crate) mod run;
 
 #[deprecated(note = "moved to the crate `xebec_cluster`")]
 pub mod cluster {
@@ -68,12 +64,3 @@ pub const FAULTS: [live::faults::Fault; 47] = *live::faults::ALL_FAULTS.first_ch
 
 #[deprecated(note = "lacks newer kinds; use `WATCHED_KINDS`")]
 pub const KINDS: [live::plane::Kind; 7] = *live::plane::WATCHED_KINDS.first_chunk().expect("kinds are only added");
-
-/// Runs it all; prints where the report is.
-///
-/// # Errors
-/// Something was violated or left undecided, or the run could not be made.
-#[deprecated(note = "lacks newer flags; use `CommandLine::run`")]
-pub fn run(flags: Flags, stop: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
-    CommandLine::of_released(flags).boxed(stop)
-}

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::slowdown::Slowdown;
 
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct SlowFlags {
+pub struct SlowFlags {
     /// With --installed: instead of operators' commands, require that the masters start and serve for --time on slow
     /// hardware. Conditions are comma-separated: syncs=500ms, round-trip=300ms, cpu=5% (of a core, for each master).
     #[arg(long = "slow", value_name = "CONDITIONS", value_delimiter = ',', requires = "installed")]
