@@ -136,7 +136,7 @@ fn run(arguments: Arguments) -> Result<()> {
     match arguments.command {
         Command::Task(task) => runtime()?.block_on(perform(task)),
         // These keep the default signal handling: each can be run again after an interruption.
-        Command::Install(command) => runtime()?.block_on(command.run(installed::check_args)),
+        Command::Install(command) => runtime()?.block_on(command.run(&installed::check_args)),
         Command::Token(command) => runtime()?.block_on(command.run()),
         // Blocks, and keeps the default signal handling.
         Command::Cluster(command) => command.run(),

@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::machine::{Installation, Machine, MasterInstallation, config_file::ConfigFile};
+use crate::machine::{Installation, Machine, MasterInstallation, config::Config};
 
 /// A master that has never started, in a directory of its own, for which `DIR` stands in `config`.
 pub fn machine(config: &str) -> (TempDir, Machine) {
@@ -17,7 +17,7 @@ pub fn machine(config: &str) -> (TempDir, Machine) {
         force_new_cluster: false,
     });
 
-    let machine = Machine::new(dir.path(), ConfigFile::parse(&config).unwrap(), installation);
+    let machine = Machine::new(dir.path(), Config::parse(&config).unwrap(), installation);
     machine.save().unwrap();
     (dir, machine)
 }

@@ -8,8 +8,8 @@ mod wrappers;
 pub use live::Role;
 
 pub mod commands {
-    pub use crate::wrappers::{Command, InstallerCommand};
-    pub use live::commands::{CheckArgs, Location};
+    pub use crate::wrappers::{CheckArgs, Command, InstallerCommand};
+    pub use live::commands::Location;
 
     pub mod token {
         pub use live::commands::token::Token;
@@ -25,20 +25,24 @@ pub mod kubeconfig {
 }
 
 pub mod machine {
+    pub use crate::wrappers::machine::Machine;
     pub use live::machine::{
-        CONFIG_DIR, Installation, Machine, MasterInstallation, NODE_BALANCER_PORT_BESIDE_MASTER, NodeInstallation,
+        CONFIG_DIR, Installation, MasterInstallation, NODE_BALANCER_PORT_BESIDE_MASTER, NodeInstallation,
         packaged_units,
     };
 
     pub mod config {
-        pub use live::machine::config::{Args, Backup, CloudProvider, Cluster, Config, FILE_NAME, LogFormat, S3};
+        pub use crate::wrappers::machine::{Cluster, Config};
+        pub use live::machine::config::{Args, Backup, CloudProvider, FILE_NAME, LogFormat, S3};
     }
 }
 
 pub mod maintenance {
-    pub use live::maintenance::{End, Maintenance};
+    pub use crate::wrappers::machine::Maintenance;
+    pub use live::maintenance::End;
 }
 
 pub mod provision {
-    pub use live::provision::{Provisioner, is_installed};
+    pub use crate::wrappers::machine::Provisioner;
+    pub use live::provision::is_installed;
 }

@@ -1,12 +1,22 @@
 //! The released forms of the command line, whose `status` takes no flags.
 
+pub(crate) mod machine;
+
 use anyhow::Result;
 use clap::Subcommand;
 
 use live::commands::{
-    CheckArgs, Command as Successor, Location, certs, config, init, join, kubeconfig, member, reset, restore,
-    support_bundle, upgrade,
+    Command as Successor, Location, certs, config, init, join, kubeconfig, member, reset, restore, support_bundle,
+    upgrade,
 };
+
+/// Checks a configuration's `args` against the components' flags, which this crate does not know.
+pub type CheckArgs = fn(&machine::Config) -> Result<()>;
+
+/// Leaks one function pointer for each command that a process runs.
+fn complete(check_args: CheckArgs) -> live::commands::CheckArgs {
+    Box::leak(Box::new(move |config: &live::machine::config::Config| check_args(&config.clone().into())))
+}
 
 /// The commands.
 #[deprecated(note = "run the `xebec` program, whose `status` has more flags")]
@@ -47,7 +57,7 @@ impl Command {
             Self::Restore(flags) => Successor::Restore(flags),
             Self::Reset(flags) => Successor::Reset(flags),
         };
-        command.run(check_args).await
+        command.run(complete(check_args)).await
     }
 }
 
@@ -76,10 +86,10 @@ impl InstallerCommand {
     pub fn run(self, check_args: CheckArgs) -> futures::future::LocalBoxFuture<'static, Result<()>> {
         match self {
             Self::Base(command) => Box::pin(command.run(check_args)),
-            Self::Config(flags) => Successor::Config(flags).run(check_args),
-            Self::Kubeconfig(flags) => Successor::Kubeconfig(flags).run(check_args),
-            Self::Upgrade(flags) => Successor::Upgrade(flags).run(check_args),
-            Self::SupportBundle(flags) => Successor::SupportBundle(flags).run(check_args),
+            Self::Config(flags) => Successor::Config(flags).run(complete(check_args)),
+            Self::Kubeconfig(flags) => Successor::Kubeconfig(flags).run(complete(check_args)),
+            Self::Upgrade(flags) => Successor::Upgrade(flags).run(complete(check_args)),
+            Self::SupportBundle(flags) => Successor::SupportBundle(flags).run(complete(check_args)),
         }
     }
 }

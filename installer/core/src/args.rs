@@ -17,7 +17,7 @@ pub const OTHER_NETWORK: [&str; 3] = ["pod-network=none", "disable-proxy", "disa
 const FILE_SUFFIXES: [&str; 5] = ["file", "config", "-certificate", "-key", "-authority"];
 /// The fields by which kubeconfigs, and admission and authorization configurations, name further files.
 const FILE_FIELDS: [&str; 6] =
-    ["certificate-authority", "client-certificate", "client-key", "tokenFile", "kubeConfigFile", "kubeconfig"];
+    ["certificate-authority", "client-certificate", "client-key", "tokenFile", "kubeConfig", "kubeconfig"];
 /// Flags that say which machine this is.
 const NAME_FLAGS: [&str; 5] = ["name", "node-name", "hostname-override", "provider-id", "leader-elect-identity"];
 const ADDRESS_FLAGS: [&str; 2] = ["node-ip", "advertise-address"];

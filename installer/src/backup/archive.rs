@@ -14,8 +14,8 @@ use xebec_installer_core::survey::Member;
 use crate::{
     files::{self, read_json, write_json},
     machine::{
-        Machine, config,
-        config_file::ConfigFile,
+        Machine,
+        config::{self, Config},
         keys::{KEYS_FILE, Keys},
         named_files::NamedFiles,
         program, survey,
@@ -53,7 +53,7 @@ pub struct Manifest {
 pub struct Contents {
     pub manifest: Manifest,
     pub keys: Keys,
-    pub config: ConfigFile,
+    pub config: Config,
     pub files: NamedFiles,
     /// The manifests directory.
     pub manifests: Manifests,
@@ -63,7 +63,7 @@ impl Contents {
     /// With the configuration that the master runs with: an edit that no start has met may not fit the data.
     pub fn of(machine: &Machine) -> Result<Self> {
         let mut config = machine.running_config()?;
-        config.config.backup = machine.config.backup.clone();
+        config.backup = machine.config.backup.clone();
 
         let manifest = Manifest {
             format: FORMAT,
@@ -89,7 +89,7 @@ impl Contents {
         Ok(Self {
             manifest,
             keys: read_json(&dir.join(KEYS_FILE))?.context("it has no keys")?,
-            config: ConfigFile::load(dir)?.context("it has no configuration")?,
+            config: Config::load(dir)?.context("it has no configuration")?,
             files: read_json(&dir.join(NAMED_FILES_FILE))?.unwrap_or_default(),
             manifests: read_json(&dir.join(MANIFESTS_DIR_FILE))?.unwrap_or_default(),
         })

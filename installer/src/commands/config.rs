@@ -25,9 +25,9 @@ use super::{
 use crate::{
     files,
     machine::{
-        Installation, Machine, SETTINGS_FILE, config_check,
-        config_file::ConfigFile,
-        encryption,
+        Installation, Machine, SETTINGS_FILE,
+        config::Config,
+        config_check, encryption,
         keys::Keys,
         named_files::NamedFiles,
         program,
@@ -126,12 +126,12 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
 }
 
 async fn check_before_installation(dir: &Path, check_args: CheckArgs) -> Result<&'static str> {
-    let file = ConfigFile::load(dir)?.with_context(|| format!("{} has no config.yaml", dir.display()))?;
-    check_args(&file.config)?;
-    config_check::check_api_address(&file.config)?;
+    let file = Config::load(dir)?.with_context(|| format!("{} has no config.yaml", dir.display()))?;
+    check_args(&file)?;
+    config_check::check_api_address(&file)?;
 
     // The machine has no address yet. The trial master listens on none, but needs one of the Services' family.
-    let is_ipv6 = file.config.cluster.service_cidr.addr().is_ipv6();
+    let is_ipv6 = file.cluster.service_cidr.addr().is_ipv6();
     let address = if is_ipv6 { TRIAL_ADDRESSES.1.into() } else { TRIAL_ADDRESSES.0.into() };
     let machine = Machine::new(dir, file, Installation::new("trial".to_owned(), address)?);
     let named = NamedFiles::read(&machine);
@@ -210,7 +210,7 @@ async fn check_secrets(machine: &Machine) -> Result<bool> {
 async fn adopt(machine: &Machine, force: bool) -> Result<()> {
     ensure!(machine.installation.master.is_some(), "this machine is not a master; run the command on one");
     let store = StoreClient::local(machine)?;
-    let own = machine.config_file().settings();
+    let own = machine.config.settings();
 
     let conflict = store.get_json::<Settings>(SETTINGS_KEY).await?.and_then(|cluster| own.conflict(&cluster));
     let conflict = conflict.context("the cluster has no other ranges or domain than config.yaml")?;

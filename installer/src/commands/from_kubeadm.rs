@@ -181,7 +181,7 @@ async fn prepare<'a>(
     flags::check(&trial, check_args).await?;
     snapshot.require_keys(&encryption::effective_config(&trial, &keys.shared.keyring)?)?;
     if flags.plan.dry_run {
-        let yaml = trial.config_file().to_yaml()?;
+        let yaml = trial.config.to_yaml()?;
         println!("{}", yaml.replace(&*trial.dir.to_string_lossy(), &machine.dir.to_string_lossy()));
     }
 
@@ -199,7 +199,7 @@ async fn prepare<'a>(
     println!("The cluster will be at Kubernetes {}.", source.release());
 
     // In a dry run, the old control plane may hold the ports.
-    match preflight::check(&machine.with_config(trial.config_file()), true, flags.machine.with_node).await {
+    match preflight::check(&machine.with_config(trial.config.clone()), true, flags.machine.with_node).await {
         Err(error) if flags.plan.dry_run => plan.warnings.push(format!("for a real run, {error}")),
         checked => checked?,
     }

@@ -38,7 +38,7 @@ pub(super) async fn run(machine: &Machine, output: OutputFlags) -> Result<()> {
     if machine.installation.master.is_some() {
         let client = machine.client().await?;
         findings.extend(master_files(machine)?);
-        findings.extend(hardening::check_flags(&json!(machine.running_config()?.config.args)));
+        findings.extend(hardening::check_flags(&json!(machine.running_config()?.args)));
         findings.push(outcome(
             "1.2.1",
             "no anonymous requests",

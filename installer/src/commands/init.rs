@@ -24,8 +24,14 @@ use crate::{
     endpoint::Endpoint,
     files, kubeadm,
     machine::{
-        Machine, config::CloudProvider, config_file::ConfigFile, containerd, interface, keys::Keys,
-        kubernetes_version::INITIAL_FLAG, latency, named_files::NamedFiles, preflight,
+        Machine,
+        config::{CloudProvider, Config},
+        containerd, interface,
+        keys::Keys,
+        kubernetes_version::INITIAL_FLAG,
+        latency,
+        named_files::NamedFiles,
+        preflight,
     },
     manifests::ingress,
 };
@@ -180,16 +186,17 @@ impl Init {
     }
 
     /// The machine's configuration with the flags applied.
-    pub(super) fn config(&self, machine: &Machine) -> Result<ConfigFile> {
-        let mut file = machine.config_file();
-        file.set_virtual_ip(self.virtual_ip.or(file.virtual_ip()));
+    pub(super) fn config(&self, machine: &Machine) -> Result<Config> {
+        let mut file = machine.config.clone();
+        file.cluster.virtual_ip = self.virtual_ip.or(file.cluster.virtual_ip);
 
         // Every certificate names its master's address and the virtual IP anyway.
-        let is_certified = |address| address == machine.installation.address || Some(address) == file.virtual_ip();
+        let is_certified =
+            |address| address == machine.installation.address || Some(address) == file.cluster.virtual_ip;
         let prepared = self.prepared()?.map(|prepared| prepared.server()).transpose()?;
         let server = prepared.filter(|server| !server.host.parse().is_ok_and(is_certified)).or(self.server.clone());
 
-        let cluster = &mut file.config.cluster;
+        let cluster = &mut file.cluster;
         let names = self.tls_san.iter().chain(server.as_ref().map(|server| &server.host));
         for name in names.map(|name| name.trim().to_ascii_lowercase()) {
             if !cluster.tls_sans.contains(&name) {
@@ -204,7 +211,7 @@ impl Init {
         }
 
         if let Some(release) = self.kubernetes_version
-            && let Some(stated) = args::value(&file.config.args.apiserver, INITIAL_FLAG)
+            && let Some(stated) = args::value(&file.args.apiserver, INITIAL_FLAG)
         {
             ensure!(
                 stated.parse::<Release>() == Ok(release),
@@ -212,13 +219,13 @@ impl Init {
             );
         }
 
-        let is_consistent = ConfigFile::load(&machine.dir)?.is_none_or(|written| written == file);
+        let is_consistent = Config::load(&machine.dir)?.is_none_or(|written| written == file);
         ensure!(
             is_consistent,
             "the flags differ from {}/config.yaml; set them in that file instead, and the server's name in cluster.tlsSANs",
             machine.dir.display()
         );
-        file.config.validate()?;
+        file.validate()?;
         Ok(file)
     }
 }

@@ -10,8 +10,13 @@ use super::Location;
 use crate::{
     Role, files,
     machine::{
-        Installation, Machine, MasterInstallation, config::is_dns_name, config_file::ConfigFile, keys::hash, preflight,
-        records::KEYRING_KEY, service::Service, store_client::StoreClient,
+        Installation, Machine, MasterInstallation,
+        config::{Config, is_dns_name},
+        keys::hash,
+        preflight,
+        records::KEYRING_KEY,
+        service::Service,
+        store_client::StoreClient,
     },
     wait::{retry, within},
 };
@@ -57,7 +62,7 @@ impl MachineFlags {
         };
         ensure!(is_dns_name(&name), "{name:?} is not a lowercase DNS name; pass another with --name");
         let address = self.address.map_or_else(|| preflight::source_address(peer), Ok)?;
-        Ok(Machine::new(&dir, ConfigFile::load(&dir)?.unwrap_or_default(), Installation::new(name, address)?))
+        Ok(Machine::new(&dir, Config::load(&dir)?.unwrap_or_default(), Installation::new(name, address)?))
     }
 
     /// The machine at the address that `--address` gives it.
@@ -66,7 +71,7 @@ impl MachineFlags {
         let to = self.address.unwrap_or(from);
 
         let mut moved =
-            machine.with_config(machine.config_file().moved(Move { from: Some(from), to, is_same_name: true }));
+            machine.with_config(machine.config.clone().moved(Move { from: Some(from), to, is_same_name: true }));
         moved.installation.address = to;
         moved
     }

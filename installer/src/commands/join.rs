@@ -22,7 +22,6 @@ use crate::{
     machine::{
         Installation, Machine,
         config::{Config, parse_duration},
-        config_file::ConfigFile,
         containerd, preflight,
     },
     wait::{transient, while_transient, within},
@@ -176,21 +175,21 @@ fn time_limit(endpoint: &Endpoint) -> Duration {
 }
 
 /// The machine with the cluster's configuration, unless the operator has written a file, which must then agree with it.
-pub(super) fn adopt_config(machine: &Machine, offered: ConfigFile, role: JoinRole) -> Result<Machine> {
-    if ConfigFile::load(&machine.dir)?.is_none() {
+pub(super) fn adopt_config(machine: &Machine, offered: Config, role: JoinRole) -> Result<Machine> {
+    if Config::load(&machine.dir)?.is_none() {
         return Ok(machine.with_config(offered));
     }
 
-    let compared = |mut file: ConfigFile| {
+    let compared = |mut file: Config| {
         if role == JoinRole::Node {
-            file.set_virtual_ip(None);
+            file.cluster.virtual_ip = None;
         }
         // A node does not use these, and a master gets them with the shared configuration.
-        file.config.cluster.tls_sans.clear();
-        file.config.cluster.load_balancer_addresses.clear();
-        (file.virtual_ip(), file.config.cluster)
+        file.cluster.tls_sans.clear();
+        file.cluster.load_balancer_addresses.clear();
+        file.cluster
     };
-    if compared(machine.config_file()) == compared(offered.clone()) {
+    if compared(machine.config.clone()) == compared(offered.clone()) {
         return Ok(machine.clone());
     }
 
@@ -198,13 +197,12 @@ pub(super) fn adopt_config(machine: &Machine, offered: ConfigFile, role: JoinRol
     let is_new =
         machine.installation.node.is_none() && (role == JoinRole::Node || machine.installation.master.is_none());
     ensure!(
-        is_new && !ConfigFile::states_cluster(&machine.dir)?,
+        is_new && !Config::states_cluster(&machine.dir)?,
         "{}/config.yaml differs from the cluster's; give it this line:\ncluster: {}",
         machine.dir.display(),
         json!(offered)["cluster"]
     );
-    let config = Config { cluster: offered.config.cluster, ..machine.config.clone() };
-    Ok(machine.with_config(ConfigFile { config, ..offered }))
+    Ok(machine.with_config(Config { cluster: offered.cluster, ..machine.config.clone() }))
 }
 
 #[cfg(test)]
@@ -215,12 +213,12 @@ mod tests {
     #[test]
     fn a_node_takes_the_clusters_section_only_if_its_file_has_none() {
         let (dir, machine) = testing::machine("args: {node: [max-pods=9]}");
-        let offered = ConfigFile::parse("cluster: {serviceCIDR: 10.96.0.0/12}").unwrap();
+        let offered = Config::parse("cluster: {serviceCIDR: 10.96.0.0/12}").unwrap();
         assert!(adopt_config(&machine, offered.clone(), JoinRole::Node).is_err());
 
         std::fs::write(dir.path().join("config.yaml"), "args: {node: [max-pods=9]}").unwrap();
         let adopted = adopt_config(&machine, offered.clone(), JoinRole::Node).unwrap().config;
-        assert_eq!(adopted.cluster, offered.config.cluster);
+        assert_eq!(adopted.cluster, offered.cluster);
         assert_eq!(adopted.args.node, ["max-pods=9"]);
     }
 }

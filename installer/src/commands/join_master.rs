@@ -24,7 +24,7 @@ use super::{
 use crate::{
     Role, files,
     machine::{
-        Machine, MasterInstallation, STORE_PEER_PORT, config_file::ConfigFile, keys::Keys, latency, ports, preflight,
+        Machine, MasterInstallation, STORE_PEER_PORT, config::Config, keys::Keys, latency, ports, preflight,
         service::Service, shared_config, store_client::StoreClient, store_dir, survey, url,
     },
     maintenance::join_server::{self, Grant, Preview, Rejection, Request},
@@ -173,10 +173,10 @@ impl Joining {
 
     /// The shared part of a file that this machine has already is replaced: it may be from before a change.
     fn take_shared_config(&mut self, grant: &Grant) -> Result<()> {
-        let settings = |file: &ConfigFile| SharedConfig::new(&json!(file), Default::default());
+        let settings = |file: &Config| SharedConfig::new(&json!(file), Default::default());
         let offered = settings(&grant.config);
 
-        let changes = settings(&self.machine.config_file()).changes_to(&offered, str::to_owned);
+        let changes = settings(&self.machine.config).changes_to(&offered, str::to_owned);
         for change in changes.iter().filter(|change| change.from.is_some()) {
             eprintln!("warning: {} in config.yaml gives way to the cluster's configuration", change.setting);
         }

@@ -28,8 +28,8 @@ use crate::{
     endpoint::Endpoint,
     files,
     machine::{
-        API_PORT, JOIN_PORT, KUBELET_PORT, Machine, NodeInstallation, SETTINGS_FILE, config_file::ConfigFile,
-        interface, named_files::NamedFiles, pod_network, ports, preflight, service::Service, url,
+        API_PORT, JOIN_PORT, KUBELET_PORT, Machine, NodeInstallation, SETTINGS_FILE, config::Config, interface,
+        named_files::NamedFiles, pod_network, ports, preflight, service::Service, url,
     },
     maintenance::node_requests,
     wait::transient,
@@ -54,11 +54,11 @@ pub(super) async fn run(
     let mut published = found.data.unwrap_or_default();
     let cluster: serde_json::Value =
         serde_json::from_str(published.get("cluster").context("the cluster's ConfigMap is empty")?)?;
-    let offered = ConfigFile::try_from(json!({"cluster": cluster}))?;
+    let offered: Config = serde_json::from_value(json!({"cluster": cluster}))?;
     let fingerprint = published.remove("fingerprint");
 
     // A node's own configuration file need not name it.
-    let virtual_ip = offered.virtual_ip();
+    let virtual_ip = offered.cluster.virtual_ip;
     let mut machine = adopt_config(&machine, offered, JoinRole::Node)?;
     adopt_network(&mut machine, &published.remove("nodeArgs").unwrap_or_default());
     NamedFiles::read(&machine).require_for_node()?;
@@ -219,7 +219,7 @@ async fn start(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<IpAd
     // Masters from before a restore may still run.
     files::remove_file(&machine.node_dir().join(DISCOVERED_MASTERS_FILE))?;
     if machine.installation.master.is_none() {
-        files::write_json(&machine.dir.join(SETTINGS_FILE), &machine.config_file().settings())?;
+        files::write_json(&machine.dir.join(SETTINGS_FILE), &machine.config.settings())?;
     }
 
     install::start(machine, Role::Worker, async || {

@@ -40,7 +40,7 @@ use crate::machine::{CONFIG_DIR, config::Config};
 pub use command_line::Command;
 
 /// Checks a configuration's `args` against the components' flags, which this crate does not know.
-pub type CheckArgs = fn(&Config) -> Result<()>;
+pub type CheckArgs = &'static (dyn Fn(&Config) -> Result<()> + Sync);
 
 /// The flag that all these commands take.
 #[derive(Args, Clone, Debug)]

@@ -26,7 +26,7 @@ fn the_configuration_and_the_installation_are_read_and_written_as_they_were() {
     assert_eq!(machine.virtual_ip(), "10.79.0.100".parse().ok());
     assert_eq!(machine.config.cluster.dns_service_ip().unwrap().to_string(), "10.43.0.10");
 
-    assert_eq!(machine.config_file().to_yaml().unwrap(), fs::read_to_string(dir.join("config.yaml")).unwrap());
+    assert_eq!(machine.config.to_yaml().unwrap(), fs::read_to_string(dir.join("config.yaml")).unwrap());
     assert_eq!(Some(json!(machine.installation)), files::read_json(&dir.join(INSTALLATION_FILE)).unwrap());
 }
 
@@ -35,7 +35,7 @@ async fn an_archives_keyring_gives_the_ca_that_a_token_names() {
     let released = Path::new(RELEASED);
     let unpacked = tempfile::tempdir().unwrap();
     let contents = archive::unpack(&released.join("backup.tar.gz"), None, unpacked.path()).await.unwrap();
-    assert_eq!(contents.config, Machine::load(released).unwrap().config_file());
+    assert_eq!(contents.config, Machine::load(released).unwrap().config.clone());
     assert!(Some(json!(contents.keys)) == files::read_json::<Value>(&unpacked.path().join(KEYS_FILE)).unwrap());
     assert_eq!(
         readable_prefixes(&contents.keys.shared.keyring.encryption_config()),

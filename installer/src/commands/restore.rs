@@ -127,7 +127,7 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     let staging = if flags.plan.dry_run { Staging::temporary() } else { Staging::create(staging_dir(&installed)) }?;
     let (source, machine, mut contents) = flags.read_source(&installed, &staging.0).await?;
     if flags.without_virtual_ip {
-        contents.config.set_virtual_ip(None);
+        contents.config.cluster.virtual_ip = None;
     }
     let machine = machine.with_config(contents.config.clone());
 
@@ -236,7 +236,7 @@ impl Restore {
             }
             machine.check_settings()?;
             let contents =
-                Contents { config: machine.config_file(), files: NamedFiles::default(), ..Contents::of(installed)? };
+                Contents { config: machine.config.clone(), files: NamedFiles::default(), ..Contents::of(installed)? };
             return Ok((Source::ThisMaster, machine, contents));
         };
 
@@ -251,7 +251,7 @@ impl Restore {
         let own = &machine.installation;
         let in_place = own.master.is_some();
         let local = if in_place {
-            machine.config_file().to_yaml()?
+            machine.config.to_yaml()?
         } else {
             crate::machine::config_file::read_text(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default()
         };

@@ -105,9 +105,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     if let Err(error) = config_check::check_files(&machine.dir, check_args).and_then(|machine| machine.check_address())
     {
         own.config_error = Some(one_line(&error));
-    } else if own.config_error.is_some()
-        || machine.running_config().is_ok_and(|running| running != machine.config_file())
-    {
+    } else if own.config_error.is_some() || machine.running_config().is_ok_and(|running| running != machine.config) {
         // The file may have changed since the master reported.
         own.config_error = failure(config::check(&machine.dir, check_args).await);
     }
@@ -240,7 +238,7 @@ async fn probe_api_server(machine: &Machine, address: IpAddr) -> Result<ReadySer
 }
 
 async fn probe_virtual_ip(machine: &Machine, survey: &Survey) -> Result<()> {
-    let settings = config_check::cluster_settings(machine)?.unwrap_or_else(|| machine.config_file().settings());
+    let settings = config_check::cluster_settings(machine)?.unwrap_or_else(|| machine.config.settings());
     let Some(address) = settings.0.get(VIRTUAL_IP) else { return Ok(()) };
 
     // A restored copy has the same CA.

@@ -135,14 +135,13 @@ async fn metrics(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Stri
 
 /// Written from its values, since comments may hold old credentials.
 fn config_without_secrets(machine: &Machine) -> Result<String> {
-    let mut file = machine.config_file();
-    if let Some(s3) = &mut file.config.backup.s3 {
+    let mut file = machine.config.clone();
+    if let Some(s3) = &mut file.backup.s3 {
         for credential in [&mut s3.access_key_id, &mut s3.secret_access_key].into_iter().flatten() {
             *credential = redaction::REDACTED.into();
         }
     }
-    for arg in file.config.args.lists_mut().into_iter().flatten().filter(|arg| redaction::secret_of_arg(arg).is_some())
-    {
+    for arg in file.args.lists_mut().into_iter().flatten().filter(|arg| redaction::secret_of_arg(arg).is_some()) {
         *arg = format!("{}={}", args::split(arg).0, redaction::REDACTED);
     }
     file.to_yaml()

@@ -256,7 +256,7 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
 
     let name = CLUSTER_CONFIG_MAP;
     let running = machine.running_config()?;
-    let has = |arg: &&str| running.config.args.node.iter().any(|own| args::split(own) == args::split(arg));
+    let has = |arg: &&str| running.args.node.iter().any(|own| args::split(own) == args::split(arg));
     let data = json!({
         "cluster": json!(running)["cluster"].to_string(),
         "fingerprint": Keys::load(machine)?.fingerprint(),

@@ -3,7 +3,7 @@
 use std::{
     net::{IpAddr, Ipv4Addr},
     num::NonZeroUsize,
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,8 +11,6 @@ use ipnet::IpNet;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use xebec_installer_core::args;
-
-use super::config_file::ConfigFile;
 
 /// The file's name in the configuration directory.
 pub const FILE_NAME: &str = "config.yaml";
@@ -54,9 +52,9 @@ pub struct Cluster {
     /// Further DNS names and addresses of the API servers' certificates.
     #[serde(rename = "tlsSANs", deserialize_with = "lowercase")]
     pub tls_sans: Vec<String>,
-    /// An address that one master at a time holds, if it is IPv4. [`Machine::virtual_ip`](super::Machine::virtual_ip) gives either family.
-    #[serde(rename = "virtualIP", deserialize_with = "only_ipv4", skip_serializing_if = "Option::is_none")]
-    pub virtual_ip: Option<Ipv4Addr>,
+    /// An address that one master at a time holds.
+    #[serde(rename = "virtualIP", skip_serializing_if = "Option::is_none")]
+    pub virtual_ip: Option<IpAddr>,
     /// The range of pod addresses.
     #[serde(rename = "podCIDR")]
     pub pod_cidr: IpNet,
@@ -201,14 +199,6 @@ impl Default for Backup {
 }
 
 impl Config {
-    /// Reads the file in `dir`, if there is one.
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid; the error has the line where the parser knows it.
-    pub fn load(dir: &Path) -> Result<Option<Self>> {
-        Ok(ConfigFile::load(dir)?.map(|file| file.config))
-    }
-
     pub(crate) fn validate(&self) -> Result<()> {
         let Cluster { pod_cidr, service_cidr, tls_sans, domain, .. } = &self.cluster;
         ensure!(
@@ -302,13 +292,6 @@ impl Cluster {
     }
 }
 
-fn only_ipv4<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Ipv4Addr>, D::Error> {
-    Ok(match Option::deserialize(from)? {
-        Some(IpAddr::V4(address)) => Some(address),
-        Some(IpAddr::V6(_)) | None => None,
-    })
-}
-
 fn lowercase<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     Ok(Vec::<String>::deserialize(from)?.iter().map(|name| name.to_ascii_lowercase()).collect())
 }
@@ -342,11 +325,11 @@ mod tests {
     #[test]
     fn the_written_file_and_an_empty_one_give_the_defaults() {
         let dir = tempfile::tempdir().unwrap();
-        ConfigFile::default().save(dir.path()).unwrap();
+        Config::default().save(dir.path()).unwrap();
         assert_eq!(Config::load(dir.path()).unwrap(), Some(Config::default()));
         for text in ["", "# nothing\n", "\u{feff}---\r\nbackup:\r\n  interval: 6h\r\n", "args:\n", "cluster: {}\n---\n"]
         {
-            assert_eq!(ConfigFile::parse(text).unwrap(), ConfigFile::default(), "{text:?}");
+            assert_eq!(Config::parse(text).unwrap(), Config::default(), "{text:?}");
         }
         assert_eq!(Config::default().cluster.dns_service_ip().unwrap().to_string(), "10.96.0.10");
     }
@@ -368,7 +351,7 @@ mod tests {
             ("cluster: {cloudProvider: metal}", &["loadBalancerAddresses"]),
             ("dataDir: data", &["absolute"]),
         ] {
-            let error = ConfigFile::parse(text).unwrap_err().to_string();
+            let error = Config::parse(text).unwrap_err().to_string();
             assert!(
                 expected.iter().all(|part| error.contains(part))
                     && !error.contains("=secret")
@@ -380,8 +363,7 @@ mod tests {
 
     #[test]
     fn days_and_capitals_are_understood() {
-        let config =
-            ConfigFile::parse("{backup: {interval: 1d}, cluster: {tlsSANs: [API.example.com]}}").unwrap().config;
+        let config = Config::parse("{backup: {interval: 1d}, cluster: {tlsSANs: [API.example.com]}}").unwrap();
         assert_eq!(config.backup.interval, SignedDuration::from_hours(24));
         assert_eq!(config.cluster.tls_sans, ["api.example.com"]);
     }

@@ -33,7 +33,7 @@ impl Machine {
     /// # Errors
     /// It contradicts them, so no service may start with it.
     pub fn check_settings(&self) -> Result<()> {
-        match cluster_settings(self)?.and_then(|cluster| self.config_file().settings().conflict(&cluster)) {
+        match cluster_settings(self)?.and_then(|cluster| self.config.settings().conflict(&cluster)) {
             Some(conflict) => bail!("{conflict}"),
             None => Ok(()),
         }
@@ -105,7 +105,7 @@ pub fn check_files(dir: &Path, check_args: CheckArgs) -> Result<Machine> {
     check_api_address(&machine.config)?;
     NamedFiles::read(&machine).require_for_master(machine.installation.node.is_some())?;
     if let Some(cluster) = cluster_settings(&machine)?
-        && let Some(difference) = machine.config_file().settings().differences(&cluster).first()
+        && let Some(difference) = machine.config.settings().differences(&cluster).first()
     {
         bail!("{difference}");
     }
@@ -125,14 +125,14 @@ mod tests {
     #[test]
     fn an_edited_range_stops_a_start_and_an_edited_virtual_ip_only_the_check() {
         let (dir, machine) = testing::machine("");
-        files::write_json(&dir.path().join(SETTINGS_FILE), &machine.config_file().settings()).unwrap();
-        check_files(dir.path(), |_| Ok(())).unwrap();
+        files::write_json(&dir.path().join(SETTINGS_FILE), &machine.config.settings()).unwrap();
+        check_files(dir.path(), &|_| Ok(())).unwrap();
 
         for (key, value, starts) in
             [("serviceCIDR", "10.43.0.0/16", false), ("domain", "a.test", false), ("virtualIP", "192.0.2.9", true)]
         {
             fs::write(dir.path().join(FILE_NAME), format!("cluster: {{{key}: {value}}}")).unwrap();
-            assert!(check_files(dir.path(), |_| Ok(())).err().unwrap().to_string().contains(key));
+            assert!(check_files(dir.path(), &|_| Ok(())).err().unwrap().to_string().contains(key));
             assert_eq!(check_start(&Machine::load(dir.path()).unwrap()).is_ok(), starts);
         }
     }
@@ -143,7 +143,7 @@ mod tests {
             [("'bind-address=::'", true), ("bind-address=192.0.2.1", false), ("secure-port=443", false)]
         {
             let (dir, _) = testing::machine(&format!("args: {{apiserver: [{arg}]}}"));
-            assert_eq!(check_files(dir.path(), |_| Ok(())).is_ok(), is_valid, "{arg}");
+            assert_eq!(check_files(dir.path(), &|_| Ok(())).is_ok(), is_valid, "{arg}");
         }
     }
 

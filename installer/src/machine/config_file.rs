@@ -1,13 +1,9 @@
 //! Reading and writing config.yaml, and carrying it to another machine.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv6Addr},
-    path::Path,
-};
+use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned, ser::Error as _};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use xebec_installer_core::{
     args::{self, ENCRYPTION_FLAG, Move},
@@ -19,15 +15,7 @@ use xebec_yaml::{documents, is_blank};
 use super::config::{Args, Config, FILE_NAME};
 use crate::files;
 
-/// All that the file says: the released [`Config`] can hold only a virtual IP that is IPv4.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Value")]
-pub struct ConfigFile {
-    pub config: Config,
-    pub virtual_ipv6: Option<Ipv6Addr>,
-}
-
-impl ConfigFile {
+impl Config {
     /// Reads the config.yaml in `dir`, if there is one.
     pub fn load(dir: &Path) -> Result<Option<Self>> {
         Self::read(&dir.join(FILE_NAME))
@@ -47,7 +35,7 @@ impl ConfigFile {
     pub fn parse(text: &str) -> Result<Self> {
         let config: Config = from_yaml(text)?;
         config.validate()?;
-        Ok(Self { config, virtual_ipv6: virtual_ipv6(&from_yaml(text)?) })
+        Ok(config)
     }
 
     pub fn to_yaml(&self) -> Result<String> {
@@ -64,20 +52,11 @@ impl ConfigFile {
         files::replace(&path, self.to_yaml()?)
     }
 
-    pub fn virtual_ip(&self) -> Option<IpAddr> {
-        self.config.cluster.virtual_ip.map(IpAddr::V4).or(self.virtual_ipv6.map(IpAddr::V6))
-    }
-
-    pub fn set_virtual_ip(&mut self, address: Option<IpAddr>) {
-        self.config.cluster.virtual_ip = if let Some(IpAddr::V4(address)) = address { Some(address) } else { None };
-        self.virtual_ipv6 = if let Some(IpAddr::V6(address)) = address { Some(address) } else { None };
-    }
-
     /// The part that belongs to the cluster.
     pub fn settings(&self) -> Settings {
-        let Config { cluster, args, .. } = &self.config;
+        let Config { cluster, args, .. } = self;
         let mut settings = BTreeMap::from([("cluster.domain".to_owned(), cluster.domain.clone())]);
-        settings.extend(self.virtual_ip().map(|address| (VIRTUAL_IP.to_owned(), address.to_string())));
+        settings.extend(cluster.virtual_ip.map(|address| (VIRTUAL_IP.to_owned(), address.to_string())));
 
         for (key, range) in [
             ("podCIDR", Some(cluster.pod_cidr)),
@@ -104,7 +83,7 @@ impl ConfigFile {
 
     /// The file for a machine with another name or address. Says which entries it leaves out.
     pub fn moved(mut self, change: Move) -> Self {
-        for list in self.config.args.lists_mut() {
+        for list in self.args.lists_mut() {
             for arg in std::mem::take(list) {
                 match change.apply(&arg) {
                     Some(arg) => list.push(arg),
@@ -135,17 +114,17 @@ impl ConfigFile {
             }
         }
 
-        let mut merged = Self::try_from(values)?;
-        merged.config.data_dir = local.config.data_dir;
+        let mut merged: Self = serde_json::from_value(values)?;
+        merged.data_dir = local.data_dir;
         if stated.get("logFormat").is_some() {
-            merged.config.log_format = local.config.log_format;
+            merged.log_format = local.log_format;
         }
-        merged.config.args = merge_args(local.config.args, self.config.args.clone(), in_place);
+        merged.args = merge_args(local.args, self.args.clone(), in_place);
 
         if let Some(conflict) = merged.settings().conflict(&self.settings()) {
             bail!("refused: {conflict}. Give the file the backup's value");
         }
-        merged.config.validate()?;
+        merged.validate()?;
         Ok(merged)
     }
 }
@@ -201,28 +180,6 @@ pub fn read_text(path: &Path) -> Result<Option<String>> {
     read().with_context(|| format!("failed to read {}", path.display()))
 }
 
-fn virtual_ipv6(file: &Value) -> Option<Ipv6Addr> {
-    file["cluster"]["virtualIP"].as_str()?.parse().ok()
-}
-
-impl TryFrom<Value> for ConfigFile {
-    type Error = serde_json::Error;
-
-    fn try_from(file: Value) -> Result<Self, Self::Error> {
-        Ok(Self { virtual_ipv6: virtual_ipv6(&file), config: serde_json::from_value(file)? })
-    }
-}
-
-impl Serialize for ConfigFile {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let Some(address) = self.virtual_ipv6 else { return self.config.serialize(to) };
-
-        let mut file = serde_json::to_value(&self.config).map_err(S::Error::custom)?;
-        file["cluster"]["virtualIP"] = json!(address);
-        file.serialize(to)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,21 +187,21 @@ mod tests {
     const ARCHIVED: &str = "cluster: {virtualIP: 'fd00::1', serviceCIDR: 10.43.0.0/16}\n\
                             args: {apiserver: [encryption-provider-config=/e, audit-log-path=/a]}";
 
-    fn restored(local: &str, in_place: bool) -> Result<ConfigFile> {
-        ConfigFile::parse(ARCHIVED)?.under(local, in_place)
+    fn restored(local: &str, in_place: bool) -> Result<Config> {
+        Config::parse(ARCHIVED)?.under(local, in_place)
     }
 
     #[test]
     fn an_ipv6_virtual_ip_survives_the_file_and_a_join() {
-        let file = ConfigFile::parse(ARCHIVED).unwrap();
-        assert_eq!(file.virtual_ip(), "fd00::1".parse().ok());
-        assert_eq!(ConfigFile::parse(&file.to_yaml().unwrap()).unwrap(), file);
-        assert_eq!(serde_json::from_value::<ConfigFile>(json!(file)).unwrap(), file);
+        let file = Config::parse(ARCHIVED).unwrap();
+        assert_eq!(file.cluster.virtual_ip, "fd00::1".parse().ok());
+        assert_eq!(Config::parse(&file.to_yaml().unwrap()).unwrap(), file);
+        assert_eq!(serde_json::from_value::<Config>(json!(file)).unwrap(), file);
     }
 
     #[test]
     fn an_error_has_its_line_and_speaks_to_the_operator() {
-        let error = |text| ConfigFile::parse(text).unwrap_err().to_string();
+        let error = |text| Config::parse(text).unwrap_err().to_string();
         for (text, line, words) in [
             ("# a\n---\ndataDir:\n", "line 3", "a key has no value"),
             ("args:\n  apiserver:\n  - oidc-username-prefix=oidc:\n", "line 3", "put it in quotes"),
@@ -253,15 +210,18 @@ mod tests {
             assert!(error(text).contains(line) && error(text).contains(words), "{}", error(text));
         }
 
-        let file = ConfigFile::parse("backup: {interval: 0}\n--- # the end\n").unwrap();
-        assert!(file.config.backup.interval.is_zero());
+        let file = Config::parse("backup: {interval: 0}\n--- # the end\n").unwrap();
+        assert!(file.backup.interval.is_zero());
     }
 
     #[test]
     fn a_local_file_overrides_only_the_keys_that_it_states() {
         let local = "dataDir: /data\nbackup: {s3: {url: 's3://b'}}";
-        assert_eq!(restored(local, false).unwrap(), ConfigFile::parse(&format!("{ARCHIVED}\n{local}")).unwrap());
-        assert_eq!(restored("cluster: {virtualIP: 192.0.2.1}", false).unwrap().virtual_ip(), "192.0.2.1".parse().ok());
+        assert_eq!(restored(local, false).unwrap(), Config::parse(&format!("{ARCHIVED}\n{local}")).unwrap());
+        assert_eq!(
+            restored("cluster: {virtualIP: 192.0.2.1}", false).unwrap().cluster.virtual_ip,
+            "192.0.2.1".parse().ok()
+        );
     }
 
     #[test]
@@ -271,6 +231,6 @@ mod tests {
         }
 
         let local = "cluster: {serviceCIDR: 10.43.0.0/16}\nargs: {apiserver: [a=b, encryption-provider-config=/new]}";
-        assert_eq!(restored(local, true).unwrap().config.args.apiserver, ["a=b", "encryption-provider-config=/e"]);
+        assert_eq!(restored(local, true).unwrap().args.apiserver, ["a=b", "encryption-provider-config=/e"]);
     }
 }

@@ -117,10 +117,10 @@ mod tests {
     #[test]
     fn a_noted_version_stops_only_the_packages_that_cannot_serve_it() {
         let (dir, machine) = testing::machine("");
-        let own = machine.config_file().settings();
+        let own = machine.config.settings();
         let check = |version| {
             files::write_json(&dir.path().join(SETTINGS_FILE), &with_note(own.clone(), version)).unwrap();
-            check_files(dir.path(), |_| Ok(())).map(drop)
+            check_files(dir.path(), &|_| Ok(())).map(drop)
         };
 
         check(None).unwrap();

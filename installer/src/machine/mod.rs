@@ -25,7 +25,7 @@ pub(crate) mod survey;
 pub(crate) mod trial;
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
@@ -36,7 +36,6 @@ use xebec_pki::{MasterCertificates, MasterNames};
 
 use crate::files::{self, read_json, write_json};
 use config::Config;
-use config_file::ConfigFile;
 use kubernetes_version::FirstVersion;
 pub(crate) use named_files::read_document;
 pub use service::packaged_units;
@@ -82,25 +81,13 @@ pub struct Installation {
     /// The Kubernetes version that `init` chose for the first master's store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) first_version: Option<FirstVersion>,
-    /// Part of the [`ConfigFile`], held here because the released [`Machine`] can gain no field.
-    #[serde(skip)]
-    pub(crate) virtual_ipv6: Option<Ipv6Addr>,
 }
 
 impl Installation {
     /// A machine without a role.
     pub(crate) fn new(name: String, address: IpAddr) -> Result<Self> {
         let join_id = xebec_pki::random_key()?;
-        Ok(Self {
-            name,
-            address,
-            join_id,
-            master: None,
-            node: None,
-            cluster_fingerprint: None,
-            first_version: None,
-            virtual_ipv6: None,
-        })
+        Ok(Self { name, address, join_id, master: None, node: None, cluster_fingerprint: None, first_version: None })
     }
 }
 
@@ -149,23 +136,19 @@ impl Machine {
     /// The machine is in no cluster, or a file is invalid.
     pub fn load(dir: &Path) -> Result<Self> {
         let installation = read_json(&dir.join(INSTALLATION_FILE))?.with_context(|| not_installed(dir))?;
-        Ok(Self::new(dir, ConfigFile::load(dir)?.unwrap_or_default(), installation))
+        Ok(Self::new(dir, Config::load(dir)?.unwrap_or_default(), installation))
     }
 
-    pub(crate) fn new(dir: &Path, file: ConfigFile, installation: Installation) -> Self {
-        Self {
-            dir: dir.to_owned(),
-            config: file.config,
-            installation: Installation { virtual_ipv6: file.virtual_ipv6, ..installation },
-        }
+    pub(crate) fn new(dir: &Path, config: Config, installation: Installation) -> Self {
+        Self { dir: dir.to_owned(), config, installation }
     }
 
     /// For commands, which must find the data and work while config.yaml is invalid, deleted or has a wrong `dataDir`.
     pub(crate) fn find(dir: &Path) -> Result<Option<Self>> {
         let Some(installation) = read_json(&dir.join(INSTALLATION_FILE))? else { return Ok(None) };
-        let last_good = ConfigFile::read(&dir.join(LAST_GOOD_FILE)).ok().flatten();
-        let has_data = |file: &ConfigFile| file.config.data_dir.join(MASTER_DIR).exists();
-        let written = if config_trial::is_file_lost(dir) { Ok(None) } else { ConfigFile::load(dir) };
+        let last_good = Config::read(&dir.join(LAST_GOOD_FILE)).ok().flatten();
+        let has_data = |file: &Config| file.data_dir.join(MASTER_DIR).exists();
+        let written = if config_trial::is_file_lost(dir) { Ok(None) } else { Config::load(dir) };
 
         let file = match (written, last_good) {
             (Ok(Some(file)), Some(last_good)) if has_data(&file) || !has_data(&last_good) => file,
@@ -184,28 +167,24 @@ impl Machine {
         Ok(machine)
     }
 
-    pub(crate) fn config_file(&self) -> ConfigFile {
-        ConfigFile { config: self.config.clone(), virtual_ipv6: self.installation.virtual_ipv6 }
-    }
-
     /// The configuration with which the master last became ready.
-    pub(crate) fn running_config(&self) -> Result<ConfigFile> {
-        Ok(ConfigFile::read(&self.dir.join(LAST_GOOD_FILE))?.unwrap_or_else(|| self.config_file()))
+    pub(crate) fn running_config(&self) -> Result<Config> {
+        Ok(Config::read(&self.dir.join(LAST_GOOD_FILE))?.unwrap_or_else(|| self.config.clone()))
     }
 
-    pub(crate) fn with_config(&self, file: ConfigFile) -> Self {
+    pub(crate) fn with_config(&self, file: Config) -> Self {
         Self::new(&self.dir, file, self.installation.clone())
     }
 
-    /// `cluster.virtualIP`, of either IP family.
+    /// `cluster.virtualIP`.
     pub fn virtual_ip(&self) -> Option<IpAddr> {
-        self.config_file().virtual_ip()
+        self.config.cluster.virtual_ip
     }
 
     /// Writes the installation, and the configuration file unless it says the same.
     pub(crate) fn save(&self) -> Result<()> {
         files::create_dir(&self.dir, 0o755)?;
-        self.config_file().save(&self.dir)?;
+        self.config.save(&self.dir)?;
         self.save_installation()
     }
 

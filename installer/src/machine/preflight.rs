@@ -220,11 +220,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_check_names_the_cause_and_the_remedy() {
-        let config = crate::machine::config_file::ConfigFile::parse(
+        let config = crate::machine::config::Config::parse(
             "args: {node: [container-runtime-endpoint=unix:///nonexistent.sock]}",
         )
-        .unwrap()
-        .config;
+        .unwrap();
         let runtime = check_runtime(&config).await.unwrap_err().to_string();
         assert!(runtime.contains("at /nonexistent.sock; install and start containerd"), "{runtime}");
         assert!(check_disk(Path::new("/dev/shm/new/dir")).unwrap_err().to_string().contains("in memory; set dataDir"));

@@ -15,7 +15,7 @@ use xebec_installer_core::{
 
 use super::{
     Machine,
-    config_file::ConfigFile,
+    config::Config,
     encryption,
     keys::Keys,
     named_files::NamedFiles,
@@ -94,7 +94,7 @@ pub fn read(machine: &Machine) -> SharedConfig {
     files.retain(|path, _| {
         encryption::own_config(machine) == Some(path) || !OWN_DIRS.iter().any(|dir| path.starts_with(dir))
     });
-    SharedConfig::new(&json!(machine.config_file()), files)
+    SharedConfig::new(&json!(machine.config), files)
 }
 
 pub fn digest(shared: &SharedConfig, keys: &Keys) -> String {
@@ -102,10 +102,10 @@ pub fn digest(shared: &SharedConfig, keys: &Keys) -> String {
 }
 
 /// The machine's configuration with another shared part.
-pub fn merged(machine: &Machine, shared: &SharedConfig) -> Result<ConfigFile> {
-    let mut document = json!(machine.config_file());
+pub fn merged(machine: &Machine, shared: &SharedConfig) -> Result<Config> {
+    let mut document = json!(machine.config);
     shared.write_into(&mut document);
-    Ok(document.try_into()?)
+    Ok(serde_json::from_value(document)?)
 }
 
 /// Gives the machine's files this shared part. What they said before is kept beside them.
@@ -113,7 +113,7 @@ pub fn write(machine: &Machine, shared: &SharedConfig) -> Result<()> {
     NamedFiles(shared.files.clone()).write()?;
     if read(machine) == *shared {
         // The operator's order and comments stay.
-        return machine.config_file().save(&machine.dir);
+        return machine.config.save(&machine.dir);
     }
     merged(machine, shared)?.save(&machine.dir)
 }

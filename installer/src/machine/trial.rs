@@ -9,8 +9,8 @@ use crate::files;
 /// Fails if the components would not start with the trial master's configuration. Its keys must have been written.
 pub async fn check(trial: &Machine) -> Result<()> {
     // The API server would create its audit log.
-    let mut file = trial.config_file();
-    for arg in file.config.args.apiserver.iter_mut().filter(|arg| args::split(arg).0 == "audit-log-path") {
+    let mut file = trial.config.clone();
+    for arg in file.args.apiserver.iter_mut().filter(|arg| args::split(arg).0 == "audit-log-path") {
         *arg = format!("audit-log-path={}/audit.log", trial.dir.display());
     }
 

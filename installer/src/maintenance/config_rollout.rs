@@ -318,7 +318,7 @@ impl Follower {
 pub(super) fn begin_trial_if_changed(state: &State) -> Result<()> {
     let next = Machine::load(&state.machine.dir)?;
     let shared = shared_config::read(&next);
-    if shared == state.running.shared && next.config_file() == state.machine.config_file() {
+    if shared == state.running.shared && next.config == state.machine.config {
         return Ok(());
     }
 

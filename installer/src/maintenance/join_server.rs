@@ -29,7 +29,7 @@ use crate::{
     commands::join_node::find_node,
     machine::{
         JOIN_PORT,
-        config_file::ConfigFile,
+        config::Config,
         keys::{Keys, hash},
         kubernetes_version,
         named_files::NamedFiles,
@@ -85,14 +85,14 @@ pub struct Preview {
     pub members: Vec<Member>,
     pub node: Option<ExistingNode>,
     /// Only what the checks of a machine need, without credentials.
-    pub config: ConfigFile,
+    pub config: Config,
 }
 
 /// The keys, and the configuration to start from.
 #[derive(Serialize, Deserialize)]
 pub struct Grant {
     pub keys: Keys,
-    pub config: ConfigFile,
+    pub config: Config,
     #[serde(default)]
     pub files: NamedFiles,
     #[serde(default)]
@@ -221,12 +221,12 @@ async fn decide(state: &State, store: &StoreClient, message: Message) -> Result<
         return Ok(ports::blocked(address).await.into());
     }
     if matches!(message, Message::Preview { .. }) {
-        let mut config = ConfigFile::default();
-        config.config.cluster = machine.config.cluster.clone();
-        config.config.data_dir = machine.config.data_dir.clone();
-        config.config.args.node = machine.config.args.node.clone();
-        config.config.args.node.retain(|arg| redaction::secret_of_arg(arg).is_none());
-        config.set_virtual_ip(machine.virtual_ip());
+        let mut config = Config::default();
+        config.cluster = machine.config.cluster.clone();
+        config.data_dir = machine.config.data_dir.clone();
+        config.args.node = machine.config.args.node.clone();
+        config.args.node.retain(|arg| redaction::secret_of_arg(arg).is_none());
+        config.cluster.virtual_ip = machine.virtual_ip();
 
         let node = find_node(machine.client().await?, &request.name).await?;
         return Ok(serde_json::to_value(Preview {
@@ -243,7 +243,7 @@ async fn decide(state: &State, store: &StoreClient, message: Message) -> Result<
     tracing::info!(master = request.name, token_id = request.token_id, "cluster keys sent to a joining master");
     Ok(serde_json::to_value(Grant {
         keys,
-        config: machine.config_file(),
+        config: machine.config.clone(),
         files: NamedFiles::read(machine).files,
         manifests: Listing::read(machine).manifests,
         shared_files: state.running.last_good().files.clone(),

@@ -64,7 +64,7 @@ async fn exchange(state: &State, store: &StoreClient, report: Report) -> Result<
 
     let members = store.members().await?;
     let mut settings: Option<Settings> = store.get_json(SETTINGS_KEY).await?;
-    let own = state.machine.config_file().settings();
+    let own = state.machine.config.settings();
     if own.replace(settings.as_ref(), members.iter().map(|member| reports.get(&member.name)?.settings.as_ref())) {
         store.put(SETTINGS_KEY, serde_json::to_vec(&own)?).await?;
         let pairs: Vec<String> = own.0.iter().map(|(key, value)| format!("{key}={value}")).collect();

@@ -93,7 +93,7 @@ impl Maintenance {
         let report = Report {
             version: version.to_owned(),
             generation: keys.shared.generation,
-            settings: Some(machine.config_file().settings()),
+            settings: Some(machine.config.settings()),
             program: Some(Program {
                 run_id: run_id.clone(),
                 installed_version: version.to_owned(),
