@@ -13,6 +13,8 @@
 //! ```
 
 #![forbid(unsafe_code)]
+// What this crate exports is promised for ever (docs/compatibility.md).
+#![warn(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 
 mod ast;
 mod budget;

@@ -28,8 +28,15 @@ pub fn test() -> Result<()> {
     let mut moto = moto.env("AWS_EC2_METADATA_DISABLED", "true").spawn().context("failed to start moto")?;
 
     let result = wait_for(START_LIMIT, "moto to listen", || Ok(TcpStream::connect(address).ok())).and_then(|_| {
-        let mut test =
-            cargo(&["test", "-p", "xebec-controllers", "--features", "xebec-controllers/moto", "--lib", "moto_tests"])?;
+        let mut test = cargo(&[
+            "test",
+            "-p",
+            "xebec-controllers-internal",
+            "--features",
+            "xebec-controllers-internal/moto",
+            "--lib",
+            "moto_tests",
+        ])?;
         run_visibly(test.env("MOTO_URL", format!("http://{address}")))
     });
 

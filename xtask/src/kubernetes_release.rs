@@ -36,7 +36,8 @@ pub fn run(is_check: bool) -> Result<()> {
     let is_decided = generator.status().context("failed to run go")?.success();
 
     // Second, since it embeds the schema that was just written.
-    let mut fields = build::cargo(&["test", "--package=xebec-apiserver-core", "--lib", "--quiet", FIELDS_TEST])?;
+    let mut fields =
+        build::cargo(&["test", "--package=xebec-apiserver-core-internal", "--lib", "--quiet", FIELDS_TEST])?;
     let has_rules = fields.status().context("failed to run cargo")?.success();
 
     ensure!(is_decided && has_rules, "Kubernetes 1.{newest} is not complete; the findings are above");

@@ -70,7 +70,7 @@ enum Command {
         quick: bool,
     },
     /// Run `cargo build`, `test`, `check` or `clippy` with what `up` and `test` have compiled
-    #[command(after_help = "For example: cargo xtask cargo test -p xebec-controllers-core statefulset")]
+    #[command(after_help = "For example: cargo xtask cargo test -p xebec-controllers-core-internal statefulset")]
     Cargo(Forwarded),
     /// Run Kubernetes' conformance specs against a reference cluster of their own
     Conformance(conformance::Flags),
@@ -115,7 +115,7 @@ enum Command {
     /// Fuzz the decoders and interpreters of untrusted input, guided by coverage
     #[command(after_help = "--target NAMES --seconds N --seed S | list | replay [--target NAME FILES]")]
     Fuzz(Forwarded),
-    /// Check formatting, lints, dependencies, released items, file sizes, and that no test sleeps
+    /// Check formatting, lints, dependencies, the layout, file sizes, and that no test sleeps
     Tidy {
         /// Only the project's own rules, without the formatter and the linters
         #[arg(long)]
@@ -123,11 +123,8 @@ enum Command {
     },
     /// Compare the locked crates with the RustSec database
     Advisories,
-    /// Record the exported Rust items of a release, which `tidy` then protects
-    RecordExported {
-        /// The release's checkout [default: this one]
-        checkout: Option<std::path::PathBuf>,
-    },
+    /// Write a program that uses every Rust item that a release exports, for the compiler to keep that promise
+    RecordExported(exported::Flags),
     /// Inject faults into a store or control plane under load, and check the clients' history; --failpoint BUG enables an
     /// injected bug, which the run should detect
     #[command(after_help = "--time 5m --seed S --faults NAMES --workload NAMES ...; all of them: -- --help")]
@@ -234,7 +231,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
         Command::Tidy { quick } => tidy::run(quick),
         Command::Advisories => tidy::advisories::require(),
-        Command::RecordExported { checkout } => exported::record(&checkout.unwrap_or_else(build::root)),
+        Command::RecordExported(flags) => exported::record(flags),
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
         Command::Slow(flags) => slow::run(&flags),
         Command::Robustness(flags) => robustness::run(&flags),

@@ -61,7 +61,7 @@ fn compare_with_newest_etcd() -> Result<()> {
         Err(error) => return list_as_skipped(&format!("comparison with etcd {}", build::ETCD_VERSION), &error),
     };
 
-    let mut command = tests(&["--package=xebec-store", "--test=integration", "--quiet", "--"])?;
+    let mut command = tests(&["--package=xebec-store-internal", "--test=integration", "--quiet", "--"])?;
     command.args(COMPARISONS).env("ETCD_BIN", programs.join("etcd")).env("ETCDUTL_BIN", programs.join("etcdutl"));
     run_visibly(&mut command)
 }

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use quote::ToTokens as _;
-use syn::{Attribute, Ident, Item, ItemImpl, ItemMacro, ItemMod, Type, UseTree, Visibility};
+use syn::{Attribute, Ident, Item, ItemImpl, ItemMod, Type, UseTree, Visibility};
 
 /// Imports that are followed for one name. `pub use run::run` and globs can form cycles.
 const IMPORTS_MAX: usize = 8;
@@ -21,7 +21,7 @@ struct Module {
     /// Those of its declaration, and those at the top of its file.
     attributes: Vec<Attribute>,
     bindings: Vec<Binding>,
-    /// The modules of `pub use path::*`.
+    /// The modules of `use path::*`.
     globs: Vec<(Segments, Reach)>,
     impls: Vec<ItemImpl>,
 }
@@ -34,7 +34,7 @@ struct Binding {
 
 /// Who may use a name, from the narrowest to the widest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reach {
+enum Reach {
     Private,
     /// Public and `#[doc(hidden)]`: for the other crates of the workspace.
     Internal,
@@ -42,7 +42,7 @@ pub enum Reach {
 }
 
 impl Reach {
-    pub fn of(visibility: &Visibility, attributes: &[Attribute]) -> Self {
+    fn of(visibility: &Visibility, attributes: &[Attribute]) -> Self {
         match visibility {
             Visibility::Public(_) if is_hidden(attributes) => Self::Internal,
             Visibility::Public(_) => Self::Exported,
@@ -102,7 +102,6 @@ impl Modules {
                     let file = arguments.rsplit('"').nth(1).context("an include! names no file")?;
                     self.add_items(path, dir, parse(&self.generated.join(file.trim_start_matches('/')))?.items)?;
                 }
-                Item::Macro(call) => self.module(path).add_macro(call),
                 item => self.module(path).add_definition(item),
             }
         }
@@ -141,9 +140,8 @@ impl Modules {
         self.modules.keys().filter(|path| path.len() == 1)
     }
 
-    /// The names of a module that have at least this reach. One that is defined outside the workspace, or by a macro, has no
-    /// definition.
-    pub fn names(&self, path: &[String], reach: Reach) -> Vec<(&str, Vec<Definition<'_>>)> {
+    /// The exported names of a module. One that is defined in another crate, or by a macro, has no definition.
+    pub fn exported_names(&self, path: &[String]) -> Vec<(&str, Vec<Definition<'_>>)> {
         let mut names = Vec::new();
         let mut visited = BTreeSet::new();
         let mut pending = vec![path.to_vec()];
@@ -153,24 +151,24 @@ impl Modules {
             }
 
             let module = &self.modules[&path];
-            for binding in module.bindings.iter().filter(|binding| binding.reach >= reach) {
+            for binding in module.bindings.iter().filter(|binding| binding.reach == Reach::Exported) {
                 names.push((binding.name.as_str(), self.follow(&path, binding, 0)));
             }
-            let globs = module.globs.iter().filter(|(_, of_glob)| *of_glob >= reach);
+            let globs = module.globs.iter().filter(|(_, of_glob)| *of_glob == Reach::Exported);
             pending.extend(globs.filter_map(|(glob, _)| self.find_module(&path, glob, 0)));
         }
         names
     }
 
-    /// The `impl` blocks of each type, by the path at which the type is defined.
-    pub fn impls(&self) -> BTreeMap<Segments, Vec<&ItemImpl>> {
+    /// The `impl` blocks of each type with their modules, by the path at which the type is defined.
+    pub fn impls(&self) -> BTreeMap<Segments, Vec<(Segments, &ItemImpl)>> {
         let mut impls: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (path, module) in &self.modules {
             for block in &module.impls {
                 let Type::Path(subject) = &*block.self_ty else { continue };
                 for definition in self.resolve(path, &segments(&subject.path), 0) {
                     if let Definition::Item(at, _) = definition {
-                        impls.entry(at).or_default().push(block);
+                        impls.entry(at).or_default().push((path.clone(), block));
                     }
                 }
             }
@@ -178,13 +176,28 @@ impl Modules {
         impls
     }
 
-    /// The new name of each type whose old name is a deprecated alias.
-    pub fn renamed_types(&self) -> BTreeMap<String, String> {
-        let rename = |binding: &Binding| match &binding.source {
-            Source::Item(item) => Some((binding.name.clone(), renamed_to(item)?.pop()?)),
-            _ => None,
-        };
-        self.modules.values().flat_map(|module| &module.bindings).filter_map(rename).collect()
+    /// The absolute form of a path to an item of another crate, by following imports. A name of the prelude or a type parameter
+    /// stays as it is. So does an item that a macro defines, below its module's path.
+    pub fn foreign_path(&self, from: &[String], path: &[String]) -> Option<Segments> {
+        let mut from = from.to_vec();
+        let mut path = path.to_vec();
+        for _ in 0..IMPORTS_MAX {
+            let known =
+                (0..path.len()).rev().find_map(|length| Some((length, self.find_module(&from, &path[..length], 0)?)));
+            let (length, module) = known?;
+            let binding = self.modules[&module].bindings.iter().find(|binding| binding.name == path[length]);
+
+            match binding.map(|binding| &binding.source) {
+                Some(Source::Import(import)) if *import != path[..1] => {
+                    let import = import.strip_suffix(&["self".to_owned()]).unwrap_or(import);
+                    path = [import, &path[length + 1..]].concat();
+                    from = module;
+                }
+                _ if length == 0 => return Some(path),
+                _ => return Some([&module, &path[length..]].concat()),
+            }
+        }
+        None
     }
 
     fn follow<'a>(&'a self, module: &[String], binding: &'a Binding, depth: usize) -> Vec<Definition<'a>> {
@@ -206,7 +219,7 @@ impl Modules {
     }
 
     /// What `path` means in the module `from`. A module and a function may have one name.
-    fn resolve(&self, from: &[String], path: &[String], depth: usize) -> Vec<Definition<'_>> {
+    pub fn resolve(&self, from: &[String], path: &[String], depth: usize) -> Vec<Definition<'_>> {
         let Some((name, parent)) = path.split_last() else { return vec![Definition::Module(from.to_vec())] };
         if depth > IMPORTS_MAX {
             return Vec::new();
@@ -248,21 +261,6 @@ impl Module {
         }
     }
 
-    /// Macros are not expanded. One that defines public items stands for them, with its definition and its calls.
-    fn add_macro(&mut self, item: ItemMacro) {
-        let Some(name) = item.ident.as_ref().or(item.mac.path.get_ident()) else { return };
-        let name = format!("{name}!");
-
-        let defines_public_items = item.mac.tokens.to_string().contains("pub ");
-        if defines_public_items || self.bindings.iter().any(|binding| binding.name == name) {
-            self.bindings.push(Binding {
-                name,
-                reach: Reach::Exported,
-                source: Source::Item(Box::new(Item::Macro(item))),
-            });
-        }
-    }
-
     fn add_imports(&mut self, prefix: Segments, tree: UseTree, reach: Reach) {
         let mut bind = |name: String, original: &Ident| {
             let source = Source::Import(child(&prefix, &original.to_string()));
@@ -275,8 +273,7 @@ impl Module {
             }
             UseTree::Name(leaf) => bind(leaf.ident.to_string(), &leaf.ident),
             UseTree::Rename(leaf) => bind(leaf.rename.to_string(), &leaf.ident),
-            UseTree::Glob(_) if reach > Reach::Private => self.globs.push((prefix, reach)),
-            UseTree::Glob(_) => {}
+            UseTree::Glob(_) => self.globs.push((prefix, reach)),
             UseTree::Path(step) => self.add_imports(child(&prefix, &step.ident.to_string()), *step.tree, reach),
             UseTree::Group(group) => {
                 for tree in group.items {
@@ -316,7 +313,7 @@ pub fn child(parent: &[String], name: &str) -> Segments {
     [parent, &[name.to_owned()]].concat()
 }
 
-fn segments(path: &syn::Path) -> Segments {
+pub fn segments(path: &syn::Path) -> Segments {
     path.segments.iter().map(|segment| segment.ident.to_string()).collect()
 }
 
@@ -333,7 +330,17 @@ pub fn is_hidden(attributes: &[Attribute]) -> bool {
     lists.filter(|list| list.path.is_ident("doc")).any(|list| list.tokens.to_string() == "hidden")
 }
 
-pub fn is_for_tests(attributes: &[Attribute]) -> bool {
+pub fn is_exported(visibility: &Visibility, attributes: &[Attribute]) -> bool {
+    Reach::of(visibility, attributes) == Reach::Exported
+}
+
+/// Whether the item exists only with a feature, or in tests.
+pub fn is_conditional(attributes: &[Attribute]) -> bool {
+    let mut conditions = attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
+    conditions.any(|condition| !condition.meta.to_token_stream().to_string().replace(' ', "").starts_with("cfg(not("))
+}
+
+fn is_for_tests(attributes: &[Attribute]) -> bool {
     attributes.iter().filter(|attribute| attribute.path().is_ident("cfg")).any(|attribute| {
         let condition = attribute.meta.to_token_stream().to_string().replace(' ', "");
         condition == "cfg(test)" || condition.starts_with("cfg(all(test,")

@@ -1,4 +1,4 @@
-//! The top-level modules of the API server's core import each other in one direction only.
+//! The top-level modules of the largest crates import each other in one direction only.
 
 use std::collections::BTreeSet;
 
@@ -7,25 +7,25 @@ use proc_macro2::{Delimiter, TokenStream};
 
 use super::tokens::{self, inside, is_punct, is_word};
 
-const SOURCES: &str = "apiserver/core/src";
+const SOURCES: [&str; 3] = ["apiserver/core/src", "apiserver/server/src", "node/runtime/src"];
 
 /// Pairs of a module and one that it imports.
 type Imports = BTreeSet<(String, String)>;
 
 pub fn check() -> Result<Vec<String>> {
-    let mut imports = Imports::new();
-    for (path, code) in tokens::product_code(SOURCES)? {
-        // Released names stay where they were, whatever they stand for today.
-        if !path.ends_with("deprecated.rs") && !path.starts_with("deprecated") {
+    let mut violations = Vec::new();
+    for sources in SOURCES {
+        let mut imports = Imports::new();
+        for (path, code) in tokens::product_code(sources)? {
             let module = path.iter().next().unwrap_or_default().to_string_lossy();
             imports.extend(imports_of(module.trim_end_matches(".rs"), code));
         }
-    }
 
-    let cycles = in_cycles(imports).into_iter();
-    Ok(cycles
-        .map(|(module, other)| format!("{SOURCES}: the import of {other} in {module} is part of a cycle"))
-        .collect())
+        for (module, other) in in_cycles(imports) {
+            violations.push(format!("{sources}: the import of {other} in {module} is part of a cycle"));
+        }
+    }
+    Ok(violations)
 }
 
 fn imports_of(module: &str, code: TokenStream) -> Imports {

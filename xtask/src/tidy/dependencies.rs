@@ -1,9 +1,11 @@
-//! Dependency directions: `core/` crates are pure, `api` and `proto` depend on no component, and API
-//! clients depend on neither the store nor the API server.
+//! Dependency directions: `core/` crates are pure, `api` and `proto` depend on no component, API clients depend on neither the
+//! store nor the API server, `lib/` depends on nothing above it, and the product on nothing in `deprecated/`.
+
+use std::path::Path;
 
 use anyhow::Result;
 
-use crate::dependency_tree;
+use crate::{build, dependency_tree};
 
 /// Dependencies that pure crates must not have.
 const EFFECTS: [&str; 16] = [
@@ -35,19 +37,37 @@ fn is_pure(package: &str) -> bool {
 }
 
 pub fn check() -> Result<Vec<String>> {
-    let packages = dependency_tree::packages(&["--no-deps"])?;
+    let root = build::root();
+    let in_checkout = |path: &serde_json::Value| Some(Path::new(path.as_str()?).strip_prefix(&root).ok()?.to_owned());
+
     let mut violations = Vec::new();
-    for package in packages {
-        let name = package["name"].as_str().unwrap_or_default();
+    for package in dependency_tree::packages(&["--no-deps"])? {
+        let name = subject(&package["name"]);
+        let manifest = in_checkout(&package["manifest_path"]).unwrap_or_default();
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
-            // A null kind is a normal dependency; dev-dependencies are unrestricted.
-            if dependency["kind"].is_null() {
-                violations.extend(violation(name, dependency["name"].as_str().unwrap_or_default()));
+            if let Some(dir) = in_checkout(&dependency["path"]) {
+                violations.extend(folder_violation(&manifest, &dir));
+            }
+            // A null kind is a normal dependency; the other rules leave dev-dependencies free.
+            if dependency["kind"].is_null() && !manifest.starts_with("deprecated") {
+                violations.extend(violation(name, subject(&dependency["name"])));
                 violations.extend(changes_exported_types(name, dependency));
             }
         }
     }
     Ok(violations)
+}
+
+/// A package's name without the suffix that tells it from its thin crate in `deprecated/`.
+fn subject(name: &serde_json::Value) -> &str {
+    name.as_str().unwrap_or_default().trim_end_matches("-internal")
+}
+
+fn folder_violation(manifest: &Path, dependency: &Path) -> Option<String> {
+    let leaves_lib = manifest.starts_with("lib") && !dependency.starts_with("lib");
+    let enters_deprecated = !manifest.starts_with("deprecated") && dependency.starts_with("deprecated");
+    (leaves_lib || enters_deprecated)
+        .then(|| format!("{} must not depend on {}", manifest.display(), dependency.display()))
 }
 
 /// Exported items name the types of these two crates, which differ in their other releases and with other features (ADR 122).
@@ -103,7 +123,19 @@ fn violation(package: &str, dependency: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{changes_exported_types, violation};
+    use super::{changes_exported_types, folder_violation, violation};
+
+    #[test]
+    fn a_library_above_lib_and_a_thin_crate_in_the_product_are_found() {
+        for (manifest, dependency, is_found) in [
+            ("lib/jwt/Cargo.toml", "api", true),
+            ("lib/jwt/Cargo.toml", "lib/duration", false),
+            ("cli/Cargo.toml", "deprecated/node", true),
+            ("deprecated/node/Cargo.toml", "deprecated/proto", false),
+        ] {
+            assert_eq!(folder_violation(manifest.as_ref(), dependency.as_ref()).is_some(), is_found, "{manifest}");
+        }
+    }
 
     #[test]
     fn another_release_or_version_feature_of_the_exported_types_is_found() {

@@ -1,5 +1,5 @@
-//! Only wrappers and their tests silence a deprecation warning, so that the compiler keeps the product and its tests on the
-//! forms that run.
+//! A file's place follows its subject, and not its release. What exists only for the promise to programs is in `deprecated/`, and
+//! the compiler keeps the product and its tests on the forms that run.
 
 use std::fs;
 
@@ -8,12 +8,12 @@ use anyhow::Result;
 use super::sources::rust_files;
 use crate::build;
 
-const EXCEPTIONS: [&str; 5] = [
-    // Deprecated items and their tests, beside the private code that they use.
+/// Where wrappers may be: the thin crates, the crate for other programs that has some, and beside a type, its methods.
+const PLACES: [&str; 3] = ["deprecated/", "scheduler/core/src/deprecated.rs", "/src/deprecated_methods.rs"];
+
+const MAY_ALLOW: [&str; 2] = [
+    // The test of deprecated methods that need private code.
     "api/src/codec/census.rs",
-    "apiserver/core/src/limits.rs",
-    "chaos/core/src/checks/recovery.rs",
-    "proto/src/lib.rs",
     // A function that tokio has deprecated for an unsafe one.
     "node/runtime/src/announcer/link.rs",
 ];
@@ -29,20 +29,26 @@ pub fn check() -> Result<Vec<String>> {
 }
 
 fn violations_in(path: &str, text: &str) -> Vec<String> {
-    let has_wrappers = path.split('/').any(|part| part == "deprecated" || part == "deprecated.rs");
-    if has_wrappers || EXCEPTIONS.contains(&path) {
+    if path.split('/').any(|part| part == "internal" || part == "internal.rs") {
+        return vec![format!("{path}: name the module by its subject; a live crate is internal as a whole")];
+    }
+    if PLACES.iter().any(|place| path.starts_with(place) || path.ends_with(place)) {
         return Vec::new();
     }
 
-    let lines: Vec<_> = text.lines().map(str::trim).collect();
+    let lines: Vec<_> = text.lines().collect();
     let mut violations = Vec::new();
     for (index, line) in lines.iter().enumerate() {
-        // A re-export gives a wrapper its released path, and a deprecated module may use its own items.
-        let is_reexport = lines.get(index + 1).is_some_and(|next| next.starts_with("pub use "));
-        let is_deprecated = index > 0 && lines[index - 1].starts_with("#[deprecated");
-        if silences(line) && !is_reexport && !is_deprecated {
-            let number = index + 1;
-            violations.push(format!("{path}:{number}: use the successor; only deprecated.rs may allow `deprecated`"));
+        let at = format!("{path}:{}", index + 1);
+        // A method is indented.
+        if line.starts_with("#[deprecated") || line.starts_with("#![deprecated") {
+            violations.push(format!("{at}: move the item to its thin crate in deprecated/"));
+        }
+
+        // A re-export gives a wrapper its released path.
+        let is_reexport = lines.get(index + 1).is_some_and(|next| next.starts_with("pub use deprecated::"));
+        if silences(line.trim()) && !is_reexport && !MAY_ALLOW.contains(&path) {
+            violations.push(format!("{at}: use the successor; only wrappers may allow `deprecated`"));
         }
     }
     violations
@@ -60,23 +66,25 @@ mod tests {
     use super::violations_in;
 
     #[test]
-    fn the_product_and_its_tests_may_not_silence_a_deprecation() {
+    fn wrappers_silenced_warnings_and_internal_folders_in_the_product_are_found() {
         for (path, text) in [
             ("node/core/src/a.rs", "#[allow(deprecated)]\nfn f() {}"),
             ("node/core/src/a.rs", "#[expect(dead_code, deprecated)]\nuse crate::old;"),
             ("fuzz/tests/a.rs", "#![allow(deprecated, reason = \"old\")]"),
+            ("node/core/src/deprecated.rs", "#[deprecated]\npub fn old() {}"),
+            ("node/core/src/internal/plan.rs", ""),
         ] {
-            assert_eq!(violations_in(path, text).len(), 1, "{text}");
+            assert_eq!(violations_in(path, text).len(), 1, "{path}: {text}");
         }
     }
 
     #[test]
-    fn wrappers_their_tests_and_their_reexports_may() {
+    fn thin_crates_and_deprecated_methods_pass() {
         for (path, text) in [
-            ("node/core/src/deprecated.rs", "#![allow(deprecated)]"),
-            ("node/core/src/deprecated/tests.rs", "#![allow(deprecated)]"),
-            ("node/core/src/lib.rs", "#[allow(deprecated)]\npub use deprecated::old;"),
-            ("node/core/src/lib.rs", "#[deprecated]\n#[allow(deprecated)]\npub mod old;"),
+            ("deprecated/node-core/src/lib.rs", "#![allow(deprecated)]\n#[deprecated]\npub fn old() {}"),
+            ("node/core/src/deprecated_methods.rs", "#![allow(deprecated)]"),
+            ("client/src/a.rs", "impl A {\n    #[deprecated]\n    pub fn old() {}\n}"),
+            ("scheduler/core/src/lib.rs", "#[allow(deprecated)]\npub use deprecated::old;"),
         ] {
             assert_eq!(violations_in(path, text), [""; 0], "{text}");
         }

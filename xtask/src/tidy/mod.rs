@@ -27,7 +27,6 @@ pub fn run(quick: bool) -> Result<()> {
     let mut violations = Vec::new();
     violations.extend(dependencies::check()?);
     violations.extend(build_cost::check()?);
-    violations.extend(crate::exported::check()?);
     violations.extend(crate::dist::licenses::check()?);
     violations.extend(sizes::check()?);
     violations.extend(sources::check()?);

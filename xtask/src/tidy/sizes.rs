@@ -17,8 +17,10 @@ pub fn check() -> Result<Vec<String>> {
     let mut violations = Vec::new();
     for path in rust_files(&root)? {
         let shown = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
-        let lines = lines_without_tests(&fs::read_to_string(&path)?);
-        violations.extend(violation(&shown, lines, allowances.get(&shown).copied()));
+        let text = fs::read_to_string(&path)?;
+        if !text.starts_with("// @generated") {
+            violations.extend(violation(&shown, lines_without_tests(&text), allowances.get(&shown).copied()));
+        }
     }
     Ok(violations)
 }
