@@ -36,6 +36,7 @@ use xebec_proto::xebec::{
 use xebec_store_core::{Command, LeaseId, LogPosition};
 
 use crate::{
+    cluster::replaced_history::contradiction,
     components::Components,
     error::RequestFailure,
     lease::renewals::RENEWALS_PER_ROUND_MAX,
@@ -50,7 +51,7 @@ use crate::{
         heartbeats::micros,
         peer_rpc::{REQUESTS_IN_FLIGHT_MAX, refusal},
     },
-    types::{AppendResult, MemberId, TypeConfig, log_id},
+    types::{AppendResult, MemberId, TypeConfig, log_id, position},
     wire::{self, HeartbeatResponse, VoteMessage, frame},
     write::queue::BATCH_COMMANDS_MAX,
 };
@@ -127,11 +128,13 @@ impl Raft for PeerService {
         let node = self.0.node.clone();
         let counts = self.counts(request.metadata());
         let log = node.machine().log.clone();
+        let service = self.clone();
 
         let requests = request
             .into_inner()
             .inspect_ok(move |frame| counts.received(frame.body.len()))
             .map(|frame| frame.and_then(|frame| read::<AppendEntriesRequest<TypeConfig>>(&frame)))
+            .map(move |request| request.and_then(|request| service.check_history(&request).map(|()| request)))
             .inspect_ok(move |request| node.leader_contact().note(&request.vote))
             .take_while(|request| {
                 if let Err(status) = request {
@@ -264,6 +267,7 @@ impl PeerService {
         let node = &self.0.node;
         let request: AppendEntriesRequest<TypeConfig> =
             wire::decode(&heartbeat.body).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.check_history(&request)?;
         node.leader_contact().note_heartbeat(&request.vote, heartbeat.lacks_quorum);
 
         let result = node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
@@ -281,6 +285,21 @@ impl PeerService {
         }
 
         Ok(HeartbeatAck { body: write(&response)?.into_inner().body, sync_micros: micros(node.sync_time()) })
+    }
+
+    /// Stops the member if the leader's log lacks what this member has applied.
+    fn check_history(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+        let Some(applied) = self.0.node.keyspace().view().position() else { return Ok(()) };
+        let entries = request.entries.iter().map(|entry| &entry.log_id);
+        let of_the_leader = entries.chain(&request.prev_log_id).chain(&request.leader_commit).map(position);
+
+        match contradiction(applied, request.vote.leader_id.term, of_the_leader) {
+            Some(reason) => {
+                self.0.removal.exit_signal.note(&reason);
+                Err(Status::unavailable(reason))
+            }
+            None => Ok(()),
+        }
     }
 
     /// A stream outlasts the check of its headers. The peer's next one is rejected with the reason.

@@ -1,4 +1,4 @@
-//! Why a member must exit: it was removed, or its ID belongs to another data directory.
+//! Why a member must exit: it was removed, its ID belongs to another data directory, or its history was replaced.
 
 use tokio::sync::watch;
 

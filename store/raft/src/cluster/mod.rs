@@ -6,3 +6,4 @@ pub(crate) mod members;
 pub(crate) mod metadata_file;
 pub(crate) mod quorum;
 pub(crate) mod reconfiguration;
+pub(crate) mod replaced_history;

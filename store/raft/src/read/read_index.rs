@@ -203,10 +203,25 @@ async fn read_index(reads: &ReadIndex, deadline: Instant) -> Result<u64, Request
         };
 
         match index {
-            Some(index) => return Ok(index),
+            Some(index) => return await_current_term(reads, deadline).await.map(|()| index),
             None if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),
             None => pause(&mut leaders, leader, deadline).await,
         }
+    }
+}
+
+/// Waits until this member has applied an entry of its current term.
+///
+/// An index says how far to apply only if this member's history is the leader's. If that [was replaced](crate::cluster::replaced_history),
+/// the member may be past the index with other entries. It then exits, and never applies one of the leader's term.
+async fn await_current_term(reads: &ReadIndex, deadline: Instant) -> Result<(), RequestFailure> {
+    let term = reads.node.term_of_vote();
+    let is_current = |_: &u64| reads.node.keyspace().view().position().is_some_and(|applied| applied.term >= term);
+
+    let mut applied = reads.node.feed().applied();
+    match limited(deadline.saturating_duration_since(Instant::now()), applied.wait_for(is_current)).await? {
+        Ok(_) => Ok(()),
+        Err(_) => Err(RequestFailure::Stopped),
     }
 }
 

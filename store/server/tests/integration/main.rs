@@ -12,4 +12,5 @@ mod front;
 mod membership;
 mod operate;
 mod processes;
+mod replaced_history;
 mod watch_guarantees;
