@@ -64,11 +64,7 @@ enum Command {
     #[command(after_help = "list | kill NAME [--host: a node with its containers] | start NAME")]
     Host(Forwarded),
     /// Run every test, real containers included, and list those that were skipped
-    Test {
-        /// Only the tests that need neither root nor containers
-        #[arg(long)]
-        quick: bool,
-    },
+    Test(tests::Flags),
     /// Run `cargo build`, `test`, `check` or `clippy` with what `up` and `test` have compiled
     #[command(after_help = "For example: cargo xtask cargo test -p xebec-controllers-core-internal statefulset")]
     Cargo(Forwarded),
@@ -211,7 +207,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Down(Forwarded { words }) => cluster::run("down", &words),
         Command::Join(Forwarded { words }) => cluster::run("join", &words),
         Command::Host(Forwarded { words }) => cluster::run("host", &words),
-        Command::Test { quick } => tests::run(quick),
+        Command::Test(flags) => tests::run(&flags),
         Command::Cargo(Forwarded { words }) => build::forward(&words),
         Command::Conformance(flags) => conformance::run(&flags),
         Command::Clients(flags) => clients::run(&flags),

@@ -1,5 +1,5 @@
 name: Set up
-description: Installs Rust and Go, and restores the RocksDB that `cargo xtask` compiled in an earlier run.
+description: Installs Rust and Go, and restores RocksDB, the tools and the dependencies that an earlier run compiled.
 
 runs:
   using: composite
@@ -22,3 +22,8 @@ runs:
         # By job, since jobs build RocksDB with different profiles.
         key: ${{ github.job }}-${{ hashFiles('Cargo.lock', 'xtask/src/rocksdb.rs') }}
         restore-keys: ${{ github.job }}-
+    # The crates of the registry, as sources and compiled. Xebec's own are left out: every commit changes them.
+    - uses: Swatinem/rust-cache@v2
+      with:
+        # Pull requests read the cache of main, and would push it out with their own.
+        save-if: ${{ github.ref == 'refs/heads/main' }}

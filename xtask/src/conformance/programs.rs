@@ -110,7 +110,7 @@ pub(super) fn go(module: &str) -> Result<Command> {
 }
 
 /// Returns a program of the conda environment `name` in the cache, installing `packages` there first if it is missing.
-fn from_conda_forge(name: &str, packages: &str, program: &str) -> Result<PathBuf> {
+pub fn from_conda_forge(name: &str, packages: &str, program: &str) -> Result<PathBuf> {
     let prefix = std::path::absolute(build::cache_dir().join(name))?;
     let path = prefix.join("bin").join(program);
     if !path.exists() {

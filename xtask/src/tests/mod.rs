@@ -1,8 +1,12 @@
 //! `cargo xtask test`: every test in one command.
 
-use std::{fs, io::Write as _, path::PathBuf, process::Command, time::Instant};
+mod changed;
+mod nextest;
+
+use std::{collections::BTreeSet, fs, io::Write as _, path::PathBuf, process::Command, thread, time::Instant};
 
 use anyhow::{Context as _, Error, Result, ensure};
+use clap::Args;
 use xebec_machine::{kubectl, preflight, shell, skip};
 
 use crate::{
@@ -12,10 +16,42 @@ use crate::{
     kubernetes_release::GENERATOR,
 };
 
-/// `cargo test`, without backtraces for returned errors: they would push the message out of sight.
-fn tests(args: &[&str]) -> Result<Command> {
-    let mut command = cargo(&["test"])?;
-    command.args(args).env("RUST_LIB_BACKTRACE", "0").env(skip::LOG_VARIABLE, skip_log());
+/// The package of the program that clusters run, and those of [`CLUSTER_TESTS`].
+const OF_CLUSTERS: [&str; 3] = ["xebec-cli", "xebec-chaos-internal", "xebec-chaos-disk"];
+const STORE: &str = "xebec-store-internal";
+/// The lanes of `.config/nextest.toml` for tests that start clusters.
+const CLUSTER_LANES: usize = 2;
+
+#[derive(Args)]
+pub struct Flags {
+    /// Only the tests that need neither root nor containers
+    #[arg(long)]
+    quick: bool,
+    /// Only the tests that the changes since this commit or branch can affect, committed or not
+    #[arg(long, value_name = "BASE", num_args = 0..=1, default_missing_value = "main")]
+    changed: Option<String>,
+}
+
+/// The packages to test; `None` is all.
+struct Selection(Option<BTreeSet<String>>);
+
+impl Selection {
+    fn has(&self, package: &str) -> bool {
+        self.0.as_ref().is_none_or(|packages| packages.contains(package))
+    }
+
+    fn arguments(&self) -> Vec<String> {
+        match &self.0 {
+            Some(packages) => packages.iter().map(|package| format!("--package={package}")).collect(),
+            None => vec!["--workspace".to_owned()],
+        }
+    }
+}
+
+/// A run of tests, without backtraces for returned errors: they would push the message out of sight.
+fn tests() -> Result<Command> {
+    let mut command = nextest::command()?;
+    command.env("RUST_LIB_BACKTRACE", "0").env(skip::LOG_VARIABLE, skip_log());
     Ok(command)
 }
 
@@ -61,7 +97,8 @@ fn compare_with_newest_etcd() -> Result<()> {
         Err(error) => return list_as_skipped(&format!("comparison with etcd {}", build::ETCD_VERSION), &error),
     };
 
-    let mut command = tests(&["--package=xebec-store-internal", "--test=integration", "--quiet", "--"])?;
+    let mut command = tests()?;
+    command.args(["--package", STORE, "--test=integration", "--"]);
     command.args(COMPARISONS).env("ETCD_BIN", programs.join("etcd")).env("ETCDUTL_BIN", programs.join("etcdutl"));
     run_visibly(&mut command)
 }
@@ -77,12 +114,12 @@ fn test_release_review() -> Result<()> {
 }
 
 /// Runs the tests, then lists those that were skipped.
-pub fn run(quick: bool) -> Result<()> {
+pub fn run(flags: &Flags) -> Result<()> {
     let log = skip_log();
     fs::create_dir_all(build::target_dir())?;
     fs::write(&log, "").with_context(|| format!("failed to write {}", log.display()))?;
 
-    let result = run_all(quick);
+    let result = run_all(flags);
     let skipped = fs::read_to_string(&log).with_context(|| format!("failed to read {}", log.display()))?;
     println!("{}", skip_summary(&skipped));
     result
@@ -98,46 +135,54 @@ fn skip_summary(log: &str) -> String {
     format!("{} skipped:\n  {}", lines.len(), lines.join("\n  "))
 }
 
-fn run_all(quick: bool) -> Result<()> {
+fn run_all(flags: &Flags) -> Result<()> {
+    let mut selection = Selection(flags.changed.as_deref().map(changed::packages).transpose()?);
+    if let Some(packages) = &selection.0 {
+        if packages.is_empty() {
+            println!("the changes affect no test");
+            return Ok(());
+        }
+        eprintln!("the changes affect {}", Vec::from_iter(packages.clone()).join(", "));
+    }
+
+    let has_clusters = !flags.quick && OF_CLUSTERS.iter().any(|package| selection.has(package));
+    if has_clusters && let Some(packages) = &mut selection.0 {
+        packages.extend(OF_CLUSTERS.map(str::to_owned));
+    }
     ensure!(
-        quick || preflight::is_root(),
+        flags.quick || preflight::is_root(),
         "tests with containers need root; `cargo xtask test --quick` runs the others"
     );
-    build::install_missing(if quick { Need::Build } else { Need::Cluster })?;
+    build::install_missing(if flags.quick { Need::Build } else { Need::Cluster })?;
     build::install_optional(&PROGRAMS);
 
     let started = Instant::now();
-    let steps = if quick { 3 } else { 4 };
-    let announce = |step: u32, title: &str| {
-        eprintln!("[{step}/{steps}] {title} ({} min so far)", started.elapsed().as_secs() / 60);
-    };
+    let announce =
+        |step: u32, title: &str| eprintln!("[{step}/3] {title} ({} min so far)", started.elapsed().as_secs() / 60);
 
-    announce(1, "compiling the tests");
-    run_visibly(&mut tests(&["--workspace", "--no-run"])?)?;
-
-    announce(2, "the tests of every crate");
-    let mut command = tests(&["--workspace", "--quiet", "--no-fail-fast", "--"])?;
-    if quick {
-        command.arg("--skip=containerd::");
+    announce(
+        1,
+        if has_clusters { "the crates' tests, beside clusters, chaos runs and a browser" } else { "the crates' tests" },
+    );
+    let mut command = tests()?;
+    command.args(selection.arguments()).args(["--tests", "--no-tests=pass"]);
+    let mut skipped = if flags.quick { vec!["containerd::"] } else { Vec::new() };
+    if has_clusters {
+        skipped.extend(add_cluster_tests(&mut command)?);
     }
-    run_visibly(&mut command)?;
-    test_release_review()?;
+    run_visibly(command.arg("--").args(skipped.iter().flat_map(|prefix| ["--skip", prefix])))?;
 
-    announce(3, "the store beside etcd's newest release");
-    compare_with_newest_etcd()?;
-    if quick {
-        return Ok(());
+    announce(2, "the examples in docs, and the schema generator");
+    run_visibly(cargo(&["test", "--doc", "--quiet"])?.args(selection.arguments()))?;
+    if selection.has("xtask") {
+        test_release_review()?;
     }
 
-    announce(4, "clusters with real containers, chaos runs, and the dashboard in a browser");
-    let mut command = cluster_tests()?;
-    build::install_optional(&[("kubectl", "kubernetes-client")]);
-    if !can_run("the tests of the reference cluster and the dashboard", kubectl::check())? {
-        command.args(["--skip=reference_cluster::", "--skip=dashboard::"]);
-    } else if !can_run("the dashboard's browser tests", dashboard::prepare_browser_tests())? {
-        command.arg("--skip=dashboard::");
+    if selection.has(STORE) {
+        announce(3, "the store beside etcd's newest release");
+        compare_with_newest_etcd()?;
     }
-    run_visibly(&mut command)
+    Ok(())
 }
 
 /// `cargo xtask dashboard`.
@@ -145,18 +190,32 @@ pub fn dashboard() -> Result<()> {
     build::install_missing(Need::Cluster)?;
     kubectl::check()?;
     dashboard::prepare_browser_tests().context("the browser tests cannot run")?;
-    run_visibly(cluster_tests()?.arg("dashboard::"))
+
+    let mut command = tests()?;
+    command.args(["--workspace", "--no-capture", "--test=clusters", "dashboard::"]);
+    run_visibly(with_binaries(&mut command)?)
 }
 
 /// The test programs that make hosts and mounts on this machine. Cargo leaves them out unless they are named.
 pub const CLUSTER_TESTS: [&str; 2] = ["--test=clusters", "--test=mounted"];
 
-fn cluster_tests() -> Result<Command> {
+/// Returns the prefixes of the tests that this machine cannot run.
+fn add_cluster_tests(command: &mut Command) -> Result<Vec<&'static str>> {
+    let threads = thread::available_parallelism().map_or(1, usize::from) + CLUSTER_LANES;
+    with_binaries(command)?.args(CLUSTER_TESTS).arg(format!("--test-threads={threads}"));
+
+    build::install_optional(&[("kubectl", "kubernetes-client")]);
+    if !can_run("the tests of the reference cluster and the dashboard", kubectl::check())? {
+        return Ok(vec!["reference_cluster::", "dashboard::"]);
+    }
+    let has_browser = can_run("the dashboard's browser tests", dashboard::prepare_browser_tests())?;
+    Ok(if has_browser { Vec::new() } else { vec!["dashboard::"] })
+}
+
+/// Builds the programs that clusters run.
+fn with_binaries(command: &mut Command) -> Result<&mut Command> {
     preflight::check_kernel()?;
-    let mut command = tests(&["--workspace"])?;
-    command.args(CLUSTER_TESTS).args(["--", "--nocapture", "--test-threads=1"]);
-    command.env("XEBEC_BINARY", build::xebec(Profile::Dev)?).env("XEBEC_MUTABLE", failpoints::mutable()?);
-    Ok(command)
+    Ok(command.env("XEBEC_BINARY", build::xebec(Profile::Dev)?).env("XEBEC_MUTABLE", failpoints::mutable()?))
 }
 
 #[cfg(test)]
