@@ -25,6 +25,7 @@ impl Issue {
 
 /// Why an expression does not compile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum CompileError {
     /// Syntax or type errors, each with its line and column.
     #[error("compilation failed: {0}")]
@@ -64,6 +65,7 @@ impl CompileError {
 
 /// Why an evaluation has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Error {
     /// An error value in CEL's sense, such as a missing key. `&&`, `||`, `all` and `exists` may absorb it.
     #[error("{0}")]

@@ -34,6 +34,7 @@ const CHECK_TICKS: usize = 350_000 * UNIT;
 
 /// What an expression asks the authorizer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct AccessCheck {
     /// The namespace and name of the ServiceAccount that is checked; `None` for the user of the request.
     pub service_account: Option<(String, String)>,
@@ -59,6 +60,7 @@ pub struct AccessCheck {
 
 /// The authorizer's response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct AccessDecision {
     /// Whether access is allowed.
     pub allowed: bool,

@@ -22,6 +22,7 @@ const NODE_STRIDE: u64 = 2_654_435_761;
 
 /// Where a pod goes, or why nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum Decision {
     /// The pod fits, and is to be bound.
     Bind {
@@ -34,6 +35,7 @@ pub enum Decision {
 
 /// Why no node fits; its `Display` is the message upstream writes into events and conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "internal")]
 pub struct Unfit {
     /// How many nodes there are.
     pub nodes: usize,

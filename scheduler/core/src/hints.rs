@@ -44,6 +44,7 @@ impl QueueingHint {
 
 /// A change of the cluster.
 #[derive(Debug)]
+#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum ClusterEvent<'a> {
     /// One that may help every pod.
     Any,

@@ -16,6 +16,7 @@ pub(crate) const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 
 /// Whom to evict where.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Preemption {
     /// The node on which `pod` then fits.
     pub node: String,

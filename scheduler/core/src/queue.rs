@@ -22,6 +22,7 @@ const EARLY_RETRIES_MAX: usize = 64;
 
 /// Where a pod waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Waiting {
     /// To be tried as soon as it is its turn.
     Active,

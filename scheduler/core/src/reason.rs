@@ -9,6 +9,7 @@ use crate::profile::{
 
 /// Why a node is no place for a pod; its `Display` is upstream's text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum Reason {
     /// The node is cordoned (plugin `NodeUnschedulable`).
     Unschedulable,

@@ -9,6 +9,7 @@ use crate::reason::Reason as Complete;
 
 /// Where a pod goes, or why nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Decision {
     /// The pod fits, and is to be bound.
     Bind {
@@ -21,6 +22,7 @@ pub enum Decision {
 
 /// Why no node fits; its `Display` is the message upstream writes into events and conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Unfit {
     /// How many nodes there are.
     pub nodes: usize,
@@ -30,6 +32,7 @@ pub struct Unfit {
 
 /// Why a node is no place for a pod; its `Display` is upstream's text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Reason {
     /// The node is cordoned (plugin `NodeUnschedulable`).
     Unschedulable,

@@ -15,6 +15,7 @@ type ResourceList = BTreeMap<String, Quantity>;
 
 /// An amount of each resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Resources {
     /// CPU in thousandths.
     pub milli_cpu: i64,

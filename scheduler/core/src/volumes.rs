@@ -198,6 +198,7 @@ fn is_taken(snapshot: &Snapshot, pod: &PodInfo, claim: &Claim) -> bool {
 
 /// What has to be written before a pod is bound to its node.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum VolumeStep {
     /// This volume is for this claim.
     Reserve {

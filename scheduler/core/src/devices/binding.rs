@@ -20,6 +20,7 @@ use super::{
 
 /// Whether a claim's devices allow a pod to be bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum DeviceBinding {
     /// All binding conditions are true, or there are none.
     Ready,

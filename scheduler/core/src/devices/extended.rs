@@ -27,6 +27,7 @@ const NAME_PREFIX_CHARS_MAX: usize = 55;
 
 /// Whether the API server keeps `status.extendedResourceClaimStatus`, without which a node cannot run the pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum ExtendedResources {
     /// Only device plugins provide extended resources.
     #[default]
@@ -39,6 +40,7 @@ pub enum ExtendedResources {
 
 /// What has to happen before a pod with extended resources is tried.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum Preparation {
     /// The claims are being listed.
     Wait,

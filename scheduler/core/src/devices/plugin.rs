@@ -60,6 +60,7 @@ pub struct ClaimStep {
 
 /// The writes that give a pod its devices on one node.
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "internal")]
 pub struct ClaimPlan {
     /// Of the claims that the pod names.
     pub steps: Vec<ClaimStep>,
@@ -71,6 +72,7 @@ pub struct ClaimPlan {
 
 /// The claim that the scheduler creates for a pod's extended resources.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "internal")]
 pub struct OwnClaim {
     /// Its claim does not exist yet, and has a placeholder for a UID.
     pub step: ClaimStep,

@@ -11,10 +11,6 @@ pub(crate) fn parse<K: DeserializeOwned>(body: Value) -> Arc<K> {
     Arc::new(serde_json::from_value(body).unwrap())
 }
 
-pub(crate) fn printed(actions: &[Action]) -> Vec<String> {
-    actions.iter().map(ToString::to_string).collect()
-}
-
 /// The body of the only write among `actions`.
 pub(crate) fn written(actions: &[Action]) -> &Value {
     let mut bodies = actions.iter().filter_map(|action| match action {
