@@ -44,8 +44,7 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
         Some(name) => name.clone(),
         None => host_name()?,
     };
-    traces::start(flags.tracing.as_ref(), &name, &stop)
-        .map_err(|error| Error::flag("config", format!("tracing.{error}")))?;
+    traces::start(flags.tracing.as_ref(), &name, &stop)?;
 
     let mut tasks = Tasks::new();
     // First, since a node that waits for its certificate is healthy.

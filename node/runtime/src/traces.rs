@@ -13,15 +13,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, body::Body, transport::Channel};
 use tower::Service;
 use xebec_node_core::pod;
-use xebec_traces::{Config, ConfigError, Span, SpanKind, Tracer};
+use xebec_traces::{Config, Span, SpanKind, Tracer};
+
+use crate::error::Error;
 
 /// One for the process, as its metrics are.
 static TRACER: ArcSwapOption<Tracer> = ArcSwapOption::const_empty();
 
 /// Records spans and exports them until `stop`, if there is a configuration.
-pub(crate) fn start(config: Option<&Config>, node: &str, stop: &CancellationToken) -> Result<(), ConfigError> {
+pub(crate) fn start(config: Option<&Config>, node: &str, stop: &CancellationToken) -> Result<(), Error> {
     let Some(config) = config else { return Ok(()) };
-    let (tracer, exporter) = Tracer::new(config, &[("service.name", "kubelet"), ("host.name", node)])?;
+    let (tracer, exporter) = Tracer::new(config, &[("service.name", "kubelet"), ("host.name", node)])
+        .map_err(|error| Error::flag("config", format!("tracing.{error}")))?;
 
     TRACER.store(Some(Arc::new(tracer)));
     tokio::spawn(stop.clone().run_until_cancelled_owned(exporter.run()));
