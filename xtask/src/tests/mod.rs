@@ -165,10 +165,12 @@ fn run_all(flags: &Flags) -> Result<()> {
         if has_clusters { "the crates' tests, beside clusters, chaos runs and a browser" } else { "the crates' tests" },
     );
     let mut command = tests()?;
-    command.args(selection.arguments()).args(["--tests", "--no-tests=pass"]);
+    command.args(selection.arguments()).arg("--no-tests=pass");
     let mut skipped = if flags.quick { vec!["containerd::"] } else { Vec::new() };
     if has_clusters {
         skipped.extend(add_cluster_tests(&mut command)?);
+    } else {
+        command.arg("--tests");
     }
     run_visibly(command.arg("--").args(skipped.iter().flat_map(|prefix| ["--skip", prefix])))?;
 
@@ -202,7 +204,8 @@ pub const CLUSTER_TESTS: [&str; 2] = ["--test=clusters", "--test=mounted"];
 /// Returns the prefixes of the tests that this machine cannot run.
 fn add_cluster_tests(command: &mut Command) -> Result<Vec<&'static str>> {
     let threads = thread::available_parallelism().map_or(1, usize::from) + CLUSTER_LANES;
-    with_binaries(command)?.args(CLUSTER_TESTS).arg(format!("--test-threads={threads}"));
+    // Beside `--tests`, Cargo ignores the programs that are named.
+    with_binaries(command)?.args(["--lib", "--bins", "--test=*"]).arg(format!("--test-threads={threads}"));
 
     build::install_optional(&[("kubectl", "kubernetes-client")]);
     if !can_run("the tests of the reference cluster and the dashboard", kubectl::check())? {
