@@ -25,6 +25,8 @@ const REPLAY_TIME_MAX: Duration = Duration::from_secs(5);
 const REPEATS_MAX: usize = 2;
 /// How long an input is made smaller.
 const MINIMISE_TIME_MAX: Duration = Duration::from_secs(60);
+/// The same for an input that hangs, in its time limits: each smaller one that still hangs takes a whole limit.
+const MINIMISE_HANG_LIMITS: u32 = 3;
 /// Distinct findings after which a target is abandoned.
 const FINDINGS_MAX: usize = 5;
 /// How often a worker is looked at.
@@ -183,7 +185,13 @@ fn keep(
         Ok(found.is_some_and(|found| class(&found) == class(&reason)))
     };
     let is_alone = breaks(input)?;
-    let input = if is_alone { minimise(input, &breaks)? } else { input.clone() };
+    let is_hang = class(&reason) == "hangs";
+    let time_max = if is_hang {
+        MINIMISE_TIME_MAX.min(orders.input_time_max.saturating_mul(MINIMISE_HANG_LIMITS))
+    } else {
+        MINIMISE_TIME_MAX
+    };
+    let input = if is_alone { minimise(input, time_max, &breaks)? } else { input.clone() };
 
     let how =
         if is_alone { String::new() } else { format!("\nNot reproducible alone: it was input {run} of seed {seed}.") };
@@ -192,12 +200,12 @@ fn keep(
 }
 
 /// Shrinks a failing input: removes whole parts, then ever shorter runs of bytes.
-fn minimise(input: &Input, breaks: &dyn Fn(&Input) -> Result<bool>) -> Result<Input> {
+fn minimise(input: &Input, time_max: Duration, breaks: &dyn Fn(&Input) -> Result<bool>) -> Result<Input> {
     let begun = Instant::now();
     let mut best = input.clone();
 
     let mut place = 0;
-    while place < best.parts.len() && best.parts.len() > 1 && begun.elapsed() < MINIMISE_TIME_MAX {
+    while place < best.parts.len() && best.parts.len() > 1 && begun.elapsed() < time_max {
         let mut smaller = best.clone();
         smaller.parts.remove(place);
         if breaks(&smaller)? {
@@ -212,7 +220,7 @@ fn minimise(input: &Input, breaks: &dyn Fn(&Input) -> Result<bool>) -> Result<In
         while length > 0 {
             let mut at = 0;
             while at < best.parts[part].bytes.len() {
-                if begun.elapsed() >= MINIMISE_TIME_MAX {
+                if begun.elapsed() >= time_max {
                     return Ok(best);
                 }
 
@@ -241,7 +249,7 @@ mod tests {
         let input = Input { parts: vec![Part::new(1, *b"noise"), Part::new(2, *b"some (bad) text"), Part::new(3, [])] };
         let breaks =
             |input: &Input| Ok(input.parts.iter().any(|part| part.bytes.windows(3).any(|window| window == b"bad")));
-        assert_eq!(minimise(&input, &breaks).unwrap(), Input::one(2, *b"bad"));
+        assert_eq!(minimise(&input, MINIMISE_TIME_MAX, &breaks).unwrap(), Input::one(2, *b"bad"));
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! A sample of the tests of earlier releases, run against today's crates. Only their imports differ from the originals, and the
-//! tests that needed private items are left out.
+//! tests that needed private items or wait for long are left out.
 
 #![allow(deprecated, clippy::unwrap_used, reason = "programs of earlier releases")]
 

@@ -139,15 +139,6 @@ async fn a_leader_writes_under_its_fence_and_not_at_all_once_deposed() {
     assert_eq!(*fake.writes.lock(), [Some("key@7".to_owned())], "the second write never left");
 }
 
-#[tokio::test]
-async fn a_leader_that_hears_nothing_counts_as_deposed() {
-    let keep = Arc::new(Mutex::new(None));
-    let kept = keep.clone();
-    // The stream stays open and silent.
-    let fake = one_term(move |lines| *kept.lock() = Some(lines)).await;
-    assert_eq!(fake.writes.lock().len(), 1);
-}
-
 /// Answers each connection: echoes what it reads until the client's end, then says goodbye.
 async fn echo() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
