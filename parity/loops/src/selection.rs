@@ -22,9 +22,9 @@ pub struct Selection {
     /// Numbers of steps to leave out, as printed with a shrunk scenario
     #[arg(long, value_delimiter = ',', requires = "seed")]
     without: Vec<usize>,
-    /// The Kubernetes version of the API server and of the stock programs
-    #[arg(long, value_name = "VERSION", default_value_t = Release::OLDEST)]
-    pub emulated_version: Release,
+    /// The Kubernetes version of the API server and of the stock programs [default: each in turn, by the seed]
+    #[arg(long, value_name = "VERSION")]
+    pub emulated_version: Option<Release>,
     #[command(flatten)]
     pub obstacles: Obstacles,
 }
@@ -50,11 +50,16 @@ impl Selection {
                 seed,
                 without: self.without.clone(),
                 has_ties,
-                release: self.emulated_version,
+                release: self.emulated_version.unwrap_or_else(|| release_of(seed)),
                 obstacles: self.obstacles.of_seed(seed),
             })
             .collect())
     }
+}
+
+fn release_of(seed: u64) -> Release {
+    let releases: Vec<_> = Release::all().collect();
+    releases[(seed % releases.len() as u64) as usize]
 }
 
 /// Runs this program again, and returns its output.

@@ -112,7 +112,9 @@ fn route(writer: &mut Writer<'_>, head: &Parts, body: &[u8]) -> Result<Reply, St
         Verb::Watch if query.flag("sendInitialEvents") => return Err(bad_request("watch-lists are not served")),
         Verb::Watch => {
             let after = query.get("resourceVersion").unwrap_or_default().parse().map_err(bad_request)?;
-            return writer.store.watches.open(kind, selection, after).map(Reply::Watch);
+            let is_short = matches!(query.get("timeoutSeconds"), Some("2"));
+            let bookmark = (is_short && writer.store.bookmarks_short_watches).then_some(writer.store.revision);
+            return writer.store.watches.open(kind, selection, after, bookmark).map(Reply::Watch);
         }
         Verb::DeleteCollection => {
             for object in writer.store.list(kind, &info.namespace).iter().filter(|object| selection.matches(object)) {

@@ -90,6 +90,8 @@ pub struct Store {
     objects: BTreeMap<(&'static str, String, String), Arc<Value>>,
     pub scopes: BTreeMap<String, Scope>,
     pub silent_nodes: BTreeSet<String>,
+    /// Whether a watch that ends within seconds gets a bookmark at once, as from our API server. A stock one sends none.
+    pub bookmarks_short_watches: bool,
     pub(super) features: Features,
     pub(super) watches: Watches,
     pub(super) revision: u64,
@@ -112,6 +114,7 @@ impl Store {
             objects: BTreeMap::new(),
             scopes: BTreeMap::new(),
             silent_nodes: BTreeSet::new(),
+            bookmarks_short_watches: true,
             features,
             watches: Watches::default(),
             revision: 1,

@@ -60,6 +60,10 @@ impl Event {
         Self { written_at: Instant::now(), line: format!("{{\"type\":\"{event_type}\",\"object\":{object}}}\n").into() }
     }
 
+    fn bookmark(revision: u64) -> Self {
+        Self::new("BOOKMARK", &format!(r#"{{"metadata":{{"resourceVersion":"{revision}"}}}}"#))
+    }
+
     /// The event that makes a client list again.
     pub fn expired() -> Self {
         Self::new("ERROR", &Status::expired("too old resource version").to_value().to_string())
@@ -123,7 +127,14 @@ impl Watches {
         }
     }
 
-    pub fn open(&mut self, kind: Kind, selection: Selection, after: u64) -> Result<mpsc::Receiver<Event>, Status> {
+    /// The events after the revision `after`. A `bookmark` follows those that have happened already.
+    pub fn open(
+        &mut self,
+        kind: Kind,
+        selection: Selection,
+        after: u64,
+        bookmark: Option<u64>,
+    ) -> Result<mpsc::Receiver<Event>, Status> {
         let of_kind = self.0.entry(kind.kind).or_default();
         if after < of_kind.compacted {
             return Err(Status::expired("too old resource version"));
@@ -132,7 +143,8 @@ impl Watches {
 
         let (events, receiver) = mpsc::channel(BACKLOG_EVENTS_MAX);
         let watch = Watch { selection, events };
-        if of_kind.window.iter().filter(|change| change.revision > after).all(|change| watch.send(change)) {
+        let is_open = of_kind.window.iter().filter(|change| change.revision > after).all(|change| watch.send(change));
+        if is_open && bookmark.is_none_or(|revision| watch.events.try_send(Event::bookmark(revision)).is_ok()) {
             of_kind.watches.push(watch);
         }
         Ok(receiver)

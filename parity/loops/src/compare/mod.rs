@@ -60,7 +60,8 @@ enum Outcome {
 pub async fn run(flags: &Flags) -> Result<()> {
     let scenarios = flags.selection.scenarios(false)?;
     fs::create_dir_all(&flags.logs).with_context(|| format!("failed to create {}", flags.logs.display()))?;
-    let release = flags.selection.emulated_version;
+    let release =
+        flags.selection.emulated_version.context("--emulated-version is required: all seeds share one API server")?;
     let api = driver::start_cluster(release, Clock::Logical, stock::HEARTBEAT_PERIOD, flags.selection.obstacles)?;
     let attempts = Attempts::new(Arc::clone(&api), flags);
 

@@ -43,7 +43,7 @@ pub async fn converges(driver: &mut Driver) -> Result<()> {
     bail!("pods are still being replaced after {TURNS_MAX} turns of the kubelets")
 }
 
-/// A new leader reconciles every key. If it writes, its predecessor missed an event.
+/// A new leader reconciles every key. If it writes, its predecessor missed an event, or it decided on a stale cache.
 pub async fn new_leader_has_nothing_to_do(driver: &mut Driver) -> Result<()> {
     let known = driver.history.len();
     settle(driver, QUIET).await?;

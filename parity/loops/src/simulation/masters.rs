@@ -1,6 +1,6 @@
 //! Our controllers and scheduler, with their real caches, queues and retries.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use clap::{Args, FromArgMatches};
@@ -9,7 +9,7 @@ use xebec_controllers::{ControllerManager, Flags};
 use xebec_scheduler::Scheduler;
 use xebec_scheduler_core::Config;
 
-use super::network::Network;
+use super::{network::Network, standby::Role};
 use crate::scenario::objects;
 
 /// Long, since an idle simulation spends most of its time on heartbeats.
@@ -27,6 +27,7 @@ const FLAGS: [&str; 5] = [
 struct Master {
     controllers: ControllerManager,
     scheduler: Scheduler,
+    role: Arc<Role>,
     _stops_caches: DropGuard,
 }
 
@@ -34,7 +35,9 @@ impl Master {
     fn start(network: &Network) -> Result<Self> {
         let flags = Flags::augment_args(clap::Command::default()).try_get_matches_from(FLAGS)?;
         let stop = CancellationToken::new();
-        let client = network.client("caches", &stop);
+        let role = Arc::<Role>::default();
+        role.set_standby(true);
+        let client = network.client("caches", &role, &stop);
         let caches = xebec_client::SharedCaches::default();
 
         Ok(Self {
@@ -45,20 +48,23 @@ impl Master {
                 &client,
                 &stop,
             ),
+            role,
             _stops_caches: stop.drop_guard(),
         })
     }
 
     /// Leads until a fault ends the term.
     async fn lead(&self, network: &Network) {
-        let term = CancellationToken::new();
+        let term = network.begin_term();
         let _ends_with_this_future = term.clone().drop_guard();
+        self.role.set_standby(false);
 
-        let client_as = |account: Option<&str>| Ok(network.client(account.unwrap_or("controllers"), &term));
+        let client_as = |account: Option<&str>| Ok(network.client(account.unwrap_or("controllers"), &self.role, &term));
         tokio::join!(
             self.controllers.lead(&client_as, &term),
-            self.scheduler.lead(network.client("scheduler", &term), term.clone()),
+            self.scheduler.lead(network.client("scheduler", &self.role, &term), term.clone()),
         );
+        self.role.set_standby(true);
     }
 }
 

@@ -5,9 +5,12 @@ mod liveness;
 mod masters;
 mod network;
 mod progress;
+mod restore;
+mod rollbacks;
 mod rollouts;
 mod safety;
 pub mod seeds;
+mod standby;
 
 use std::{
     collections::BTreeSet,
@@ -24,12 +27,12 @@ use crate::{
     api::{Api, Clock, EPOCH},
     driver::{self, Driver},
     history,
-    scenario::{Family, SETUP_STEPS, Scenario, Step},
+    scenario::{Family, Obstacles, SETUP_STEPS, Scenario, Step},
     snapshot::Snapshot,
 };
 use network::{Faults, Network};
 
-/// Longer than a work queue's back-off and the wait for a missing node, but shorter than any resync.
+/// Longer than a work queue's back-off and the wait for a missing node.
 const QUIET: Duration = Duration::from_secs(70);
 /// Longer than a node's grace period and an autoscaler's stabilization window.
 const LONG_QUIET: Duration = Duration::from_secs(330);
@@ -92,9 +95,19 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
         let api = driver::start_cluster(scenario.release, Clock::Wall, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
         let network = Network::new(&api, rng.split());
         let mut driver = Driver::new(&api, 0);
+        api.lock().bookmarks_short_watches = !rng.one_in(3);
 
         let converged = async {
-            masters::run(&network, rng.one_in(2), under_faults(scenario, &mut driver, &network, &mut rng)).await?;
+            let has_standby = !rng.one_in(3);
+            let work = async {
+                under_faults(scenario, &mut driver, &network, &mut rng).await?;
+                if has_standby {
+                    network.change_leader();
+                    liveness::new_leader_has_nothing_to_do(&mut driver).await.context("after a standby's election")?;
+                }
+                Ok(())
+            };
+            masters::run(&network, has_standby, work).await?;
             masters::run(&network, false, under_a_new_leader(scenario, &mut driver, &api)).await
         }
         .await;
@@ -102,8 +115,9 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
         if verbose {
             println!("{}", history::describe(&driver.history));
         }
-        safety::check(&driver.history)?;
+        safety::check(&driver.history, &network.elections())?;
         converged?;
+        after_a_restore(scenario, &driver, &mut rng, verbose).await.context("in a restore")?;
 
         let mut digest = DefaultHasher::new();
         for write in &driver.history {
@@ -129,6 +143,21 @@ async fn under_faults(scenario: &Scenario, driver: &mut Driver, network: &Networ
 
     network.set_faults(Faults::default());
     liveness::converges(driver).await
+}
+
+async fn after_a_restore(scenario: &Scenario, settled: &Driver, rng: &mut SeededRng, verbose: bool) -> Result<()> {
+    let no_obstacles = Obstacles { refusals: false, backlog: false };
+    let api = driver::start_cluster(scenario.release, Clock::Wall, masters::HEARTBEAT_PERIOD, no_obstacles)?;
+    let network = Network::new(&api, rng.split());
+    network.set_faults(Faults::delays(rng.next()));
+    let mut driver = Driver::new(&api, 0);
+
+    let manifests = restore::backup(&settled.objects, rng);
+    let restored = masters::run(&network, false, restore::loses_nothing(&mut driver, manifests, rng)).await;
+    if verbose {
+        println!("restore:\n{}", history::describe(&driver.history));
+    }
+    restored
 }
 
 async fn under_a_new_leader(scenario: &Scenario, driver: &mut Driver, api: &Api) -> Result<()> {

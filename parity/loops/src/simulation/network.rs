@@ -7,11 +7,15 @@ use http::{Method, Request};
 use http_body_util::BodyExt;
 use kube::client::Body;
 use parking_lot::Mutex;
-use tokio::{sync::mpsc, time};
+use tokio::{
+    sync::mpsc,
+    time::{self, Instant},
+};
 use tokio_util::sync::CancellationToken;
 use xebec_api::Status;
 use xebec_store_rng::SeededRng;
 
+use super::standby::{Role, STALLS};
 use crate::api::{
     Api,
     http::{self as server, Reply},
@@ -19,7 +23,7 @@ use crate::api::{
 };
 use crate::driver::backlog;
 
-/// The longest delay of a watch event.
+/// The longest delay of a watch event, unless a standby's watch stalls.
 pub const LAG_MAX: Duration = Duration::from_secs(4);
 /// The longest delay of a request, and of its response.
 pub const LATENCY_MAX: Duration = Duration::from_millis(200);
@@ -32,6 +36,7 @@ pub struct Faults {
     lagging_event: u64,
     slow_event: u64,
     expired_watch: u64,
+    stalled_watch: u64,
     slow_message: u64,
     lost_message: u64,
     change_of_leader: u64,
@@ -58,6 +63,7 @@ impl Faults {
             lagging_event: *rng.pick(&[0, 5, 20, 50]),
             slow_event: *rng.pick(&[0, 30]),
             expired_watch: *rng.pick(&[0, 0, 2]),
+            stalled_watch: *rng.pick(&[0, 3, 10, 30]),
             slow_message: *rng.pick(&[0, 5, 20]),
             lost_message: *rng.pick(&[0, 2, 6]),
             change_of_leader: *rng.pick(&[0, 1, 3]),
@@ -71,15 +77,33 @@ pub struct Network {
     api: Api,
     rng: Arc<Mutex<SeededRng>>,
     faults: Arc<Mutex<Faults>>,
+    /// When each term began, and what ends the latest.
+    terms: Arc<Mutex<(Vec<Instant>, CancellationToken)>>,
 }
 
 impl Network {
     pub fn new(api: &Api, rng: SeededRng) -> Self {
-        Self { api: Arc::clone(api), rng: Arc::new(Mutex::new(rng)), faults: Arc::default() }
+        Self { api: Arc::clone(api), rng: Arc::new(Mutex::new(rng)), faults: Arc::default(), terms: Arc::default() }
     }
 
     pub fn set_faults(&self, faults: Faults) {
         *self.faults.lock() = faults;
+    }
+
+    /// Records an election, and returns what ends its term.
+    pub fn begin_term(&self) -> CancellationToken {
+        let (elections, term) = &mut *self.terms.lock();
+        elections.push(Instant::now());
+        *term = CancellationToken::new();
+        term.clone()
+    }
+
+    pub fn change_leader(&self) {
+        self.terms.lock().1.cancel();
+    }
+
+    pub fn elections(&self) -> Vec<Instant> {
+        self.terms.lock().0.clone()
     }
 
     fn happens(&self, fault: fn(&Faults) -> u64) -> bool {
@@ -93,32 +117,57 @@ impl Network {
     }
 
     /// A client whose writes are rejected once `term` is cancelled. A fault may cancel it after any write.
-    pub fn client(&self, name: &str, term: &CancellationToken) -> kube::Client {
+    pub fn client(&self, name: &str, role: &Arc<Role>, term: &CancellationToken) -> kube::Client {
         let connection = Arc::new(Connection { network: self.clone(), name: name.to_owned(), term: term.clone() });
-        let service = tower::service_fn(move |request| {
+        let role = Arc::clone(role);
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let stream = WatchStream {
+                network: connection.network.clone(),
+                role: Arc::clone(&role),
+                path: request.uri().path().to_owned(),
+            };
             let connection = Arc::clone(&connection);
             async move {
                 let reply = connection.exchange(request).await;
-                Ok::<_, Infallible>(server::response(reply, |events| connection.network.clone().deliver(events)))
+                Ok::<_, Infallible>(server::response(reply, |events| stream.deliver(events)))
             }
         });
         kube::Client::new(service, "default")
     }
+}
 
+/// One watch of one master.
+struct WatchStream {
+    network: Network,
+    role: Arc<Role>,
+    path: String,
+}
+
+impl WatchStream {
     /// An event that lags holds up the later ones of its watch, and of no other.
     fn deliver(self, events: mpsc::Receiver<Event>) -> impl Stream<Item = Event> + use<> {
         stream::unfold(Some((self, events)), async |watch| {
-            let (network, mut events) = watch?;
+            let (stream, mut events) = watch?;
             let event = events.recv().await?;
-            let lag = network.delay(|faults| faults.lagging_event, LAG_MAX);
-            let latency = network.delay(|faults| faults.slow_event, LATENCY_MAX);
-            time::sleep_until(event.written_at + lag.max(latency)).await;
+            stream.delay(&event).await;
 
-            if network.happens(|faults| faults.expired_watch) {
+            if stream.network.happens(|faults| faults.expired_watch) {
                 return Some((Event::expired(), None));
             }
-            Some((event, Some((network, events))))
+            Some((event, Some((stream, events))))
         })
+    }
+
+    async fn delay(&self, event: &Event) {
+        let Self { network, role, path } = self;
+        if role.is_standby() && !role.is_stalled(path) && network.happens(|faults| faults.stalled_watch) {
+            role.stall(path, *network.rng.lock().pick(&STALLS));
+        }
+        role.until_delivered(path).await;
+
+        let lag = network.delay(|faults| faults.lagging_event, LAG_MAX);
+        let latency = network.delay(|faults| faults.slow_event, LATENCY_MAX);
+        time::sleep_until(event.written_at + lag.max(latency)).await;
     }
 }
 

@@ -18,7 +18,8 @@ use crate::{
     driver::{DRIVER, Objects, has_condition, has_ended, is_deleting},
 };
 
-/// How long a controller may still act on what an object was: a cache's lag, a relist, and the requests of one reconcile.
+/// How long a controller may still act on what an object was: the lag of a leader's cache, a relist, and the requests of one
+/// reconcile. What a standby's cache has missed excuses nothing.
 const STALE_MAX: Duration = LAG_MAX.saturating_add(LATENCY_MAX.saturating_mul(20));
 
 /// A scenario has one workload at a time.

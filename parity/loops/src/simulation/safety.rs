@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tokio::time::Instant;
 use xebec_api::meta;
 
-use super::rollouts::Rollouts;
+use super::{rollbacks::Rollbacks, rollouts::Rollouts};
 use crate::{
     api::Write,
     driver::{DRIVER, Objects, has_condition, has_ended, is_deleting},
@@ -14,15 +15,17 @@ use crate::{
 
 pub const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
-pub fn check(history: &[Write]) -> Result<()> {
+pub fn check(history: &[Write], elections: &[Instant]) -> Result<()> {
     let mut objects = Objects::default();
     let mut rollouts = Rollouts::default();
+    let mut rollbacks = Rollbacks::new(elections);
     let mut completions = Completions::default();
 
     for write in history {
         objects.apply(write);
         let checks = [
             rollouts.check(&objects, write),
+            rollbacks.check(&objects, write),
             completions.check(&objects, write),
             volume_keeps_its_claim(&objects, write),
             device_has_one_claim(&objects, write),
