@@ -5,8 +5,10 @@
 //! number of keys.
 
 mod builder;
+mod metadata;
 
 pub use builder::CacheBuilder;
+pub use metadata::Metadata;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Api, Resource};
@@ -23,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::key::ObjectKey;
 use crate::queue::Queue;
+use crate::reflect::CatchUps;
 
 /// Objects per page of a list, as client-go's pager asks for.
 pub const LIST_PAGE_OBJECTS: u32 = 500;
@@ -59,6 +62,8 @@ struct Inner<K> {
     feeds: Mutex<Vec<Feed<K>>>,
     list_handlers: Mutex<Vec<Box<dyn Fn() + Send + Sync>>>,
     synced: watch::Sender<bool>,
+    /// `None` without a watch.
+    catch_ups: Option<CatchUps>,
     reads: AtomicU64,
 }
 
@@ -111,17 +116,18 @@ impl<K: Cached> Cache<K> {
 
     /// A cache without a watch, filled by hand: for tests of what is built on caches.
     pub fn fixed(objects: impl IntoIterator<Item = K>) -> Self {
-        let cache = Self::empty();
+        let cache = Self::empty(None);
         cache.replace(objects.into_iter().collect());
         cache
     }
 
-    fn empty() -> Self {
+    fn empty(catch_ups: Option<CatchUps>) -> Self {
         Self(Arc::new(Inner {
             store: RwLock::new(Store { objects: BTreeMap::new(), indexes: HashMap::new(), json: None }),
             feeds: Mutex::default(),
             list_handlers: Mutex::default(),
             synced: watch::Sender::new(false),
+            catch_ups,
             reads: AtomicU64::new(0),
         }))
     }
@@ -250,6 +256,23 @@ impl<K: Cached> Cache<K> {
         let mut synced = self.0.synced.subscribe();
         if synced.wait_for(|synced| *synced).await.is_err() {
             std::future::pending::<()>().await;
+        }
+    }
+
+    /// Starts to bring the cache to the store's present revision. A new leader calls this, and decides nothing until
+    /// [`Self::caught_up`]: its watches may lack the last writes of its predecessor.
+    pub fn catch_up(&self) {
+        if let Some(catch_ups) = &self.0.catch_ups {
+            catch_ups.request();
+        }
+    }
+
+    /// Waits until the cache is [synced](Self::synced), and it and its handlers have every change that was committed before the
+    /// latest [`Self::catch_up`]. Never returns if the cache is stopped before that.
+    pub async fn caught_up(&self) {
+        self.synced().await;
+        if let Some(catch_ups) = &self.0.catch_ups {
+            catch_ups.served().await;
         }
     }
 

@@ -21,6 +21,9 @@ use crate::cache::LIST_PAGE_OBJECTS;
 
 /// The Accept header of a client that prefers protobuf.
 pub(crate) const PROTOBUF_OR_JSON: &str = "application/vnd.kubernetes.protobuf,application/json";
+/// The Accept headers of a list and of a watch that need only metadata. An aggregated server may send whole objects.
+const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 /// Longest life of a watch, and twice the shortest: as a kubelet's watch of a ConfigMap, of which a node has dozens.
 const LIFETIME_MAX: Duration = Duration::from_hours(1);
 /// Time without an event or a bookmark after which a watch is resumed with a new request. Servers send a bookmark every minute.
@@ -129,13 +132,22 @@ impl EventType {
     }
 }
 
+/// What a server is asked to send.
+#[derive(Clone, Copy)]
+pub(crate) enum Format {
+    Json,
+    /// JSON where the server has no protobuf.
+    Protobuf,
+    Metadata,
+}
+
 /// One collection.
 pub(crate) struct ListWatch {
     pub(crate) client: kube::Client,
     pub(crate) url: kube::core::Request,
     pub(crate) label_selector: Option<String>,
     pub(crate) field_selector: Option<String>,
-    pub(crate) prefers_protobuf: bool,
+    pub(crate) format: Format,
     /// The format of differences that its watches accept.
     pub(crate) differences: Option<&'static str>,
 }
@@ -143,6 +155,16 @@ pub(crate) struct ListWatch {
 impl ListWatch {
     /// One page of a consistent list.
     pub(crate) async fn list(&self, continue_token: Option<String>) -> Result<(Vec<Raw>, ListMeta), Error> {
+        self.page(LIST_PAGE_OBJECTS, continue_token).await
+    }
+
+    /// The store's revision; `None` if the server's versions are not numbers.
+    pub(crate) async fn revision(&self) -> Result<Option<u64>, Error> {
+        let (_, metadata) = self.page(1, None).await?;
+        Ok(metadata.resource_version.and_then(|version| version.parse().ok()))
+    }
+
+    async fn page(&self, objects_max: u32, continue_token: Option<String>) -> Result<(Vec<Raw>, ListMeta), Error> {
         #[derive(Deserialize)]
         struct Page<'a> {
             metadata: ListMeta,
@@ -153,11 +175,11 @@ impl ListWatch {
         let params = ListParams {
             label_selector: self.label_selector.clone(),
             field_selector: self.field_selector.clone(),
-            limit: Some(LIST_PAGE_OBJECTS),
+            limit: Some(objects_max),
             continue_token,
             ..ListParams::default()
         };
-        let response = self.send(self.url.list(&params).map_err(kube::Error::BuildRequest)?).await?;
+        let response = self.send(self.url.list(&params).map_err(kube::Error::BuildRequest)?, METADATA_LIST).await?;
         let is_protobuf = is_protobuf(&response);
         let body = response.into_body().collect_bytes().await?;
         if is_protobuf {
@@ -173,25 +195,34 @@ impl ListWatch {
 
     /// The events after `resource_version`.
     pub(crate) async fn watch(&self, resource_version: &str) -> Result<Watch, Error> {
+        self.watch_for(resource_version, watch_timeout_seconds()).await
+    }
+
+    pub(crate) async fn watch_for(&self, resource_version: &str, timeout_seconds: u32) -> Result<Watch, Error> {
         let params = WatchParams {
             label_selector: self.label_selector.clone(),
             field_selector: self.field_selector.clone(),
-            timeout: Some(watch_timeout_seconds()),
+            timeout: Some(timeout_seconds),
             ..WatchParams::default()
         };
         let mut request = self.url.watch(&params, resource_version).map_err(kube::Error::BuildRequest)?;
         if let Some(format) = self.differences {
             request.headers_mut().insert(endpoint_differences::HEADER, HeaderValue::from_static(format));
         }
-        let response = self.send(request).await?;
+        let response = self.send(request, METADATA).await?;
 
         let decoder = EventDecoder { is_protobuf: is_protobuf(&response), ..EventDecoder::default() };
         Ok(Watch { body: response.into_body(), decoder })
     }
 
-    async fn send(&self, mut request: Request<Vec<u8>>) -> Result<Response<Body>, Error> {
-        if self.prefers_protobuf {
-            request.headers_mut().insert(ACCEPT, HeaderValue::from_static(PROTOBUF_OR_JSON));
+    async fn send(&self, mut request: Request<Vec<u8>>, as_metadata: &'static str) -> Result<Response<Body>, Error> {
+        let accept = match self.format {
+            Format::Json => None,
+            Format::Protobuf => Some(PROTOBUF_OR_JSON),
+            Format::Metadata => Some(as_metadata),
+        };
+        if let Some(accept) = accept {
+            request.headers_mut().insert(ACCEPT, HeaderValue::from_static(accept));
         }
 
         let response = self.client.send(request.map(Body::from)).await?;
@@ -325,7 +356,7 @@ mod tests {
             url: kube::core::Request::new("/api/v1/pods"),
             label_selector: None,
             field_selector: None,
-            prefers_protobuf: false,
+            format: Format::Json,
             differences: None,
         };
         (pods, queries)

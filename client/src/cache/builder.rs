@@ -1,6 +1,6 @@
 //! The settings of a cache, and its connection to a reflector.
 
-use kube::Api;
+use kube::{Api, Client};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -8,8 +8,8 @@ use xebec_api::codec;
 
 use super::{Cache, Cached, IndexFn};
 use crate::key::ObjectKey;
-use crate::list_watch::{Error, ListWatch};
-use crate::reflect::{self, Sink, Update};
+use crate::list_watch::{Error, Format, ListWatch};
+use crate::reflect::{self, CatchUps, Sink, Update};
 
 type DecodeProtobuf<K> = Box<dyn FnMut(&[u8]) -> Result<K, codec::Error> + Send + Sync>;
 type Strip<K> = Box<dyn Fn(&mut K) + Send + Sync>;
@@ -33,13 +33,17 @@ struct Decoder<K> {
 
 impl<K: Cached> CacheBuilder<K> {
     pub(super) fn new(api: Api<K>) -> Self {
-        let url = kube::core::Request::new(api.resource_url());
+        let path = api.resource_url().to_owned();
+        Self::at(api.into_client(), path, Format::Json)
+    }
+
+    pub(super) fn at(client: Client, path: String, format: Format) -> Self {
         let source = ListWatch {
-            client: api.into_client(),
-            url,
+            client,
+            url: kube::core::Request::new(path),
             label_selector: None,
             field_selector: None,
-            prefers_protobuf: false,
+            format,
             differences: None,
         };
         let decoder = Decoder { protobuf: None, transform: None, apply_difference: |_, _| None };
@@ -86,7 +90,7 @@ impl<K: Cached> CacheBuilder<K> {
         mut self,
         decode: impl FnMut(&[u8]) -> Result<K, codec::Error> + Send + Sync + 'static,
     ) -> Self {
-        self.source.prefers_protobuf = true;
+        self.source.format = Format::Protobuf;
         self.decoder.protobuf = Some(Box::new(decode));
         self
     }
@@ -100,13 +104,18 @@ impl<K: Cached> CacheBuilder<K> {
 
     /// Starts the watch. It ends with `stop`.
     pub fn start(self, stop: CancellationToken) -> Cache<K> {
-        let cache = Cache::empty();
+        let catch_ups = CatchUps::default();
+        let cache = Cache::empty(Some(catch_ups.clone()));
         cache.0.store.write().json = self.keeps_json.then(Default::default);
         for (name, values) in self.indexes {
             cache.add_index(name, values);
         }
 
-        reflect::start(K::kind(&()).into_owned(), self.source, sink(cache.clone(), self.decoder), stop);
+        let kind = match self.source.format {
+            Format::Metadata => self.source.url.url_path.clone(),
+            Format::Json | Format::Protobuf => K::kind(&()).into_owned(),
+        };
+        reflect::start(kind, self.source, sink(cache.clone(), self.decoder), catch_ups, stop);
         cache
     }
 }

@@ -66,8 +66,6 @@ pub(crate) struct Term {
     pub(crate) daemon_backoffs: HashMap<ObjectKey, daemonset::Backoff>,
     pub(crate) released_ranges: node_cidr::Released,
     pub(crate) offered_ranges: node_cidr::Offered,
-    /// Whether the cache may lack pod CIDRs that the previous leader gave out.
-    pub(crate) may_miss_ranges: bool,
     /// The UID of each Node that has had its RegisteredNode Event.
     pub(crate) registered_nodes: HashMap<ObjectKey, String>,
     /// The last known state of each Node that has attachments, which outlives its deletion.
@@ -100,7 +98,6 @@ impl Term {
             daemon_backoffs: HashMap::new(),
             released_ranges: node_cidr::Released::default(),
             offered_ranges: node_cidr::Offered::default(),
-            may_miss_ranges: false,
             registered_nodes: HashMap::new(),
             attached_nodes: HashMap::new(),
             job_backoffs: HashMap::new(),

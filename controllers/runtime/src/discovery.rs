@@ -89,11 +89,6 @@ struct PageMeta {
 }
 
 impl Discovery {
-    /// Invalidates the cached discovery.
-    pub(crate) fn forget(&self) {
-        *self.last.lock() = None;
-    }
-
     /// What is served, at most [`FRESH`] old.
     pub(crate) async fn catalog(&self, client: &Client) -> Result<Arc<DiscoveredResources>, kube::Error> {
         if let Some((at, catalog)) = &*self.last.lock()

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use xebec_client::{
@@ -23,7 +23,7 @@ use crate::{
 
 /// How long one attempt waits for the caches to show this process's own writes.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
-/// After this long a write that no cache shows is forgotten: it was undone before a relist could show it.
+/// After this long, a cache that does not show a write is asked to catch up. The write may have been undone before a relist.
 pub(crate) const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
 /// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
 const STALL_MAX: Duration = Duration::from_secs(300);
@@ -47,7 +47,7 @@ pub(crate) enum Decide {
 pub(crate) struct Controller {
     /// Upstream's name, as in `--controllers`.
     pub(crate) name: &'static str,
-    /// Caches that must be complete before it decides anything.
+    /// Waits until every cache that `decide` reads has reached the store's revision at the election.
     pub(crate) synced: for<'a> fn(&'a Context) -> BoxFuture<'a, ()>,
     /// The event handlers, which enqueue keys.
     pub(crate) wake: fn(&Arc<Context>, &WorkQueue),
@@ -163,13 +163,22 @@ impl ControllerLoop {
         key_objects::lookup_of(self.controller.name)?(&self.context.informers, key)
     }
 
+    /// Whether the caches show these writes of this process, or what came after them.
+    async fn caches_have(&self, writes: &[PendingWrite], written_at: Instant) -> bool {
+        let informers = &self.context.informers;
+        if timeout(CATCH_UP_MAX, informers.until_shown(writes)).await.is_ok() {
+            return true;
+        }
+        written_at.elapsed() >= WRITE_REMEMBERED_MAX
+            && timeout(CATCH_UP_MAX, informers.catch_up_past(writes)).await.is_ok()
+    }
+
     async fn attempt(&self, executor: &Executor, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         xebec_failpoints::crash::at_object(&key.name, || self.object(key).is_some());
 
         let before = self.state.lock().writes.remove(key);
         if let Some((at, writes)) = before
-            && !self.context.informers.catch_up(&writes, CATCH_UP_MAX).await
-            && at.elapsed() < WRITE_REMEMBERED_MAX
+            && !self.caches_have(&writes, at).await
         {
             self.state.lock().writes.insert(key.clone(), (at, writes));
             return Err(Error::Behind);

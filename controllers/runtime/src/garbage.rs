@@ -1,26 +1,23 @@
 //! The garbage collector's graph builder: feeds the ownership graph from the informers, and from a metadata-only watch of every
 //! other kind.
+//!
+//! A new leader repeats discovery, and waits until the whole graph has caught up: an owner's `orphan` finalizer is removed when the
+//! graph has no dependent left. As upstream, it waits only for a while, so that a broken aggregated API stops no collection.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
-    pin::pin,
     sync::Arc,
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture};
+use futures::{FutureExt, future::BoxFuture};
 use http::Request;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use kube::{
-    Api, Client,
-    api::DynamicObject,
-    core::{ApiResource, PartialObjectMeta},
-    runtime::{WatchStreamExt, watcher},
-};
+use kube::{Client, Resource as _, api::DynamicObject, core::PartialObjectMeta};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio_util::sync::CancellationToken;
-use xebec_client::{ObjectKey, error_text::with_causes, failure};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_client::{Cache, ObjectKey, cache::Metadata, error_text::with_causes, failure};
 use xebec_controllers_core::{
     Action, Resource,
     garbage::{self, Graph, Item},
@@ -34,38 +31,29 @@ use crate::{context::Context, discovery::Discovery, execute::Executor, informers
 const ABSENT_OWNERS_MAX: usize = 1_000;
 /// Delay of discovery after a CRD has changed: several change together, and are served a moment later.
 const REDISCOVER: Duration = Duration::from_secs(2);
-/// Pause after a discovery in which some groups failed.
-const REDISCOVER_FAILED: Duration = Duration::from_secs(15);
+/// Time between two discoveries, as upstream: no event tells that an aggregated server has a new resource.
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
 /// Requeue delay for an object whose owner's kind is unknown.
 const UNKNOWN_KIND: Duration = Duration::from_secs(30);
 /// Requeue delay for an object whose owner exists but is not in the graph, so that no event may report its deletion.
 const UNWATCHED_OWNER: Duration = Duration::from_secs(15);
-/// How long the collector waits at startup for a resource that fails to list, such as one of an unavailable
+/// How long the collector waits at the start of a term for a resource that fails to list, such as one of an unavailable
 /// aggregated API (upstream's `initialSyncTimeout`).
 const FAILING_LIST_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Attempts to delete an object at its cached version, before it counts as changing too often for that.
 const VERSIONED_DELETIONS_MAX: u32 = 3;
-/// Objects per page of a list.
-const PAGE_OBJECTS: u32 = 500;
 
 /// An owner as a dependent names it: namespace, API version, kind, name and UID. The UID alone would let a wrong reference
 /// in one namespace mark a live owner in another as absent.
 type OwnerKey = [String; 5];
 
-/// Counts a resource in [`GraphBuilder::unsynced`] until it is dropped.
-struct Unsynced(watch::Sender<Option<usize>>);
-
-impl Unsynced {
-    fn new(count: &watch::Sender<Option<usize>>) -> Self {
-        count.send_modify(|count| *count = Some(count.unwrap_or(0) + 1));
-        Self(count.clone())
-    }
-}
-
-impl Drop for Unsynced {
-    fn drop(&mut self) {
-        self.0.send_modify(|count| *count = count.map(|n| n.saturating_sub(1)));
-    }
+/// How far the discovery has come that a term waits for.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum DiscoveryState {
+    #[default]
+    Due,
+    Running,
+    Done,
 }
 
 type Listener = Box<dyn Fn(&str) + Send + Sync>;
@@ -76,8 +64,9 @@ type ListListener = Box<dyn Fn() + Send + Sync>;
 pub(crate) struct GraphBuilder {
     graph: Mutex<Graph>,
     queue: Mutex<Option<WorkQueue>>,
-    /// Kinds whose first list is not complete; `None` before the first discovery.
-    unsynced: watch::Sender<Option<usize>>,
+    /// The cache of each resource that no informer reports, and what stops it.
+    watches: Mutex<BTreeMap<Resource, (Cache<Metadata>, DropGuard)>>,
+    discovery_state: watch::Sender<DiscoveryState>,
     /// Called with the namespace of every deleted object.
     listeners: Mutex<Vec<Listener>>,
     /// Called after every complete list of a kind.
@@ -88,8 +77,6 @@ pub(crate) struct GraphBuilder {
     rediscover: Notify,
     /// The resources that informers report.
     informed: Mutex<Vec<Resource>>,
-    /// Informers whose first list is not complete.
-    unsynced_informers: watch::Sender<Option<usize>>,
 }
 
 impl GraphBuilder {
@@ -103,11 +90,7 @@ impl GraphBuilder {
             let changed = move |old: Option<&ObjectMeta>, new: Option<&ObjectMeta>| garbage.apply(&resource, old, new);
 
             let garbage = Arc::clone(self);
-            let unsynced = Mutex::new(Some(Unsynced::new(&self.unsynced_informers)));
-            let listed = move || {
-                garbage.announce_list();
-                unsynced.lock().take();
-            };
+            let listed = move || garbage.announce_list();
             informer.follow_metadata(Box::new(changed), Box::new(listed));
         }
     }
@@ -142,43 +125,46 @@ impl GraphBuilder {
     /// Watches every other kind until `stop`.
     pub(crate) async fn watch(self: Arc<Self>, client: Client, discovery: Arc<Discovery>, stop: CancellationToken) {
         let work = async {
-            let mut watches: BTreeMap<Resource, CancellationToken> = BTreeMap::new();
             loop {
-                let failed = self.follow_discovery(&client, &discovery, &mut watches, &stop).await;
-                let retry = async {
-                    if failed {
-                        tokio::time::sleep(REDISCOVER_FAILED).await;
-                    } else {
-                        std::future::pending::<()>().await;
-                    }
-                };
-                tokio::select! {
-                    () = self.rediscover.notified() => tokio::time::sleep(REDISCOVER).await,
-                    () = retry => {}
+                self.advance_discovery(DiscoveryState::Due, DiscoveryState::Running);
+                let is_discovered = self.follow_discovery(&client, &discovery, &stop).await;
+                if is_discovered {
+                    self.advance_discovery(DiscoveryState::Running, DiscoveryState::Done);
                 }
-                discovery.forget();
+
+                let mut state = self.discovery_state.subscribe();
+                let is_due = state.wait_for(|state| *state == DiscoveryState::Due).map(drop);
+                let pause = if is_discovered { DISCOVERY_PERIOD } else { REDISCOVER };
+                tokio::select! {
+                    () = is_due => {}
+                    () = self.rediscover.notified() => tokio::time::sleep(REDISCOVER).await,
+                    () = tokio::time::sleep(pause) => {}
+                }
             }
         };
-
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = work => {}
-        }
+        stop.run_until_cancelled(work).await;
     }
 
-    /// Starts watches of new resources and stops those of removed ones. Returns whether discovery was incomplete.
+    fn advance_discovery(&self, from: DiscoveryState, to: DiscoveryState) {
+        self.discovery_state.send_modify(|state| {
+            if *state == from {
+                *state = to;
+            }
+        });
+    }
+
+    /// Starts watches of new resources and stops those of removed ones. Returns whether the API server has responded.
     async fn follow_discovery(
         self: &Arc<Self>,
         client: &Client,
         discovery: &Discovery,
-        watches: &mut BTreeMap<Resource, CancellationToken>,
         stop: &CancellationToken,
     ) -> bool {
-        let catalog = match discovery.catalog(client).await {
+        let catalog = match discovery.refresh(client).await {
             Ok(catalog) => catalog,
             Err(error) => {
                 tracing::warn!(error = with_causes(&error), "failed to discover API resources");
-                return true;
+                return false;
             }
         };
 
@@ -191,116 +177,54 @@ impl GraphBuilder {
             .filter(|resource| !self.is_informed(resource))
             .collect();
 
+        let mut watches = self.watches.lock();
         // After a partial discovery, a resource that is not listed may still exist.
         if catalog.failures.is_empty() {
-            watches.retain(|resource, watch| {
-                let kept = wanted.contains(resource);
-                if !kept {
-                    watch.cancel();
-                }
-                kept
-            });
+            watches.retain(|resource, _| wanted.contains(resource));
         }
-
-        // Held until all watches are started, so that the count does not pass through zero.
-        let _starting = Unsynced::new(&self.unsynced);
         for resource in wanted {
-            if watches.contains_key(&resource) {
-                continue;
-            }
-
-            let end = stop.child_token();
-            watches.insert(resource.clone(), end.clone());
-            let unsynced = Unsynced::new(&self.unsynced);
-            let garbage = Arc::clone(self);
-            let client = client.clone();
-            tokio::spawn(async move {
-                tokio::select! {
-                    () = end.cancelled() => {}
-                    () = garbage.watch_kind(client, &resource, unsynced) => {}
-                }
+            watches.entry(resource).or_insert_with_key(|resource| {
+                let end = stop.child_token();
+                (self.watch_resource(client, resource, end.clone()), end.drop_guard())
             });
         }
-
-        !catalog.failures.is_empty()
+        true
     }
 
-    async fn watch_kind(&self, client: Client, resource: &Resource, unsynced: Unsynced) {
-        let kind = ApiResource {
-            group: resource.group.to_string(),
-            version: resource.version.to_string(),
-            api_version: resource.api_version(),
-            kind: resource.kind.to_string(),
-            plural: resource.plural.to_string(),
+    fn watch_resource(
+        self: &Arc<Self>,
+        client: &Client,
+        resource: &Resource,
+        end: CancellationToken,
+    ) -> Cache<Metadata> {
+        let strip = |object: &mut Metadata| {
+            object.meta_mut().labels = None;
+            object.meta_mut().annotations = None;
         };
-        let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(client, &kind);
-        let config = watcher::Config::default().page_size(PAGE_OBJECTS);
-        let mut events = pin!(watcher(api, config).default_backoff());
+        let cache = Cache::metadata_at(client.clone(), resource.path(None, None, None)).transform(strip).start(end);
 
-        let defines_kinds = matches!(&*resource.plural, "customresourcedefinitions" | "apiservices");
-        let mut known: HashMap<ObjectKey, String> = HashMap::new();
-        let mut listed: HashMap<ObjectKey, String> = HashMap::new();
-        let mut unsynced = Some(unsynced);
-        let started = tokio::time::Instant::now();
-
-        while let Some(event) = events.next().await {
-            tokio::task::coop::consume_budget().await;
-            let event = match event {
-                Ok(event) => event,
-                Err(error) => {
-                    tracing::debug!(%resource, error = with_causes(&error), "failed to list or watch; retrying");
-                    if started.elapsed() >= FAILING_LIST_WAIT_MAX && unsynced.take().is_some() {
-                        tracing::warn!(%resource, error = with_causes(&error), "failed to list a resource; collecting garbage without it");
-                    }
-                    continue;
-                }
-            };
-
-            match event {
-                watcher::Event::Init => listed.clear(),
-                watcher::Event::InitApply(object) => listed.extend(self.note(resource, &object)),
-                watcher::Event::InitDone => {
-                    let gone = known.iter().filter(|(key, uid)| listed.get(*key) != Some(*uid));
-                    for (key, uid) in gone {
-                        self.drop_item(&key.namespace, uid);
-                    }
-                    known = std::mem::take(&mut listed);
-                    self.announce_list();
-                    drop(unsynced.take());
-                }
-                watcher::Event::Apply(object) => {
-                    let before = known.get(&key_of(&object)).cloned();
-                    if let Some((key, uid)) = self.note(resource, &object) {
-                        if let Some(before) = before.filter(|before| *before != uid) {
-                            self.drop_item(&key.namespace, &before);
-                        }
-                        known.insert(key, uid);
-                    }
-                    if defines_kinds {
-                        self.rediscover.notify_one();
-                    }
-                }
-                watcher::Event::Delete(object) => {
-                    let key = key_of(&object);
-                    let uid = object.metadata.uid.clone().or_else(|| known.get(&key).cloned());
-                    known.remove(&key);
-                    if let Some(uid) = uid {
-                        self.drop_item(&key.namespace, &uid);
-                    }
-                    if defines_kinds {
-                        self.rediscover.notify_one();
-                    }
-                }
+        // Weak, since the builder holds the cache.
+        let garbage = Arc::downgrade(self);
+        let resource = resource.clone();
+        cache.on_change(move |change| {
+            let Some(garbage) = garbage.upgrade() else { return };
+            garbage.apply(
+                &resource,
+                change.old.as_deref().map(Metadata::meta),
+                change.new.as_deref().map(Metadata::meta),
+            );
+            if matches!(&*resource.plural, "customresourcedefinitions" | "apiservices") {
+                garbage.rediscover.notify_one();
             }
-        }
-    }
+        });
 
-    fn note(&self, resource: &Resource, object: &PartialObjectMeta<DynamicObject>) -> Option<(ObjectKey, String)> {
-        let item = Item::new(resource, &object.metadata)?;
-        let uid = item.uid.clone();
-        let wake = self.graph.lock().upsert(item);
-        self.wake_all(wake);
-        Some((key_of(object), uid))
+        let garbage = Arc::downgrade(self);
+        cache.on_list(move || {
+            if let Some(garbage) = garbage.upgrade() {
+                garbage.announce_list();
+            }
+        });
+        cache
     }
 
     fn drop_item(&self, namespace: &str, uid: &str) {
@@ -350,20 +274,30 @@ impl GraphBuilder {
         self.list_listeners.lock().push(Box::new(listener));
     }
 
-    /// Waits until every kind known at first has been listed.
-    pub(crate) async fn complete(&self) {
-        let mut unsynced = self.unsynced.subscribe();
-        if unsynced.wait_for(|count| *count == Some(0)).await.is_err() {
-            std::future::pending::<()>().await;
+    /// Starts to bring the resources that no informer reports to the store's present revision, and looks for new ones.
+    pub(crate) fn catch_up(&self) {
+        for (cache, _) in self.watches.lock().values() {
+            cache.catch_up();
         }
+        self.discovery_state.send_replace(DiscoveryState::Due);
+    }
 
-        // An informer never syncs if the API server does not serve its kind.
-        let mut unsynced = self.unsynced_informers.subscribe();
-        if tokio::time::timeout(FAILING_LIST_WAIT_MAX, unsynced.wait_for(|count| count.unwrap_or(0) == 0))
-            .await
-            .is_err()
-        {
-            tracing::warn!("some informers have not synced; collecting garbage without their resources");
+    /// Waits until the graph has caught up, but not for ever for any one resource.
+    pub(crate) async fn caught_up(&self, informers: &Informers) {
+        let mut state = self.discovery_state.subscribe();
+        state.wait_for(|state| *state == DiscoveryState::Done).await.expect("the sender lives in self");
+
+        let watched: Vec<_> =
+            self.watches.lock().iter().map(|(resource, (cache, _))| (resource.clone(), cache.clone())).collect();
+        let mut waits: Vec<_> =
+            informers.complete().map(|(resource, cache)| (resource, cache.until_caught_up())).collect();
+        waits.extend(watched.iter().map(|(resource, cache)| (resource, cache.caught_up().boxed())));
+
+        let deadline = tokio::time::Instant::now() + FAILING_LIST_WAIT_MAX;
+        for (resource, wait) in waits {
+            if tokio::time::timeout_at(deadline, wait).await.is_err() {
+                tracing::warn!(%resource, "failed to sync a resource; collecting garbage without it");
+            }
         }
     }
 
@@ -410,11 +344,6 @@ impl GraphBuilder {
 
 fn owner_key(owner: &OwnerReference, namespace: Option<&str>) -> OwnerKey {
     [namespace.unwrap_or_default(), &owner.api_version, &owner.kind, &owner.name, &owner.uid].map(str::to_owned)
-}
-
-fn key_of(object: &PartialObjectMeta<DynamicObject>) -> ObjectKey {
-    let meta = &object.metadata;
-    ObjectKey::new(meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
 }
 
 /// Reads the owners that the graph lacks, then decides.

@@ -49,8 +49,12 @@ pub(crate) type MetadataHandler = Box<dyn Fn(Option<&ObjectMeta>, Option<&Object
 
 /// An informer of any kind.
 pub(crate) trait AnyInformer: Send + Sync {
+    /// [`Cache::catch_up`].
+    fn request_catch_up(&self);
+    /// [`Cache::caught_up`].
+    fn until_caught_up(&self) -> BoxFuture<'_, ()>;
     /// Waits until the cache shows what this process wrote.
-    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
+    fn until_shown<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
     /// An object as the API server sent it.
     fn stored(&self, key: &ObjectKey) -> Option<Arc<str>>;
     /// Calls `changed` for every object and every change, and `listed` after every complete list.
@@ -189,7 +193,15 @@ impl<K: Cached + Object> AnyInformer for Informer<K> {
         self.on_list(listed);
     }
 
-    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()> {
+    fn request_catch_up(&self) {
+        self.cache.catch_up();
+    }
+
+    fn until_caught_up(&self) -> BoxFuture<'_, ()> {
+        self.cache.caught_up().boxed()
+    }
+
+    fn until_shown<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()> {
         async move {
             let mut changes = self.seen.subscribe();
             // The sender lives as long as `self`, so waiting cannot fail.

@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeMap, HashSet},
     net::IpAddr,
     sync::Arc,
-    time::Duration,
 };
 
 use jiff::Timestamp;
@@ -25,16 +24,15 @@ use k8s_openapi::api::{
     resource::v1::{ResourceClaim, ResourceClaimTemplate, ResourceSlice},
     storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass},
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kube::{Api, api::ListParams};
+use kube::Api;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
 use xebec_cached_pod::CachedPod;
-use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached, error_text::with_causes};
+use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
 use xebec_controllers_core::{
     Action, Resource, bootstrap_signer, disruption,
     endpoint::MANAGED_BY,
@@ -57,12 +55,6 @@ use crate::{
 
 /// Namespace of the nodes' Leases.
 pub(crate) const NODE_LEASES: &str = "kube-node-lease";
-/// How long a new leader waits for its caches.
-const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(30);
-/// Attempts at each of a new leader's lists. Its first request may still meet the master that has failed.
-const LATEST_ATTEMPTS_MAX: usize = 2;
-/// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
-const LATEST_PAGE_OBJECTS: u32 = 2000;
 /// Addresses of API servers that are remembered; at the limit, only the current ones are kept.
 const API_SERVERS_MAX: usize = 256;
 
@@ -350,51 +342,33 @@ impl Informers {
         }
     }
 
-    /// Waits until the caches show a write of this process. Kinds without a cache are never waited for.
-    pub(crate) async fn catch_up(&self, written: &[PendingWrite], bound: Duration) -> bool {
-        let wait = async {
-            for write in written {
-                if let Some(kind) = self.kind_of(&write.resource, &write.key) {
-                    kind.cache.catches_up(write).await;
-                }
+    /// Waits until the caches show the writes of this process. Kinds without a cache are never waited for.
+    pub(crate) async fn until_shown(&self, written: &[PendingWrite]) {
+        for write in written {
+            if let Some(kind) = self.kind_of(&write.resource, &write.key) {
+                kind.cache.until_shown(write).await;
             }
-        };
-        tokio::time::timeout(bound, wait).await.is_ok()
-    }
-
-    /// Waits until the caches show what the API server shows now: a new leader that decided on less would repeat what
-    /// its predecessor did last. Gives up after a bound, for the caches are then behind for another reason, and returns `false`.
-    pub(crate) async fn catch_up_with_store(&self, client: &kube::Client) -> bool {
-        let newest = [
-            Resource::of::<CachedPod>(),
-            Resource::of::<ReplicaSet>(),
-            Resource::of::<Job>(),
-            Resource::of::<Node>(),
-            Resource::of::<ControllerRevision>(),
-        ]
-        .map(|resource| async move {
-            for _ in 0..LATEST_ATTEMPTS_MAX {
-                match latest(client, &resource).await {
-                    Ok(newest) => return self.catch_up(newest.as_slice(), STORE_CATCH_UP_MAX).await,
-                    Err(error) => {
-                        tracing::debug!(%resource, error = with_causes(&error), "failed to read the latest resourceVersion");
-                    }
-                }
-            }
-            false
-        });
-
-        let are_current = !futures::future::join_all(newest).await.contains(&false);
-        if !are_current {
-            tracing::warn!("informer caches may lag behind the API server; starting the controllers anyway");
         }
-        are_current
     }
 
-    /// The same for Nodes alone.
-    pub(crate) async fn catch_up_with_nodes(&self, client: &kube::Client) -> Result<bool, kube::Error> {
-        let newest = latest(client, &Resource::of::<Node>()).await?;
-        Ok(self.catch_up(newest.as_slice(), STORE_CATCH_UP_MAX).await)
+    /// Brings the caches of these writes to the store's present revision.
+    pub(crate) async fn catch_up_past(&self, written: &[PendingWrite]) {
+        let kinds: Vec<_> = written.iter().filter_map(|write| self.kind_of(&write.resource, &write.key)).collect();
+        for kind in &kinds {
+            kind.cache.request_catch_up();
+        }
+        for kind in kinds {
+            kind.cache.until_caught_up().await;
+        }
+    }
+
+    /// Starts to bring every cache to the store's present revision.
+    pub(crate) fn catch_up(&self) {
+        for kind in &self.kinds {
+            kind.cache.request_catch_up();
+        }
+        self.taint_rules.catch_up();
+        self.trust_bundles.catch_up();
     }
 
     fn listen(&self) {
@@ -540,42 +514,6 @@ fn strip_secret(secret: &mut Secret) {
             }
         }
         _ => secret.data = None,
-    }
-}
-
-/// The newest object of a kind, as a write to wait for.
-async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<PendingWrite>, kube::Error> {
-    #[derive(Deserialize)]
-    struct Page {
-        metadata: ListMeta,
-        items: Option<Vec<Item>>,
-    }
-
-    #[derive(Deserialize)]
-    struct Item {
-        metadata: Version,
-    }
-
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Version {
-        resource_version: String,
-    }
-
-    let mut highest = None;
-    let mut params = ListParams::default().limit(LATEST_PAGE_OBJECTS);
-    loop {
-        let request = kube::core::Request::new(resource.path(None, None, None)).list_metadata(&params);
-        let page: Page = client.request(request.map_err(kube::Error::BuildRequest)?).await?;
-        let versions = page.items.iter().flatten().filter_map(|item| item.metadata.resource_version.parse().ok());
-        highest = versions.max().max(highest);
-
-        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-        if params.continue_token.is_none() {
-            let key = ObjectKey::default();
-            let write = PendingWrite { resource: resource.clone(), key, uid: None, version: highest, removed: false };
-            return Ok(highest.map(|_| write));
-        }
     }
 }
 

@@ -25,6 +25,8 @@ const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
 /// An informer that is empty while its resource is not served.
 pub(crate) struct LaterInformer<K> {
     pub(crate) objects: Arc<Informer<K>>,
+    /// The cache that fills `objects`, and what is cancelled when it stops.
+    source: Mutex<Option<(Cache<K>, CancellationToken)>>,
     is_served: AtomicBool,
     served_handlers: Mutex<Vec<Box<dyn Fn() + Send + Sync>>>,
 }
@@ -34,6 +36,7 @@ impl<K: Cached + Object> LaterInformer<K> {
     pub(crate) fn start(client: &Client, stop: &CancellationToken) -> Arc<Self> {
         let informer = Arc::new(Self {
             objects: Informer::new(Cache::fixed([])),
+            source: Mutex::default(),
             is_served: AtomicBool::new(false),
             served_handlers: Mutex::default(),
         });
@@ -53,12 +56,25 @@ impl<K: Cached + Object> LaterInformer<K> {
         self.served_handlers.lock().push(Box::new(handler));
     }
 
+    pub(crate) fn catch_up(&self) {
+        if let Some((source, _)) = &*self.source.lock() {
+            source.catch_up();
+        }
+    }
+
+    /// Waits until the cache has caught up, or the resource turns out to be no longer served.
+    pub(crate) async fn caught_up(&self) {
+        let Some((source, watch)) = self.source.lock().clone() else { return };
+        watch.run_until_cancelled(source.caught_up()).await;
+    }
+
     async fn follow(self: Arc<Self>, client: Client, stop: CancellationToken) {
         loop {
             until_discovery_says::<K>(&client, true).await;
 
             let watch = stop.child_token();
             let source = Cache::<K>::start(client.clone(), watch.clone());
+            *self.source.lock() = Some((source.clone(), watch.clone()));
             // Held while a change is copied, so that none arrives after the cache was emptied.
             let is_copying = Arc::new(Mutex::new(true));
             self.copy_from(&source, &is_copying);
@@ -66,12 +82,14 @@ impl<K: Cached + Object> LaterInformer<K> {
             tokio::time::sleep(DISCOVERY_PERIOD).await;
             until_discovery_says::<K>(&client, false).await;
 
-            watch.cancel();
+            *self.source.lock() = None;
             *is_copying.lock() = false;
             self.is_served.store(false, Ordering::SeqCst);
             for key in self.objects.keys() {
                 self.objects.remove(&key);
             }
+            // Last, so that a controller that waits for the cache finds it empty.
+            watch.cancel();
         }
     }
 

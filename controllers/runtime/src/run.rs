@@ -13,6 +13,7 @@ use xebec_client::{
     run_while_leading,
 };
 use xebec_controllers_core::{csr, node::EvictionLimits};
+use xebec_failpoints::control_loops::Bug;
 use xebec_pki::Authority;
 
 use crate::{
@@ -175,10 +176,12 @@ impl ControllerManager {
         let client = client_as(None)?;
         let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
 
-        // The previous leader's last writes must be in the caches before anything is decided.
-        let are_current = self.context.informers.catch_up_with_store(&client).await;
+        // Each controller waits for the caches that it reads, so one that cannot catch up stops no other.
+        if !Bug::LeaderSkipsBarrier.is_enabled() {
+            self.context.informers.catch_up();
+            self.context.garbage.catch_up();
+        }
         *self.context.term.lock() = Term::starting_now();
-        self.context.term.lock().may_miss_ranges = !are_current;
 
         let mut tasks = JoinSet::new();
         let mut inline = Vec::new();

@@ -16,6 +16,12 @@ pub enum Bug {
     PodIsCountedBeforeRelease,
     /// A reconcile ends at its first failed action.
     FailedActionEndsReconcile,
+    /// A new leader decides on its caches as they are.
+    LeaderSkipsBarrier,
+    /// A change of a pod does not enqueue its Services.
+    ServiceMissesItsPods,
+    /// Endpoints with the controller's label are deleted whenever they have no Service.
+    EndpointsDoNotWaitForService,
 }
 
 static ENABLED: OnceLock<Bug> = OnceLock::new();
@@ -28,6 +34,9 @@ impl Bug {
         ("owner-is-not-looked-up", Self::OwnerIsNotLookedUp),
         ("pod-is-counted-before-release", Self::PodIsCountedBeforeRelease),
         ("failed-action-ends-reconcile", Self::FailedActionEndsReconcile),
+        ("leader-skips-barrier", Self::LeaderSkipsBarrier),
+        ("service-misses-its-pods", Self::ServiceMissesItsPods),
+        ("endpoints-do-not-wait-for-service", Self::EndpointsDoNotWaitForService),
     ];
 
     /// Enables the bug in this process. False if the build has no failpoints, or if a bug is enabled already.

@@ -10,6 +10,7 @@ use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
 use xebec_client::health::{Health, HealthError, SecureServingError};
 use xebec_client::{Campaign, Fence, Recorder, SharedCaches, run_while_leading};
+use xebec_failpoints::control_loops::Bug;
 use xebec_scheduler_core::Config;
 
 use crate::devices::Devices;
@@ -88,7 +89,7 @@ async fn run_until(flags: Flags, caches: SharedCaches, stop: CancellationToken) 
         Err(SecureServingError::Listen(error)) => return Err(error.into()),
         started => started?,
     }
-    if stop.run_until_cancelled(scheduler.synced()).await.is_none() {
+    if stop.run_until_cancelled(scheduler.caught_up()).await.is_none() {
         return Ok(());
     }
 
@@ -132,15 +133,20 @@ impl Scheduler {
         Self { config, pods, informers, status: Arc::new(Status { synced: AtomicBool::new(false), metrics, state }) }
     }
 
-    async fn synced(&self) {
-        futures::future::join(self.pods.synced(), self.informers.synced()).await;
+    async fn caught_up(&self) {
+        futures::future::join(self.pods.caught_up(), self.informers.caught_up()).await;
         self.status.synced.store(true, Ordering::Relaxed);
     }
 
     /// Schedules through a fenced `client` until `term` is cancelled.
     pub fn lead(&self, client: kube::Client, term: CancellationToken) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if term.run_until_cancelled(self.synced()).await.is_none() {
+            // On a stale snapshot it would give away room that the previous leader has filled, or preempt for a pod that is bound.
+            if !Bug::LeaderSkipsBarrier.is_enabled() {
+                self.pods.catch_up();
+                self.informers.catch_up();
+            }
+            if term.run_until_cancelled(self.caught_up()).await.is_none() {
                 return;
             }
 

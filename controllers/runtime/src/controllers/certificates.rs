@@ -30,7 +30,7 @@ use crate::{
 /// The ClusterTrustBundle with the CA of the API servers, while that kind is stable. Its one key is the signer.
 pub(crate) static TRUST_BUNDLE: Controller = Controller {
     name: "kube-apiserver-serving-clustertrustbundle-publisher-controller",
-    synced: |_| Box::pin(async {}),
+    synced: synced!(trust_bundles),
     wake: |context, queue| {
         let bundles = &context.informers.trust_bundles;
         bundles.objects.feed_with(queue, |bundle| {

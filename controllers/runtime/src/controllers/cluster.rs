@@ -50,7 +50,7 @@ pub(crate) static SERVICE_ACCOUNT: Controller = Controller {
 /// Deletes the contents of terminating namespaces, then finalizes them.
 pub(crate) static NAMESPACE: Controller = Controller {
     name: "namespace-controller",
-    synced: synced!(namespaces),
+    synced: synced!(namespaces, pods),
     wake: |context, queue| {
         context.informers.namespaces.feed_with(queue, |namespace| {
             meta::is_deleting(namespace).then(|| ObjectKey::of(namespace)).into_iter().collect()
@@ -119,7 +119,7 @@ async fn contents(
 /// Objects whose owners are gone. Its keys are UIDs.
 pub(crate) static GARBAGE: Controller = Controller {
     name: "garbage-collector-controller",
-    synced: |context| Box::pin(context.garbage.complete()),
+    synced: |context| Box::pin(context.garbage.caught_up(&context.informers)),
     wake: |context, queue| context.garbage.wake(queue),
     keys: |context| context.garbage.suspects(),
     decide: Decide::Live(garbage::decide),

@@ -36,7 +36,7 @@ const STALE_CAUSE_RECHECK: Duration = Duration::from_secs(10);
 /// Pods whose devices have a `NoExecute` taint. Keys without a namespace are DeviceTaintRules, whose status it writes.
 pub(crate) static EVICTION: Controller = Controller {
     name: "device-taint-eviction-controller",
-    synced: synced!(pods, resource_claims, resource_slices),
+    synced: synced!(pods, resource_claims, resource_slices, taint_rules),
     wake: |context, queue| {
         wake_pods(context, queue);
         wake_rules(context, queue);

@@ -20,10 +20,10 @@ mod volumes;
 
 use crate::engine::Controller;
 
-/// Waits for the informers that a controller reads.
+/// Waits until the informers that a controller reads have caught up with the election.
 macro_rules! synced {
     ($($kind:ident),+) => {
-        |context| Box::pin(async move { $(context.informers.$kind.synced().await;)+ })
+        |context| Box::pin(async move { $(context.informers.$kind.caught_up().await;)+ })
     };
 }
 pub(crate) use synced;

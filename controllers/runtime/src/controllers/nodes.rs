@@ -246,20 +246,12 @@ pub(crate) static NODE_IPAM: Controller = Controller {
         });
     },
     keys: |_| vec![ObjectKey::cluster(ALL)],
-    decide: Decide::Live(|context, executor, _| allocate_ranges(context, executor).boxed()),
+    decide: Decide::Cached(|context, _, _| allocate_ranges(context)),
     concurrent: false,
 };
 
-async fn allocate_ranges(context: &Context, executor: &Executor) -> Result<Vec<Action>, kube::Error> {
-    let Some(cluster) = context.settings.cluster_cidr else { return Ok(Vec::new()) };
-
-    // Other controllers correct what they did on a stale cache, but a Node's range can never change.
-    let may_miss_ranges = context.term.lock().may_miss_ranges;
-    if may_miss_ranges && !context.informers.catch_up_with_nodes(&executor.client).await? {
-        tracing::warn!("the cache of Nodes lags behind the API server; allocating no pod CIDRs until it has caught up");
-        return Ok(vec![Action::Wake { after: Duration::ZERO }]);
-    }
-    context.term.lock().may_miss_ranges = false;
+fn allocate_ranges(context: &Context) -> Vec<Action> {
+    let Some(cluster) = context.settings.cluster_cidr else { return Vec::new() };
 
     let offered = context.term.lock().offered_ranges.clone();
     let observed = node_cidr::Observed {
@@ -274,7 +266,7 @@ async fn allocate_ranges(context: &Context, executor: &Executor) -> Result<Vec<A
 
     let actions = node_cidr::reconcile(&observed);
     context.term.lock().offered_ranges = node_cidr::Offered::by(&actions);
-    Ok(actions)
+    actions
 }
 
 /// Pods whose node is gone.

@@ -175,7 +175,7 @@ async fn create_ephemeral_claims(context: &Context, executor: &Executor, key: &O
 /// Claims that pods use.
 pub(crate) static CLAIM_PROTECTION: Controller = Controller {
     name: "persistentvolumeclaim-protection-controller",
-    synced: synced!(pods, claims),
+    synced: synced!(pods, claims, cluster_roles),
     wake: |context, queue| {
         context.informers.claims.feed(queue);
         context.informers.pods.feed_with(queue, |pod| {

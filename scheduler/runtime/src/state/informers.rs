@@ -45,19 +45,33 @@ impl Informers {
         }
     }
 
-    /// Waits until all have been listed.
-    pub(crate) async fn synced(&self) {
+    /// Starts to bring all to the store's present revision.
+    pub(crate) fn catch_up(&self) {
+        self.nodes.catch_up();
+        self.services.catch_up();
+        self.namespaces.catch_up();
+        self.budgets.catch_up();
+        self.claims.catch_up();
+        self.volumes.catch_up();
+        self.classes.catch_up();
+        self.csi_nodes.catch_up();
+        self.csi_drivers.catch_up();
+        self.capacities.catch_up();
+    }
+
+    /// Waits until all have been listed, and have caught up if they were asked to.
+    pub(crate) async fn caught_up(&self) {
         tokio::join!(
-            self.nodes.synced(),
-            self.services.synced(),
-            self.namespaces.synced(),
-            self.budgets.synced(),
-            self.claims.synced(),
-            self.volumes.synced(),
-            self.classes.synced(),
-            self.csi_nodes.synced(),
-            self.csi_drivers.synced(),
-            self.capacities.synced(),
+            self.nodes.caught_up(),
+            self.services.caught_up(),
+            self.namespaces.caught_up(),
+            self.budgets.caught_up(),
+            self.claims.caught_up(),
+            self.volumes.caught_up(),
+            self.classes.caught_up(),
+            self.csi_nodes.caught_up(),
+            self.csi_drivers.caught_up(),
+            self.capacities.caught_up(),
         );
     }
 }
