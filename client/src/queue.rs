@@ -144,6 +144,13 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
         }
     }
 
+    /// Whether a key is neither waiting nor being processed, and is not due within `time`.
+    pub fn is_idle_for(&self, key: &K, time: Duration) -> bool {
+        let state = self.0.state.lock();
+        let is_due = state.due.get(key).is_some_and(|due| *due <= Instant::now() + time);
+        !is_due && !state.dirty.contains(key) && !state.processing.contains(key)
+    }
+
     /// Adds a key after `delay`; of several delays of a key the earliest counts.
     pub fn add_after(&self, key: K, delay: Duration) {
         if delay.is_zero() {

@@ -1,11 +1,19 @@
 //! The one engine all controllers run on: keys from the caches, a queue, observe, reconcile, act.
+//!
+//! A term's first reconcile waits until the controller's caches have caught up with the election. From then on events enqueue keys,
+//! and a slow resync enqueues each key that nothing else will. A write that only the resync has caused shows that an event handler
+//! is missing, so it is counted and logged.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use xebec_client::{
@@ -27,6 +35,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 pub(crate) const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
 /// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
 const STALL_MAX: Duration = Duration::from_secs(300);
+/// The time over which a resync spreads the keys of one controller.
+pub(crate) const RESYNC_PERIOD: Duration = Duration::from_mins(10);
 /// The first pause after a panic, which is unlikely to go away by itself.
 const PANIC_RETRY_MIN: Duration = Duration::from_secs(1);
 
@@ -51,7 +61,7 @@ pub(crate) struct Controller {
     pub(crate) synced: for<'a> fn(&'a Context) -> BoxFuture<'a, ()>,
     /// The event handlers, which enqueue keys.
     pub(crate) wake: fn(&Arc<Context>, &WorkQueue),
-    /// Every key there is, for the start of a leadership.
+    /// Every key there is, for the start of a leadership and for the resync.
     pub(crate) keys: fn(&Context) -> Vec<ObjectKey>,
     /// Computes the actions for one key.
     pub(crate) decide: Decide,
@@ -123,13 +133,37 @@ impl ControllerLoop {
             }
 
             let workers = if self.controller.concurrent { workers.max(1) } else { 1 };
-            futures::future::join_all((0..workers).map(|_| self.work(&executor))).await;
+            tokio::join!(futures::future::join_all((0..workers).map(|_| self.work(&executor))), self.resync());
         };
 
         tokio::select! {
             () = stop.cancelled() => {}
             () = work => {}
         }
+    }
+
+    /// Enqueues all keys one after the other, once in each period, for ever.
+    async fn resync(&self) {
+        loop {
+            let started = Instant::now();
+            let keys: BTreeSet<_> = (self.controller.keys)(&self.context).into_iter().collect();
+
+            let count = keys.len() as f64;
+            for (index, key) in keys.into_iter().enumerate() {
+                sleep_until(started + RESYNC_PERIOD.mul_f64((index + 1) as f64 / count)).await;
+                self.queue.resync(key, RESYNC_PERIOD);
+            }
+            sleep_until(started + RESYNC_PERIOD).await;
+        }
+    }
+
+    fn report_correction(&self, key: &ObjectKey, written: &[PendingWrite]) {
+        let Some(first) = written.first() else { return };
+        self.queue.corrections().inc();
+        tracing::warn!(
+            controller = self.controller.name, %key, resource = %first.resource, object = %first.key, writes = written.len(),
+            "resync corrected a missed change"
+        );
     }
 
     async fn work(&self, executor: &Executor) {
@@ -195,6 +229,8 @@ impl ControllerLoop {
             failure: None,
             source: Box::new(source),
         })?;
+        // After the decision, so that an event which came meanwhile counts, and before the writes cause events themselves.
+        let is_resync = self.queue.take_resync(key);
         if actions.is_empty() {
             return Ok(None);
         }
@@ -205,6 +241,10 @@ impl ControllerLoop {
         }
 
         let done = executor.run_after(self.queue.failures(key), actions).await;
+        if is_resync {
+            self.report_correction(key, &done.written);
+        }
+
         // A deadline holds even if an action failed. A batch's request to go on at once does not: it would defeat the back-off.
         if let (Err(_), Some(after)) = (&done.result, done.wake)
             && !after.is_zero()

@@ -26,6 +26,7 @@ pub(crate) struct Metrics {
     pub(crate) leading: Gauge,
     adds: Family<Name, Counter>,
     retries: Family<Name, Counter>,
+    corrections: Family<Name, Counter>,
     depth: Family<Name, Gauge>,
     queue_duration: Durations,
     work_duration: Durations,
@@ -37,6 +38,7 @@ pub(crate) struct Metrics {
 pub(crate) struct QueueMetrics {
     pub(crate) adds: Counter,
     pub(crate) retries: Counter,
+    pub(crate) corrections: Counter,
     pub(crate) depth: Gauge,
     pub(crate) queue_duration: Histogram,
     pub(crate) work_duration: Histogram,
@@ -63,9 +65,17 @@ impl Metrics {
             register(&mut registry, "leader_election_master_status", "1 while this process leads", Family::default());
         let leading = leading.get_or_create(&[("name", leadership)]).clone();
 
+        let corrections = register(
+            &mut registry,
+            "xebec_controller_resync_corrections",
+            "Reconciles that wrote although only the resync had enqueued their key",
+            Family::default(),
+        );
+
         let queues = registry.sub_registry_with_prefix("workqueue");
         Self {
             leading,
+            corrections,
             adds: register(queues, "adds", "Keys added to the queue", Family::default()),
             retries: register(queues, "retries", "Failed reconciles", Family::default()),
             depth: register(queues, "depth", "Keys that wait in the queue", Family::default()),
@@ -92,6 +102,7 @@ impl Metrics {
         QueueMetrics {
             adds: self.adds.get_or_create(&name).clone(),
             retries: self.retries.get_or_create(&name).clone(),
+            corrections: self.corrections.get_or_create(&name).clone(),
             depth: self.depth.get_or_create(&name).clone(),
             queue_duration: self.queue_duration.get_or_create(&name).clone(),
             work_duration: self.work_duration.get_or_create(&name).clone(),

@@ -172,6 +172,11 @@ impl ControllerManager {
         })
     }
 
+    /// The controllers whose resync has had to correct something.
+    pub fn corrected_by_resync(&self) -> Vec<&'static str> {
+        self.loops.iter().filter(|each| each.queue().corrections().get() > 0).map(|each| each.name()).collect()
+    }
+
     async fn run_controllers(&self, client_as: &ClientAs<'_>, stop: &CancellationToken) -> Result<(), ConnectError> {
         let client = client_as(None)?;
         let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());

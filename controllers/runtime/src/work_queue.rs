@@ -1,7 +1,7 @@
 //! A controller's work queue, with the timings behind its metrics and its health check.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -10,8 +10,12 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
-use xebec_client::{ObjectKey, Queue, queue::Item};
+use xebec_client::{
+    ObjectKey, Queue,
+    queue::{Item, RETRY_MIN},
+};
 
 use crate::metrics::QueueMetrics;
 
@@ -25,6 +29,8 @@ struct Shared {
     added: Mutex<HashMap<ObjectKey, Instant>>,
     /// When each reconcile in flight began.
     started: Mutex<HashMap<ObjectKey, Instant>>,
+    /// The keys that the resync has added, and nothing else since.
+    resynced: Mutex<HashSet<ObjectKey>>,
     metrics: QueueMetrics,
     /// The terms that hold it open. An aborted term may be dropped only after the next has begun.
     terms: AtomicUsize,
@@ -51,6 +57,7 @@ impl WorkQueue {
             queue: Queue::new(),
             added: Mutex::default(),
             started: Mutex::default(),
+            resynced: Mutex::default(),
             metrics,
             terms: AtomicUsize::new(0),
         }))
@@ -66,6 +73,7 @@ impl WorkQueue {
             return;
         }
 
+        self.0.resynced.lock().remove(&key);
         self.0.added.lock().entry(key.clone()).or_insert_with(|| {
             self.0.metrics.adds.inc();
             Instant::now()
@@ -75,8 +83,28 @@ impl WorkQueue {
 
     pub(crate) fn add_after(&self, key: ObjectKey, delay: Duration) {
         if self.is_open() {
+            self.0.resynced.lock().remove(&key);
             self.0.queue.add_after(key, delay);
         }
+    }
+
+    /// Adds a key, unless it will be reconciled within `period` anyway.
+    pub(crate) fn resync(&self, key: ObjectKey, period: Duration) {
+        let mut resynced = self.0.resynced.lock();
+        if self.0.queue.is_idle_for(&key, period) {
+            resynced.insert(key.clone());
+            self.0.queue.add(key);
+        }
+    }
+
+    /// Whether only the resync has added the key. That is forgotten by asking.
+    pub(crate) fn take_resync(&self, key: &ObjectKey) -> bool {
+        self.0.resynced.lock().remove(key)
+    }
+
+    /// The reconciles that wrote although only the resync had added their key.
+    pub(crate) fn corrections(&self) -> &Counter {
+        &self.0.metrics.corrections
     }
 
     /// Opens the queue, and restarts the waiting times of what an earlier term left.
@@ -86,6 +114,7 @@ impl WorkQueue {
             *added = now;
         }
 
+        self.0.resynced.lock().clear();
         self.0.terms.fetch_add(1, Ordering::SeqCst);
         OpenQueue(self.clone())
     }
@@ -112,8 +141,7 @@ impl WorkQueue {
 
     /// Adds the key again after its back-off, which is returned.
     pub(crate) fn failed(&self, key: ObjectKey) -> Duration {
-        self.0.metrics.retries.inc();
-        self.0.queue.add_rate_limited(key)
+        self.failed_for_at_least(key, RETRY_MIN)
     }
 
     /// How often the key has failed since its last success.
@@ -124,6 +152,7 @@ impl WorkQueue {
     /// As [`Self::failed`], with a back-off that begins at `first`.
     pub(crate) fn failed_for_at_least(&self, key: ObjectKey, first: Duration) -> Duration {
         self.0.metrics.retries.inc();
+        self.0.resynced.lock().remove(&key);
         self.0.queue.add_rate_limited_from(key, first)
     }
 

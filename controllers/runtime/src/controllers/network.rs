@@ -14,6 +14,7 @@ use xebec_controllers_core::{
     endpoint::{self, SERVICE_NAME},
     meta, pod_changes, service_cidr,
 };
+use xebec_failpoints::control_loops::Bug;
 
 use super::synced;
 use crate::{
@@ -139,7 +140,9 @@ fn services_of(informers: &Informers, pod: &CachedPod) -> Vec<ObjectKey> {
 fn wake_by_pods(context: &Arc<Context>, queue: &WorkQueue) {
     let informers = Arc::downgrade(&context.informers);
     context.informers.pods.feed_if(queue, pod_changes::affects_endpoints, move |pod| match informers.upgrade() {
-        Some(informers) if pod_changes::has_address(pod) => services_of(&informers, pod),
+        Some(informers) if pod_changes::has_address(pod) && !Bug::ServiceMissesItsPods.is_enabled() => {
+            services_of(&informers, pod)
+        }
         _ => Vec::new(),
     });
 }

@@ -195,7 +195,9 @@ pub(crate) static EVICTION: Controller = Controller {
     },
     keys: |context| {
         let tainted = context.informers.nodes.list().into_iter().filter(|node| evicts(node));
-        tainted.flat_map(|node| context.informers.pods.indexed_keys(NODE, meta::name(&*node))).collect()
+        let pods = tainted.flat_map(|node| context.informers.pods.indexed(NODE, meta::name(&*node)));
+        // Evicting a terminating pod again would only overwrite the reason of a later disruption.
+        pods.filter(|pod| !meta::is_deleting(&**pod)).map(|pod| ObjectKey::of(&*pod)).collect()
     },
     decide: Decide::Cached(|context, key, _| evict_pod(context, key)),
     concurrent: true,

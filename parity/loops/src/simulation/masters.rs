@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, FromArgMatches};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_controllers::{ControllerManager, Flags};
@@ -66,15 +66,23 @@ impl Master {
         );
         self.role.set_standby(true);
     }
+
+    /// A write that only the resync has caused means that a controller was not woken for it.
+    fn check_resync(&self) -> Result<()> {
+        let corrected = self.controllers.corrected_by_resync();
+        ensure!(corrected.is_empty(), "the resync had to correct what {corrected:?} missed");
+        Ok(())
+    }
 }
 
 /// Runs the masters until `work` ends. With a standby, two take turns and keep their caches; without, each term has a new one.
 pub async fn run<T>(network: &Network, has_standby: bool, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut leader = Master::start(network)?;
+    let mut standby = has_standby.then(|| Master::start(network)).transpose()?;
     let terms = async {
-        let mut leader = Master::start(network)?;
-        let mut standby = has_standby.then(|| Master::start(network)).transpose()?;
         loop {
             leader.lead(network).await;
+            leader.check_resync()?;
             tracing::warn!("the leader changes");
             match &mut standby {
                 Some(standby) => std::mem::swap(&mut leader, standby),
@@ -83,8 +91,9 @@ pub async fn run<T>(network: &Network, has_standby: bool, work: impl Future<Outp
         }
     };
 
-    tokio::select! {
+    let result = tokio::select! {
         failed = terms => failed,
         result = work => result,
-    }
+    };
+    leader.check_resync().and(result)
 }
