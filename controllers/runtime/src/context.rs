@@ -1,6 +1,10 @@
 //! The state and the settings that all controllers share.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -10,7 +14,7 @@ use tokio::time::Instant;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     autoscaler::ScaleHistory,
-    csr, daemonset, device_taint, job,
+    csr, daemonset, device_taint, job, meta,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},
     node_cidr,
 };
@@ -47,6 +51,8 @@ impl Context {
 /// State that is valid for one leadership term: between two terms, another leader may have acted.
 pub(crate) struct Term {
     pub(crate) started: Instant,
+    /// The same by the wall clock, in the whole seconds of an object's times.
+    pub(crate) elected: Timestamp,
     pub(crate) scale_history: HashMap<ObjectKey, ScaleHistory>,
     pub(crate) evictions: EvictionLimiter,
     /// The zone states, and when they were computed.
@@ -70,6 +76,8 @@ pub(crate) struct Term {
     pub(crate) registered_nodes: HashMap<ObjectKey, String>,
     /// The last known state of each Node that has attachments, which outlives its deletion.
     pub(crate) attached_nodes: HashMap<ObjectKey, Arc<Node>>,
+    /// Services that were deleted, until their Endpoints are gone.
+    pub(crate) deleted_services: HashSet<ObjectKey>,
     pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
 }
 
@@ -86,6 +94,7 @@ impl Term {
     pub(crate) fn starting_now() -> Self {
         Self {
             started: Instant::now(),
+            elected: meta::wire_time(Timestamp::now()).0,
             scale_history: HashMap::new(),
             evictions: EvictionLimiter::default(),
             zones: None,
@@ -100,6 +109,7 @@ impl Term {
             offered_ranges: node_cidr::Offered::default(),
             registered_nodes: HashMap::new(),
             attached_nodes: HashMap::new(),
+            deleted_services: HashSet::new(),
             job_backoffs: HashMap::new(),
         }
     }

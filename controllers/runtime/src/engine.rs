@@ -32,7 +32,7 @@ use crate::{
 /// How long one attempt waits for the caches to show this process's own writes.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// After this long, a cache that does not show a write is asked to catch up. The write may have been undone before a relist.
-pub(crate) const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
+const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
 /// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
 const STALL_MAX: Duration = Duration::from_secs(300);
 /// The time over which a resync spreads the keys of one controller.

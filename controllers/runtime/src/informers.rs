@@ -452,6 +452,11 @@ impl Informers {
         self.api_servers.lock().iter().copied().chain(known_masters::parse(recorded.unwrap_or_default())).collect()
     }
 
+    /// Records that these Endpoints existed when their Service was deleted, although the cache lacked them.
+    pub(crate) fn note_lost_service(&self, endpoints: &ObjectKey) {
+        self.without_service.lock().insert(endpoints.clone());
+    }
+
     /// Whether these Endpoints existed when their Service was deleted.
     pub(crate) fn lost_its_service(&self, endpoints: &ObjectKey) -> bool {
         self.without_service.lock().contains(endpoints)

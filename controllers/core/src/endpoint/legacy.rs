@@ -5,9 +5,12 @@
 //!
 //! - Beyond `ADDRESSES_MAX` the list is truncated and annotated. Ready pods sort first, so that they are kept.
 //! - Subsets are compared in repacked form: upstream orders them differently, and order alone must not cause a write.
+//! - Endpoints go when their Service is deleted. Its mere absence deletes none that are new: a restore creates them first, and
+//!   nothing can make those of a Service without a selector again.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
@@ -22,6 +25,8 @@ use xebec_api::typed::selector;
 
 /// Addresses in one Endpoints object; the rest is in EndpointSlices only (upstream's `maxCapacity`).
 const ADDRESSES_MAX: usize = 1000;
+/// How long Endpoints that an earlier leader left without a Service wait for it, since a restore may span a failover.
+const SERVICE_WAIT_SECONDS: i64 = 3600;
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
@@ -94,6 +99,20 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 #[must_use]
 pub fn is_managed(endpoints: &Endpoints) -> bool {
     meta::label(endpoints, MANAGED_BY) == Some(MANAGER)
+}
+
+/// Endpoints without a Service, whose deletion was not seen. As upstream, only those are deleted that a leader finds at its start.
+#[must_use]
+pub fn reconcile_leftover(endpoints: &Endpoints, elected: Timestamp, now: Timestamp) -> Option<Action> {
+    let created = meta::created(endpoints);
+    if !is_managed(endpoints) || created >= elected {
+        return None;
+    }
+
+    Some(match meta::until(now, meta::after_seconds(created, SERVICE_WAIT_SECONDS)) {
+        Some(after) => Action::Wake { after },
+        None => Action::delete(endpoints),
+    })
 }
 
 fn write(

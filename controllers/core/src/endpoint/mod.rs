@@ -14,7 +14,7 @@ use xebec_api::typed::enums::is_sidecar;
 use xebec_cached_pod::CachedPod;
 
 pub use hints::{ZONE, is_topology_aware, zone_capacity};
-pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_legacy};
+pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_legacy, reconcile_leftover};
 pub use mirror::{MIRROR, Observed as MirrorObserved, reconcile as mirror};
 pub use slice::{MANAGED_BY, MANAGER, Observed, SERVICE_NAME, reconcile};
 

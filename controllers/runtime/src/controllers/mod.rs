@@ -2,6 +2,7 @@
 //! core crate.
 
 mod apps;
+mod attach_reservations;
 mod autoscaler;
 pub(crate) mod certificates;
 mod cloud;

@@ -93,7 +93,7 @@ pub(crate) static ENDPOINT: Controller = Controller {
     name: "endpoints-controller",
     synced: synced!(services, pods, endpoints),
     wake: |context, queue| {
-        context.informers.services.feed(queue);
+        wake_by_services(context, queue);
         wake_by_pods(context, queue);
         context.informers.endpoints.feed(queue);
     },
@@ -101,6 +101,21 @@ pub(crate) static ENDPOINT: Controller = Controller {
     decide: Decide::Live(|context, executor, key| sync_endpoints(context, executor, key).boxed()),
     concurrent: true,
 };
+
+/// Enqueues every Service that changes. A deletion is recorded, since the cache may not have the Service's newest Endpoints yet.
+fn wake_by_services(context: &Arc<Context>, queue: &WorkQueue) {
+    let weak = Arc::downgrade(context);
+    let queue = queue.clone();
+    context.informers.services.on_change(move |change| {
+        let (true, Some(context)) = (queue.is_open(), weak.upgrade()) else { return };
+        if change.new.is_none() {
+            context.term.lock().deleted_services.insert(change.key.clone());
+        } else {
+            context.term.lock().deleted_services.remove(&change.key);
+        }
+        queue.add(change.key.clone());
+    });
+}
 
 async fn sync_endpoints(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
     let informers = &context.informers;
@@ -110,12 +125,23 @@ async fn sync_endpoints(context: &Context, executor: &Executor, key: &ObjectKey)
         return Ok(endpoint::reconcile_legacy(&endpoint::LegacyObserved { service, pods, endpoints }));
     }
 
-    let leftover = endpoints.filter(|endpoints| endpoint::is_managed(endpoints) || informers.lost_its_service(key));
-    let Some(leftover) = leftover else { return Ok(Vec::new()) };
+    let was_deleted = context.term.lock().deleted_services.remove(key);
+    let Some(endpoints) = endpoints else { return Ok(Vec::new()) };
+    if was_deleted {
+        informers.note_lost_service(key);
+    }
+
+    let does_not_wait = Bug::EndpointsDoNotWaitForService.is_enabled() && endpoint::is_managed(&endpoints);
+    if !informers.lost_its_service(key) && !does_not_wait {
+        match endpoint::reconcile_leftover(&endpoints, context.term.lock().elected, Timestamp::now()) {
+            Some(Action::Delete { .. }) => {}
+            other => return Ok(other.into_iter().collect()),
+        }
+    }
 
     // The cache of Services may lag behind that of Endpoints.
     let service = Api::<Service>::namespaced(executor.client.clone(), &key.namespace).get_opt(&key.name).await?;
-    Ok(if service.is_none() { vec![Action::delete(&*leftover)] } else { Vec::new() })
+    Ok(if service.is_none() { vec![Action::delete(&*endpoints)] } else { Vec::new() })
 }
 
 fn selector_of(service: &Service) -> Option<&BTreeMap<String, String>> {

@@ -13,7 +13,7 @@ use xebec_controllers_core::{
     local_volume, meta, protection, volume,
 };
 
-use super::synced;
+use super::{attach_reservations as reservations, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
@@ -84,9 +84,13 @@ async fn attach_and_detach(
     executor: &Executor,
     key: &ObjectKey,
 ) -> Result<Vec<Action>, kube::Error> {
+    reservations::expire(context).await;
     let mut observed = observe(context, key);
     observed.last_seen = remember_node(context, key, &observed);
-    let actions = attach_detach::reconcile(&observed);
+    let wake = reservations::wake_at_expiry(context, &observed);
+    let reconcile = |observed: &Observed| [attach_detach::reconcile(observed), Vec::from_iter(wake.clone())].concat();
+
+    let actions = reconcile(&observed);
     if !actions.iter().any(|action| matches!(action, Action::Delete { .. })) {
         return Ok(actions);
     }
@@ -94,7 +98,7 @@ async fn attach_and_detach(
     // Detaching a mounted volume can corrupt it, and the cache may lack the kubelet's latest `volumesInUse`.
     let nodes: kube::Api<Node> = kube::Api::all(executor.client.clone());
     observed.node = nodes.get_opt(&key.name).await?.map(Arc::new);
-    Ok(attach_detach::reconcile(&observed))
+    Ok(reconcile(&observed))
 }
 
 /// Keeps a Node's last known state for as long as it has attachments, and returns it.
@@ -143,8 +147,6 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
     let node = informers.nodes.get(key);
 
     let mut term = context.term.lock();
-    term.attaching.retain(|_, (_, since)| since.elapsed() < crate::engine::WRITE_REMEMBERED_MAX);
-
     let mut needed = Vec::new();
     let pods = if node.as_deref().is_none_or(attach_detach::is_managed) {
         informers.pods.intersection(&[(NODE, name.clone()), (CLAIM, ANY_CLAIM.to_owned())])
