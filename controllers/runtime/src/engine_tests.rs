@@ -22,6 +22,19 @@ pub(crate) struct Cluster {
     pub(crate) loops: Vec<Arc<ControllerLoop>>,
 }
 
+impl Cluster {
+    /// Elects this process, whose caches are running, and starts a controller.
+    pub(crate) fn elect(&self, controller: &'static Controller) -> Arc<ControllerLoop> {
+        self.context.informers.catch_up();
+        let recorder = Recorder::start(self.fake.client(), "test", "test", self.stop.clone());
+        let executor = Executor::new(controller.name, |_| Ok::<_, ()>(self.fake.client()), recorder, None).unwrap();
+
+        let elected = ControllerLoop::new(controller, &self.context);
+        tokio::spawn(Arc::clone(&elected).lead(executor, 1, self.stop.clone()));
+        elected
+    }
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.stop.cancel();
@@ -80,7 +93,7 @@ fn template() -> Value {
     json!({ "metadata": { "labels": { "app": "web" } }, "spec": { "containers": [] } })
 }
 
-fn replica_set(replicas: i32) -> Value {
+pub(crate) fn replica_set(replicas: i32) -> Value {
     json!({
         "metadata": { "name": "web", "generation": 1 },
         "spec": { "replicas": replicas, "selector": { "matchLabels": { "app": "web" } }, "template": template() },

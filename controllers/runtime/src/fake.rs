@@ -37,6 +37,10 @@ pub(crate) struct State {
     held: bool,
     /// Whether discovery lists the stable kinds of Kubernetes 1.37.
     serves_later_kinds: bool,
+    /// Whether discovery lists Widgets.
+    serves_widgets: bool,
+    /// The requests that fail, by method and resource.
+    failing: Option<(Method, &'static str)>,
 }
 
 /// The server. Clones share it.
@@ -79,6 +83,18 @@ impl Fake {
 
     pub(crate) fn serve_later_kinds(&self, is_served: bool) {
         self.state.lock().serves_later_kinds = is_served;
+    }
+
+    pub(crate) fn serve_widgets(&self) {
+        self.state.lock().serves_widgets = true;
+    }
+
+    pub(crate) fn fail(&self, requests: Option<(Method, &'static str)>) {
+        self.state.lock().failing = requests;
+    }
+
+    pub(crate) fn remove(&self, plural: &str, namespace: &str, name: &str) {
+        self.store((plural.to_owned(), namespace.to_owned(), name.to_owned()), None);
     }
 
     pub(crate) fn put(&self, plural: &str, namespace: &str, object: Value) -> Value {
@@ -149,7 +165,7 @@ impl Fake {
         let body = body.collect().await.expect("bodies in memory are whole").to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let path: Vec<&str> = parts.uri.path().trim_matches('/').split('/').collect();
-        if let Some(document) = discovery(&path, self.read(|state| state.serves_later_kinds)) {
+        if let Some(document) = self.read(|state| discovery(&path, state)) {
             return reply(&document);
         }
         let (group, rest) = if path[0] == "api" { ("core", &path[2..]) } else { (path[1], &path[3..]) };
@@ -170,6 +186,9 @@ impl Fake {
         }
         if parts.method != Method::GET && name == Some(REFUSED) {
             return failure(403, "Forbidden");
+        }
+        if self.read(|state| state.failing == Some((parts.method.clone(), plural))) {
+            return failure(503, "ServiceUnavailable");
         }
         let id = |name: &str| (plural.to_owned(), namespace.to_owned(), name.to_owned());
         match (parts.method, name) {
@@ -275,19 +294,23 @@ fn verb(method: &Method, name: Option<&str>, query: &str) -> &'static str {
     }
 }
 
-/// Discovery lists ConfigMaps and ReplicationControllers only. The later kinds are found only in their groups' own documents.
-fn discovery(path: &[&str], serves_later_kinds: bool) -> Option<Value> {
+/// Discovery lists ConfigMaps and ReplicationControllers, and Widgets on demand. The later kinds are found only in their groups' own documents.
+fn discovery(path: &[&str], state: &State) -> Option<Value> {
     let resource = |name: &str, kind: &str| json!({ "name": name, "singularName": "", "kind": kind, "namespaced": true, "verbs": ["list", "watch", "delete"] });
     match path {
         ["apis"] => Some(json!({ "groups": [] })),
-        ["api", "v1"] => Some(json!({ "groupVersion": "v1", "resources":
-            [resource("configmaps", "ConfigMap"), resource("replicationcontrollers", "ReplicationController")] })),
+        ["api", "v1"] => {
+            let mut resources =
+                vec![resource("configmaps", "ConfigMap"), resource("replicationcontrollers", "ReplicationController")];
+            resources.extend(state.serves_widgets.then(|| resource("widgets", "Widget")));
+            Some(json!({ "groupVersion": "v1", "resources": resources }))
+        }
         ["apis", group, "v1"] => {
             let later = [
                 resource("devicetaintrules", "DeviceTaintRule"),
                 resource("clustertrustbundles", "ClusterTrustBundle"),
             ];
-            let resources = if serves_later_kinds { later.to_vec() } else { Vec::new() };
+            let resources = if state.serves_later_kinds { later.to_vec() } else { Vec::new() };
             Some(json!({ "groupVersion": format!("{group}/v1"), "resources": resources }))
         }
         _ => None,

@@ -43,6 +43,8 @@ mod read_tests;
 mod run;
 mod selection;
 #[cfg(test)]
+mod stale_tests;
+#[cfg(test)]
 mod wiring_tests;
 mod work_queue;
 mod write_events;

@@ -3,15 +3,11 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
-use xebec_client::Recorder;
 
 use crate::{
     context::Term,
     controllers::nodes::NODE_IPAM,
-    engine::ControllerLoop,
     engine_tests::{run_dry, start},
-    execute::Executor,
     fake::{Fake, REFUSED},
 };
 
@@ -167,12 +163,8 @@ async fn a_leader_with_a_lagging_cache_gives_out_no_range_twice() {
     fake.hold(true);
     let spec = json!({ "podCIDR": "10.244.0.0/24", "podCIDRs": ["10.244.0.0/24"] });
     fake.put("nodes", "", json!({ "metadata": { "name": "b" }, "spec": spec }));
-    cluster.context.informers.catch_up();
 
-    let stop = CancellationToken::new();
-    let recorder = Recorder::start(fake.client(), "test", "test", stop.clone());
-    let executor = Executor::new(NODE_IPAM.name, |_| Ok::<_, ()>(fake.client()), recorder, None).unwrap();
-    tokio::spawn(ControllerLoop::new(&NODE_IPAM, &cluster.context).lead(executor, 1, stop));
+    cluster.elect(&NODE_IPAM);
     pass(&fake, 40, &[]).await;
     assert_eq!(fake.of("nodes")[0]["spec"]["podCIDR"], "10.244.1.0/24");
 }

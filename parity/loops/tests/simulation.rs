@@ -2,24 +2,27 @@
 
 use std::process::Command;
 
-/// Whether the run passed, and what it printed.
+/// For seeds that were found at Kubernetes 1.35.
 fn simulate(arguments: &[&str]) -> (bool, String) {
+    simulate_each_version(&[arguments, &["--emulated-version=1.35"]].concat())
+}
+
+/// Whether the run passed, and what it printed.
+fn simulate_each_version(arguments: &[&str]) -> (bool, String) {
     let program = env!("CARGO_BIN_EXE_xebec-parity-loops");
-    // The seeds below were found in this version.
-    let command = ["simulate", "--emulated-version=1.35"];
-    let output = Command::new(program).args(command).args(arguments).output().expect("the program was built");
+    let output = Command::new(program).arg("simulate").args(arguments).output().expect("the program was built");
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
 #[test]
 fn a_minute_of_seeds_passes() {
-    let (passed, output) = simulate(&["--seed=0", "--seeds=400", "--seconds=60"]);
+    let (passed, output) = simulate_each_version(&["--seed=0", "--seeds=400", "--seconds=60"]);
     assert!(passed, "{output}");
 }
 
 #[test]
 fn refused_objects_and_a_backlog_hold_up_nobody_else() {
-    let (passed, output) = simulate(&["--seed=0", "--seeds=400", "--seconds=30", "--refusals"]);
+    let (passed, output) = simulate_each_version(&["--seed=0", "--seeds=400", "--seconds=30", "--refusals"]);
     assert!(passed, "{output}");
 
     let (passed, output) = simulate(&["--seed=4", "--refusals", "--backlog"]);
@@ -81,6 +84,9 @@ fn each_injected_bug_is_detected() {
         ("volume-forgets-its-claim", "volumes", "passes to another claim"),
         ("owner-is-not-looked-up", "deployment", "collected although its owner"),
         ("pod-is-counted-before-release", "job", "is counted twice"),
+        ("leader-skips-barrier", "deployment", "a new leader"),
+        ("service-misses-its-pods", "services", "the resync had to correct"),
+        ("endpoints-do-not-wait-for-service", "services", "a restored object is lost"),
     ] {
         let (passed, output) = simulate(&["--seed=0", "--seeds=200", "--failpoint", bug, "--families", family]);
         assert!(!passed && output.contains(violation), "{bug}: {output}");

@@ -2,7 +2,11 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
-use k8s_openapi::api::{core::v1::Pod, rbac::v1::ClusterRole};
+use k8s_openapi::api::{
+    core::v1::{Namespace, Pod},
+    rbac::v1::ClusterRole,
+};
+use kube::Api;
 use xebec_api::typed::selector;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{Action, Failure, Resource, cluster_role, meta, namespace, service_account};
@@ -85,6 +89,14 @@ fn empty_namespace<'a>(
 
         let mut actions = namespace::reconcile(&observed);
         actions.extend(namespace::release_job_pods(&observed, &pods));
+
+        // A collection's deletion has no precondition, and the namespace may have been finalized and created again.
+        if actions.iter().any(|action| matches!(action, Action::DeleteAll { .. })) {
+            let stored = Api::<Namespace>::all(executor.client.clone()).get_opt(&key.name).await?;
+            if stored.is_none_or(|stored| stored.metadata.uid != observed.namespace.metadata.uid) {
+                return Ok(Vec::new());
+            }
+        }
 
         // Objects of a kind that is newer than the cached discovery would outlive their namespace.
         if matches!(actions.last(), Some(Action::Update { subresource: Some("finalize"), .. })) {

@@ -199,7 +199,7 @@ pub(crate) static EVICTION: Controller = Controller {
         // Evicting a terminating pod again would only overwrite the reason of a later disruption.
         pods.filter(|pod| !meta::is_deleting(&**pod)).map(|pod| ObjectKey::of(&*pod)).collect()
     },
-    decide: Decide::Cached(|context, key, _| evict_pod(context, key)),
+    decide: Decide::Live(|context, executor, key| confirm_eviction(context, executor, key).boxed()),
     concurrent: true,
 };
 
@@ -209,6 +209,20 @@ pub(super) fn taints(node: &Node) -> Option<&[Taint]> {
 
 fn evicts(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.effect == "NoExecute")
+}
+
+/// A lagging cache may still show a taint that was removed in time, so the API server is asked before a pod is deleted.
+async fn confirm_eviction(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
+    let Some(pod) = context.informers.pods.get(key) else { return Ok(evict_pod(context, key)) };
+    let cached = context.informers.nodes.get(&ObjectKey::cluster(&pod.node_name));
+    let actions = evict_pod(context, key);
+    if !actions.iter().any(|action| matches!(action, Action::Delete { .. })) {
+        return Ok(actions);
+    }
+
+    let stored = Api::<Node>::all(executor.client.clone()).get_opt(&pod.node_name).await?;
+    let is_current = stored.as_ref().and_then(taints) == cached.as_deref().and_then(taints);
+    Ok(if is_current { actions } else { vec![Action::Wake { after: context.settings.node_monitor_period }] })
 }
 
 fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
