@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::list_watch::{Error, EventType, ListWatch, Raw};
+use crate::list_watch::{Error, EventType, Format, ListWatch, Raw};
 
 /// First pause after a list or watch that failed or made no progress.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -111,7 +111,12 @@ impl Reflector {
                 Ok(()) if has_advanced || must_catch_up => continue,
                 Ok(()) => {}
                 Err(error) => {
-                    tracing::warn!(kind, %error, "failed to list or watch; retrying");
+                    // An aggregated API may be down for days, and its APIService reports that.
+                    if matches!(self.source.format, Format::Metadata) {
+                        tracing::debug!(kind, %error, "failed to list or watch; retrying");
+                    } else {
+                        tracing::warn!(kind, %error, "failed to list or watch; retrying");
+                    }
                     if error.needs_list() {
                         self.resource_version.clear();
                     }
