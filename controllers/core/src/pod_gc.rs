@@ -58,7 +58,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         return Vec::new();
     }
     if pod.is_terminated() {
-        return vec![Action::delete_now(pod)];
+        // Deleting it again would change nothing: it goes with its last finalizer.
+        let is_held = pod.metadata.deletion_grace_period_seconds == Some(0)
+            && pod.metadata.finalizers.iter().flatten().next().is_some();
+        return if is_held { Vec::new() } else { vec![Action::delete_now(pod)] };
     }
 
     // A Job may wait for the pod to end before it replaces it.

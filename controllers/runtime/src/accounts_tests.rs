@@ -151,7 +151,7 @@ fn populate_tokens_and_devices(fake: &Fake) {
     crate::later_tests::put_evicting_rule(fake);
 }
 
-fn populate(fake: &Fake) {
+pub(crate) fn populate(fake: &Fake) {
     populate_workloads(fake);
     populate_tokens_and_devices(fake);
     let deleted = json!({ "metadata": { "deletionTimestamp": LONG_AGO }, "spec": { "finalizers": ["kubernetes"] } });

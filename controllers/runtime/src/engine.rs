@@ -4,11 +4,7 @@
 //! and a slow resync enqueues each key that nothing else will. A write that only the resync has caused shows that an event handler
 //! is missing, so it is counted and logged.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -142,16 +138,15 @@ impl ControllerLoop {
         }
     }
 
-    /// Enqueues all keys one after the other, once in each period, for ever.
+    /// Enqueues the keys one after the other, once in each period, for ever. One that is reconciled meanwhile is left out.
     async fn resync(&self) {
         loop {
             let started = Instant::now();
-            let keys: BTreeSet<_> = (self.controller.keys)(&self.context).into_iter().collect();
+            let count = self.queue.begin_resync((self.controller.keys)(&self.context));
 
-            let count = keys.len() as f64;
-            for (index, key) in keys.into_iter().enumerate() {
-                sleep_until(started + RESYNC_PERIOD.mul_f64((index + 1) as f64 / count)).await;
-                self.queue.resync(key, RESYNC_PERIOD);
+            for number in 1..=count {
+                sleep_until(started + RESYNC_PERIOD.mul_f64(number as f64 / count as f64)).await;
+                self.queue.resync_next(RESYNC_PERIOD);
             }
             sleep_until(started + RESYNC_PERIOD).await;
         }

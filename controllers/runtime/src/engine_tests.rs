@@ -100,7 +100,7 @@ pub(crate) fn replica_set(replicas: i32) -> Value {
     })
 }
 
-fn creations(fake: &Fake, plural: &str) -> usize {
+pub(crate) fn creations(fake: &Fake, plural: &str) -> usize {
     let end = format!("/{plural}");
     fake.read(|state| state.log.iter().filter(|e| e.starts_with("POST") && e.ends_with(&end)).count())
 }

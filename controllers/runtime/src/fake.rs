@@ -20,6 +20,8 @@ pub(crate) const PROCESS: &str = "kube-controller-manager";
 
 /// Every change of an object with this name is refused, as by an admission policy.
 pub(crate) const REFUSED: &str = "a-refused";
+/// An object with this name outlives its deletion, as with a finalizer.
+pub(crate) const HELD: &str = "held";
 
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 type Id = (String, String, String);
@@ -41,6 +43,8 @@ pub(crate) struct State {
     serves_widgets: bool,
     /// The requests that fail, by method and resource.
     failing: Option<(Method, &'static str)>,
+    /// Whether a creation is committed, and then times out.
+    loses_responses: bool,
 }
 
 /// The server. Clones share it.
@@ -91,6 +95,10 @@ impl Fake {
 
     pub(crate) fn fail(&self, requests: Option<(Method, &'static str)>) {
         self.state.lock().failing = requests;
+    }
+
+    pub(crate) fn lose_responses_to_creations(&self) {
+        self.state.lock().loses_responses = true;
     }
 
     pub(crate) fn remove(&self, plural: &str, namespace: &str, name: &str) {
@@ -213,7 +221,8 @@ impl Fake {
                 if self.read(|state| state.objects.contains_key(&id(&name))) {
                     return failure(409, "AlreadyExists");
                 }
-                reply(&self.store(id(&name), Some(object)))
+                let created = self.store(id(&name), Some(object));
+                if self.read(|state| state.loses_responses) { failure(504, "Timeout") } else { reply(&created) }
             }
             (method, Some(name)) => {
                 let Some(old) = self.read(|state| state.objects.get(&id(name)).cloned()) else {
@@ -229,6 +238,7 @@ impl Fake {
                         reply(&self.store(id(name), Some(body)))
                     }
                     Method::PATCH => reply(&self.store(id(name), Some(patched(old, body, &parts.headers)))),
+                    _ if name == HELD => reply(&old),
                     _ => reply(&self.store(id(name), None)),
                 }
             }
@@ -294,7 +304,8 @@ fn verb(method: &Method, name: Option<&str>, query: &str) -> &'static str {
     }
 }
 
-/// Discovery lists ConfigMaps and ReplicationControllers, and Widgets on demand. The later kinds are found only in their groups' own documents.
+/// Discovery lists ConfigMaps and ReplicationControllers, and Widgets on demand. The later kinds are found only in their groups' own
+/// documents.
 fn discovery(path: &[&str], state: &State) -> Option<Value> {
     let resource = |name: &str, kind: &str| json!({ "name": name, "singularName": "", "kind": kind, "namespaced": true, "verbs": ["list", "watch", "delete"] });
     match path {

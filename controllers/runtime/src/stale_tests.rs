@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 use xebec_controllers_core::Action;
 
 use crate::{
+    accounts_tests::populate,
     controllers::{ALL_CONTROLLERS, synced},
     engine::{Controller, Decide, RESYNC_PERIOD},
-    engine_tests::{replica_set, run_dry, start},
-    fake::Fake,
+    engine_tests::{creations, replica_set, run_dry, start},
+    fake::{Fake, HELD},
 };
 
 fn controller(name: &str) -> &'static Controller {
@@ -19,7 +20,7 @@ fn controller(name: &str) -> &'static Controller {
 }
 
 /// Advances the paused clock, and lets every task run after each second.
-async fn pass(seconds: u64) {
+pub(crate) async fn pass(seconds: u64) {
     for _ in 0..seconds {
         tokio::time::advance(Duration::from_secs(1)).await;
         for _ in 0..100 {
@@ -88,6 +89,21 @@ async fn the_resync_corrects_a_missed_change_and_counts_it() {
     assert!(fake.of("nodes").iter().all(|node| node["metadata"]["labels"]["a"] == "b"));
     let metrics = cluster.context.metrics.encode();
     assert!(metrics.contains("xebec_controller_resync_corrections_total{name=\"test-controller\"} 1\n"), "{metrics}");
+}
+
+/// The simulation has no scenario for some controllers. None may repeat a write, not even of an object that a finalizer holds.
+#[tokio::test(start_paused = true)]
+async fn the_resync_finds_nothing_to_correct_in_any_controller() {
+    let fake = Fake::new();
+    populate(&fake);
+    let held = json!({ "name": HELD, "deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0, "finalizers": ["a/b"] });
+    fake.put("pods", "a", json!({ "metadata": held, "spec": { "containers": [], "nodeName": "gone" } }));
+    let names: Vec<_> = ALL_CONTROLLERS.iter().map(|controller| controller.name).collect();
+    let cluster = start(&fake, &names);
+    pass(3 * RESYNC_PERIOD.as_secs()).await;
+
+    let corrected = cluster.loops.iter().filter(|each| each.queue().corrections().get() > 0);
+    assert_eq!(corrected.map(|each| each.name()).collect::<Vec<_>>(), [""; 0]);
 }
 
 fn managed_endpoints(name: &str, age: SignedDuration) -> Value {
@@ -196,4 +212,39 @@ async fn a_taint_that_was_removed_in_time_evicts_no_pod() {
 
     let names: Vec<_> = fake.of("pods").iter().map(|pod| pod["metadata"]["name"].clone()).collect();
     assert_eq!(names, ["recovers"]);
+}
+
+/// The next reconcile may be of another template, and its ReplicaSet would exceed the surge.
+#[tokio::test(start_paused = true)]
+async fn a_deployment_waits_for_the_set_whose_creation_lost_its_response() {
+    let fake = Fake::new();
+    fake.put("deployments", "a", replica_set(1));
+    let cluster = start(&fake, &[]);
+    run_dry().await;
+
+    fake.hold(true);
+    fake.lose_responses_to_creations();
+    cluster.elect(controller("deployment-controller"));
+    pass(20).await;
+
+    assert_eq!(creations(&fake, "replicasets"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_is_counted_again_after_discovery_lacked_its_pods_owner() {
+    let fake = Fake::new();
+    let labels = json!({ "app": "web" });
+    let owner = json!({ "apiVersion": "v1", "kind": "Widget", "name": "w", "uid": "w", "controller": true });
+    fake.put("pods", "a", json!({ "metadata": { "name": "p", "labels": labels, "ownerReferences": [owner] } }));
+    let spec = json!({ "maxUnavailable": 1, "selector": { "matchLabels": labels } });
+    fake.put("poddisruptionbudgets", "a", json!({ "metadata": { "name": "b" }, "spec": spec }));
+    let _cluster = start(&fake, &["disruption-controller"]);
+    pass(10).await;
+
+    let has_read_scale = || fake.read(|state| state.audit.iter().any(|request| request.ends_with("widgets/scale")));
+    assert!(!has_read_scale());
+
+    fake.serve_widgets();
+    pass(40).await;
+    assert!(has_read_scale());
 }

@@ -7,8 +7,10 @@ use kube::{Api, api::DeleteParams};
 use serde_json::json;
 
 use crate::{
+    engine::RESYNC_PERIOD,
     engine_tests::{run_dry, start},
     fake::Fake,
+    stale_tests::pass,
 };
 
 async fn delete_node(fake: &Fake, name: &str) {
@@ -97,6 +99,6 @@ async fn a_taint_marks_a_terminating_pod_once() {
     let mut pod = fake.of("pods").remove(0);
     pod["status"]["conditions"][0]["reason"] = json!("EvictionByEvictionAPI");
     fake.put("pods", "a", pod);
-    run_dry().await;
+    pass(2 * RESYNC_PERIOD.as_secs()).await;
     assert_eq!(reason(&fake), "EvictionByEvictionAPI");
 }

@@ -1,7 +1,7 @@
 //! A controller's work queue, with the timings behind its metrics and its health check.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -29,6 +29,8 @@ struct Shared {
     added: Mutex<HashMap<ObjectKey, Instant>>,
     /// When each reconcile in flight began.
     started: Mutex<HashMap<ObjectKey, Instant>>,
+    /// The keys of the resync's period that have not been reconciled in it.
+    unvisited: Mutex<BTreeSet<ObjectKey>>,
     /// The keys that the resync has added, and nothing else since.
     resynced: Mutex<HashSet<ObjectKey>>,
     metrics: QueueMetrics,
@@ -57,6 +59,7 @@ impl WorkQueue {
             queue: Queue::new(),
             added: Mutex::default(),
             started: Mutex::default(),
+            unvisited: Mutex::default(),
             resynced: Mutex::default(),
             metrics,
             terms: AtomicUsize::new(0),
@@ -88,8 +91,18 @@ impl WorkQueue {
         }
     }
 
-    /// Adds a key, unless it will be reconciled within `period` anyway.
-    pub(crate) fn resync(&self, key: ObjectKey, period: Duration) {
+    /// Begins a period of the resync, and returns the number of distinct keys.
+    pub(crate) fn begin_resync(&self, keys: Vec<ObjectKey>) -> usize {
+        let keys = BTreeSet::from_iter(keys);
+        let count = keys.len();
+        *self.0.unvisited.lock() = keys;
+        count
+    }
+
+    /// Adds the next key that has had no reconcile in this period, unless it will have one within `period` anyway.
+    pub(crate) fn resync_next(&self, period: Duration) {
+        let Some(key) = self.0.unvisited.lock().pop_first() else { return };
+
         let mut resynced = self.0.resynced.lock();
         if self.0.queue.is_idle_for(&key, period) {
             resynced.insert(key.clone());
@@ -133,6 +146,7 @@ impl WorkQueue {
 
     /// Resets the key's back-off, and adds it again after `requeue_after` if that is given.
     pub(crate) fn succeeded(&self, key: ObjectKey, requeue_after: Option<Duration>) {
+        self.0.unvisited.lock().remove(&key);
         self.0.queue.forget(&key);
         if let Some(after) = requeue_after {
             self.0.queue.add_after(key, after);

@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 };
 use kube::{Api, api::ObjectMeta};
 use tokio::time::Instant;
-use xebec_api::typed::enums::ConditionStatus;
+use xebec_api::typed::enums::{ConditionStatus, PodConditionType};
 use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
@@ -196,8 +196,12 @@ pub(crate) static EVICTION: Controller = Controller {
     keys: |context| {
         let tainted = context.informers.nodes.list().into_iter().filter(|node| evicts(node));
         let pods = tainted.flat_map(|node| context.informers.pods.indexed(NODE, meta::name(&*node)));
-        // Evicting a terminating pod again would only overwrite the reason of a later disruption.
-        pods.filter(|pod| !meta::is_deleting(&**pod)).map(|pod| ObjectKey::of(&*pod)).collect()
+
+        // Evicting these again would only overwrite the reason of a later disruption.
+        let is_done = |pod: &CachedPod| {
+            meta::is_deleting(pod) && pod.true_condition(PodConditionType::DisruptionTarget).is_some()
+        };
+        pods.filter(|pod| !is_done(pod)).map(|pod| ObjectKey::of(&*pod)).collect()
     },
     decide: Decide::Live(|context, executor, key| confirm_eviction(context, executor, key).boxed()),
     concurrent: true,
