@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use xebec_client::{EventType, ObjectKey, Recorder, bulk::wire as bulk_wire, error_text::server_message, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, csr};
+use xebec_failpoints::control_loops::Bug;
 use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::{
@@ -338,6 +339,9 @@ impl Executor {
             }
             // A terminating namespace would delete the object anyway.
             Err(error) if failure::is_namespace_terminating(&error) && target.resource.kind != "ReplicaSet" => Ok(None),
+            Err(error) if failure::is_namespace_terminating(&error) && Bug::RejectedSetCountsAsCreated.is_enabled() => {
+                Ok(None)
+            }
             // A Deployment's step must end here, or its status would report the ReplicaSet as created.
             Err(error) if failure::is_namespace_terminating(&error) || failure::is_already_exists(&error) => {
                 Err(Error::Outdated { action: action.to_owned(), source: Box::new(error) })

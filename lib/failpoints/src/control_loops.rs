@@ -22,6 +22,8 @@ pub enum Bug {
     ServiceMissesItsPods,
     /// Endpoints with the controller's label are deleted whenever they have no Service.
     EndpointsDoNotWaitForService,
+    /// A ReplicaSet that a terminating namespace has rejected counts as created.
+    RejectedSetCountsAsCreated,
 }
 
 static ENABLED: OnceLock<Bug> = OnceLock::new();
@@ -37,6 +39,7 @@ impl Bug {
         ("leader-skips-barrier", Self::LeaderSkipsBarrier),
         ("service-misses-its-pods", Self::ServiceMissesItsPods),
         ("endpoints-do-not-wait-for-service", Self::EndpointsDoNotWaitForService),
+        ("rejected-set-counts-as-created", Self::RejectedSetCountsAsCreated),
     ];
 
     /// Enables the bug in this process. False if the build has no failpoints, or if a bug is enabled already.

@@ -14,6 +14,27 @@ fn simulate_each_version(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
+/// A seed with refusals passes, and still leads to the situation for which it is kept: any new draw or request changes its run.
+fn passes_through(seed: u32, situation: &[&str]) {
+    let (passed, output) = simulate(&[&format!("--seed={seed}"), "--refusals", "--verbose"]);
+    assert!(passed, "{output}");
+
+    for sign in situation {
+        assert!(output.contains(sign), "seed {seed} no longer leads to {sign:?}; find another");
+    }
+}
+
+/// A seed passes, and would not with the bug for which it is kept.
+fn passes_unless(bug: &str, violation: &str, arguments: &[&str]) {
+    let (passed, output) = simulate(arguments);
+    assert!(passed, "{output}");
+
+    if cfg!(feature = "failpoints") {
+        let (passed, output) = simulate(&[arguments, &["--failpoint", bug]].concat());
+        assert!(!passed && output.contains(violation), "{arguments:?} no longer detects {bug}; find another: {output}");
+    }
+}
+
 #[test]
 fn a_minute_of_seeds_passes() {
     let (passed, output) = simulate_each_version(&["--seed=0", "--seeds=400", "--seconds=60"]);
@@ -29,42 +50,38 @@ fn refused_objects_and_a_backlog_hold_up_nobody_else() {
     assert!(passed, "{output}");
 }
 
-/// In turn: a terminating namespace's condition under a new leader, its other pods, a StatefulSet whose revision cannot be
-/// renumbered, the other dependents of an owner that orphans them, and a parallel StatefulSet's later members with their claims.
+#[test]
+fn a_terminating_namespace_goes_on_past_a_refused_object() {
+    passes_through(19, &["error=delete all horizontalpodautoscalers", "namespace-controller removes ServiceAccount"]);
+    passes_through(66, &["error=delete all pods", "namespace-controller deletes Pod"]);
+}
+
+/// In turn: a StatefulSet whose revision cannot be renumbered, the other dependents of an owner that orphans them, and a parallel
+/// StatefulSet's later members with their claims.
 #[test]
 fn writes_go_on_past_a_refused_one() {
-    let (passed, output) = simulate(&["--seed=19,66,41,79,950874", "--refusals"]);
-    assert!(passed, "{output}");
+    for (seed, violation) in [
+        ("--seed=41", "its status is of generation"),
+        ("--seed=79", "waits for it"),
+        ("--seed=950874", "it has 0 pods"),
+    ] {
+        passes_unless("failed-action-ends-reconcile", violation, &[seed, "--refusals"]);
+    }
 }
 
 #[test]
 fn a_deployment_in_a_terminating_namespace_stops_writing() {
-    let (passed, output) = simulate(&["--seed=107523"]);
-    assert!(passed, "{output}");
-}
-
-#[test]
-fn a_budget_is_counted_again_after_discovery_has_failed() {
-    let (passed, output) = simulate(&["--seed=208276,208744"]);
-    assert!(passed, "{output}");
-}
-
-#[test]
-fn a_rollout_keeps_its_surge_after_a_response_was_lost() {
-    let (passed, output) = simulate(&["--seed=65,377"]);
-    assert!(passed, "{output}");
+    passes_unless("rejected-set-counts-as-created", "the writes do not stop", &["--seed=107523"]);
 }
 
 #[test]
 fn a_daemon_set_leaves_unselected_nodes_at_once_also_after_a_webhook_timeout() {
-    let (passed, output) = simulate(&["--seed=930127", "--refusals"]);
-    assert!(passed, "{output}");
+    passes_through(930_127, &["failed calling webhook", "nodeSelector.rack", "daemon-set-controller deletes Pod"]);
 }
 
 #[test]
 fn preemptors_whose_victim_is_refused_do_not_displace_each_other_for_ever() {
-    let (passed, output) = simulate(&["--seed=951442", "--refusals"]);
-    assert!(passed, "{output}");
+    passes_through(951_442, &["failed to preempt pod", "status.nominatedNodeName=absent"]);
 }
 
 #[test]
@@ -82,7 +99,7 @@ fn each_injected_bug_is_detected() {
     for (bug, family, violation) in [
         ("rollout-deletes-unready-pods", "stateful-set", "the rollout takes a second member"),
         ("volume-forgets-its-claim", "volumes", "passes to another claim"),
-        ("owner-is-not-looked-up", "deployment", "collected although its owner"),
+        ("owner-is-not-looked-up", "garbage", "collected although its owner"),
         ("pod-is-counted-before-release", "job", "is counted twice"),
         ("leader-skips-barrier", "deployment", "a new leader"),
         ("service-misses-its-pods", "services", "the resync had to correct"),

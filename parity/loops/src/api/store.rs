@@ -94,7 +94,7 @@ pub struct Store {
     pub bookmarks_short_watches: bool,
     pub(super) features: Features,
     pub(super) watches: Watches,
-    pub(super) revision: u64,
+    pub revision: u64,
     /// How long the current request has waited for a webhook.
     pub(super) webhook_wait: Duration,
     clock: Clock,

@@ -95,12 +95,14 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
         let api = driver::start_cluster(scenario.release, Clock::Wall, masters::HEARTBEAT_PERIOD, scenario.obstacles)?;
         let network = Network::new(&api, rng.split());
         let mut driver = Driver::new(&api, 0);
-        api.lock().bookmarks_short_watches = !rng.one_in(3);
+        // Stalls, bookmarks and the restore draw apart, so that they shift no seed's faults and pauses.
+        let mut apart = SeededRng::new(!scenario.seed).split();
+        api.lock().bookmarks_short_watches = !apart.one_in(3);
 
         let converged = async {
-            let has_standby = !rng.one_in(3);
+            let has_standby = rng.one_in(2);
             let work = async {
-                under_faults(scenario, &mut driver, &network, &mut rng).await?;
+                under_faults(scenario, &mut driver, &network, &mut rng, &mut apart).await?;
                 if has_standby {
                     network.change_leader();
                     liveness::new_leader_has_nothing_to_do(&mut driver).await.context("after a standby's election")?;
@@ -117,7 +119,7 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
         }
         safety::check(&driver.history, &network.elections())?;
         converged?;
-        after_a_restore(scenario, &driver, &mut rng, verbose).await.context("in a restore")?;
+        after_a_restore(scenario, &driver, &mut apart, verbose).await.context("in a restore")?;
 
         let mut digest = DefaultHasher::new();
         for write in &driver.history {
@@ -127,13 +129,19 @@ pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
     })
 }
 
-async fn under_faults(scenario: &Scenario, driver: &mut Driver, network: &Network, rng: &mut SeededRng) -> Result<()> {
+async fn under_faults(
+    scenario: &Scenario,
+    driver: &mut Driver,
+    network: &Network,
+    rng: &mut SeededRng,
+    stalls: &mut SeededRng,
+) -> Result<()> {
     for (number, step) in scenario.steps(&driver.namespace) {
         driver.apply(number, &step)?;
 
         if number + 1 == SETUP_STEPS {
             settle(driver, Duration::from_secs(1)).await?;
-            network.set_faults(Faults::random(rng));
+            network.set_faults(Faults::random(rng, stalls));
         } else if matches!(step, Step::Heartbeats { sent: false, .. }) {
             time::sleep(2 * masters::HEARTBEAT_PERIOD).await;
         } else {

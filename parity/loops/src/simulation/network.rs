@@ -7,10 +7,7 @@ use http::{Method, Request};
 use http_body_util::BodyExt;
 use kube::client::Body;
 use parking_lot::Mutex;
-use tokio::{
-    sync::mpsc,
-    time::{self, Instant},
-};
+use tokio::{sync::mpsc, time};
 use tokio_util::sync::CancellationToken;
 use xebec_api::Status;
 use xebec_store_rng::SeededRng;
@@ -58,12 +55,12 @@ impl Faults {
     }
 
     /// Each fault is absent from some runs, since one can hide what another shows.
-    pub fn random(rng: &mut SeededRng) -> Self {
+    pub fn random(rng: &mut SeededRng, stalls: &mut SeededRng) -> Self {
         Self {
             lagging_event: *rng.pick(&[0, 5, 20, 50]),
             slow_event: *rng.pick(&[0, 30]),
             expired_watch: *rng.pick(&[0, 0, 2]),
-            stalled_watch: *rng.pick(&[0, 3, 10, 30]),
+            stalled_watch: *stalls.pick(&[0, 3, 10, 30]),
             slow_message: *rng.pick(&[0, 5, 20]),
             lost_message: *rng.pick(&[0, 2, 6]),
             change_of_leader: *rng.pick(&[0, 1, 3]),
@@ -77,8 +74,8 @@ pub struct Network {
     api: Api,
     rng: Arc<Mutex<SeededRng>>,
     faults: Arc<Mutex<Faults>>,
-    /// When each term began, and what ends the latest.
-    terms: Arc<Mutex<(Vec<Instant>, CancellationToken)>>,
+    /// The store's revision at each election, and what ends the latest term.
+    terms: Arc<Mutex<(Vec<u64>, CancellationToken)>>,
 }
 
 impl Network {
@@ -93,7 +90,7 @@ impl Network {
     /// Records an election, and returns what ends its term.
     pub fn begin_term(&self) -> CancellationToken {
         let (elections, term) = &mut *self.terms.lock();
-        elections.push(Instant::now());
+        elections.push(self.api.lock().revision);
         *term = CancellationToken::new();
         term.clone()
     }
@@ -102,7 +99,8 @@ impl Network {
         self.terms.lock().1.cancel();
     }
 
-    pub fn elections(&self) -> Vec<Instant> {
+    /// The store's revision at each election. Its time would not tell on which side a write of the same instant lies.
+    pub fn elections(&self) -> Vec<u64> {
         self.terms.lock().0.clone()
     }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tokio::time::Instant;
 use xebec_api::meta;
 
 use super::{rollbacks::Rollbacks, rollouts::Rollouts};
@@ -15,7 +14,7 @@ use crate::{
 
 pub const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
-pub fn check(history: &[Write], elections: &[Instant]) -> Result<()> {
+pub fn check(history: &[Write], elections: &[u64]) -> Result<()> {
     let mut objects = Objects::default();
     let mut rollouts = Rollouts::default();
     let mut rollbacks = Rollbacks::new(elections);

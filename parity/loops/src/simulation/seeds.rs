@@ -1,6 +1,9 @@
 //! `simulate`: many seeds, each in a process of its own.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, stream};
@@ -60,15 +63,16 @@ async fn run_many(flags: &Flags, scenarios: &[Scenario]) -> Result<()> {
         arguments.extend(flags.bug.flag());
         run_child("simulate", &arguments)
             .await
+            .map(|_| scenario.release)
             .with_context(|| format!("{} ({:?})", arguments.join(" "), Family::of(scenario.seed)))
     });
 
     let mut results = stream::iter(runs).buffered(std::thread::available_parallelism()?.get());
-    let mut passed = 0;
+    let mut passed = BTreeMap::<_, usize>::new();
     let mut failed = 0;
     while let Some(result) = results.next().await {
         match result {
-            Ok(_) => passed += 1,
+            Ok(release) => *passed.entry(release).or_default() += 1,
             Err(error) if flags.keep_going => {
                 println!("{error:#}");
                 failed += 1;
@@ -77,7 +81,10 @@ async fn run_many(flags: &Flags, scenarios: &[Scenario]) -> Result<()> {
         }
     }
 
-    println!("{passed} seeds passed in {:.0?}", started.elapsed());
+    println!("{} seeds passed in {:.0?}", passed.values().sum::<usize>(), started.elapsed());
+    for (release, count) in passed {
+        println!("  {count} at Kubernetes {release}");
+    }
     ensure!(failed == 0, "{failed} seeds failed");
     Ok(())
 }
