@@ -4,10 +4,13 @@
 //! The key is a node. An attachment is created when a pod there needs the volume, listed in `status.volumesAttached`
 //! once the attacher reports it attached, and deleted when no pod needs it.
 //!
+//! - A disk is known by its driver and handle, from which an attachment's name is computed. Its PersistentVolume may be absent,
+//!   or one of several. An attachment that a pod's unresolved claim may mean stays.
 //! - The Node's status is written before any deletion, so that the kubelet does not mount a volume being detached.
 //! - A volume in `status.volumesInUse` may still be mounted. It stays attached to a ready node, and for
-//!   `UNMOUNT_WAIT_MAX` to one that is not ready or deleted. The `out-of-service` taint ends the wait.
-//! - A volume without a `*Many` access mode is not attached while it has an attachment to another node.
+//!   `UNMOUNT_WAIT_MAX` to one that is not ready or deleted, or of which nothing is known.
+//!   The `out-of-service` taint ends the wait.
+//! - A volume without a `*Many` access mode is not attached while its disk has an attachment to another node.
 //! - Attachments have no owner, so only those whose name has this controller's form are deleted.
 
 use std::{sync::Arc, time::Duration};
@@ -27,6 +30,9 @@ use crate::{action::Action, meta};
 
 /// Time for which a node that is not ready may keep a volume that no pod needs there (upstream's `maxWaitForUnmountDuration`).
 const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);
+/// Time between two looks at a disk that another PersistentVolume holds. That one may be deleted, and the attachment alone does not
+/// tell whom to wake.
+const OTHER_VOLUME_RECHECK: Duration = Duration::from_secs(10);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// A volume that a pod on the node needs attached.
@@ -36,8 +42,36 @@ pub struct Needed {
     pub pod: Arc<CachedPod>,
     /// The volume that the pod's claim is bound to.
     pub volume: Arc<PersistentVolume>,
-    /// Whether it has an attachment to another node.
+    /// Whether its disk has an attachment to another node.
     pub is_attached_elsewhere: bool,
+    /// Whether that attachment is not known to be this PersistentVolume's.
+    pub is_held_by_other_volume: bool,
+}
+
+/// A claim of a pod on the node that leads to no volume: one of the two is missing, or they do not name each other.
+#[derive(Clone, Debug)]
+pub struct Unresolved {
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The claim's name.
+    pub claim: String,
+    /// The volume that the claim names, if it exists and names one.
+    pub volume_name: Option<String>,
+}
+
+impl Unresolved {
+    /// Whether this may be the attachment of the claim's disk.
+    #[must_use]
+    pub fn may_mean(&self, attached: &Attached) -> bool {
+        if self.volume_name.is_some() {
+            return self.volume_name == attached.attachment.spec.source.persistent_volume_name;
+        }
+
+        let Some(volume) = &attached.volume else { return true };
+        volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()).is_some_and(|claim| {
+            claim.namespace.as_ref() == Some(&self.namespace) && claim.name.as_ref() == Some(&self.claim)
+        })
+    }
 }
 
 /// An attachment to the node.
@@ -62,6 +96,8 @@ pub struct Observed {
     pub last_seen: Option<Arc<Node>>,
     /// What its pods need.
     pub needed: Vec<Needed>,
+    /// What else they may need.
+    pub unresolved: Vec<Unresolved>,
     /// The VolumeAttachments that name the node.
     pub attached: Vec<Attached>,
 }
@@ -87,8 +123,27 @@ pub fn attachment_name(volume: &PersistentVolume, node: &str) -> Option<String> 
     volume.spec.as_ref()?.csi.as_ref().map(|source| csi::attachment_name(&source.driver, &source.volume_handle, node))
 }
 
-fn unique_name(volume: &PersistentVolume) -> Option<String> {
+/// The name of a CSI volume's disk, as in a Node's status.
+#[must_use]
+pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
     volume.spec.as_ref()?.csi.as_ref().map(|source| csi::unique_name(&source.driver, &source.volume_handle))
+}
+
+/// Whether the attachment is that of the disk with this unique name.
+fn is_of_disk(attachment: &VolumeAttachment, disk: &str) -> bool {
+    let spec = &attachment.spec;
+    let handle = disk.strip_prefix(&csi::unique_name(&spec.attacher, ""));
+    handle.is_some_and(|handle| csi::attachment_name(&spec.attacher, handle, &spec.node_name) == meta::name(attachment))
+}
+
+/// The unique name of an attachment's disk, from whichever object still has it.
+fn disk_of(attached: &Attached, users: &[&Needed], node: Option<&Node>) -> Option<String> {
+    let volumes = attached.volume.iter().chain(users.iter().map(|needed| &needed.volume));
+    let status = node.and_then(|node| node.status.as_ref());
+    let reported = status.into_iter().flat_map(|status| status.volumes_attached.iter().flatten());
+
+    let mut known = volumes.filter_map(|volume| unique_name(volume)).chain(reported.map(|volume| volume.name.clone()));
+    known.find(|disk| is_of_disk(&attached.attachment, disk))
 }
 
 /// VolumeAttachments have no owner, so only the name tells the controller's from another client's. Its form decides, because
@@ -110,7 +165,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         });
         let users: Vec<_> = users.collect();
         let status = attachment.status.clone().unwrap_or_default();
-        if users.is_empty() {
+        if users.is_empty() && !observed.unresolved.iter().any(|claim| claim.may_mean(attached)) {
             let Some(wait) = detach_wait(observed.node.as_deref(), observed.last_seen.as_deref(), attached) else {
                 actions.push(Action::delete(attachment));
                 continue;
@@ -127,7 +182,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             );
         }
 
-        let name = if status.attached { attached.volume.as_deref().and_then(unique_name) } else { None };
+        let name = if status.attached { disk_of(attached, &users, observed.node.as_deref()) } else { None };
         if let (Some(node), Some(name)) = (&observed.node, &name)
             && !is_reported(node, name)
         {
@@ -166,8 +221,9 @@ fn is_reported(node: &Node, name: &str) -> bool {
 
 /// `None` if a volume that no pod needs may be detached now; otherwise when to look again.
 fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Attached) -> Option<Duration> {
-    let node = present.or(last_seen)?;
-    let name = unique_name(attached.volume.as_deref()?)?;
+    let rest_of_wait = UNMOUNT_WAIT_MAX.checked_sub(attached.unneeded_for);
+    // The Node was deleted before this leader's term, and its machine may still be writing.
+    let Some(node) = present.or(last_seen) else { return rest_of_wait };
     let status = node.status.as_ref()?;
 
     let is_ready =
@@ -176,29 +232,34 @@ fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Atta
         });
     let is_out_of_service =
         node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
-    match status.volumes_in_use.as_ref()?.contains(&name) && !is_out_of_service {
+    let is_in_use = status.volumes_in_use.iter().flatten().any(|disk| is_of_disk(&attached.attachment, disk));
+    match is_in_use && !is_out_of_service {
         true if is_ready && present.is_some() => Some(UNMOUNT_WAIT_MAX),
-        true => UNMOUNT_WAIT_MAX.checked_sub(attached.unneeded_for),
+        true => rest_of_wait,
         false => None,
     }
 }
 
-fn attach(node: &str, Needed { pod, volume, is_attached_elsewhere }: &Needed, name: &str) -> Option<Action> {
-    let spec = volume.spec.as_ref()?;
+fn attach(node: &str, needed: &Needed, name: &str) -> Vec<Action> {
+    let Needed { pod, volume, is_attached_elsewhere, is_held_by_other_volume } = needed;
+    let Some((spec, disk)) = volume.spec.as_ref().and_then(|spec| Some((spec, spec.csi.as_ref()?))) else {
+        return Vec::new();
+    };
     if *is_attached_elsewhere && !spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")) {
         let message = format!(
             "Multi-Attach error for volume {:?} Volume is already exclusively attached to one node and can't be attached to another",
             meta::name(&**volume)
         );
-        return Some(Action::warning(&**pod, "FailedAttachVolume", message));
+        let recheck = is_held_by_other_volume.then_some(Action::Wake { after: OTHER_VOLUME_RECHECK });
+        return [Action::warning(&**pod, "FailedAttachVolume", message)].into_iter().chain(recheck).collect();
     }
 
     let source =
         VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
-    let spec = VolumeAttachmentSpec { attacher: spec.csi.as_ref()?.driver.clone(), node_name: node.to_owned(), source };
+    let spec = VolumeAttachmentSpec { attacher: disk.driver.clone(), node_name: node.to_owned(), source };
     let mut attachment = VolumeAttachment { spec, ..VolumeAttachment::default() };
     attachment.metadata.name = Some(name.to_owned());
-    Some(Action::create(&attachment))
+    vec![Action::create(&attachment)]
 }
 
 #[cfg(test)]
@@ -216,9 +277,66 @@ mod tests {
     }
 
     fn verbs(node: serde_json::Value, needed: Vec<Needed>, attached: Vec<Attached>) -> Vec<String> {
+        verbs_of(&Observed { needed, ..observed(node, attached) })
+    }
+
+    fn observed(node: serde_json::Value, attached: Vec<Attached>) -> Observed {
         let node = serde_json::from_value(node).unwrap();
-        let actions = reconcile(&Observed { name: "n".into(), node, last_seen: None, needed, attached });
-        actions.iter().map(|action| action.to_string().split(' ').next().unwrap().to_owned()).collect()
+        Observed { name: "n".into(), node, last_seen: None, needed: Vec::new(), unresolved: Vec::new(), attached }
+    }
+
+    fn verbs_of(observed: &Observed) -> Vec<String> {
+        reconcile(observed).iter().map(|action| action.to_string().split(' ').next().unwrap().to_owned()).collect()
+    }
+
+    fn needed(is_attached_elsewhere: bool) -> Needed {
+        Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere, is_held_by_other_volume: false }
+    }
+
+    fn unneeded(volume: Option<Arc<PersistentVolume>>, unneeded_for: Duration) -> Vec<Attached> {
+        vec![Attached { attachment: attachment(&csi::attachment_name("d", "h", "n")), volume, unneeded_for }]
+    }
+
+    #[test]
+    fn a_mounted_disk_stays_attached_and_reported_whatever_became_of_its_volume() {
+        let disk = "kubernetes.io/csi/d^h";
+        let node = json!({
+            "metadata": {"annotations": {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}},
+            "status": {"conditions": [{"type": "Ready", "status": "True"}], "volumesInUse": [disk],
+                "volumesAttached": [{"name": disk, "devicePath": ""}]},
+        });
+        let of_another_disk = json!({"spec": {"csi": {"driver": "d", "volumeHandle": "other"}}});
+
+        for volume in [None, serde_json::from_value(of_another_disk).unwrap()] {
+            assert_eq!(verbs(node.clone(), Vec::new(), unneeded(volume, 2 * UNMOUNT_WAIT_MAX)), ["wake"]);
+        }
+    }
+
+    #[test]
+    fn an_attachment_that_an_unresolved_claim_may_mean_stays() {
+        let of_claim = |name: &str| {
+            serde_json::from_value(json!({"spec": {"claimRef": {"namespace": "a", "name": name}}})).unwrap()
+        };
+
+        for (volume_name, volume, stays) in [
+            (Some("v"), None, true),
+            (Some("other"), None, false),
+            (None, None, true),
+            (None, of_claim("c"), true),
+            (None, of_claim("other"), false),
+        ] {
+            let claim =
+                Unresolved { namespace: "a".into(), claim: "c".into(), volume_name: volume_name.map(str::to_owned) };
+            let seen = Observed { unresolved: vec![claim], ..observed(json!({}), unneeded(volume, Duration::ZERO)) };
+            assert_eq!(verbs_of(&seen).is_empty(), stays, "{seen:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_this_leader_never_saw_keeps_its_disks_for_six_minutes() {
+        let after = |wait| verbs(json!(null), Vec::new(), unneeded(Some(volume()), wait));
+        assert_eq!(after(Duration::ZERO), ["wake"]);
+        assert_eq!(after(2 * UNMOUNT_WAIT_MAX), ["delete"]);
     }
 
     #[test]
@@ -233,19 +351,20 @@ mod tests {
     #[test]
     fn a_new_attachment_is_announced_once() {
         for (reported, events) in [(json!([]), 1), (json!([{"name": "kubernetes.io/csi/d^h"}]), 0)] {
-            let needed = Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere: false };
             let attachment = attachment(&csi::attachment_name("d", "h", "n"));
             let attached = Attached { attachment, volume: Some(volume()), unneeded_for: Duration::ZERO };
             let node = json!({"status": {"volumesAttached": reported}});
-            assert_eq!(verbs(node, vec![needed], vec![attached]), vec!["event"; events]);
+            assert_eq!(verbs(node, vec![needed(false)], vec![attached]), vec!["event"; events]);
         }
     }
 
     #[test]
     fn an_exclusive_volume_is_attached_to_one_node_at_a_time() {
-        let needed = |is_attached_elsewhere| Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere };
         assert_eq!(verbs(json!({}), vec![needed(false), needed(false)], Vec::new()), ["create"]);
         assert_eq!(verbs(json!({}), vec![needed(true)], Vec::new()), ["event"]);
+
+        let held = Needed { is_held_by_other_volume: true, ..needed(true) };
+        assert_eq!(verbs(json!({}), vec![held], Vec::new()), ["event", "wake"]);
     }
 
     #[test]
@@ -297,7 +416,7 @@ mod tests {
             let node: Node =
                 serde_json::from_value(json!({"spec": {"taints": [{"key": taint}]}, "status": status})).unwrap();
             let attached = Attached {
-                attachment: attachment("a"),
+                attachment: attachment(&csi::attachment_name("d", "h", "n")),
                 volume: Some(volume()),
                 unneeded_for: Duration::from_secs(seconds),
             };

@@ -59,7 +59,7 @@ pub(crate) struct Term {
     pub(crate) zones: Option<(Instant, ZoneStates)>,
     /// For each pod whose Node does not exist: the pod's UID, and when that was first seen.
     pub(crate) without_node: HashMap<ObjectKey, (String, Instant)>,
-    /// For each volume that the cache has no attachment of: the node that is getting one, and since when.
+    /// For each disk that the cache has no attachment of: the node that is getting one, and since when.
     pub(crate) attaching: HashMap<String, (String, Instant)>,
     /// By node and VolumeAttachment: since when no pod has needed it.
     pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,

@@ -9,6 +9,7 @@ mod cloud;
 mod cluster;
 mod device_taints;
 mod devices;
+mod disks;
 mod disruption;
 mod network;
 pub(crate) mod nodes;

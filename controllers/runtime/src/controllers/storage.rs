@@ -13,12 +13,12 @@ use xebec_controllers_core::{
     local_volume, meta, protection, volume,
 };
 
-use super::{attach_reservations as reservations, synced};
+use super::{attach_reservations as reservations, disks, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    indexes::{ANY_CLAIM, CLAIM, NODE, VOLUME},
+    indexes::{ANY_CLAIM, CLAIM, NODE},
     informers::Informers,
 };
 
@@ -148,14 +148,17 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
 
     let mut term = context.term.lock();
     let mut needed = Vec::new();
+    let mut unresolved = Vec::new();
     let pods = if node.as_deref().is_none_or(attach_detach::is_managed) {
         informers.pods.intersection(&[(NODE, name.clone()), (CLAIM, ANY_CLAIM.to_owned())])
     } else {
         Vec::new()
     };
     for pod in pods.into_iter().filter(|pod| attach_detach::needs_volumes(pod)) {
+        unresolved.extend(disks::unresolved_claims(informers, &pod));
         for volume in attachable(informers, &pod) {
-            let attachments = informers.attachments.indexed(VOLUME, meta::name(&*volume));
+            let attachments = disks::attachments(informers, &volume, &name);
+            let disk = attach_detach::unique_name(&volume).unwrap_or_default();
             // The pods of a deleted Node may still be writing. They keep their attachments, and get no new ones.
             if node.is_none() && attachments.iter().all(|attachment| attachment.spec.node_name != name) {
                 continue;
@@ -164,13 +167,17 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
             let mut is_attached_elsewhere = attachments.iter().any(|attachment| attachment.spec.node_name != name);
             // The cache may not have an attachment yet that was just created for another node.
             if attachments.is_empty() {
-                let entry = term.attaching.entry(meta::name(&*volume).to_owned());
+                let entry = term.attaching.entry(disk);
                 let (attaching_to, _) = entry.or_insert((name.clone(), Instant::now()));
                 is_attached_elsewhere = *attaching_to != name;
             } else {
-                term.attaching.remove(meta::name(&*volume));
+                term.attaching.remove(&disk);
             }
-            needed.push(Needed { pod: pod.clone(), volume, is_attached_elsewhere });
+            let is_held_by_other_volume = is_attached_elsewhere
+                && attachments
+                    .iter()
+                    .all(|attachment| attachment.spec.source.persistent_volume_name != volume.metadata.name);
+            needed.push(Needed { pod: pod.clone(), volume, is_attached_elsewhere, is_held_by_other_volume });
         }
     }
 
@@ -180,14 +187,17 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
             informers.volumes.get(&ObjectKey::cluster(attachment.spec.source.persistent_volume_name.as_ref()?));
         let own = meta::name(&*attachment).to_owned();
         let since = before.remove(&own).unwrap_or_else(Instant::now);
-        if !needed.iter().any(|needed| attach_detach::attachment_name(&needed.volume, &name).as_ref() == Some(&own)) {
+        let attached = Attached { attachment, volume, unneeded_for: since.elapsed() };
+        if !needed.iter().any(|needed| attach_detach::attachment_name(&needed.volume, &name).as_ref() == Some(&own))
+            && !unresolved.iter().any(|claim| claim.may_mean(&attached))
+        {
             term.unneeded.entry(name.clone()).or_default().insert(own, since);
         }
-        Some(Attached { attachment, volume, unneeded_for: since.elapsed() })
+        Some(attached)
     });
     let attached = attached.collect();
 
-    Observed { name, node, needed, attached, last_seen: None }
+    Observed { name, node, needed, unresolved, attached, last_seen: None }
 }
 
 /// Keys are claims, and without a namespace volumes.

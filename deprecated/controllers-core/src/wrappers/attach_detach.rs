@@ -27,6 +27,7 @@ impl Needed {
             pod: cached(&self.pod),
             volume: self.volume.clone(),
             is_attached_elsewhere: self.is_attached_elsewhere,
+            is_held_by_other_volume: false,
         }
     }
 }
@@ -53,6 +54,7 @@ impl Observed {
             needed: self.needed.iter().map(Needed::complete).collect(),
             attached: self.attached.clone(),
             last_seen,
+            unresolved: Vec::new(),
         }
     }
 }

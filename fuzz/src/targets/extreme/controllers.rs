@@ -260,12 +260,18 @@ fn storage(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     for pod in pods {
         cluster.check("ephemeral volume", || ephemeral_volume::reconcile(pod, &BTreeSet::new()));
         cluster.check("resource claim", || resource_claim::reconcile(pod, &[], &cluster.all()));
-        needed.push(attach_detach::Needed { pod: pod.clone(), volume: volume.clone(), is_attached_elsewhere: false });
+        needed.push(attach_detach::Needed {
+            pod: pod.clone(),
+            volume: volume.clone(),
+            is_attached_elsewhere: false,
+            is_held_by_other_volume: false,
+        });
     }
     let observed = attach_detach::Observed {
         name: "n0".to_owned(),
         node: Some(node.clone()),
         last_seen: Some(node),
+        unresolved: Vec::new(),
         needed,
         attached: Vec::new(),
     };
