@@ -4,7 +4,8 @@ use sha2::{Digest as _, Sha256};
 
 /// The driver of node-local volumes, which is part of the node agent.
 pub const LOCAL_DRIVER: &str = "local.xebec.io";
-/// Followed by a local volume's handle: the annotation that orders a Node to delete the volume's data.
+/// Followed by a local volume's handle: the annotation with which controllers up to release 0.4 order a Node to delete the
+/// volume's data.
 pub const DELETE_LOCAL_PREFIX: &str = "delete.local.xebec.io/";
 
 /// SHA-256 of the parts together, in hex.

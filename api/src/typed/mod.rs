@@ -3,6 +3,7 @@
 
 pub mod csi;
 pub mod enums;
+pub mod local_volume;
 pub mod network_policy;
 pub mod node_network;
 pub mod pod_cidr;

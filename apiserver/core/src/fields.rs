@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use xebec_api::meta;
 use xebec_api::selector::FieldSelector;
+use xebec_api::typed::local_volume;
 
 /// Dotted paths selectable for a kind, besides `metadata.name` and `metadata.namespace`.
 pub fn selectable(group: &str, kind: &str) -> &'static [&'static str] {
@@ -51,6 +52,8 @@ pub fn selectable(group: &str, kind: &str) -> &'static [&'static str] {
         ("", "Node") => &["spec.unschedulable"],
         ("", "Namespace") => &["status.phase"],
         ("", "Service") => &["spec.clusterIP", "spec.type"],
+        // Not upstream's: a node lists its local volumes by them.
+        ("", "PersistentVolume") => &[local_volume::DRIVER_FIELD, local_volume::NODE_FIELD],
         ("", "ReplicationController") => &["status.replicas"],
         ("batch", "Job") => &["status.successful"],
         ("certificates.k8s.io", "CertificateSigningRequest") => &["spec.signerName"],
@@ -132,7 +135,8 @@ pub fn check(
         let generic =
             field == "metadata.name" || (field == "metadata.namespace" && (known.is_empty() || !is_cluster_scoped));
         if !generic && !known.contains(&field) && !defined.is_some_and(|defined| defined.iter().any(|d| d == field)) {
-            if known.is_empty() && defined.is_none() {
+            let has_none_upstream = known.is_empty() || kind == "PersistentVolume";
+            if has_none_upstream && defined.is_none() {
                 return Err(format!(
                     "{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
                 ));

@@ -4,9 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
-use xebec_api::{Status, meta};
+use xebec_api::{Status, meta, typed::local_volume::Directory};
 
 use super::{Operation, Request, Snapshot, node_pods, pod_certificates};
+use crate::rbac::node::node_of_local_volume;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// Labels of these domains a node may set on itself (KEP-279's list).
@@ -65,6 +66,7 @@ pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &
         ("", "nodes", "" | "status") => own_node(request, object, node),
         ("", "serviceaccounts", "token") => node_pods::bound_token(snapshot, request, object, node),
         ("", "persistentvolumeclaims", _) => claim_status(request, object, node),
+        ("", "persistentvolumes", _) => volume_record(request, object, node),
         ("coordination.k8s.io", "leases", _) => {
             require(request.namespace == "kube-node-lease", request, || {
                 "can only access leases in the \"kube-node-lease\" system namespace".into()
@@ -114,6 +116,29 @@ fn claim_status(request: &Request<'_>, claim: &Value, node: &str) -> Result<(), 
 
     require(rest(claim) == rest(old), request, || {
         format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions")
+    })
+}
+
+/// A node records the state of its own local volumes' directories, and nothing else. It cannot take a record back.
+fn volume_record(request: &Request<'_>, volume: &Value, node: &str) -> Result<(), Status> {
+    let own =
+        request.old.filter(|old| request.operation == Operation::Update && node_of_local_volume(old) == Some(node));
+    let Some(old) = own else {
+        return Err(request.forbidden(format!("node {node:?} can only update its own local volumes")));
+    };
+
+    let rest = |volume: &Value| {
+        let mut rest = volume.clone();
+        meta::set(&mut rest, &["metadata", "annotations", Directory::ANNOTATION], Value::Null);
+        for field in ["resourceVersion", "managedFields"] {
+            meta::remove(&mut rest, &["metadata", field]);
+        }
+        rest
+    };
+
+    let has_record = meta::annotation(volume, Directory::ANNOTATION).is_some();
+    require(has_record && rest(volume) == rest(old), request, || {
+        format!("node {node:?} can only set the annotation {}", Directory::ANNOTATION)
     })
 }
 
@@ -244,6 +269,30 @@ mod tests {
         assert!(run(Operation::Create, resource, "s", slice("n2"), None).is_err());
         assert!(run(Operation::Update, resource, "s", slice("n1"), Some(slice("n2"))).is_err());
         assert!(run(Operation::Delete, resource, "s", Value::Null, Some(slice("n2"))).is_err());
+    }
+
+    #[test]
+    fn a_kubelet_sets_only_the_record_of_its_own_local_volumes() {
+        let volume = |node: &str| {
+            let csi = json!({"driver": "local.xebec.io", "volumeAttributes": {"node": node}});
+            json!({"metadata": {"name": "v"}, "spec": {"csi": csi}})
+        };
+        let with = |mut volume: Value, path: &[&str]| {
+            meta::set(&mut volume, path, json!("created"));
+            volume
+        };
+        let recorded = |node| with(volume(node), &["metadata", "annotations", Directory::ANNOTATION]);
+        let update = |old, new| run(Operation::Update, "persistentvolumes", "v", new, Some(old));
+
+        assert_eq!(update(volume("n1"), recorded("n1")), Ok(()));
+
+        assert!(update(volume("n2"), recorded("n2")).is_err());
+        assert!(update(volume("n2"), recorded("n1")).is_err());
+        assert!(update(recorded("n1"), volume("n1")).is_err());
+        for path in [&["spec", "claimRef"][..], &["metadata", "finalizers"], &["metadata", "annotations", "other"]] {
+            assert!(update(volume("n1"), with(recorded("n1"), path)).is_err(), "{path:?}");
+        }
+        assert!(run(Operation::Create, "persistentvolumes", "v", recorded("n1"), None).is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@ pub mod bootstrap;
 mod election;
 mod escalation;
 mod index;
-mod node;
+pub(crate) mod node;
 mod rule;
 
 pub use attributes::{Attributes, Decision, forbidden_message};

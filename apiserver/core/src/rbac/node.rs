@@ -1,11 +1,13 @@
 //! The node authorizer (KEP-279, kubernetes `plugin/pkg/auth/authorizer/node`): a kubelet reads what its own pods
-//! need, and nothing else.
+//! need, and nothing else. Unlike upstream's, it also lets a node read and annotate its own local volumes (ADR 0170).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
 use xebec_api::meta;
 use xebec_api::selector::FieldSelector;
+use xebec_api::typed::csi::LOCAL_DRIVER;
+use xebec_api::typed::local_volume::{DRIVER_FIELD, NODE_ATTRIBUTE, NODE_FIELD};
 
 use super::attributes::{Attributes, Decision};
 use super::rule::Rule;
@@ -27,6 +29,8 @@ pub struct NodeGraph {
     counts: HashMap<(String, Need), usize>,
     /// Claim of each persistent volume: volume name to (namespace, claim).
     volumes: BTreeMap<String, (String, String)>,
+    /// Name of a local volume to node name.
+    local_volumes: BTreeMap<String, String>,
     /// Attachment name to node name.
     attachments: BTreeMap<String, String>,
     /// Namespace and name of a secret, and the name of a persistent volume that refers to it.
@@ -71,7 +75,7 @@ impl NodeGraph {
         }
     }
 
-    /// Records a PersistentVolume's claim and the Secrets that a node needs to mount it.
+    /// Records a PersistentVolume's claim, the Secrets that a node needs to mount it, and the node of a local one.
     pub fn apply_volume(&mut self, volume: &Value) {
         let claim = (
             meta::str_at(volume, &["spec", "claimRef", "namespace"]),
@@ -79,6 +83,9 @@ impl NodeGraph {
         );
         let name = meta::name(volume);
         self.remove_volume(name);
+        if let Some(node) = node_of_local_volume(volume) {
+            self.local_volumes.insert(name.to_owned(), node.to_owned());
+        }
         if claim.1.is_empty() {
             return;
         }
@@ -96,6 +103,7 @@ impl NodeGraph {
 
     /// Removes a PersistentVolume.
     pub fn remove_volume(&mut self, name: &str) {
+        self.local_volumes.remove(name);
         if self.volumes.remove(name).is_some() {
             self.volume_secrets.retain(|(.., volume)| volume != name);
         }
@@ -166,6 +174,12 @@ impl NodeGraph {
     pub fn runs(&self, node: &str, namespace: &str, name: &str) -> bool {
         self.pods.get(&(namespace.to_owned(), name.to_owned())).is_some_and(|(n, _)| n == node)
     }
+}
+
+/// The node that has a local volume; `None` for any other PersistentVolume.
+pub(crate) fn node_of_local_volume(volume: &Value) -> Option<&str> {
+    let source = &volume["spec"]["csi"];
+    if source["driver"] == LOCAL_DRIVER { source["volumeAttributes"][NODE_ATTRIBUTE].as_str() } else { None }
 }
 
 /// Every secret, config map, claim and service account a pod spec refers to.
@@ -252,7 +266,7 @@ pub fn authorize_node_selecting(
                 return status_of_needed(graph, node, asked);
             }
             ("", "persistentvolumeclaims") => return get_needed(graph, node, asked, "persistentvolumeclaims"),
-            ("", "persistentvolumes") => return get_needed(graph, node, asked, "persistentvolumes"),
+            ("", "persistentvolumes") => return persistent_volumes(graph, node, asked, selector),
             ("storage.k8s.io", "volumeattachments") => return get_needed(graph, node, asked, "volumeattachments"),
             ("resource.k8s.io", "resourceclaims") => return get_needed(graph, node, asked, "resourceclaims"),
             ("", "serviceaccounts") if asked.subresource == "token" => return create_token(graph, node, asked),
@@ -289,6 +303,18 @@ fn read_pods(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, selects_own:
         }
         _ => related(graph, node, asked, "pods"),
     }
+}
+
+fn persistent_volumes(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, selector: &FieldSelector) -> Decision {
+    let is_own = match asked.verb {
+        "list" | "watch" => {
+            selector.exact(DRIVER_FIELD) == Some(LOCAL_DRIVER) && selector.exact(NODE_FIELD) == Some(node)
+        }
+        // NodeRestriction checks what a patch changes.
+        "get" | "patch" => graph.local_volumes.get(asked.name).is_some_and(|own| own == node),
+        _ => false,
+    };
+    if is_own && asked.subresource.is_empty() { yes() } else { get_needed(graph, node, asked, "persistentvolumes") }
 }
 
 fn resource_slices(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, selects_own: bool) -> Decision {
@@ -481,6 +507,44 @@ mod tests {
             let fields = FieldSelector::parse(selector).expect("a selector");
             let decision = authorize_node_selecting(&graph, &super::super::bootstrap::node_rules(), &asked, &fields);
             assert_eq!(decision.is_allowed(), allowed, "{verb} {resource} {name} {selector}");
+        }
+    }
+
+    #[test]
+    fn a_node_lists_and_patches_only_its_own_local_volumes() {
+        let user = User::new("system:node:n1", &["system:nodes"]);
+        let mut graph = graph();
+        for (name, driver, node) in [
+            ("own", LOCAL_DRIVER, "n1"),
+            ("gone", LOCAL_DRIVER, "n1"),
+            ("other", LOCAL_DRIVER, "n2"),
+            ("disk", "d", "n1"),
+        ] {
+            let csi = json!({"driver": driver, "volumeAttributes": {"node": node}});
+            graph.apply_volume(&json!({"metadata": {"name": name}, "spec": {"csi": csi}}));
+        }
+        graph.remove_volume("gone");
+
+        for (verb, subresource, name, selector, allowed) in [
+            ("get", "", "own", "", true),
+            ("patch", "", "own", "", true),
+            ("patch", "status", "own", "", false),
+            ("update", "", "own", "", false),
+            ("delete", "", "own", "", false),
+            ("patch", "", "gone", "", false),
+            ("patch", "", "other", "", false),
+            ("patch", "", "disk", "", false),
+            ("patch", "", "pv", "", false),
+            ("watch", "", "", "spec.csi.driver=local.xebec.io,spec.csi.volumeAttributes.node=n1", true),
+            ("list", "", "", "spec.csi.driver=local.xebec.io,spec.csi.volumeAttributes.node=n2", false),
+            ("list", "", "", "spec.csi.driver=local.xebec.io", false),
+            ("list", "", "", "spec.csi.volumeAttributes.node=n1", false),
+        ] {
+            let asked =
+                Attributes { subresource, ..Attributes::of_resource(&user, verb, "", "persistentvolumes", "", name) };
+            let fields = FieldSelector::parse(selector).expect("a selector");
+            let decision = authorize_node_selecting(&graph, &[], &asked, &fields);
+            assert_eq!(decision.is_allowed(), allowed, "{verb} {subresource} {name} {selector}");
         }
     }
 

@@ -112,8 +112,13 @@ impl Entry {
         let decode = || {
             let envelope = self.known_protobuf()?;
             let gvk = codec::decode_envelope(envelope).ok()?.gvk().ok()?;
-            // These two hold the only selectable fields below an object's second level.
-            let outline = codec::decode_outline(envelope, &["podIPs", "pool"]).ok()?;
+            let outline = if gvk.kind == "PersistentVolume" {
+                // Its source is an inline field, which an outline omits.
+                codec::decode_without(envelope, &["managedFields"]).ok()?
+            } else {
+                // These two hold the only selectable fields below an object's second level.
+                codec::decode_outline(envelope, &["podIPs", "pool"]).ok()?
+            };
             let mut all = fields::of_stored(&gvk.group, &gvk.kind, &outline);
             all.retain(|_, value| !value.is_empty());
             Some(all)

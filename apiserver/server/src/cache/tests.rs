@@ -89,3 +89,17 @@ async fn a_cache_begins_anew_when_the_store_was_restored() {
     assert_eq!(cache.snapshot().0.keys().map(ToString::to_string).collect::<Vec<_>>(), ["a/y"]);
     stop.cancel();
 }
+
+#[test]
+fn a_volume_in_protobuf_is_selected_by_its_driver_and_node() {
+    use xebec_api::typed::local_volume::{DRIVER_FIELD, NODE_FIELD};
+
+    let csi = serde_json::json!({"driver": "d", "volumeHandle": "h", "volumeAttributes": {"node": "n"}});
+    let volume = serde_json::json!({"metadata": {"name": "v"}, "spec": {"csi": csi}});
+    let kind = xebec_api::GroupVersionKind::new("", "v1", "PersistentVolume");
+    let stored = xebec_api::codec::encode_envelope(&kind, &volume).expect("encodes");
+
+    let entry = Entry::of_protobuf(1, stored.into()).expect("decodes");
+
+    assert_eq!(["metadata.name", DRIVER_FIELD, NODE_FIELD].map(|name| entry.field(name)), ["v", "d", "n"].map(Some));
+}
