@@ -1,14 +1,15 @@
-//! The provisioner of node-local volumes (ADR 0055). It only writes objects: the node makes a volume's directory when a pod
-//! first mounts it, and deletes it when its Node has the order.
+//! The provisioner of node-local volumes (ADRs 0055, 0170). It only writes objects: the node makes a volume's directory when a pod
+//! first mounts it, and deletes it when the volume is released.
 //!
 //! `install` creates the StorageClass and then the CSIDriver, which marks the installation as done, so that a deleted
 //! class is not created again. `provision` creates a claim's PersistentVolume on the node that the scheduler selected.
-//! `reclaim` deletes a released volume, annotates its Node with the order, and only then removes the finalizer.
+//! `reclaim` deletes a released volume, and removes its finalizer, once the node has confirmed that the directory is deleted.
 //!
 //! - A volume is named after its claim's UID, so that a retry cannot create a second one.
 //! - The StorageClass must name this provisioner too, since a claim's author can write the claim's annotation.
-//! - Data is deleted only for a `Released` volume with the policy `Delete`. The volume's deletion carries the
-//!   resourceVersion, since an administrator may just have changed the policy.
+//! - Until then the volume stays `Released`, and an administrator can bind it again. Its deletion carries the resourceVersion
+//!   for that reason.
+//! - No node is ordered to delete anything. One of an earlier release cannot confirm, so its volumes wait for its upgrade.
 
 use std::sync::Arc;
 
@@ -19,18 +20,15 @@ use k8s_openapi::api::{
 use serde_json::{Value, json};
 use xebec_api::typed::{
     csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER},
-    enums::{ReclaimPolicy, VolumePhase},
+    enums::VolumePhase,
+    local_volume::{self, Directory, FINALIZER, NODE_ATTRIBUTE},
     volume::SELECTED_NODE,
 };
 
 use crate::{action::Action, meta, volume::PROVISIONER};
 
 const CLASS: &str = "local";
-/// Keeps a volume with the policy `Delete` until its node has the order, also if the volume is deleted before its claim.
-const FINALIZER: &str = "local.xebec.io/delete-data";
 const DEFAULT_ON_USE: &str = "local.xebec.io/default-on-use";
-/// The volume attribute that names the node.
-const NODE: &str = "node";
 
 fn create<K: meta::Object + serde::Serialize + serde::de::DeserializeOwned>(object: Value) -> Action
 where
@@ -150,7 +148,7 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
             "accessModes": spec.access_modes,
             "capacity": {"storage": spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()?.get("storage"))},
             "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta::namespace(claim), "name": meta::name(claim), "uid": meta::uid(claim)},
-            "csi": {"driver": LOCAL_DRIVER, "volumeHandle": name, "volumeAttributes": {NODE: meta::name(node)}},
+            "csi": {"driver": LOCAL_DRIVER, "volumeHandle": name, "volumeAttributes": {NODE_ATTRIBUTE: meta::name(node)}},
             "mountOptions": class.mount_options,
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}},
             "persistentVolumeReclaimPolicy": policy,
@@ -165,50 +163,55 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
 /// The node that has a volume of this provisioner.
 #[must_use]
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
-    let csi = volume
-        .spec
-        .as_ref()?
-        .csi
-        .as_ref()
-        .filter(|csi| csi.driver == LOCAL_DRIVER && meta::has_finalizer(volume, FINALIZER))?;
-    csi.volume_attributes.as_ref()?.get(NODE).map(String::as_str)
+    local_volume::node(volume).filter(|_| meta::has_finalizer(volume, FINALIZER))
 }
 
-/// Does what the volume's policy says. Data is deleted only for a released volume with the policy `Delete`.
+/// Does what the policy of a local volume says. `node` is the one that the volume names, if it exists.
 #[must_use]
 pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
-    let Some(spec) = &volume.spec else { return Vec::new() };
-    let phase = VolumePhase::of(volume);
-    let deletes_data = phase == Some(VolumePhase::Released) && ReclaimPolicy::of(volume) == Some(ReclaimPolicy::Delete);
+    if !local_volume::is_to_be_deleted(volume) {
+        let is_done = meta::is_deleting(volume)
+            && meta::has_finalizer(volume, FINALIZER)
+            && VolumePhase::of(volume) != Some(VolumePhase::Bound);
+        let withdrawal = node.and_then(|node| withdraw_order(volume, node));
+        return withdrawal.into_iter().chain(is_done.then(|| remove_finalizer(volume))).collect();
+    }
+
+    let is_confirmed = Directory::of(volume) == Some(Directory::Deleted);
+    if !is_confirmed && let Some(node) = node {
+        let message = format!(
+            "Waiting for the node {} to delete the data. If it does not, check that its agent runs, and is upgraded.",
+            meta::name(node)
+        );
+        return vec![Action::normal(volume, "WaitingForNode", message)];
+    }
+
     if !meta::is_deleting(volume) {
         // At this version: an administrator may just have changed the policy.
         let options = crate::action::DeleteOptions {
             resource_version: volume.metadata.resource_version.clone(),
             ..Default::default()
         };
-        let delete = Action::Delete { target: crate::action::Target::of(volume), options };
-        return if deletes_data { vec![delete] } else { Vec::new() };
+        return vec![Action::Delete { target: crate::action::Target::of(volume), options }];
     }
 
-    if phase == Some(VolumePhase::Bound) {
-        return Vec::new();
-    }
+    let message = "The volume's node does not exist. Its data stays on that machine.";
+    let warning = (!is_confirmed).then(|| Action::warning(volume, "VolumeFailedDelete", message.to_owned()));
+    warning.into_iter().chain([remove_finalizer(volume)]).collect()
+}
 
-    let mut actions = Vec::new();
-    if deletes_data && let Some(node) = node {
-        let handle = spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
-        let patch = json!({"metadata": {"annotations": {format!("{DELETE_LOCAL_PREFIX}{handle}"): ""}}});
-        actions.push(Action::patch(node, patch));
-    } else if deletes_data {
-        let message = "The volume's node does not exist. Its data stays on that machine.";
-        actions.push(Action::warning(volume, "VolumeFailedDelete", message.to_owned()));
-    }
+/// An earlier release's order outlives its volume, and a node of that release would erase the volume that has the handle now.
+fn withdraw_order(volume: &PersistentVolume, node: &Node) -> Option<Action> {
+    let order = format!("{DELETE_LOCAL_PREFIX}{}", local_volume::handle(volume)?);
+    meta::annotation(node, &order)?;
+    Some(Action::patch(node, json!({"metadata": {"annotations": {order: null}}})))
+}
 
+fn remove_finalizer(volume: &PersistentVolume) -> Action {
     let kept: Vec<_> =
         volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER).collect();
     let release = json!({"metadata": {"resourceVersion": volume.metadata.resource_version, "finalizers": kept}});
-    actions.push(Action::patch(volume, release));
-    actions
+    Action::patch(volume, release)
 }
 
 #[cfg(test)]
@@ -222,28 +225,59 @@ mod tests {
             .collect()
     }
 
+    fn volume(policy: &str, phase: &str, record: Directory) -> PersistentVolume {
+        let metadata = json!({"annotations": {Directory::ANNOTATION: record.as_str()}, "finalizers": [FINALIZER]});
+        let csi = json!({"driver": LOCAL_DRIVER, "volumeHandle": "v"});
+        let spec = json!({"csi": csi, "claimRef": {"uid": "claim"}, "persistentVolumeReclaimPolicy": policy});
+        serde_json::from_value(json!({"metadata": metadata, "spec": spec, "status": {"phase": phase}})).unwrap()
+    }
+
+    fn terminating(mut volume: PersistentVolume) -> PersistentVolume {
+        volume.metadata.deletion_timestamp = Some(meta::wire_time(jiff::Timestamp::UNIX_EPOCH));
+        volume
+    }
+
+    fn on_node(volume: &PersistentVolume) -> Vec<String> {
+        described(reclaim(volume, Some(&Node::default())))
+    }
+
+    #[test]
+    fn a_released_volume_stays_until_its_node_has_confirmed() {
+        let released = |record| volume("Delete", "Released", record);
+
+        assert_eq!(on_node(&released(Directory::Created)), ["event WaitingForNode"]);
+        assert_eq!(on_node(&terminating(released(Directory::Created))), ["event WaitingForNode"]);
+
+        assert_eq!(on_node(&released(Directory::Deleted)), ["delete persistentvolumes"]);
+        assert_eq!(on_node(&terminating(released(Directory::Deleted))), ["patch persistentvolumes"]);
+    }
+
     #[test]
     fn data_is_deleted_only_when_the_policy_says_so() {
-        let node: Node = serde_json::from_value(json!({"metadata": {"name": "n"}})).unwrap();
-        let actions = |policy: &str, phase: &str, deleted: Value| {
-            let volume = json!({"metadata": {"name": "v", "deletionTimestamp": deleted}, "status": {"phase": phase}, "spec": {"persistentVolumeReclaimPolicy": policy}});
-            described(reclaim(&serde_json::from_value(volume).unwrap(), Some(&node)))
-        };
-        let now = || json!("2026-01-01T00:00:00Z");
-        assert_eq!(actions("Delete", "Released", Value::Null), ["delete persistentvolumes"]);
-        assert_eq!(actions("Delete", "Released", now()), ["patch nodes", "patch persistentvolumes"]);
-        assert_eq!(actions("Retain", "Released", now()), ["patch persistentvolumes"]);
-        assert!(actions("Retain", "Released", Value::Null).is_empty() && actions("Delete", "Bound", now()).is_empty());
+        let retained = || volume("Retain", "Released", Directory::Deleted);
+
+        assert!(on_node(&retained()).is_empty());
+        assert!(on_node(&terminating(volume("Delete", "Bound", Directory::Deleted))).is_empty());
+        assert_eq!(on_node(&terminating(retained())), ["patch persistentvolumes"]);
     }
 
     #[test]
     fn a_released_volume_of_a_deleted_node_goes_without_its_data() {
-        let actions = |deleted: Value| {
-            let volume = json!({"metadata": {"deletionTimestamp": deleted}, "status": {"phase": "Released"}, "spec": {"persistentVolumeReclaimPolicy": "Delete"}});
-            described(reclaim(&serde_json::from_value(volume).unwrap(), None))
-        };
-        assert_eq!(actions(Value::Null), ["delete persistentvolumes"]);
-        assert_eq!(actions(json!("2026-01-01T00:00:00Z")), ["event VolumeFailedDelete", "patch persistentvolumes"]);
+        let released = volume("Delete", "Released", Directory::Created);
+
+        assert_eq!(described(reclaim(&released, None)), ["delete persistentvolumes"]);
+        assert_eq!(
+            described(reclaim(&terminating(released), None)),
+            ["event VolumeFailedDelete", "patch persistentvolumes"]
+        );
+    }
+
+    #[test]
+    fn an_order_of_an_earlier_release_is_withdrawn_from_a_volume_that_exists_again() {
+        let node = json!({"metadata": {"annotations": {format!("{DELETE_LOCAL_PREFIX}v"): ""}}});
+        let bound = volume("Retain", "Bound", Directory::Created);
+
+        assert_eq!(described(reclaim(&bound, Some(&serde_json::from_value(node).unwrap()))), ["patch nodes"]);
     }
 
     #[test]

@@ -10,8 +10,8 @@ mod wrappers;
 
 pub use crate::wrappers::{
     attach_detach, autoscaler, cron_job, csr, daemonset, deployment, disruption, endpoint, ephemeral_volume, job,
-    legacy_token, namespace, network_policy, node, node_cidr, pod_gc, pods, protection, quota, replicaset,
-    resource_claim, statefulset,
+    legacy_token, local_volume, namespace, network_policy, node, node_cidr, pod_gc, pods, protection, quota,
+    replicaset, resource_claim, statefulset,
 };
 pub use live::{Action, DeleteOptions, Failure, Propagation, Resource, Target};
 pub use xebec_api::typed::selector;
@@ -65,10 +65,6 @@ pub mod dns_service {
 
 pub mod garbage {
     pub use live::garbage::{Graph, Item, Observed, reconcile};
-}
-
-pub mod local_volume {
-    pub use live::local_volume::{install, is_waiting, node_of, provision, reclaim, volume_name};
 }
 
 pub mod meta {

@@ -14,6 +14,7 @@ pub mod endpoint;
 pub mod ephemeral_volume;
 pub mod job;
 pub mod legacy_token;
+pub mod local_volume;
 pub mod namespace;
 pub mod network_policy;
 pub mod node;

@@ -40,6 +40,7 @@ pub mod image_gc;
 pub mod image_reference;
 pub mod labels;
 pub mod load_balancer;
+pub mod local_volume;
 pub mod lost_containers;
 pub mod memory_qos;
 pub mod network_policy;

@@ -19,6 +19,8 @@ pub(crate) struct FakeApi {
     /// The URIs of all deletions. They are not applied.
     pub(crate) deletions: Vec<String>,
     pub(crate) forbids_all: bool,
+    pub(crate) forbids_patches: bool,
+    pub(crate) forbids_lists: bool,
     /// What `/version` reports, to everybody.
     pub(crate) git_version: Option<&'static str>,
     /// The headers of responses that have an object.
@@ -42,13 +44,13 @@ impl FakeApi {
                 } else if [Method::POST, Method::PUT].contains(&parts.method) {
                     api.lock().writes.push(serde_json::from_slice(&body).unwrap());
                 }
-                Ok::<_, Infallible>(api.lock().respond(&parts.uri))
+                Ok::<_, Infallible>(api.lock().respond(&parts.method, &parts.uri))
             }
         });
         (api, kube::Client::new(service, "default"))
     }
 
-    fn respond(&mut self, uri: &http::Uri) -> Response<Body> {
+    fn respond(&mut self, method: &Method, uri: &http::Uri) -> Response<Body> {
         let query = uri.query().unwrap_or_default();
         if query.contains("watch=") {
             let (events, stream) = mpsc::unbounded_channel();
@@ -64,8 +66,11 @@ impl FakeApi {
 
         let path = uri.path().trim_end_matches("/status");
         let below = self.objects.iter().filter(|(own, _)| own.starts_with(path)).map(|(_, object)| object.clone());
+        let is_forbidden = self.forbids_all
+            || (self.forbids_patches && method == Method::PATCH)
+            || (self.forbids_lists && query.contains("fieldSelector"));
         let (code, body) = match self.objects.get(path) {
-            _ if self.forbids_all => (403, json!({"status": "Failure", "reason": "Forbidden", "code": 403})),
+            _ if is_forbidden => (403, json!({"status": "Failure", "reason": "Forbidden", "code": 403})),
             Some(object) => (200, object.clone()),
             None if query.contains("fieldSelector") => {
                 (200, json!({"metadata": {"resourceVersion": "1"}, "items": Value::from_iter(below)}))

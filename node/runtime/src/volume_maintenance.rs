@@ -1,5 +1,5 @@
 //! What a real node does for its volumes outside the pods' workers: it registers plugins, unmounts the volumes of pods that
-//! went while the agent was away, and deletes local volumes.
+//! went while the agent was away, and maintains local volumes.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use xebec_node_core::{labels, pod};
 
 use crate::{kubelet::Kubelet, plugin_watcher::PluginWatcher, volumes::NodeVolumes};
 
-/// Time between two looks for orphaned volumes and for local volumes to delete.
+/// Time between two looks for orphaned volumes.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after a failure of that.
 const MAINTENANCE_RETRY: Duration = Duration::from_secs(30);
@@ -28,7 +28,12 @@ pub(crate) async fn run(
         devices: kubelet.device_registry.as_ref(),
         dynamic_resources: kubelet.settings.dynamic_resources.as_deref(),
     };
-    tokio::join!(plugins.run(), volumes.csi.update_attach_limits(), clean_up(&volumes, &kubelet, &pods, &nodes));
+    tokio::join!(
+        plugins.run(),
+        volumes.csi.update_attach_limits(),
+        clean_up(&volumes, &kubelet, &pods, &nodes),
+        volumes.local.maintain(&nodes, kubelet.settings.recorder.as_ref()),
+    );
 }
 
 async fn clean_up(volumes: &NodeVolumes, kubelet: &Arc<Kubelet>, pods: &Cache<Pod>, nodes: &Cache<Node>) {

@@ -56,7 +56,7 @@ fn guestbook_gets_its_volume(cluster: &Cluster) -> Result<()> {
     kubectl.run(&["rollout", "status", "deployment/backend", "--timeout=120s"])?;
 
     kubectl.run(&["delete", "-f", &guestbook, "--wait=false"])?;
-    wait_for(LIMIT, "the volume, and the order to delete it, to go", || {
+    wait_for(LIMIT, "the volume to go, once its node has confirmed", || {
         Ok((!kubectl.run(&["get", "persistentvolumes,nodes", "-o", "json"])?.contains("local.xebec.io")).then_some(()))
     })
 }

@@ -32,15 +32,27 @@ pub fn data_outlives_its_pod(setting: &Setting) -> Result<()> {
     setting.event("data-shared-0", "ProvisioningFailed")?;
 
     let volume = kubectl.run(&["get", "pvc", "data-db-0", "-o", "jsonpath={.spec.volumeName}"])?;
-    let on_disk = || {
+    let saved = kubectl.get(&["pv", &volume])?;
+    ensure!(saved["metadata"]["annotations"]["local.xebec.io/directory"] == "created", "no record: {saved}");
+    let row = || {
         let dir = setting.cluster.spec.dir.to_string_lossy();
         xebec_machine::shell::run("sh", &["-c", &format!("find {dir}/n*/data -name row")])
-            .map(|found| !found.is_empty())
     };
+    let in_place = format!("/volumes/{volume}/");
+
     kubectl.run(&["delete", "statefulset", "db", "shared", "--cascade=foreground"])?;
-    ensure!(on_disk()?, "the data stays as long as its claim");
+    ensure!(row()?.contains(&in_place), "the data stays as long as its claim");
+
     kubectl.run(&["delete", "pvc", "data-db-0", "data-shared-0"])?;
-    setting.eventually("the volume and its data to be deleted", || {
-        Ok((kubectl.run(&["get", "pv", &volume, "--ignore-not-found"])?.is_empty() && !on_disk()?).then_some(()))
-    })
+    setting.eventually("the volume to be deleted", || {
+        Ok(kubectl.run(&["get", "pv", &volume, "--ignore-not-found"])?.is_empty().then_some(()))
+    })?;
+    ensure!(row()?.contains("/volumes/.deleted/"), "the data is moved aside before its volume goes");
+
+    let mut spec = saved["spec"].clone();
+    spec["claimRef"] = Value::Null;
+    setting
+        .apply(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": volume}, "spec": spec}))?;
+    setting.eventually("the data to return to its volume", || Ok(row()?.contains(&in_place).then_some(())))?;
+    kubectl.run(&["delete", "pv", &volume]).map(drop)
 }

@@ -216,11 +216,13 @@ pub(crate) static LOCAL_VOLUMES: Controller = Controller {
             },
         );
 
-        // A released volume waits for its Node to return.
+        // A released volume waits for its node's confirmation only while the Node exists.
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
-            if let (None, Some(informers)) = (&change.old, informers.upgrade()) {
+            if change.old.is_some() != change.new.is_some()
+                && let Some(informers) = informers.upgrade()
+            {
                 for volume in informers.volumes.indexed(NODE, &change.key.name) {
                     queue.add(ObjectKey::of(&*volume));
                 }
@@ -254,7 +256,7 @@ fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
     let node = |name: &str| informers.nodes.get(&ObjectKey::cluster(name));
     if key.namespace.is_empty() {
         let volume = informers.volumes.get(key)?;
-        return Some(local_volume::reclaim(&volume, node(local_volume::node_of(&volume)?).as_deref()));
+        return Some(local_volume::reclaim(&volume, node(xebec_api::typed::local_volume::node(&volume)?).as_deref()));
     }
 
     let claim = informers.claims.get(key)?;

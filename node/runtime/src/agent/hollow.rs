@@ -17,7 +17,7 @@ use crate::{
     kubelet::{HostKind, Kubelet, Settings},
     machine::CapacityOptions,
     objects::NoObjects,
-    volumes::{HollowVolumes, deletions},
+    volumes::{HollowVolumes, local},
 };
 
 /// Runs one hollow node until `stop`.
@@ -35,8 +35,8 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
     if agent.flags.hollow_nodes.hollow_watches {
         loops.spawn("hollow watches", agent.client.clone(), hollow_watches::run);
     }
-    loops.spawn("volumes", (agent.client.clone(), agent.nodes.clone()), |(client, nodes)| {
-        deletions::confirm_all(client, nodes)
+    loops.spawn("volumes", (agent.client.clone(), agent.name.clone(), agent.nodes.clone()), |(client, name, nodes)| {
+        local::hollow::confirm_deletions(client, name, nodes)
     });
 
     let follow_api = follow_api(kubelet.clone(), agent.pods.clone(), agent.nodes.clone());

@@ -68,6 +68,7 @@ pub(crate) async fn run(
     let settings = agent.settings(Arc::new(runtime), volumes.clone(), objects)?;
     let settings = with_duties(settings, &agent.flags, &agent.machine, services.clone())?;
     let settings = host::with_host(settings, &agent.flags, &agent.machine, &agent.client)?;
+    let settings = Settings { local_volumes: Some(volumes.local.clone()), ..settings };
     let kubelet = Kubelet::start(settings, agent.stop.clone());
 
     let mut loops = agent.start_loops(&kubelet, listener)?;
@@ -96,7 +97,8 @@ fn open_volumes(agent: &Agent) -> Result<NodeVolumes, Error> {
     fs::set_permissions(&memory_dir, owner_only).map_err(|error| Error::io(memory_dir.display().to_string(), error))?;
 
     let host = HostVolumes { pods_dir, memory_dir, cgroups: Some(("/sys/fs/cgroup".into(), agent.cgroup_root())) };
-    NodeVolumes::open(host, &flags.data_dir, &flags.kubelet_dir, &agent.name, agent.client.clone())
+    let retention = flags.resources.deleted_volume_retention();
+    NodeVolumes::open(host, &flags.data_dir, &flags.kubelet_dir, &agent.name, agent.client.clone(), retention)
         .map_err(|error| Error::io("failed to load the volumes' state", error))
 }
 

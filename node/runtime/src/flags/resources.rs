@@ -1,4 +1,6 @@
-//! The flags for CPUs, memory and the kernel.
+//! The flags for CPUs, memory, disk space and the kernel.
+
+use std::time::Duration;
 
 use xebec_node_core::{
     cgroup::{CpuPeriod, Policy},
@@ -8,6 +10,8 @@ use xebec_node_core::{
 
 use super::managers::ManagerFlags;
 use crate::{error::Error, go_duration::GoDuration};
+
+const DELETED_VOLUME_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ResourceFlags {
@@ -45,9 +49,16 @@ pub struct ResourceFlags {
     /// Give containers without a seccomp profile the runtime's default one.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) seccomp_default: Option<bool>,
+    /// How long the data of a deleted local volume is kept, while the disk has space; 168h by default. 0 erases it at once.
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) deleted_volume_retention: Option<GoDuration>,
 }
 
 impl ResourceFlags {
+    pub(crate) fn deleted_volume_retention(&self) -> Duration {
+        self.deleted_volume_retention.map_or(DELETED_VOLUME_RETENTION, |GoDuration(retention)| retention)
+    }
+
     pub(crate) fn cgroup_policy(&self) -> Result<Policy, Error> {
         let cpu_period = match self.cpu_cfs_quota_period {
             Some(GoDuration(period)) => CpuPeriod::new(period)

@@ -1,5 +1,7 @@
 //! The eviction loop: measures the node, sets its pressure conditions, and evicts one pod at a time.
 //!
+//! Deleted local volumes are erased ahead of the thresholds, so that they cause no pressure.
+//!
 //! A pass measures, and then takes at most one step. For a disk shortage, it first removes the containers of ended pods
 //! and unused images, if they are on that file system, and evicts only if the next pass still finds a shortage. For
 //! memory or process IDs, it evicts at once. [`xebec_node_core::eviction`] chooses the shortage and the pod.
@@ -41,6 +43,7 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
 
     let work = async {
         loop {
+            erase_deleted_volumes(&kubelet, &policy, PERIOD).await;
             let verdict = monitor.observe(&policy, &measure(&kubelet).await, began.elapsed());
             kubelet.node_state.update(|state| state.pressure = verdict.conditions);
             if let Some(shortage) = verdict.shortage {
@@ -54,6 +57,7 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
                 // Dead containers and unused images go before any pod does.
                 Some(shortage) if shortage.signal.pressure() == Pressure::Disk && !has_removed_images => {
                     has_removed_images = true;
+                    erase_deleted_volumes(&kubelet, &policy, CLEANUP_MAX).await;
                     reclaim_disk(&kubelet, shortage.signal).await.map(|()| true)
                 }
                 shortage => {
@@ -73,6 +77,15 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
     };
 
     kubelet.stop.run_until_cancelled(work).await;
+}
+
+/// Waits for at most `wait`: a long erasure must not hide a shortage of memory.
+async fn erase_deleted_volumes(kubelet: &Kubelet, policy: &Policy, wait: Duration) {
+    if let Some(volumes) = &kubelet.settings.local_volumes
+        && let Ok(Err(error)) = tokio::time::timeout(wait, volumes.make_room(policy)).await
+    {
+        tracing::warn!(%error, "failed to erase deleted local volumes");
+    }
 }
 
 async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {

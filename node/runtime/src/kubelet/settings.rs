@@ -26,7 +26,7 @@ use crate::{
     network_policy::Enforcer,
     objects::ObjectSource,
     runtime::Runtime,
-    volumes::Volumes,
+    volumes::{LocalVolumes, Volumes},
 };
 
 /// What a kubelet's pods run on.
@@ -140,6 +140,8 @@ pub struct Settings {
     pub masked_paths: Vec<String>,
     /// Without it, as on a hollow node, claims are not prepared.
     pub dynamic_resources: Option<Arc<DynamicResources>>,
+    /// The deleted ones among them give up their disk space before any pod does.
+    pub local_volumes: Option<Arc<LocalVolumes>>,
 }
 
 impl Settings {
@@ -201,6 +203,7 @@ impl Settings {
             seccomp_default: false,
             masked_paths: Vec::new(),
             dynamic_resources: None,
+            local_volumes: None,
         }
     }
 

@@ -3,11 +3,11 @@
 mod api_error;
 mod atomic;
 pub(crate) mod csi;
-pub(crate) mod deletions;
 mod directory;
 mod host;
 mod host_path;
-mod local;
+pub(crate) mod local;
+mod locks;
 mod meters;
 pub(crate) mod mount_table;
 mod node;
@@ -27,7 +27,7 @@ use xebec_node_core::{
     files,
 };
 
-pub use self::{host::HostVolumes, pod_dir::PodDirVolumes, request::VolumeRequest};
+pub use self::{host::HostVolumes, local::LocalVolumes, pod_dir::PodDirVolumes, request::VolumeRequest};
 pub(crate) use self::{meters::VolumeMeters, node::NodeVolumes};
 use crate::objects::{ObjectError, Tokens};
 

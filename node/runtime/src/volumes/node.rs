@@ -6,12 +6,13 @@ use std::{
     os::unix::fs::{MetadataExt as _, symlink},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{NFSVolumeSource, Node, Pod};
 use parking_lot::Mutex;
-use xebec_api::typed::csi::LOCAL_DRIVER;
+use xebec_api::typed::{csi::LOCAL_DRIVER, local_volume};
 use xebec_client::EventType;
 use xebec_node_core::{
     env::{DownwardValues, Objects},
@@ -21,8 +22,7 @@ use xebec_node_core::{
 use super::{
     HostVolumes, Mounted, Mounts, PodDirVolumes, VolumeError, VolumeRequest, Volumes,
     csi::{Csi, Source},
-    deletions,
-    local::LocalDirs,
+    local::LocalVolumes,
     mount_table, ownership,
     records::{Kind, Record, Records},
     request::set_up_all,
@@ -32,7 +32,7 @@ use crate::objects::Tokens;
 pub(crate) struct NodeVolumes {
     pod_dirs: PodDirVolumes,
     pub(crate) csi: Csi,
-    local: LocalDirs,
+    pub(crate) local: Arc<LocalVolumes>,
     records: Arc<Records>,
     /// The pod UIDs and names of the volumes that this process has set up. Others are set up again, since the machine may have
     /// rebooted.
@@ -46,12 +46,14 @@ impl NodeVolumes {
         kubelet_dir: &Path,
         node_name: &str,
         client: kube::Client,
+        deleted_retention: Duration,
     ) -> io::Result<Self> {
         let records = Arc::new(Records::open(data_dir.join("mounts.json"))?);
+        let local = LocalVolumes::open(data_dir, node_name, client.clone(), records.clone(), deleted_retention)?;
         Ok(Self {
             pod_dirs: PodDirVolumes::new(kubelet_dir, earlier),
             csi: Csi::new(kubelet_dir.to_owned(), node_name, client, records.clone()),
-            local: LocalDirs::open(data_dir)?,
+            local: Arc::new(local),
             records,
             ready: Mutex::default(),
         })
@@ -77,6 +79,11 @@ impl NodeVolumes {
             self.csi.publish(request, source, &self.pod_dirs.volume_dir(request, "csi"), known).await?
         } else if let Some(nfs) = request.volume.nfs.as_ref().or(spec.and_then(|spec| spec.nfs.as_ref())) {
             self.mount_nfs(request, nfs, known).await?
+        } else if let Some(volume) = &request.sources.persistent
+            && local_volume::handle(volume).is_some()
+        {
+            let (path, _in_place) = self.local.prepare(volume).await?;
+            self.mount_local(request, path, known).await?
         } else if let Some(path) = self.local_path(request).await? {
             self.mount_local(request, path, known).await?
         } else {
@@ -165,14 +172,7 @@ impl NodeVolumes {
     }
 
     async fn local_path(&self, request: &VolumeRequest) -> io::Result<Option<PathBuf>> {
-        let Some(spec) = request.persistent_spec() else { return Ok(None) };
-        if let Some(csi) = &spec.csi {
-            let created =
-                request.sources.persistent.as_ref().and_then(|bound| bound.metadata.creation_timestamp.as_ref());
-            return self.local.ensure(&csi.volume_handle, created.map(|time| time.0.into())).map(Some);
-        }
-
-        let Some(local) = &spec.local else { return Ok(None) };
+        let Some(local) = request.persistent_spec().and_then(|spec| spec.local.as_ref()) else { return Ok(None) };
         // A missing path may be a disk that is not mounted; creating it would write to the wrong disk.
         let problem = match tokio::fs::metadata(&local.path).await {
             Err(error) => error.to_string(),
@@ -204,38 +204,12 @@ impl NodeVolumes {
         self.records.pods()
     }
 
-    /// Deletes the local volumes that the Node orders deleted, and corrects its list of volumes in use. Returns the first error.
+    /// Corrects the Node's list of volumes in use.
     pub(crate) async fn sync_with_node(&self, node: Option<&Node>) -> io::Result<()> {
         if let Some(node) = node {
             self.csi.check_in_use(node).await;
         }
-
-        let deleted = self.delete_local(node).await;
-        let reported = self.csi.report_in_use().await;
-        deleted.and(reported)
-    }
-
-    /// Carries out the orders in the Node's annotations, and returns the first error.
-    async fn delete_local(&self, node: Option<&Node>) -> io::Result<()> {
-        let mut result = Ok(());
-        for handle in node.map(deletions::ordered).unwrap_or_default() {
-            let deleted = self.delete_unless_used(handle).await;
-            result = result.and(deleted.map_err(|error| io::Error::other(format!("volume {handle}: {error}"))));
-        }
-        result
-    }
-
-    async fn delete_unless_used(&self, handle: &str) -> io::Result<()> {
-        if self.records.list().iter().any(|record| record.uses(&self.local.path(handle))) {
-            return Ok(());
-        }
-
-        let local = self.local.clone();
-        let owned = handle.to_owned();
-        tokio::task::spawn_blocking(move || local.delete(&owned)).await??;
-        tracing::info!(volume = handle, "local volume deleted");
-
-        deletions::confirm(&self.csi.client, &self.csi.node_name, handle).await
+        self.csi.report_in_use().await
     }
 }
 
@@ -275,7 +249,6 @@ fn nfs_source(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> String 
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
-    use xebec_api::typed::csi::DELETE_LOCAL_PREFIX;
 
     use super::*;
     use crate::{fake_api::FakeApi, objects::VolumeObjects};
@@ -284,29 +257,12 @@ mod tests {
         let (api, client) = FakeApi::start();
         api.lock().objects.insert("/api/v1/nodes/n".into(), json!({}));
         let earlier = HostVolumes { pods_dir: root.join("pods"), memory_dir: root.join("memory"), cgroups: None };
-        NodeVolumes::open(earlier, root, root, "n", client).unwrap()
+        NodeVolumes::open(earlier, root, root, "n", client, Duration::ZERO).unwrap()
     }
 
     fn add_user(volumes: &NodeVolumes, path: &Path) {
         let record = Record { is_complete: true, ..Record::new(path.to_owned(), Kind::Directory, false) };
         volumes.records.set("first", "data", Some(&record)).unwrap();
-    }
-
-    #[tokio::test]
-    async fn a_failed_deletion_blocks_no_other_and_a_volume_in_use_stays() {
-        let dir = tempfile::tempdir().unwrap();
-        let volumes = open(dir.path());
-        let [free, used] = ["free", "used"].map(|handle| volumes.local.ensure(handle, None).unwrap());
-        add_user(&volumes, &used);
-        fs::write(volumes.local.path("broken"), "not a directory").unwrap();
-
-        let orders = ["broken", "free", "used"].map(|handle| (format!("{DELETE_LOCAL_PREFIX}{handle}"), String::new()));
-        let mut node = Node::default();
-        node.metadata.annotations = Some(orders.into());
-
-        let error = volumes.delete_local(Some(&node)).await.unwrap_err();
-        assert!(error.to_string().starts_with("volume broken: "), "{error}");
-        assert_eq!([free.exists(), used.exists()], [false, true]);
     }
 
     #[tokio::test]
@@ -331,7 +287,8 @@ mod tests {
     async fn a_second_pod_leaves_the_group_of_a_local_volume() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = open(dir.path());
-        let path = volumes.local.ensure("shared", None).unwrap();
+        let path = dir.path().join("shared");
+        fs::create_dir(&path).unwrap();
         add_user(&volumes, &path);
         let group = fs::metadata(&path).unwrap().gid();
 

@@ -120,6 +120,11 @@ impl Records {
         self.all.lock().values().flat_map(BTreeMap::values).cloned().collect()
     }
 
+    /// Whether any pod uses this directory of the host.
+    pub(super) fn is_in_use(&self, dir: &Path) -> bool {
+        self.all.lock().values().flat_map(BTreeMap::values).any(|record| record.uses(dir))
+    }
+
     /// One for each pod that uses it.
     pub(super) fn csi_volumes(&self) -> Vec<CsiVolume> {
         self.list()

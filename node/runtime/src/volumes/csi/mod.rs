@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     io,
     path::PathBuf,
-    sync::{Arc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,13 +20,12 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status, transport::Channel};
 use xebec_proto::csi::v1::node_client::NodeClient;
 
 pub(super) use self::source::Source;
 pub(crate) use self::stats::DriverStats;
-use super::{api_error, records::Records};
+use super::{api_error, locks::VolumeLocks, records::Records};
 
 /// Time for one call of a driver, as upstream's `csiTimeout`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -47,14 +46,14 @@ impl Drivers {
 pub(crate) struct Csi {
     /// `--kubelet-dir`.
     dir: PathBuf,
-    pub(super) node_name: String,
-    pub(super) client: kube::Client,
+    node_name: String,
+    client: kube::Client,
     records: Arc<Records>,
     drivers: Drivers,
     /// The unique names of the volumes that this process has staged. Their further pods only publish them.
     staged: Mutex<BTreeSet<String>>,
     /// By the volume's unique name: a driver gets one call at a time for a volume.
-    locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    locks: VolumeLocks,
     /// The size in bytes that each published volume was last seen with on this node, by its target.
     sizes: Mutex<HashMap<PathBuf, i64>>,
     /// What the Node's `volumesInUse` was last set to.
@@ -82,17 +81,6 @@ impl Csi {
 
     fn driver(&self, name: &str) -> io::Result<NodeClient<Channel>> {
         self.drivers.channel(name).map(NodeClient::new)
-    }
-
-    async fn lock(&self, unique_name: String) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.locks.lock();
-            locks.retain(|_, lock| lock.strong_count() > 0);
-            let lock = locks.get(&unique_name).and_then(Weak::upgrade).unwrap_or_default();
-            locks.insert(unique_name, Arc::downgrade(&lock));
-            lock
-        };
-        lock.lock_owned().await
     }
 
     /// Makes the next report a write if another writer has changed the Node's list.

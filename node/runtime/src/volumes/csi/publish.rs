@@ -101,7 +101,7 @@ impl Csi {
             if is_uncertain(&error) { error } else { save(progress).err().unwrap_or(error) }
         };
 
-        let _lock = self.lock(own.unique_name()).await;
+        let _lock = self.locks.lock(own.unique_name()).await;
         save(Progress::None)?;
         // Before the attachment is looked at, so that it cannot be detached after that.
         self.report_in_use().await?;
@@ -139,7 +139,7 @@ impl Csi {
     ) -> io::Result<()> {
         let Kind::Csi(own) = &record.kind else { return Ok(()) };
         let volume = self.volume(request, source).await?;
-        let _lock = self.lock(own.unique_name()).await;
+        let _lock = self.locks.lock(own.unique_name()).await;
         if volume.driver.as_ref().is_some_and(|driver| driver.requires_republish == Some(true)) {
             volume.publish(own, &record.target, volume.attachment(own).await?).await?;
         }
@@ -153,7 +153,7 @@ impl Csi {
         target: &Path,
         own: &CsiVolume,
     ) -> io::Result<()> {
-        let _lock = self.lock(own.unique_name()).await;
+        let _lock = self.locks.lock(own.unique_name()).await;
         if own.progress == Progress::Published {
             let request = rpc::NodeUnpublishVolumeRequest { volume_id: own.handle.clone(), target_path: text(target) };
             call("NodeUnpublishVolume", self.driver(&own.driver)?.node_unpublish_volume(request)).await?;

@@ -115,7 +115,12 @@ impl Bench {
         tokio::spawn(crate::grpc_socket::serve(listener, Routes::new(NodeServer::from_arc(driver.clone()))));
 
         let earlier = HostVolumes { pods_dir: root.join("pods"), memory_dir: root.join("memory"), cgroups: None };
-        let bench = Self { volumes: NodeVolumes::open(earlier, root, root, "n", client).unwrap(), dir, api, driver };
+        let bench = Self {
+            volumes: NodeVolumes::open(earlier, root, root, "n", client, std::time::Duration::ZERO).unwrap(),
+            dir,
+            api,
+            driver,
+        };
         bench.register().await.unwrap();
         bench
     }
