@@ -123,6 +123,11 @@ async fn run_master(dir: &Path, stop: CancellationToken) -> Result<()> {
 
 async fn run_node(machine: &Machine, stop: CancellationToken) -> Result<()> {
     let flags = node_flags(machine)?;
+    // A node must start on a full disk.
+    if let Err(error) = machine.record_cluster_id(&flags.data_dir) {
+        tracing::warn!(error = format!("{error:#}"), "failed to record the cluster's ID");
+    }
+
     let upgrade = wait_for_node_upgrade(machine, flags.balancer_listen);
     let agent_stop = stop.child_token();
     let mut agent = Box::pin(xebec_node::run(flags, agent_stop.clone()));

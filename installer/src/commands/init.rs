@@ -154,7 +154,7 @@ impl Init {
                 if let Some(prepared) = self.prepared()? {
                     prepared.write_ca(machine)?;
                 }
-                Keys::load_or_create(machine).map(drop)
+                Keys::create_for_new_cluster(machine).map(drop)
             }
             Step::WriteInstallation => {
                 self.node.apply(machine)?;

@@ -15,6 +15,7 @@ use xebec_installer_core::{
     args::{self, OTHER_NETWORK},
     plans::join_node::{self, Credentials, ExistingNode, Observation, Step},
 };
+use xebec_node_core::cluster_id::ClusterId;
 
 use super::{
     install,
@@ -72,6 +73,10 @@ pub(super) async fn run(
         found => found.context("failed to ask whether this machine's name is taken").map_err(transient)?,
     };
     let credentials = match credentials(&machine, &target.endpoint).await {
+        // A second cluster with the same CA accepts them.
+        Credentials::Accepted | Credentials::Rejected if is_other_cluster(&machine, fingerprint.as_deref())? => {
+            Credentials::Foreign
+        }
         Credentials::Rejected if !has_joined_before(&machine, target, fingerprint.as_ref())? => Credentials::Foreign,
         found => found,
     };
@@ -183,6 +188,12 @@ async fn credentials(machine: &Machine, server: &Endpoint) -> Credentials {
     }
 }
 
+/// Whether the IDs of both clusters are known, and differ.
+fn is_other_cluster(machine: &Machine, fingerprint: Option<&str>) -> Result<bool> {
+    let offered = fingerprint.and_then(ClusterId::parse);
+    Ok(machine.node_cluster_id()?.zip(offered).is_some_and(|(own, offered)| own != offered))
+}
+
 /// A node of release 0.2 has recorded no fingerprint, only CAs.
 fn has_joined_before(machine: &Machine, target: &Target, fingerprint: Option<&String>) -> Result<bool> {
     let installation = &machine.installation;
@@ -229,4 +240,23 @@ async fn start(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<IpAd
         Ok(())
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_node_core::cluster_id;
+
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn a_join_tells_another_cluster_by_the_id_that_the_agent_has_learned() {
+        let (_dir, node) = testing::machine("");
+        let is_other = |digit: &str| is_other_cluster(&node, Some(&digit.repeat(64))).unwrap();
+        assert!(!is_other("b"));
+
+        files::create_dir(&pki_dir(&node), 0o755).unwrap();
+        files::write(&node.node_dir().join(cluster_id::FILE), "a".repeat(32)).unwrap();
+        assert_eq!(["a", "b"].map(is_other), [false, true]);
+    }
 }

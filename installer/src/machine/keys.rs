@@ -59,6 +59,17 @@ impl Keys {
         Ok(keys)
     }
 
+    /// The keys of a new, empty store. Keys that the machine has are kept, but for the sealing key: with that, the new cluster
+    /// would have the old one's ID, and its nodes would stop their pods. The old file stays beside the new one.
+    pub fn create_for_new_cluster(machine: &Machine) -> Result<Self> {
+        let path = machine.cert_dir().join(KEYS_FILE);
+        let Some(found) = read_json::<Self>(&path)? else { return Self::load_or_create(machine) };
+
+        let keys = Self { sealing_key: xebec_pki::random_key()?, ..found };
+        files::replace(&path, serde_json::to_string_pretty(&keys)?)?;
+        Ok(keys)
+    }
+
     pub fn load(machine: &Machine) -> Result<Self> {
         let path = machine.cert_dir().join(KEYS_FILE);
         read_json(&path)?

@@ -1,5 +1,6 @@
 //! One machine of an installed cluster: its configuration file, what `init` or `join` made of it, and its files.
 
+mod cluster_id;
 pub mod config;
 pub(crate) mod config_check;
 pub(crate) mod config_file;
@@ -244,8 +245,10 @@ impl Machine {
 
     pub(crate) fn certificates(&self) -> Result<MasterCertificates> {
         let cluster = &self.config.cluster;
-        let (addresses, dns_names): (Vec<_>, Vec<_>) =
+        let (addresses, mut dns_names): (Vec<_>, Vec<_>) =
             cluster.tls_sans.iter().cloned().partition(|name| name.parse::<IpAddr>().is_ok());
+        dns_names.extend(self.cluster_id()?.map(|id| id.dns_name()));
+
         let addresses = addresses.iter().filter_map(|address| address.parse().ok());
         let names = MasterNames {
             host: self.installation.name.clone(),

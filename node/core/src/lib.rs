@@ -15,6 +15,7 @@ pub mod byte_budget;
 pub mod cdi;
 pub mod certificate_files;
 pub mod cgroup;
+pub mod cluster_id;
 pub mod cni;
 pub mod cpu_policy;
 pub mod cpu_set;

@@ -8,7 +8,7 @@ use xebec_machine::files::write_atomically;
 
 use crate::{
     bootstrap::{self, CsrSpec, Identities},
-    cluster_ca,
+    cluster_ca, cluster_verifier,
     error::Error,
 };
 
@@ -64,7 +64,7 @@ pub(crate) async fn load(
 
     let base = ConnectOptions {
         servers: servers.to_vec(),
-        ca_file: Some(identities.ca()),
+        tls: Some(cluster_verifier::client_config(identities.ca(), data_dir)?),
         component: "node".into(),
         ..Default::default()
     };

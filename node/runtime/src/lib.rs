@@ -26,6 +26,7 @@ mod bootstrap;
 mod cdi;
 pub mod cgroups;
 mod cluster_ca;
+mod cluster_verifier;
 pub mod config_file;
 mod conntrack;
 pub mod credentials;

@@ -163,4 +163,18 @@ mod tests {
         }
         assert_refused(steps(Some("serving restored serving"), vec![member(2)]), "a separate store that has a quorum");
     }
+
+    #[test]
+    fn force_does_not_move_a_master_to_another_cluster() {
+        let seen = Observation {
+            name: "m1".into(),
+            address: address(1),
+            members: Some(vec![member(2)]),
+            survey: Some(survey("down")),
+            is_foreign: true,
+            with_node: false,
+            existing_node: None,
+        };
+        assert_refused(plan(&seen, true), "belongs to another cluster");
+    }
 }

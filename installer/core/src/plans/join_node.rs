@@ -21,7 +21,7 @@ pub enum Credentials {
     Accepted,
     /// They have expired, or the cluster was restored to an earlier CA.
     Rejected,
-    /// They are rejected, and nothing that the machine has recorded names this cluster.
+    /// They are of a cluster with another ID; or they are rejected, and nothing that the machine has recorded names this cluster.
     Foreign,
 }
 
@@ -74,7 +74,7 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
     if seen.credentials == Credentials::Foreign && !is_known {
         let reason = "this machine belongs to another cluster, whose pods it would stop";
         let evidence =
-            vec!["asked the API: it rejects this node's certificate, and has no Node for this machine".into()];
+            vec!["asked the API: it is not the cluster that this node joined, and has no Node for this machine".into()];
         plan.require(
             Err(Refusal::new(reason, "check the token, or run `xebec reset` first").with_evidence(evidence)),
             force,
@@ -97,7 +97,9 @@ impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::StopNode => "stop the node's agent if it runs; containers go on",
-            Self::MoveCredentialsAside => "move the node's certificates aside, since the cluster rejects them",
+            Self::MoveCredentialsAside => {
+                "move the node's certificates aside, since they are not valid in this cluster"
+            }
             Self::StartNode => "start the node with the token",
         })
     }
