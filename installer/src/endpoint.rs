@@ -1,17 +1,31 @@
 //! The name or address at which joining machines and users reach the API.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     net::{IpAddr, SocketAddr},
     str::FromStr,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::{TlsConnector, client::TlsStream, rustls};
 use x509_parser::extensions::GeneralName;
+use xebec_pki::CertificateSummary;
 
-use crate::machine::{API_PORT, Machine, config::is_dns_name, url};
+use crate::{
+    machine::{API_PORT, Machine, config::is_dns_name, url},
+    wait::within,
+};
+
+/// Time to resolve a name, and again for a handshake, when looking for a cluster. A load balancer without backends may be silent.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections to each address: a load balancer may send some to masters that are down.
+const PROBES_PER_ADDRESS: usize = 5;
+/// Every API server's certificate has this name.
+const API_SERVER_NAME: &str = "kubernetes.default.svc";
 
 /// `HOST` or `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +91,29 @@ impl Endpoint {
     pub async fn resolve(&self) -> Result<Vec<IpAddr>> {
         let found = lookup_host((self.host.as_str(), self.port)).await;
         Ok(found.with_context(|| format!("failed to resolve {}", self.host))?.map(|address| address.ip()).collect())
+    }
+
+    /// The addresses at which an API server answers. Its CA does not matter, since it may have been rotated. Nothing is sent
+    /// but a handshake.
+    pub async fn api_servers(&self) -> Vec<SocketAddr> {
+        // The name of a cluster that does not exist yet need not resolve.
+        let addresses = within(PROBE_TIMEOUT, self.resolve()).await.unwrap_or_default();
+        let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, self.port));
+        let probes = addresses.flat_map(|address| [address; PROBES_PER_ADDRESS]).map(async |address| {
+            let names = within(PROBE_TIMEOUT, self.served_names(address)).await.ok()?;
+            names.contains(API_SERVER_NAME).then_some(address)
+        });
+
+        let found: BTreeSet<_> = join_all(probes).await.into_iter().flatten().collect();
+        found.into_iter().collect()
+    }
+
+    async fn served_names(&self, address: SocketAddr) -> Result<BTreeSet<String>> {
+        let connector = TlsConnector::from(xebec_pki::unverified_client_config());
+        let stream = connector.connect(self.host.clone().try_into()?, TcpStream::connect(address).await?).await?;
+
+        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).context("it has no certificate")?;
+        Ok(CertificateSummary::from_der(leaf)?.alternative_names)
     }
 
     /// Fails if clients would reject this master's certificate under this name.
@@ -152,5 +189,35 @@ mod tests {
 
         let chain = xebec_pki::read_certificates(&machine.cert_dir().join("apiserver.crt")).unwrap();
         assert_eq!(own_address(&chain[0]), Some(machine.installation.address));
+    }
+
+    #[tokio::test]
+    async fn an_api_server_is_found_although_most_connections_fail_and_another_server_is_none() {
+        let (_dir, machine) = testing::machine("");
+        Keys::load_or_create(&machine).unwrap().write_files(&machine).unwrap();
+
+        for (stem, is_found) in [("apiserver", true), ("etcd/server", false)] {
+            let file = |extension| machine.cert_dir().join(stem).with_extension(extension);
+            let tls = xebec_pki::ServerTls {
+                cert: file("crt"),
+                key: file("key"),
+                client_ca: None,
+                require_client_cert: false,
+                alpn: Vec::new(),
+            };
+            let acceptor = tokio_rustls::TlsAcceptor::from(xebec_pki::server_config(&tls).unwrap());
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let serve_last = async {
+                for _ in 1..PROBES_PER_ADDRESS {
+                    drop(listener.accept().await.unwrap());
+                }
+                acceptor.accept(listener.accept().await.unwrap().0).await
+            };
+
+            let endpoint = Endpoint { port: address.port(), ..address.ip().into() };
+            let (found, _connection) = tokio::join!(endpoint.api_servers(), serve_last);
+            assert_eq!(found, Vec::from_iter(is_found.then_some(address)), "{stem}");
+        }
     }
 }

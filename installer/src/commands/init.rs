@@ -126,7 +126,13 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
         holder = interface::find_holder(machine.virtual_ip()).await?;
     }
 
-    let plan = init::plan(installed, holder, flags.options())?;
+    let mut plan = init::plan(installed, holder, flags.options())?;
+    if installed == Installed::Nothing
+        && let Some(prepared) = flags.prepared()?
+    {
+        let server = prepared.server()?;
+        plan.require(init::require_no_cluster(&server.to_string(), &server.api_servers().await), flags.plan.force)?;
+    }
     if let Some(release) = flags.kubernetes_version
         && installed == Installed::FirstMaster
         && machine.check_ready().await.is_ok()

@@ -1,6 +1,6 @@
 //! `xebec init`.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
 use crate::{
     neighbor::Holder,
@@ -55,6 +55,24 @@ pub fn plan(installed: Installed, holder: Option<Holder>, options: Options) -> R
     Ok(plan)
 }
 
+/// The precondition of `--prepared`, whose file cloud-init or a playbook also runs on a first master that is built anew.
+/// `responding` are the addresses of the prepared `server` at which an API server has answered.
+///
+/// # Errors
+/// There is one.
+pub fn require_no_cluster(server: &str, responding: &[SocketAddr]) -> Result<(), Refusal> {
+    if responding.is_empty() {
+        return Ok(());
+    }
+
+    let refusal = Refusal::new(
+        format!("a cluster exists at {server}, and this would make a second one"),
+        "to add this machine to it, run the command that `xebec token create --role master` prints on one of its masters",
+    );
+    let evidence = responding.iter().map(|address| format!("asked {address}: it has an API server's certificate"));
+    Err(refusal.with_evidence(evidence.collect()))
+}
+
 /// The steps of a machine that is recorded as the first master.
 pub(super) fn start(options: Options) -> impl Iterator<Item = Step> {
     let ingress = options.ingress.then_some(Step::WriteIngress);
@@ -95,5 +113,13 @@ mod tests {
             plan(Installed::Joined, None, Options { force: true, ..Options::default() }),
             "has joined a cluster",
         );
+    }
+
+    #[test]
+    fn a_prepared_file_makes_no_second_cluster() {
+        require_no_cluster("api.example.com", &[]).unwrap();
+
+        let refusal = require_no_cluster("api.example.com", &[SocketAddr::new(address(2), 6443)]).unwrap_err();
+        assert!(refusal.to_string().contains("a cluster exists at api.example.com"));
     }
 }
