@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use xebec_installer_core::{
     advice::Advice,
     config_rollout,
-    encryption::readable_prefixes,
+    encryption::{KeyLoss, readable_prefixes},
     settings::Settings,
     shared_config::{Difference, differences},
 };
@@ -30,7 +30,7 @@ use crate::{
         config_check, encryption,
         keys::Keys,
         named_files::NamedFiles,
-        program,
+        needed_keys, program,
         records::SETTINGS_KEY,
         shared_config::{self, Revisions},
         store_client::StoreClient,
@@ -107,7 +107,9 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     if machine.config.args.of_master().next().is_some() {
         program::run(program::xebec(&["run", "master-check", "--config-dir"]).arg(dir)).await?;
     }
-    if !check_secrets(&machine).await? {
+    let has_store = check_secrets(&machine).await?;
+    check_dropped_keys(&machine).await?;
+    if !has_store {
         return Ok("config.yaml is valid; the store does not respond, so the keys of its Secrets were not checked");
     }
 
@@ -205,6 +207,19 @@ async fn check_secrets(machine: &Machine) -> Result<bool> {
         first.name,
         unreadable.len()
     )
+}
+
+/// Fails if the configuration takes a key from the running one, unless the store shows that no object needs it.
+async fn check_dropped_keys(machine: &Machine) -> Result<()> {
+    let keyring = Keys::load(machine)?.shared.keyring;
+    let before = encryption::with_keyring(encryption::own_config_in_use(machine)?, &keyring);
+    let after = encryption::effective_config(machine, &keyring)?;
+
+    for key in needed_keys::lost_by(machine, &before, &after).await? {
+        let is_repair = key.loss == KeyLoss::Replaced && key.is_unreadable(machine).await;
+        ensure!(is_repair, "{key}");
+    }
+    Ok(())
 }
 
 async fn adopt(machine: &Machine, force: bool) -> Result<()> {

@@ -102,7 +102,7 @@ impl Rollback {
         if !self.rollout.plan.dry_run {
             let before = shared_config::read(machine);
             shared_config::write(machine, &wanted.config)?;
-            // It may lack a key with which Secrets have been written since.
+            // It may lack a key with which objects have been written since.
             if let Err(error) = config::check(&machine.dir, check_args).await {
                 shared_config::write(machine, &before)?;
                 return Err(

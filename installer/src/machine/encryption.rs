@@ -38,16 +38,30 @@ pub fn own_config(machine: &Machine) -> Option<&Path> {
     path.filter(|path| *path != machine.cert_dir().join(ENCRYPTION_FILE))
 }
 
+/// What the API server would get from the machine's files as they are now.
 pub fn effective_config(machine: &Machine, keyring: &Keyring) -> Result<Value> {
-    Ok(match own_config(machine) {
-        Some(path) => encryption::merge(read_document(path)?, &keyring.encryption_config()),
+    Ok(with_keyring(own_config(machine).map(read_document).transpose()?, keyring))
+}
+
+pub fn with_keyring(own: Option<Value>, keyring: &Keyring) -> Value {
+    match own {
+        Some(own) => encryption::merge(own, &keyring.encryption_config()),
         None => keyring.encryption_config(),
-    })
+    }
+}
+
+/// The operator's configuration as the API server has read it. The file may have been edited since.
+pub fn own_config_in_use(machine: &Machine) -> Result<Option<Value>> {
+    // Release 0.4 leaves the merged file behind. The last good configuration is the previous run's until the master is ready.
+    if own_config(machine).is_none() && own_config(&machine.with_config(machine.running_config()?)).is_none() {
+        return Ok(None);
+    }
+    Ok(files::read_json(&machine.cert_dir().join(MERGED_FILE))?.map(encryption::unmerge))
 }
 
 pub fn write_merged(machine: &Machine, keyring: &Keyring) -> Result<()> {
     if own_config(machine).is_none() {
-        return Ok(());
+        return files::remove_file(&machine.cert_dir().join(MERGED_FILE));
     }
     files::write_json(&machine.encryption_config(), &effective_config(machine, keyring)?)
 }

@@ -12,6 +12,7 @@ pub(crate) mod keys;
 pub(crate) mod kubernetes_version;
 pub(crate) mod latency;
 pub(crate) mod named_files;
+pub(crate) mod needed_keys;
 pub(crate) mod pod_network;
 pub(crate) mod ports;
 pub(crate) mod preflight;

@@ -72,6 +72,12 @@ impl NamedFiles {
         Found { files, master_errors, node_errors: Vec::new(), names_generated_file }
     }
 
+    /// One of these files as YAML or JSON; `None` if it is missing or invalid.
+    pub fn document(&self, path: &Path) -> Option<Value> {
+        let content = STANDARD.decode(self.0.get(path)?).ok()?;
+        Some(xebec_yaml::read(&content).ok()?.value)
+    }
+
     /// Writes all these files, also over the machine's own.
     pub fn write(&self) -> Result<()> {
         for (path, content) in &self.0 {

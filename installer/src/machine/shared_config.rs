@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use xebec_installer_core::{
     args,
     config_revisions::{self, History, SharedConfig},
@@ -106,6 +106,13 @@ pub fn merged(machine: &Machine, shared: &SharedConfig) -> Result<Config> {
     let mut document = json!(machine.config);
     shared.write_into(&mut document);
     Ok(serde_json::from_value(document)?)
+}
+
+/// The EncryptionConfiguration that the API server has under this shared part.
+pub fn encryption_config(machine: &Machine, shared: &SharedConfig, keys: &Keys) -> Result<Value> {
+    let configured = machine.with_config(merged(machine, shared)?);
+    let own = encryption::own_config(&configured).and_then(|path| NamedFiles(shared.files.clone()).document(path));
+    Ok(encryption::with_keyring(own, &keys.shared.keyring))
 }
 
 /// Gives the machine's files this shared part. What they said before is kept beside them.

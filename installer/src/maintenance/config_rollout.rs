@@ -19,12 +19,13 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 use xebec_installer_core::{
     config_revisions::{History, SharedConfig},
     config_rollout::{self, Action, Base, MasterConfig, Masters},
+    encryption::KeyLoss,
 };
 use xebec_machine::supervision;
 
@@ -36,6 +37,7 @@ use crate::{
         encryption::{self, SECRETS_PATH},
         keys::Keys,
         named_files::NamedFiles,
+        needed_keys,
         records::SHARED_CONFIG_PREFIX,
         shared_config::{self, Record, Revisions},
         store_client::StoreClient,
@@ -206,7 +208,7 @@ impl Publisher<'_> {
     async fn propose(&mut self, is_edit: bool) -> Result<()> {
         let State { machine, running, .. } = self.state;
         // The operator may have restarted the master, and then nothing has checked the edit.
-        if is_edit && let Err(error) = check_healthy(machine).await {
+        if is_edit && let Err(error) = self.check_edit().await {
             // It gives the edit up, and so follows the cluster again.
             if self.unhealthy_since.get_or_insert_with(Instant::now).elapsed() > TRIAL_MAX {
                 config_trial::set_base(&machine.dir, &Base::Unknown)?;
@@ -221,6 +223,20 @@ impl Publisher<'_> {
         stored.replace(&history).await?;
         tracing::info!(revision = history.current.number, "shared configuration recorded");
         self.note_base()
+    }
+
+    /// The edit must leave this master healthy, and able to read what the current revision's keys have written.
+    async fn check_edit(&self) -> Result<()> {
+        let State { machine, keys, running, .. } = self.state;
+        check_healthy(machine).await?;
+
+        let Some(history) = self.revisions.history.value() else { return Ok(()) };
+        let before = shared_config::encryption_config(machine, &history.current.config, keys)?;
+        let after = shared_config::encryption_config(machine, &running.shared, keys)?;
+        for key in needed_keys::lost_by(machine, &before, &after).await? {
+            ensure!(key.loss == KeyLoss::Replaced && !key.is_unreadable(machine).await, "{key}");
+        }
+        Ok(())
     }
 
     fn note_base(&self) -> Result<()> {

@@ -4,7 +4,11 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio::{process::Command, time::Instant};
-use xebec_installer_core::{args::ENCRYPTION_FLAG, report::Program, shared_config::differences};
+use xebec_installer_core::{
+    args::{self, ENCRYPTION_FLAG},
+    report::Program,
+    shared_config::differences,
+};
 
 use super::State;
 use crate::{
@@ -20,8 +24,9 @@ use crate::{
 const POLL: Duration = Duration::from_secs(1);
 /// A failed check is repeated although no file has changed: its cause may be in the store.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// A check reads all Secrets.
+/// A check reads all Secrets, and all objects if a key is dropped.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+const RELOAD_FLAG: &str = "encryption-provider-config-automatic-reload";
 
 /// What a check depends on.
 #[derive(PartialEq, Eq)]
@@ -41,14 +46,14 @@ pub(super) async fn run(state: &State) -> Result<()> {
         let inputs = Some(inputs(&state.machine.dir));
         let is_due = state.report().config_error.is_some() && checked_at.elapsed() > RECHECK_INTERVAL;
         if inputs != checked || is_due {
-            // The check fails for a file that lacks the key of a stored Secret.
+            // The check fails for a file that lacks the key of a stored object.
             must_update_encryption = would_start(state).await;
             checked = inputs;
             checked_at = Instant::now();
         }
 
         if must_update_encryption && state.ready.is_cancelled() {
-            match update_encryption(state).await {
+            match update_encryption(state, checked.as_ref()).await {
                 Ok(is_updated) => must_update_encryption = !is_updated,
                 Err(error) => tracing::warn!(
                     error = format!("{error:#}"),
@@ -60,7 +65,7 @@ pub(super) async fn run(state: &State) -> Result<()> {
 }
 
 /// The API server may reload the operator's file. It must not write Secrets with a key that another master lacks.
-async fn update_encryption(state: &State) -> Result<bool> {
+async fn update_encryption(state: &State, checked: Option<&Inputs>) -> Result<bool> {
     let Some(path) = encryption::own_config(&state.machine) else { return Ok(true) };
     let own = shared_config::digests(&state.machine, &state.keys);
     let others = shared_config::published(&state.machine).await?.others;
@@ -68,10 +73,19 @@ async fn update_encryption(state: &State) -> Result<bool> {
         return Ok(false);
     }
 
+    // An edit that was saved during the check has not passed it.
+    if checked != Some(&inputs(&state.machine.dir)) {
+        return Ok(false);
+    }
+
     // Secrets may need its new key from now on, so no failed trial may bring the old file back.
     let reloaded = NamedFiles::read(&state.machine).files.0.remove_entry(path);
     state.running.last_good().files.0.extend(reloaded);
-    encryption::write_merged(&state.machine, &state.keys.shared.keyring)?;
+
+    // The merged file says which keys are in use, so it changes only if the API server follows it.
+    if args::is_on(&state.machine.config.args.apiserver, RELOAD_FLAG) {
+        encryption::write_merged(&state.machine, &state.keys.shared.keyring)?;
+    }
     Ok(true)
 }
 
