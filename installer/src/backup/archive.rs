@@ -62,6 +62,11 @@ pub struct Contents {
 impl Contents {
     /// With the configuration that the master runs with: an edit that no start has met may not fit the data.
     pub fn of(machine: &Machine) -> Result<Self> {
+        Self::with_files(machine, NamedFiles::default())
+    }
+
+    /// As [`Self::of`], with the files that the master has `started` with in place of those on its disk.
+    pub fn with_files(machine: &Machine, started: NamedFiles) -> Result<Self> {
         let mut config = machine.running_config()?;
         config.backup = machine.config.backup.clone();
 
@@ -73,7 +78,7 @@ impl Contents {
             address: Some(machine.installation.address),
             members: survey::last_known_members(machine),
         };
-        let files = NamedFiles::read(&machine.with_config(config.clone())).files;
+        let files = NamedFiles::in_use(&machine.with_config(config.clone()), started)?;
         Ok(Self { manifest, keys: Keys::load(machine)?, config, files, manifests: Listing::read(machine).manifests })
     }
 

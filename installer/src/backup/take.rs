@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{
     files::{self, Staging},
-    machine::{Machine, STORE_CLIENT_PORT, keys::Keys, program, store_client::StoreClient, store_dir, survey, url},
+    machine::{
+        Machine, STORE_CLIENT_PORT, encryption, keys::Keys, program, shared_config, store_client::StoreClient,
+        store_dir, survey, url,
+    },
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,14 +47,18 @@ pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Resul
     let staging = Staging::create(kind.staging_dir(machine))?;
     make_space(machine, directory).await?;
 
-    let contents = Contents::of(machine)?;
+    let encryption_config = encryption::own_config_in_use(machine)?;
+    // The only master can be backed up while it is stopped. Any other failure of the store fails the snapshot too.
+    let started = shared_config::running_files(machine).await.unwrap_or_default();
+    let contents = Contents::with_files(machine, started)?;
     let named = contents.files.complete(&machine.with_config(contents.config.clone()));
     named.require_for_master(false).context("the archive could not be restored")?;
 
     save_snapshot(machine, kind, &staging.0.join(SNAPSHOT_FILE)).await?;
     // Within one generation, a master has the key of everything in its store.
     ensure!(
-        Keys::load(machine)?.shared.generation == contents.keys.shared.generation,
+        Keys::load(machine)?.shared.generation == contents.keys.shared.generation
+            && encryption::own_config_in_use(machine)? == encryption_config,
         "the keys were rotated meanwhile; try again"
     );
 

@@ -78,6 +78,25 @@ impl NamedFiles {
         Some(xebec_yaml::read(&content).ok()?.value)
     }
 
+    /// The files with which a master runs, as far as that is known. `started` are those of its revision of the shared
+    /// configuration. The others are read from the disk.
+    pub fn in_use(machine: &Machine, started: Self) -> Result<Self> {
+        let on_disk = Self::read(machine).files;
+        let mut files = on_disk.clone();
+        files.0.extend(started.0);
+
+        // It may have been reloaded since the start, or the revision be unknown.
+        if let Some(path) = encryption::own_config(machine)
+            && let Some(in_use) = encryption::own_config_in_use(machine)?
+            && files.document(path).as_ref() != Some(&in_use)
+        {
+            let same_file = on_disk.0.get(path).filter(|_| on_disk.document(path).as_ref() == Some(&in_use));
+            let content = same_file.cloned().unwrap_or_else(|| STANDARD.encode(format!("{in_use:#}\n")));
+            files.0.insert(path.to_owned(), content);
+        }
+        Ok(files)
+    }
+
     /// Writes all these files, also over the machine's own.
     pub fn write(&self) -> Result<()> {
         for (path, content) in &self.0 {
@@ -184,7 +203,7 @@ pub fn read_document(path: &Path) -> Result<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing;
+    use crate::{machine::keys::Keys, testing};
 
     #[test]
     fn missing_files_arrive_and_only_the_encryption_config_replaces_a_machines_own() {
@@ -210,5 +229,33 @@ mod tests {
         let found = ["hook.key", "policy", "encryption"].map(|name| fs::read_to_string(dir.path().join(name)).unwrap());
         assert_eq!(found, ["carried", "own", "carried"]);
         assert!(!dir.path().join("unnamed").exists());
+    }
+
+    #[test]
+    fn a_backup_holds_the_files_in_use_and_no_edit_that_was_not_applied() {
+        let (dir, machine) =
+            testing::machine("args: {apiserver: [audit-policy-file=DIR/policy, encryption-provider-config=DIR/keys]}");
+        let keys_file = dir.path().join("keys");
+        let write_key = |name: &str| {
+            let providers = format!("[{{aesgcm: {{keys: [{{name: {name}, secret: x}}]}}}}]");
+            fs::write(&keys_file, format!("resources: [{{resources: [secrets], providers: {providers}}}]")).unwrap();
+        };
+        write_key("old");
+        fs::write(dir.path().join("policy"), "applied").unwrap();
+        let keyring = Keys::load_or_create(&machine).unwrap().shared.keyring;
+        encryption::write_merged(&machine, &keyring).unwrap();
+        let started = NamedFiles::read(&machine).files;
+
+        write_key("new");
+        fs::write(dir.path().join("policy"), "edited").unwrap();
+        assert!(NamedFiles::in_use(&machine, started.clone()).unwrap() == started);
+
+        let without_store = NamedFiles::in_use(&machine, NamedFiles::default()).unwrap();
+        assert_eq!(without_store.document(&keys_file), started.document(&keys_file));
+
+        // The API server reloads it.
+        encryption::write_merged(&machine, &keyring).unwrap();
+        let reloaded = NamedFiles::in_use(&machine, started).unwrap();
+        assert_eq!(reloaded.0[&keys_file], STANDARD.encode(fs::read(&keys_file).unwrap()));
     }
 }

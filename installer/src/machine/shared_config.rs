@@ -87,6 +87,18 @@ pub async fn masters(store: &StoreClient) -> Result<Masters> {
     Ok(store.members().await?.iter().map(|member| (member.label(), of_current_run(&member.name))).collect())
 }
 
+/// The files of the revision that this master runs. There are none while it tries an edit, which is no revision yet.
+pub async fn running_files(machine: &Machine) -> Result<NamedFiles> {
+    let keys = Keys::load(machine)?;
+    let own = masters(&StoreClient::local(machine)?).await?.remove(&machine.installation.name).flatten();
+    let Some(own) = own else { return Ok(NamedFiles::default()) };
+
+    let revisions = Revisions::read(machine, &keys).await?;
+    let mut stored = revisions.history.value().into_iter().flat_map(History::revisions);
+    let running = stored.find(|revision| digest(&revision.config, &keys) == own.running);
+    Ok(NamedFiles(running.map(|revision| revision.config.files.clone()).unwrap_or_default()))
+}
+
 /// The shared part of the machine's files. A named file that cannot be read is left out; the configuration check reports it.
 pub fn read(machine: &Machine) -> SharedConfig {
     let entries = machine.config.args.of_master().filter(|arg| config_revisions::is_shared(arg));
