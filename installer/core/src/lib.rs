@@ -24,6 +24,7 @@ pub mod redaction;
 pub mod removed_manifests;
 pub mod report;
 pub mod restart;
+pub mod restore_losses;
 pub mod settings;
 pub mod shared_config;
 pub mod slowness;

@@ -3,6 +3,8 @@
 pub mod archive;
 pub mod bucket;
 pub mod directory;
+pub mod revocations;
+mod snapshot;
 mod space;
 mod take;
 

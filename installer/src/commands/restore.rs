@@ -15,20 +15,23 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use serde::de::IgnoredAny;
+use serde_json::json;
 use xebec_installer_core::{
     abandon_restore::{self, Progress},
     args::Move,
     config_rollout::Base,
     neighbor::Holder,
     plans::restore::{self, Observation, Source, Step},
+    restore_losses::{self, Keyring, Revocations, Rollback},
     survey::Member,
 };
+use xebec_pki::RevokedClients;
 
 use super::{
     CheckArgs,
     install::{self, MachineFlags},
     join_node,
-    output::{PlanFlags, carry_out},
+    output::{PlanFlags, carry_out, one_line},
 };
 use crate::{
     Role,
@@ -36,6 +39,7 @@ use crate::{
         self,
         archive::{self, Contents, SNAPSHOT_FILE, STORE_DIR},
         bucket::Bucket,
+        revocations,
     },
     failpoints,
     files::{self, Staging},
@@ -99,6 +103,8 @@ struct Restoring {
     source: Source,
     /// The masters that an interrupted restore knew of. It may have deleted this machine's own list.
     staged_members: Vec<Member>,
+    /// The old store's list, once it is in the new store's snapshot.
+    kept_revocations: Option<RevokedClients>,
     with_node: bool,
     force: bool,
     /// Whether this command has stopped a master whose old store is still in place.
@@ -147,11 +153,14 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
         contents,
         staging,
         source,
+        kept_revocations: None,
         force: flags.plan.force,
         must_start_old_master: false,
     };
     let seen = restoring.observe().await?;
-    let plan = restore::plan(&seen, restoring.force)?;
+    let mut plan = restore::plan(&seen, restoring.force)?;
+    plan.warnings.extend(restore_losses::list(&restoring.prepare_rollback(&seen).await?));
+
     let peers = seen.survey.into_iter().flat_map(|survey| survey.peers);
     restoring.contents.manifest.members.extend(peers.map(|peer| peer.member));
 
@@ -308,9 +317,53 @@ impl Restoring {
         Ok(Observation { source: self.source, survey, holder, with_node: self.with_node, now: Timestamp::now() })
     }
 
+    /// Finds what goes back. Revocations that need not are added to the unpacked snapshot, which changes nothing on the machine.
+    async fn prepare_rollback(&mut self, seen: &Observation) -> Result<Rollback> {
+        let is_in_place = match self.source {
+            Source::Backup { is_foreign, .. } => seen.survey.is_some() && !is_foreign,
+            Source::Staged => return Ok(Rollback::Staged),
+            Source::ThisMaster => {
+                let is_only_master = seen.survey.as_ref().is_some_and(|survey| survey.members().len() == 1);
+                return Ok(Rollback::ThisMaster { is_only_master });
+            }
+        };
+        if !is_in_place {
+            let revocations = Revocations::Lost("this machine does not have the cluster's old store".into());
+            return Ok(Rollback::Backup { revocations, keyring: Keyring::Unknown });
+        }
+
+        let keyring = match Keys::load(&self.installed) {
+            Ok(keys) if json!(keys.shared.keyring) == json!(self.contents.keys.shared.keyring) => Keyring::Same,
+            Ok(_) => Keyring::Rotated,
+            Err(_) => Keyring::Unknown,
+        };
+
+        // A damaged store is a reason for a restore, and must not prevent it.
+        let revocations = match revocations::of_master(&self.installed, &self.staging.0).await {
+            Ok(list) => {
+                let users = revocations::add_to_snapshot(&self.machine, &self.staging.0.join(SNAPSHOT_FILE), &list)?;
+                self.kept_revocations = Some(list);
+                Revocations::Kept(users)
+            }
+            Err(error) => Revocations::Lost(format!("failed to read the old store: {}", one_line(&error))),
+        };
+        Ok(Rollback::Backup { revocations, keyring })
+    }
+
+    /// The only master serves while its new store is built.
+    async fn require_no_new_revocations(&self) -> Result<()> {
+        if let Some(kept) = &self.kept_revocations
+            && let Ok(current) = revocations::of_running_master(&self.installed).await
+        {
+            ensure!(current == *kept, "the list of revoked certificates has just changed; run the restore again");
+        }
+        Ok(())
+    }
+
     async fn perform(&mut self, step: Step) -> Result<()> {
         match step {
             Step::StopMaster => {
+                self.require_no_new_revocations().await?;
                 let service = Service::new(&self.installed, Role::Master);
                 self.must_start_old_master = service.is_running();
                 service.stop()

@@ -163,8 +163,10 @@ async fn update(machine: &Machine, change: impl Fn(&mut RevokedClients) -> Resul
 
         let mut list = before.clone();
         change(&mut list)?;
+        // A restore in place joins two lists, which may then be longer.
+        let entries = |list: &RevokedClients| list.keys.len() + list.users.len();
         ensure!(
-            list.keys.len() + list.users.len() <= ENTRIES_MAX,
+            entries(&list) <= ENTRIES_MAX.max(entries(&before)),
             "the list has {ENTRIES_MAX} entries; --undo those whose certificates have expired"
         );
 

@@ -78,6 +78,12 @@ impl StoreClient {
         Ok(self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs.pop())
     }
 
+    /// What this member has applied. It needs no quorum, and may be stale.
+    pub async fn get_serializable(&self, key: &str) -> Result<Option<KeyValue>> {
+        let request = RangeRequest { key: key.to_owned().into(), serializable: true, ..RangeRequest::default() };
+        Ok(self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs.pop())
+    }
+
     pub async fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>> {
         let parse = |found: KeyValue| serde_json::from_slice(&found.value).with_context(|| format!("{key} is corrupt"));
         self.get(key).await?.map(parse).transpose()
