@@ -8,4 +8,4 @@ mod snapshot;
 mod space;
 mod take;
 
-pub use take::{Kind, take, take_now};
+pub use take::{Kind, take, take_now, take_unless_test_copy};

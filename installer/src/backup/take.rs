@@ -44,6 +44,9 @@ impl Kind {
 
 /// Writes and verifies an archive, and returns its path.
 pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Result<PathBuf> {
+    // Its archive would have old data, the live cluster's name and the newest time.
+    ensure!(!machine.is_test_copy(), "refused: {}", machine.test_copy_notice());
+
     let staging = Staging::create(kind.staging_dir(machine))?;
     make_space(machine, directory).await?;
 
@@ -91,6 +94,15 @@ async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<()>
     program::run(save.arg(path)).await.map(drop)
 }
 
+/// Before an upgrade, which a test copy may rehearse.
+pub async fn take_unless_test_copy(machine: &Machine) -> Result<()> {
+    if machine.is_test_copy() {
+        eprintln!("warning: {}", machine.test_copy_notice());
+        return Ok(());
+    }
+    take_now(machine).await
+}
+
 /// `xebec backup`: takes an archive, and prints its path.
 pub async fn take_now(machine: &Machine) -> Result<()> {
     let _lock = files::lock(&machine.config.data_dir)?;
@@ -108,4 +120,23 @@ pub async fn take_now(machine: &Machine) -> Result<()> {
         eprintln!("uploaded to {}", s3.url);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[tokio::test]
+    async fn a_test_copy_writes_no_backup() {
+        let (dir, machine) = testing::machine("backup: {directory: DIR/backups}");
+        machine.set_test_copy(true).unwrap();
+
+        for kind in [Kind::Scheduled, Kind::Manual] {
+            let error = take(&machine, &Directory::of(&machine), kind).await.unwrap_err();
+            assert!(error.to_string().contains("a test copy writes no backups"), "{error}");
+        }
+        take_unless_test_copy(&machine).await.unwrap();
+        assert!(!files::has_entries(&dir.path().join("backups")));
+    }
 }

@@ -191,6 +191,7 @@ impl Joining {
         let grant = self.grant.as_ref().context("the keys were not fetched")?;
         files::remove_dir_atomically(&self.machine.staged_restore_dir())?;
         self.machine.forget_cluster()?;
+        self.machine.set_test_copy(grant.is_test_copy)?;
 
         grant.files.install(&self.machine)?;
         grant.shared_files.write()?;

@@ -135,7 +135,7 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
     }
 
     if let Some(machine) = &cluster.machine {
-        backup::take_now(machine).await.context("failed to take a backup, so the version is unchanged")?;
+        backup::take_unless_test_copy(machine).await.context("failed to take a backup, so the version is unchanged")?;
     }
     let changed = call::<Rehearsal>(server, Method::PUT, &url).await;
     changed.context("failed to change the version; run the command again")?;

@@ -188,6 +188,7 @@ fn remove_configuration(machine: &Machine) -> Result<()> {
     )?;
 
     machine.forget_cluster()?;
+    machine.set_test_copy(false)?;
     remove_file(&machine.dir.join(ALLOW_UPGRADES_FILE))?;
     for file in [machine.kubeconfig(), machine.dir.join(config::FILE_NAME), machine.dir.join(INSTALLATION_FILE)] {
         remove_file(&file)?;

@@ -44,7 +44,7 @@ use crate::{
     failpoints,
     files::{self, Staging},
     machine::{
-        INSTALLATION_FILE, Machine, config, config_trial, interface,
+        INSTALLATION_FILE, Machine, TEST_COPY_FILE, config, config_trial, interface,
         keys::Keys,
         named_files::NamedFiles,
         preflight,
@@ -83,7 +83,7 @@ pub struct Restore {
     /// Go on alone with this master's data, after the others are lost for good or its address has changed. Writes that never reached it are lost
     #[arg(long)]
     from_this_master: bool,
-    /// Give the restored cluster no virtual IP: to test a backup beside the live cluster, or on another subnet
+    /// Give the restored cluster no virtual IP: to test a backup beside the live cluster, or on another subnet. With an archive, it is a test copy, and writes no backups
     #[arg(long)]
     without_virtual_ip: bool,
     /// Give up an interrupted restore, and start the master with its old store
@@ -105,6 +105,8 @@ struct Restoring {
     staged_members: Vec<Member>,
     /// The old store's list, once it is in the new store's snapshot.
     kept_revocations: Option<RevokedClients>,
+    /// Whether the restore makes the machine a test copy. One that is a copy already stays one.
+    makes_test_copy: bool,
     with_node: bool,
     force: bool,
     /// Whether this command has stopped a master whose old store is still in place.
@@ -154,12 +156,16 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
         staging,
         source,
         kept_revocations: None,
+        makes_test_copy: flags.without_virtual_ip && flags.archive.is_some(),
         force: flags.plan.force,
         must_start_old_master: false,
     };
     let seen = restoring.observe().await?;
     let mut plan = restore::plan(&seen, restoring.force)?;
     plan.warnings.extend(restore_losses::list(&restoring.prepare_rollback(&seen).await?));
+    if restoring.makes_test_copy || restoring.installed.is_test_copy() {
+        plan.warnings.push(restoring.machine.test_copy_notice());
+    }
 
     let peers = seen.survey.into_iter().flat_map(|survey| survey.peers);
     restoring.contents.manifest.members.extend(peers.map(|peer| peer.member));
@@ -192,7 +198,7 @@ async fn finish(machine: &Machine, started: Timestamp, may_be_test_copy: bool) -
     }
 
     // A test copy must add nothing to the live cluster's backups.
-    if !may_be_test_copy && !machine.config.backup.interval.is_zero() {
+    if !may_be_test_copy && !machine.is_test_copy() && !machine.config.backup.interval.is_zero() {
         eprintln!("taking a backup of the restored cluster");
         if let Err(error) = backup::take_now(machine).await {
             eprintln!("warning: failed to take it; run `xebec backup`: {error:#}");
@@ -395,6 +401,10 @@ impl Restoring {
         // What was unpacked is not synced, and the same content would not be written again.
         archive::remove_unpacked(dir)?;
         self.contents.write(dir)?;
+        if self.makes_test_copy {
+            files::write(&dir.join(TEST_COPY_FILE), "")?;
+        }
+
         self.machine.installation.master = Some(member);
         files::write_json(&dir.join(INSTALLATION_FILE), &self.machine.installation)
     }
@@ -436,6 +446,9 @@ fn put_in_place(installed: &Machine) -> Result<()> {
         store_dir::move_aside(installed)?;
 
         machine.forget_cluster()?;
+        if staged.join(TEST_COPY_FILE).exists() {
+            machine.set_test_copy(true)?;
+        }
         contents.files.install(&machine)?;
         contents.manifests.restore(&machine)?;
         contents.keys.install(&machine)?;
@@ -466,7 +479,9 @@ mod tests {
         let mut installation = machine.installation.clone();
         installation.master = Some(install::first_member(&machine).unwrap());
         files::write_json(&staged.join(INSTALLATION_FILE), &installation).unwrap();
+        files::write(&staged.join(TEST_COPY_FILE), "").unwrap();
         assert_eq!(progress(&machine).unwrap(), Progress::Staged);
+        assert!(!machine.is_test_copy());
 
         // Fails after the keys were replaced.
         fs::create_dir(machine.kubeconfig()).unwrap();
@@ -477,6 +492,7 @@ mod tests {
         fs::remove_dir(machine.kubeconfig()).unwrap();
         put_in_place(&machine).unwrap();
         assert!(machine.store_dir().join("member/log/new").exists() && !staged.exists());
+        assert!(machine.is_test_copy());
         assert_eq!(Keys::load(&machine).unwrap().fingerprint(), new_keys.fingerprint());
 
         let mut dirs = machine.config.data_dir.read_dir().unwrap().map(|entry| entry.unwrap().path());

@@ -95,7 +95,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         has_unverified_kubelets: args::is_on(&machine.config.args.apiserver, KUBELET_INSECURE_FLAG),
         is_rotating: Keys::load(machine).is_ok_and(|keys| keys.shared.rotation.is_some()),
         is_restoring: machine.staged_restore_dir().exists(),
-        backup_interval: machine.config.backup.interval,
+        backup_interval: if machine.is_test_copy() { SignedDuration::ZERO } else { machine.config.backup.interval },
         now: Timestamp::now(),
         ..Observation::default()
     };
@@ -121,6 +121,11 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         .extend(reconcile_error.map(|error| format!("Nothing reconciles ({error}): read the masters' logs.")));
     advice.failures.extend(outdated_masters);
     advice.warnings.extend(control_plane.slowness());
+    if machine.is_test_copy() {
+        advice
+            .warnings
+            .push(format!("This cluster was restored with --without-virtual-ip: {}.", machine.test_copy_notice()));
+    }
     if survey.serving().is_some() {
         // A store that cannot be read is reported above.
         let shared = within(PROBE_TIMEOUT, config::advice(machine)).await.unwrap_or_default();

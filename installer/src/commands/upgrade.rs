@@ -95,7 +95,9 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
     }
 
     carry_out(plan, flags.plan.dry_run, async |step| match step {
-        Step::Backup => backup::take_now(machine).await.context("failed to take a backup, so no master was restarted"),
+        Step::Backup => {
+            backup::take_unless_test_copy(machine).await.context("failed to take a backup, so no master was restarted")
+        }
         Step::Restart(member) => restart(machine, &member, limit, must_reconcile).await.context(STOPPED),
         Step::RestartThroughKeyring => {
             certs::restart_masters(machine, limit * u32::try_from(survey.members().len())?).await.context(STOPPED)

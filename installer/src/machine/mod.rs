@@ -62,6 +62,8 @@ pub(crate) const MEMBERS_FILE: &str = "members.json";
 pub(crate) const SYNCED_MANIFESTS_FILE: &str = "manifests-synced.json";
 /// While this file exists, `xebec upgrade --nodes` may replace the node's program.
 pub(crate) const ALLOW_UPGRADES_FILE: &str = "allow-upgrades";
+/// While this file exists, the master is a copy of a cluster, and writes no backups (ADR 181).
+pub(crate) const TEST_COPY_FILE: &str = "test-copy";
 const MASTER_DIR: &str = "master";
 
 /// What `init`, `join` or `restore` decided for this machine. It has no `Debug`: it holds a token.
@@ -203,6 +205,25 @@ impl Machine {
             files::remove_file(&self.dir.join(name))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn is_test_copy(&self) -> bool {
+        self.dir.join(TEST_COPY_FILE).exists()
+    }
+
+    pub(crate) fn set_test_copy(&self, is_test_copy: bool) -> Result<()> {
+        let path = self.dir.join(TEST_COPY_FILE);
+        if is_test_copy {
+            files::write(&path, "This master writes no backups while this file exists.\n")
+        } else {
+            files::remove_file(&path)
+        }
+    }
+
+    /// What a test copy does not do, and how to end that.
+    pub(crate) fn test_copy_notice(&self) -> String {
+        let path = self.dir.join(TEST_COPY_FILE);
+        format!("a test copy writes no backups; if this is the real cluster, delete {} on each master", path.display())
     }
 
     /// A master's certificates and keys.

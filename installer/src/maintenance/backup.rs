@@ -23,9 +23,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a failed backup doubles up to this.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Takes a backup whenever the newest scheduled one is older than the interval.
+/// Takes a backup whenever the newest scheduled one is older than the interval. A test copy takes none.
 pub(super) async fn on_schedule(state: &State) -> Result<()> {
     let machine = &state.machine;
+    // Nor does it upload or expire the archives that it finds, which are the live cluster's.
+    while machine.is_test_copy() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+
     let directory = Directory::of(machine);
     // For the first report. A failure is reported below.
     list(state, &directory).await.ok();

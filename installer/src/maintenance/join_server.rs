@@ -100,6 +100,9 @@ pub struct Grant {
     /// Those of the files that replace the machine's own. Release 0.3 sends none.
     #[serde(default)]
     pub shared_files: NamedFiles,
+    /// Release 0.4 does not say.
+    #[serde(default)]
+    pub is_test_copy: bool,
 }
 
 /// Why a master rejects a request.
@@ -247,6 +250,7 @@ async fn decide(state: &State, store: &StoreClient, message: Message) -> Result<
         files: NamedFiles::read(machine).files,
         manifests: Listing::read(machine).manifests,
         shared_files: state.running.last_good().files.clone(),
+        is_test_copy: machine.is_test_copy(),
     })?)
 }
 
