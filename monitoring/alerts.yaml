@@ -74,6 +74,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No master leads {{ $labels.name }}."
+      - alert: XebecNetworkPolicyNotInForce
+        expr: sum(increase(workqueue_retries_total{name="network-policy-controller"}[3m])) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "A NetworkPolicy does not reach the nodes. Run `kubectl get events -A --field-selector reason=NetworkPolicyNotInForce`."
       - alert: XebecCertificateExpiring
         expr: xebec_certificate_expiration_timestamp_seconds - time() < 21 * 86400
         for: 1h

@@ -11,6 +11,7 @@ use crate::http::{attributes, is_proxied, random_uuid, status_reply_to, waiting}
 use crate::metrics_api::{self, Summaries};
 use crate::nonresource::{self, Pages};
 use crate::objects::Objects;
+use crate::request::Impersonated;
 use crate::{bulk, handlers, ticks};
 use ::http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
@@ -167,6 +168,7 @@ impl Router {
             app.authenticator.impersonate(&app.authorizer, exchange, &user, request.headers_mut()).await?
         {
             audit.impersonates(&target, mode.constraint());
+            request.extensions_mut().insert(Impersonated);
             user = target;
         }
 

@@ -5,7 +5,7 @@
 //! so that nodes get a replacement before they lose the old policy.
 //!
 //! A policy that is too large is still written, with fewer rules and a warning Event: allowing less is safe, while a
-//! missing policy would allow everything.
+//! missing policy would allow everything. A policy whose ConfigMap cannot be written gets a warning Event too.
 
 mod resolver;
 
@@ -20,7 +20,7 @@ use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy};
 use xebec_cached_pod::CachedPod;
 
 use self::resolver::Resolver;
-use crate::{action::Action, meta};
+use crate::{Failure, action::Action, meta};
 
 /// The annotation of a ConfigMap that has its policy's namespace and name.
 pub const SOURCE: &str = "xebec.io/network-policy";
@@ -70,6 +70,19 @@ pub fn reconcile(policy: Option<&NetworkPolicy>, existing: &[Arc<ConfigMap>], cl
     let stale = existing.iter().filter(|map| policy.is_none_or(|policy| meta::name(&***map) != meta::uid(policy)));
     actions.extend(stale.map(|map| Action::delete(&**map)));
     actions
+}
+
+/// The Event for a policy whose last reconcile has ended in `failure`, if `actions` show that its ConfigMap is still to be written.
+#[must_use]
+pub fn report_failure(policy: &NetworkPolicy, failure: &Failure, actions: &[Action]) -> Option<Action> {
+    let consequence = actions.iter().find_map(|action| match action {
+        Action::Create { .. } => Some("nodes do not enforce it"),
+        Action::Update { .. } => Some("nodes enforce its earlier rules and peers"),
+        _ => None,
+    })?;
+
+    let message = format!("{consequence}: failed to write its ConfigMap in {NAMESPACE}: {}", failure.message);
+    Some(Action::warning(policy, "NetworkPolicyNotInForce", message))
 }
 
 /// Whether pods of other namespaces than its own may be among a policy's peers.

@@ -39,6 +39,8 @@ mod node_tests;
 mod peer_index;
 mod pod_metrics;
 #[cfg(test)]
+mod policy_tests;
+#[cfg(test)]
 mod read_tests;
 mod run;
 mod selection;

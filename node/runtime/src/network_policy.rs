@@ -1,5 +1,6 @@
 //! Keeps the NetworkPolicy rules of this node's pods. The rules stay when the agent ends.
 
+mod events;
 mod rules;
 mod sandboxes;
 
@@ -13,16 +14,16 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, ObjectReference, Pod};
 use kube::api::{Api, ListParams};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy};
-use xebec_client::{Cache, ObjectKey};
+use xebec_client::{Cache, ObjectKey, Recorder};
 use xebec_node_core::policy_subjects::{Addresses, Subjects};
 
-use self::{rules::Rules, sandboxes::Sandboxes};
+use self::{events::Reported, rules::Rules, sandboxes::Sandboxes};
 use crate::{network_checkpoint::Checkpoint, nftables, runtime::Runtime};
 
 /// Shortest time between two transactions.
@@ -33,7 +34,14 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(1);
 
-type Policies = Arc<Mutex<BTreeMap<ObjectKey, Arc<Policy>>>>;
+type Policies = Arc<Mutex<BTreeMap<ObjectKey, Resolved>>>;
+
+/// What one ConfigMap has.
+struct Resolved {
+    policy: Arc<Policy>,
+    /// The NetworkPolicy.
+    source: Option<ObjectReference>,
+}
 
 /// What the rules are made from.
 #[derive(Clone)]
@@ -42,6 +50,7 @@ pub(crate) struct Sources {
     /// This node's.
     pub(crate) pods: Cache<Pod>,
     pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) recorder: Option<Recorder>,
 }
 
 /// Enforces NetworkPolicies on this node's pods.
@@ -142,6 +151,7 @@ impl Enforcer {
     /// Works from the checkpoint until `synced` is set. New containers wait for that.
     async fn keep_rules(&self, mut rules: Rules, sources: &Sources, synced: &OnceLock<Policies>) {
         let mut sandboxes = Sandboxes::default();
+        let mut reported = Reported::default();
         let mut changes = self.changes.subscribe();
         let mut checks = tokio::time::interval(nftables::CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -149,7 +159,7 @@ impl Enforcer {
             let change = *changes.borrow_and_update();
             let live = synced.get();
             if let Some(policies) = live {
-                rules.policies = Some(policies.lock().values().cloned().collect());
+                rules.policies = Some(policies.lock().values().map(|each| each.policy.clone()).collect());
             }
 
             if !rules.has_policies() {
@@ -164,13 +174,20 @@ impl Enforcer {
 
             match rules.apply().await {
                 Ok(()) if live.is_some() => {
+                    reported = Reported::default();
                     self.applied.send_replace(Applied {
                         change,
                         pods: rules.has_policies().then(|| rules.subjects.addresses()),
                     });
                 }
                 Ok(()) => {}
-                Err(error) => tracing::error!(%error, "failed to apply NetworkPolicy rules; retrying"),
+                Err(error) => {
+                    tracing::error!(%error, "failed to apply NetworkPolicy rules; retrying");
+                    if let (Some(policies), Some(recorder)) = (live, &sources.recorder) {
+                        let named: Vec<_> = policies.lock().values().filter_map(|each| each.source.clone()).collect();
+                        reported.report(recorder, named.iter(), &sources.pods);
+                    }
+                }
             }
 
             tokio::time::sleep(PAUSE_MIN).await;
@@ -194,7 +211,10 @@ impl Enforcer {
         config_maps.on_change(move |change| {
             let text = change.new.as_ref().and_then(|source| source.data.as_ref()?.get(KEY));
             match text.map(|text| serde_json::from_str(text)) {
-                Some(Ok(policy)) => drop(parsed.lock().insert(change.key.clone(), Arc::new(policy))),
+                Some(Ok(policy)) => {
+                    let source = change.new.as_deref().and_then(events::source_of);
+                    parsed.lock().insert(change.key.clone(), Resolved { policy: Arc::new(policy), source });
+                }
                 Some(Err(error)) => tracing::error!(name = change.key.name, %error, "invalid resolved NetworkPolicy; keeping its last rules"),
                 None => drop(parsed.lock().remove(&change.key)),
             }

@@ -10,6 +10,7 @@ mod bound_pod;
 pub mod claim_status;
 mod connect;
 mod devices;
+mod enforcement;
 mod external_ips;
 mod limits;
 pub mod matching;
@@ -37,6 +38,7 @@ use xebec_api::{GroupResource, Status};
 
 pub use attributes::{Attributes, Options, Target};
 pub use connect::connect_options;
+pub use enforcement::is_enforcement;
 pub use external_ips::deny_service_external_ips;
 pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};

@@ -93,7 +93,7 @@ impl<'a> Admission<'a> {
             let name = self.name(object).to_owned();
             let attributes = self.attributes(&name);
             built_in::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
-            if self.request.admission != AdmissionScope::Full {
+            if !self.request.has_configured_admission(&attributes.request) {
                 return Ok(());
             }
 
@@ -115,7 +115,7 @@ impl<'a> Admission<'a> {
 
         let attributes = self.attributes(self.name(object));
         built_in::validate(self.chain, self.request, &attributes, object).await?;
-        if self.request.admission != AdmissionScope::Full {
+        if !self.request.has_configured_admission(&attributes.request) {
             return Ok(());
         }
 

@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::http::{Exchange, InboundBody, negotiation_status, random_uuid};
 use crate::leadership::Fence;
 use crate::registry::ServedResource;
-use crate::request::{AdmissionScope, Conversions, RequestMemory, ResourceRequest};
+use crate::request::{AdmissionScope, Conversions, Impersonated, RequestMemory, ResourceRequest};
 use crate::storage::commit;
 use http::Request;
 use std::sync::Arc;
@@ -81,6 +81,7 @@ pub fn parse(
         headers: http_request.headers().clone(),
         recorder: Arc::clone(&exchange.recorder),
         admission: AdmissionScope::Full,
+        is_impersonated: http_request.extensions().get::<Impersonated>().is_some(),
         freshness: Arc::default(),
         conversions: Conversions::default(),
         memory,

@@ -18,6 +18,7 @@ use http::HeaderMap;
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::Status;
+use xebec_apiserver_core::admission;
 use xebec_apiserver_core::limits::{self, Extent};
 use xebec_apiserver_core::rbac::Attributes;
 use xebec_apiserver_core::registry::write::WriteRules;
@@ -49,6 +50,8 @@ pub struct ResourceRequest {
     pub recorder: Arc<Recorder>,
     /// Which parts of the admission chain see it.
     pub admission: AdmissionScope,
+    /// Whether the user in `ctx` is impersonated.
+    pub is_impersonated: bool,
     /// The revision that caches must reach before admission reads them.
     pub freshness: Arc<Freshness>,
     /// What conversion webhooks have answered for the tracking of field ownership.
@@ -57,18 +60,27 @@ pub struct ResourceRequest {
     pub memory: RequestMemory,
 }
 
+/// The extension of an HTTP request whose user is impersonated.
+#[derive(Clone, Copy)]
+pub struct Impersonated;
+
 /// Which parts of the admission chain see a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdmissionScope {
-    /// A client's request: all.
+    /// A client's request: all, unless it puts a NetworkPolicy in force.
     Full,
-    /// The server's own write: built-in plugins only, so that no webhook can keep a master from starting.
+    /// The server's own write: built-in plugins only, so that no webhook or quota can keep a master from starting.
     BuiltIn,
     /// A write that carries out a request which is already admitted, such as the pod update of a Binding: none.
     Admitted,
 }
 
 impl ResourceRequest {
+    /// Whether admission policies, webhooks and quotas see `admitted`, which is this request.
+    pub fn has_configured_admission(&self, admitted: &admission::Request<'_>) -> bool {
+        self.admission == AdmissionScope::Full && (self.is_impersonated || !admission::is_enforcement(admitted))
+    }
+
     /// Checks that the caller may also `create` this resource. PUT and apply that create an object need it, and so do
     /// exec, attach and port forwarding, which WebSocket clients open with a GET.
     pub async fn authorize_create(&self, authorizer: &Authorizer) -> Result<(), Status> {

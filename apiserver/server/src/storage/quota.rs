@@ -57,7 +57,8 @@ impl Charges {
         object: &Value,
     ) -> Result<Self, Status> {
         let admitted = &attributes.request;
-        if !quota::is_charged(admitted) && !quota::changes_scope(admitted, object) {
+        let is_charged = quota::is_charged(admitted) || quota::changes_scope(admitted, object);
+        if !is_charged || !request.has_configured_admission(admitted) {
             return Ok(Self::default());
         }
 

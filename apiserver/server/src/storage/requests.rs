@@ -55,6 +55,7 @@ impl Pipeline {
             headers: HeaderMap::new(),
             recorder: Arc::default(),
             admission: AdmissionScope::BuiltIn,
+            is_impersonated: false,
             freshness: Arc::default(),
             conversions: Conversions::default(),
             memory,
@@ -91,6 +92,7 @@ impl Pipeline {
             fence: request.fence.clone(),
             recorder: Arc::clone(&request.recorder),
             admission: request.admission,
+            is_impersonated: request.is_impersonated,
             freshness: Arc::clone(&request.freshness),
             ..self.own_request(served, verb, namespace, name)
         }

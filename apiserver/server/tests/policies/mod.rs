@@ -1,5 +1,6 @@
 //! Admission policies and match conditions, as clients see them.
 
+mod enforcement;
 mod mutating;
 mod validating;
 

@@ -48,6 +48,17 @@ fn policies_of(informers: &Informers, pod: &CachedPod) -> Vec<ObjectKey> {
     selecting.map(|policy| ObjectKey::of(&*policy)).collect()
 }
 
+/// The ConfigMaps that name a key, and the policy's own even if it has lost that annotation: it could never be created again.
+fn resolved_for(informers: &Informers, key: &ObjectKey, policy: Option<&NetworkPolicy>) -> Vec<Arc<ConfigMap>> {
+    let mut maps = informers.resolved_policies.indexed(POLICY, &key.to_string());
+    if let Some(uid) = policy.map(meta::uid)
+        && !maps.iter().any(|map| meta::name(&**map) == uid)
+    {
+        maps.extend(informers.resolved_policies.get(&ObjectKey::new(NAMESPACE, uid)));
+    }
+    maps
+}
+
 fn reads_namespaces(policy: &NetworkPolicy) -> bool {
     network_policy::selects_namespaces(policy) || peer_index::has_named_egress_port(policy)
 }
@@ -95,7 +106,7 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
             .chain(informers.network_policies.keys())
             .collect()
     },
-    decide: Decide::Cached(|context, key, _| {
+    decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         // Another API server than Xebec's has no namespace for the result.
         if informers.namespaces.get(&ObjectKey::cluster(NAMESPACE)).is_none() {
@@ -110,8 +121,16 @@ pub(crate) static NETWORK_POLICY: Controller = Controller {
             pods_with: &pods_with,
             dns: informers.services.get(&dns_key()),
         };
-        let existing = informers.resolved_policies.indexed(POLICY, &key.to_string());
-        network_policy::reconcile(policy.as_deref(), &existing, &cluster)
+        let existing = resolved_for(informers, key, policy.as_deref());
+        let mut actions = network_policy::reconcile(policy.as_deref(), &existing, &cluster);
+
+        // First, since an Event after a write depends on that write's success.
+        if let (Some(policy), Some(failure)) = (&policy, &failure)
+            && let Some(event) = network_policy::report_failure(policy, failure, &actions)
+        {
+            actions.insert(0, event);
+        }
+        actions
     }),
     concurrent: true,
 };

@@ -228,8 +228,12 @@ fn start_network(
     let peers = peers::watch(agent.client.clone(), agent.stop.clone());
     let network = Network::open(agent.flags.network_config(), agent.name.clone(), peers, services, slices);
     if let Some(enforcer) = settings.network_policy.clone() {
-        let sources =
-            Sources { client: agent.client.clone(), pods: agent.pods.clone(), runtime: settings.runtime.clone() };
+        let sources = Sources {
+            client: agent.client.clone(),
+            pods: agent.pods.clone(),
+            runtime: settings.runtime.clone(),
+            recorder: settings.recorder.clone(),
+        };
         network.enforce_policies(loops, enforcer, sources);
     }
     network.start(settings.runtime.clone(), agent.nodes.clone(), loops, &agent.stop);
