@@ -19,6 +19,7 @@ mod endpoint_slices;
 pub mod error_text;
 pub mod events;
 pub mod failure;
+pub mod features;
 pub mod fence;
 pub mod health;
 mod identity;

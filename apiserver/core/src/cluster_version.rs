@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 use xebec_api::resource::releases::all_resources;
 use xebec_api::{Feature, Features, NEWEST_RELEASE_ANNOTATION, Release, meta, pod_resources};
 
@@ -73,6 +73,19 @@ pub fn node_blocker(node: &Value, target: Release) -> Option<String> {
     let minor = minor_of(version)?;
     let is_supported = (target.minor() - KUBELET_SKEW_MAX..=target.minor()).contains(&minor);
     (!is_supported).then(|| format!("node {name} has kubelet {version}, which Kubernetes {target} does not support"))
+}
+
+/// The document from which the other components learn the version and the gates in force (ADR 186).
+pub fn published_features(features: Features) -> Value {
+    let state = |gate: &str| match features.state(gate) {
+        Feature::On => Some(true),
+        Feature::Off | Feature::Missing => Some(false),
+        // Each component's own flags decide, or nothing does.
+        Feature::Optional | Feature::Internal => None,
+    };
+    let gates: Map<_, _> =
+        Features::gates().filter_map(|gate| Some((gate.to_owned(), Value::Bool(state(gate)?)))).collect();
+    json!({"version": features.release.to_string(), "gates": gates})
 }
 
 /// The API versions, defaults and features that differ between two releases.

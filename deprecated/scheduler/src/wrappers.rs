@@ -51,6 +51,7 @@ impl Flags {
             health_address: self.health_address,
             secure_serving: self.secure_serving,
             rate_limit,
+            features: Default::default(),
         }
     }
 }

@@ -5,11 +5,10 @@ use xebec_api::declared_features::{RESTART_ALL_CONTAINERS_ON_CONTAINER_EXITS, US
 
 use crate::snapshot::Snapshot;
 
-/// Empty while no node declares any feature: an API server that drops `status.declaredFeatures` would make every node seem to
-/// lack them.
+/// Empty while the gate is off: the API server then drops `status.declaredFeatures`, and every node seems to lack them.
 pub(crate) fn required(snapshot: &Snapshot, spec: &PodSpec) -> Vec<&'static str> {
     let mut features = Vec::new();
-    if snapshot.declaring_nodes == 0 {
+    if !snapshot.gates.declared_features {
         return features;
     }
 

@@ -1,6 +1,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::gates::Gates;
 use crate::tests::{node, pod, put_with, three};
 use crate::{Profile, Snapshot};
 
@@ -67,13 +68,11 @@ fn a_nominated_pod_counts_only_on_its_own_node() {
 }
 
 #[test]
-fn a_pod_needs_a_node_that_declares_its_features_once_any_node_declares_some() {
+fn a_pod_needs_a_node_that_declares_its_features_unless_the_gate_is_off() {
     let declaring = |features: Value| node("n2", "a", json!({"status": {"declaredFeatures": features}}));
     let rules = json!([{"action": "RestartAllContainers"}]);
     let spec = json!({"containers": [{"name": "c", "restartPolicyRules": rules}]});
     let mut snapshot = three();
-    assert!(outcome(&snapshot, spec.clone()).starts_with('n'));
-
     snapshot.set_node(&declaring(json!(["Other"])));
     assert_eq!(
         outcome(&snapshot, spec.clone()),
@@ -85,7 +84,10 @@ fn a_pod_needs_a_node_that_declares_its_features_once_any_node_declares_some() {
     assert_eq!(outcome(&snapshot, spec.clone()), "n2");
 
     snapshot.remove_node("n2");
-    assert!(outcome(&snapshot, spec).starts_with('n'));
+    for (state, fits) in [(Some(true), false), (None, false), (Some(false), true)] {
+        snapshot.set_gates(Gates::except("NodeDeclaredFeatures", state));
+        assert_eq!(outcome(&snapshot, spec.clone()).starts_with('n'), fits, "{state:?}");
+    }
 }
 
 #[test]
@@ -98,6 +100,10 @@ fn a_driver_can_keep_its_pods_from_nodes_on_which_it_is_not_registered() {
         "0/3 nodes are available: 3 d CSI driver is not installed on the node."
     );
     assert!(outcome(&snapshot, json!({})).starts_with('n'));
+
+    let mut without_gate = snapshot.clone();
+    without_gate.set_gates(Gates::except("VolumeLimitScaling", Some(false)));
+    assert!(outcome(&without_gate, spec.clone()).starts_with('n'));
 
     snapshot.set_csi_node("n2", parse(json!({"spec": {"drivers": [{"name": "d", "nodeID": "2"}]}})));
     assert_eq!(outcome(&snapshot, spec), "n2");

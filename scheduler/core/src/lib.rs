@@ -44,6 +44,7 @@ mod devices;
 mod features;
 mod filter;
 mod full_pods;
+mod gates;
 mod hints;
 mod label_index;
 mod node;
@@ -84,7 +85,8 @@ pub use volumes::VolumeStep;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::decide::{Decision, Unfit};
-    pub use crate::devices::{ClaimPlan, DeviceBinding, ExtendedResources, OwnClaim, Preparation, unreserve};
+    pub use crate::devices::{ClaimPlan, DeviceBinding, OwnClaim, Preparation, unreserve};
+    pub use crate::gates::Gates;
     pub use crate::hints::{ClusterEvent, NodeRoom, QueueingHint};
     pub use crate::pod::{affects_scheduling, is_gated, profile_name};
     pub use crate::reason::Reason;

@@ -8,6 +8,7 @@ use xebec_cached_pod::CachedPod;
 
 use crate::budget::Budgets;
 use crate::devices::DeviceInventory;
+use crate::gates::Gates;
 use crate::node::{NodeId, NodeInfo, Nodes};
 use crate::pod::{PodInfo, Term};
 use crate::pod_groups::PodGroups;
@@ -53,14 +54,27 @@ pub struct Snapshot {
     /// By name, an image's size in bytes on each node that has it.
     pub(crate) images: OrdMap<Arc<str>, OrdMap<NodeId, i64>>,
     pub(crate) topology: Topology,
-    /// How many nodes declare a feature.
-    pub(crate) declaring_nodes: usize,
+    pub(crate) gates: Gates,
 }
 
 impl Snapshot {
     /// An empty cluster.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets the cluster's feature gates.
+    #[doc(hidden)]
+    pub fn set_gates(&mut self, gates: Gates) {
+        self.gates = gates;
+        self.devices.gates = gates;
+    }
+
+    /// Forgets all classes, devices and claims.
+    #[doc(hidden)]
+    pub fn clear_devices(&mut self) {
+        self.devices = DeviceInventory::default();
+        self.devices.gates = self.gates;
     }
 
     /// How many nodes there are.
@@ -143,8 +157,6 @@ impl Snapshot {
     fn set_features(&mut self, id: NodeId, features: &[String]) {
         let node = self.nodes.get_mut(id);
         if *node.features != *features {
-            self.declaring_nodes -= usize::from(!node.features.is_empty());
-            self.declaring_nodes += usize::from(!features.is_empty());
             node.features = features.into();
         }
     }

@@ -290,7 +290,8 @@ pub(crate) struct PodVolumes {
 impl PodVolumes {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
         let storage = &snapshot.storage;
-        let is_used = |driver: &&String| storage.csi_volumes(pod, driver).next().is_some();
+        let is_used =
+            |driver: &&String| snapshot.gates.required_drivers && storage.csi_volumes(pod, driver).next().is_some();
         let mut claimed = Self {
             problem: None,
             is_taken: false,

@@ -19,10 +19,7 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use tokio::{
-    sync::{Notify, watch},
-    time::Instant,
-};
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_cached_pod::CachedPod;
 use xebec_client::{
@@ -30,11 +27,9 @@ use xebec_client::{
     cache::{Cache, Cached, Change},
     error_text::with_causes,
     failure,
+    features::FeatureWatch,
 };
-use xebec_scheduler_core::{
-    ClaimStep, DeviceInventory,
-    internal::{ClaimPlan, ExtendedResources},
-};
+use xebec_scheduler_core::{ClaimStep, DeviceInventory, internal::ClaimPlan};
 
 pub(crate) use self::binding::binding_cutoff;
 use crate::{bind::BindError, state::State};
@@ -58,7 +53,7 @@ pub(crate) struct Devices {
     state: Arc<State>,
     client: Client,
     term: CancellationToken,
-    probes: watch::Sender<extended::Probe>,
+    features: FeatureWatch,
 }
 
 /// Calls `look` until it returns a value. `None` after `timeout`.
@@ -79,8 +74,8 @@ async fn wait_for<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> 
 }
 
 impl Devices {
-    pub(crate) fn new(state: Arc<State>, client: Client, term: CancellationToken) -> Self {
-        Self { state, client, term, probes: watch::Sender::new(None) }
+    pub(crate) fn new(state: Arc<State>, client: Client, features: FeatureWatch, term: CancellationToken) -> Self {
+        Self { state, client, term, features }
     }
 
     /// Makes a change that can help no waiting pod.
@@ -100,9 +95,6 @@ impl Devices {
 
     /// Each term lists the claims again: a standby's cache may lack the last allocations of the previous leader.
     pub(crate) async fn watch(self) {
-        let probes = self.probes.subscribe();
-        self.set_support(ExtendedResources::Unknown);
-
         let classes =
             self.follow::<DeviceClass>(|inventory, change| inventory.set_class(&change.key.name, change.new.clone()));
         let slices =
@@ -120,8 +112,7 @@ impl Devices {
             self.update(DeviceInventory::mark_synced);
         };
 
-        let all =
-            futures::future::join3(synced, self.follow_taint_rules(rules_known.clone()), self.answer_probes(probes));
+        let all = futures::future::join(synced, self.follow_taint_rules(rules_known.clone()));
         self.term.run_until_cancelled(all).await;
     }
 

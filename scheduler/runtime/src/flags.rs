@@ -33,4 +33,7 @@ pub struct Flags {
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub rate_limit: xebec_client::RateLimit,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub features: xebec_client::features::FeatureFlags,
 }

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_cached_pod::CachedPod;
 use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
+use xebec_client::features::{FeatureFlags, FeatureWatch};
 use xebec_client::health::{Health, HealthError, SecureServingError};
 use xebec_client::{Campaign, Fence, Recorder, SharedCaches, run_while_leading};
 use xebec_failpoints::control_loops::Bug;
@@ -84,7 +85,7 @@ async fn run_until(flags: Flags, caches: SharedCaches, stop: CancellationToken) 
     let stop = stop.child_token();
     let _ends_watches = stop.clone().drop_guard();
 
-    let scheduler = &Scheduler::start(config, &caches, &client, &stop);
+    let scheduler = &Scheduler { feature_flags: flags.features, ..Scheduler::start(config, &caches, &client, &stop) };
     match flags.secure_serving.start(flags.health_address, &connection, scheduler.status.clone(), stop.clone()).await {
         Err(SecureServingError::Listen(error)) => return Err(error.into()),
         started => started?,
@@ -115,6 +116,7 @@ async fn run_until(flags: Flags, caches: SharedCaches, stop: CancellationToken) 
 /// The scheduler and its caches, without a connection, an election or health endpoints.
 pub struct Scheduler {
     config: Config,
+    feature_flags: FeatureFlags,
     pods: Cache<CachedPod>,
     informers: Informers,
     status: Arc<Status>,
@@ -130,7 +132,8 @@ impl Scheduler {
         let informers = Informers::start(caches, client, stop);
         let state = State::new(names, config.backoff);
         state.follow(&pods, &informers);
-        Self { config, pods, informers, status: Arc::new(Status { synced: AtomicBool::new(false), metrics, state }) }
+        let status = Arc::new(Status { synced: AtomicBool::new(false), metrics, state });
+        Self { config, feature_flags: FeatureFlags::default(), pods, informers, status }
     }
 
     async fn caught_up(&self) {
@@ -141,12 +144,16 @@ impl Scheduler {
     /// Schedules through a fenced `client` until `term` is cancelled.
     pub fn lead(&self, client: kube::Client, term: CancellationToken) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let term = term.child_token();
+            let _ends_watches = term.clone().drop_guard();
+            let features = FeatureWatch::start(client.clone(), self.feature_flags.clone(), &term);
+
             // On a stale snapshot it would give away room that the previous leader has filled, or preempt for a pod that is bound.
             if !Bug::LeaderSkipsBarrier.is_enabled() {
                 self.pods.catch_up();
                 self.informers.catch_up();
             }
-            if term.run_until_cancelled(self.caught_up()).await.is_none() {
+            if term.run_until_cancelled(futures::future::join(self.caught_up(), features.caught_up())).await.is_none() {
                 return;
             }
 
@@ -159,9 +166,8 @@ impl Scheduler {
 
             let Status { metrics, state, .. } = &*self.status;
             metrics.leading.set(1);
-            let term = term.child_token();
-            let _ends_watches = term.clone().drop_guard();
-            let devices = Devices::new(state.clone(), client.clone(), term.clone());
+            state.follow_features(&features, term.clone());
+            let devices = Devices::new(state.clone(), client.clone(), features, term.clone());
             Term { state: state.clone(), pods: self.pods.clone(), devices, client, profiles, metrics: metrics.clone() }
                 .run(term)
                 .await;

@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_client::cache::Cache;
-use xebec_scheduler_core::internal::{ClusterEvent, QueueingHint};
+use xebec_client::features::FeatureWatch;
+use xebec_scheduler_core::internal::{ClusterEvent, Gates, QueueingHint};
 use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting};
 
 pub(crate) use self::informers::Informers;
@@ -92,6 +93,20 @@ impl State {
         })
     }
 
+    /// Keeps the snapshot's gates current during a term. A change of them may help any pod.
+    pub(crate) fn follow_features(self: &Arc<Self>, features: &FeatureWatch, term: CancellationToken) {
+        let state = self.clone();
+        features.on_change(move |gates| {
+            let mut inner = state.inner.lock();
+            if !term.is_cancelled() {
+                inner.snapshot.set_gates(Gates::new(|gate| gates.state(gate)));
+                inner.queue.changed(state.now());
+            }
+            drop(inner);
+            state.wake.notify_one();
+        });
+    }
+
     /// Reads or changes the inventory of devices, and wakes no pod.
     pub(crate) fn with_devices<T>(&self, work: impl FnOnce(&mut DeviceInventory) -> T) -> T {
         work(self.inner.lock().snapshot.devices_mut())
@@ -130,7 +145,7 @@ impl State {
         }
         inner.queue = SchedulingQueue::with_backoff(self.backoff.0, self.backoff.1);
         inner.awaiting_pods.clear();
-        *inner.snapshot.devices_mut() = DeviceInventory::default();
+        inner.snapshot.clear_devices();
 
         for pod in unbound {
             if matches!(self.role(&pod), PodState::Pending) {

@@ -208,10 +208,6 @@ impl Attempt {
         self.term.state.failed(name, Retry::Event(None));
         let claim = match preparation {
             Preparation::Wait => return None,
-            Preparation::Probe(status) => {
-                self.term.devices.probe(self.key.clone(), status);
-                return None;
-            }
             Preparation::CleanUp(claim) => claim,
         };
 

@@ -2,8 +2,9 @@
 //! `dropDisabledFields` of upstream's strategies).
 //!
 //! A write loses such a field. If Kubernetes has the feature on and Xebec lacks it, the write is refused instead, since
-//! its client counts on the field. Neither applies if the stored object uses the field already, or another one of its gate: what
-//! another release stored stays, and the fields of one feature depend on each other.
+//! its client counts on the field. So is an allocation that would grant more without it. None of this applies if the stored object
+//! uses the field already, or another one of its gate: what another release stored stays, and the fields of one feature depend on
+//! each other.
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -107,6 +108,22 @@ enum Usage {
 }
 
 impl Unserved {
+    /// Why the write cannot do without the field.
+    fn refusal(&self) -> Option<Error> {
+        // A scheduler learns of a lowered version late. Its share of a device would be stored as the whole device, and its
+        // pod could be bound before the device is attached.
+        let limits_allocation = self.parent.starts_with("/status/allocation/")
+            && matches!(self.route.field.name, "shareID" | "bindingConditions")
+            && !self.asks_nothing;
+
+        let why = match (self.reason, self.route.gate) {
+            (Reason::Missing(feature), _) => format!("Xebec does not implement the feature {feature}"),
+            (_, Gate::Named(feature)) if limits_allocation => format!("the feature {feature} is off"),
+            _ => return None,
+        };
+        Some(Error::forbidden(&self.path, why))
+    }
+
     fn usage(&self) -> Usage {
         match self.route.gate {
             Gate::Named(name) if self.reason != Reason::LaterRelease => Usage::Gate(name),
@@ -194,7 +211,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Removes the fields of `new` that are not served, and returns an error for those of a missing feature.
+/// Removes the fields of `new` that are not served, and returns an error for those that the write cannot do without.
 pub(crate) fn drop_unserved(
     features: Features,
     ty: &'static Type,
@@ -220,14 +237,14 @@ fn drop_along(
     }
 
     let mut errors = Vec::new();
-    for Unserved { route, reason, path, parent, .. } in found {
+    for one in found {
+        if errors.len() < ERRORS_MAX {
+            errors.extend(one.refusal());
+        }
+
+        let Unserved { route, parent, .. } = one;
         if let Some(Value::Object(parent)) = new.pointer_mut(&parent) {
             parent.remove(route.field.name);
-        }
-        if let Reason::Missing(feature) = reason
-            && errors.len() < ERRORS_MAX
-        {
-            errors.push(Error::forbidden(&path, format!("Xebec does not implement the feature {feature}")));
         }
     }
     errors

@@ -1,6 +1,7 @@
 //! The flags that choose a component's Kubernetes version and features.
 
 use xebec_api::{GateSettings, Release};
+use xebec_client::features::{GateList, parse_emulated_version, parse_min_compatibility_version};
 
 use crate::Error;
 
@@ -8,13 +9,13 @@ use crate::Error;
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct VersionFlags<F: clap::Args = FirstVersionFlags> {
     /// Kubernetes feature gates, as Name=true,Other=false. Each is accepted only with a value that describes Xebec in one of its Kubernetes versions
-    #[arg(long, value_name = "NAME=BOOL", value_parser = GateSettings::parse)]
-    feature_gates: Vec<GateSettings>,
+    #[arg(long, value_name = "NAME=BOOL", value_parser = GateList::parse)]
+    feature_gates: Vec<GateList>,
     /// Kubernetes version that the API server serves in place of the cluster's, from 1.35 to 1.37. The other components work with each
-    #[arg(long, value_name = "VERSION", value_parser = emulated)]
+    #[arg(long, value_name = "VERSION", value_parser = parse_emulated_version)]
     pub(crate) emulated_version: Option<Release>,
     /// Oldest Kubernetes version that must be able to read what is stored. Every value from 1.34 on holds
-    #[arg(long, value_name = "VERSION", value_parser = min_compatibility)]
+    #[arg(long, value_name = "VERSION", value_parser = parse_min_compatibility_version)]
     min_compatibility_version: Option<u32>,
     #[command(flatten)]
     first: F,
@@ -31,25 +32,10 @@ pub struct FirstVersionFlags {
     imported_kubernetes_version: Option<Release>,
 }
 
-/// Upstream's flags take a version for each of a program's components, of which there is one.
-fn without_component(text: &str) -> &str {
-    text.strip_prefix("kube=").unwrap_or(text)
-}
-
-fn emulated(text: &str) -> Result<Release, xebec_api::UnknownRelease> {
-    without_component(text).parse()
-}
-
-fn min_compatibility(text: &str) -> Result<u32, String> {
-    let minors = Release::OLDEST.minor() - 1..=Release::NEWEST.minor();
-    let minor = without_component(text).strip_prefix("1.").and_then(|minor| minor.parse().ok());
-    minor.filter(|minor| minors.contains(minor)).ok_or(format!("expected 1.{} to 1.{}", minors.start(), minors.end()))
-}
-
 impl VersionFlags {
     pub(crate) fn gates(&self) -> GateSettings {
         let compatibility = GateSettings::compatible_with(self.min_compatibility_version);
-        self.feature_gates.iter().copied().fold(compatibility, GateSettings::then)
+        self.feature_gates.iter().map(GateList::settings).fold(compatibility, GateSettings::then)
     }
 
     /// The version of a new cluster.

@@ -21,6 +21,7 @@ use http::{Method, Request, StatusCode};
 use openapi::LastDocument;
 use serde_json::json;
 use xebec_api::Status;
+use xebec_apiserver_core::cluster_version::published_features;
 use xebec_apiserver_core::request::RequestInfo;
 use zpages::Zpages;
 
@@ -96,6 +97,11 @@ pub async fn serve(
     match path {
         "" => Ok(root(app, &discovery().await?)),
         "/version" => Ok(version(app)),
+        xebec_client::features::PATH => {
+            // From the store: a new leader, or one that is about to evict, must not be told what was true seconds ago.
+            app.cluster_version.refresh().await?;
+            Ok(json_reply(StatusCode::OK, &published_features(features())))
+        }
         control_plane::PATH => pages.control_plane.serve(&objects.store.timeouts).await,
         zpages::FLAGZ if zpages::paths(features()).contains(&zpages::FLAGZ) => {
             pages.zpages.flagz(&app.cluster_version.flags, features().release, headers)

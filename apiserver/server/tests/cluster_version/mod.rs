@@ -70,6 +70,23 @@ async fn every_server_follows_the_version_up_and_down_and_no_object_is_lost() {
 }
 
 #[tokio::test]
+async fn every_server_publishes_its_features_at_once_to_every_user() {
+    let world = World::new();
+    let admin = world.client(&world.server().await, Some("admin"));
+    let url = world.server_with(&["--feature-gates=DRADeviceTaints=false"]).await;
+    let published = async || world.client(&url, Some("alice")).get(xebec_client::features::PATH).await.1;
+
+    for (version, has_shares) in [("1.37", true), ("1.35", false)] {
+        set_version(&admin, version).await;
+        let features = published().await;
+        assert_eq!(features["version"], version, "{features}");
+        assert_eq!(features["gates"]["DRAConsumableCapacity"], has_shares);
+        assert_eq!(features["gates"]["DRADeviceTaints"], false);
+    }
+    assert!(world.client(&url, None).get(xebec_client::features::PATH).await.0.is_client_error());
+}
+
+#[tokio::test]
 async fn a_rehearsal_names_objects_and_clients_and_changes_nothing() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));

@@ -135,3 +135,26 @@ async fn at_1_35_a_pod_with_an_implicit_extended_resource_stays_pending_without_
     let claims = plane.wait_for(CLAIMS, Value::is_object).await;
     assert_eq!(claims["items"].as_array().map(Vec::len), Some(1), "{claims}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lowered_version_gives_no_shared_device_away() {
+    let plane = Plane::start().await;
+    plane.raise_to("1.37").await;
+    publish(&plane, json!({ "name": "d", "allowMultipleAllocations": true })).await;
+    let _scheduler = plane.scheduler("");
+    create_pod_with_claim(&plane).await;
+    plane.wait_for(POD, is_bound).await;
+
+    // The scheduler still believes in shares when it first tries this pod.
+    plane.raise_to("1.35").await;
+    let devices = json!({ "requests": [{ "name": "a", "exactly": { "deviceClassName": "gpu" } }] });
+    plane.create(CLAIMS, json!({ "metadata": { "name": "second" }, "spec": { "devices": devices } })).await;
+    let claims = json!([{ "name": "gpu", "resourceClaimName": "second" }]);
+    let spec = json!({ "containers": [{ "name": "c", "image": "i" }], "resourceClaims": claims });
+    plane.create(PODS, json!({ "metadata": { "name": "second" }, "spec": spec })).await;
+
+    let is_decided = |pod: &Value| is_bound(pod) || reports(pod, "cannot allocate all claims");
+    let pod = plane.wait_for(&format!("{PODS}/second"), is_decided).await;
+    let claim = plane.wait_for(&format!("{CLAIMS}/second"), Value::is_object).await;
+    assert!(!is_bound(&pod) && claim["status"]["allocation"].is_null(), "{claim}");
+}

@@ -15,6 +15,7 @@ use xebec_api::{
     selector::{FieldSelector, LabelSelector},
 };
 use xebec_apiserver_core::{
+    cluster_version::published_features,
     patch::PatchType,
     request::{DeleteOptions, Query, RequestInfo, Verb},
     subresource,
@@ -78,6 +79,9 @@ fn route(writer: &mut Writer<'_>, head: &Parts, body: &[u8]) -> Result<Reply, St
     if info.path == "/version" {
         let minor = writer.store.features.release.minor().to_string();
         return Ok(Reply::Json(serde_json::json!({"major": "1", "minor": minor}).to_string()));
+    }
+    if info.path == xebec_client::features::PATH {
+        return Ok(Reply::Json(published_features(writer.store.features).to_string()));
     }
     if !info.is_resource {
         return Ok(Reply::Json(discovery::document(&info.path).ok_or_else(Status::path_not_found)?.to_string()));

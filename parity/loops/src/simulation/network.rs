@@ -181,6 +181,11 @@ impl Connection {
         let body = body.collect().await.map_err(|error| Status::bad_request(error.to_string()))?.to_bytes();
         let is_write = head.method != Method::GET;
 
+        // The features never change in a run, and draws for their polls would change what each kept seed leads to.
+        if head.uri.path() == xebec_client::features::PATH {
+            return server::handle(&self.network.api, &self.name, &head, &body).await;
+        }
+
         if is_write && self.name == "scheduler" && self.network.faults.lock().has_slow_scheduler {
             time::sleep(SLOW_SCHEDULER_DELAY).await;
         }

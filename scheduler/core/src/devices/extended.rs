@@ -25,27 +25,12 @@ const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 /// The part of a claim's name before its 8 hexadecimal digits. The whole is as long as a generated name at most.
 const NAME_PREFIX_CHARS_MAX: usize = 55;
 
-/// Whether the API server keeps `status.extendedResourceClaimStatus`, without which a node cannot run the pod.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "internal")]
-pub enum ExtendedResources {
-    /// Only device plugins provide extended resources.
-    #[default]
-    Off,
-    /// A pod that could use a class has to [find out](Preparation::Probe).
-    Unknown,
-    /// Classes provide them too.
-    On,
-}
-
 /// What has to happen before a pod with extended resources is tried.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(clippy::exhaustive_enums, reason = "internal")]
 pub enum Preparation {
     /// The claims are being listed.
     Wait,
-    /// Try whether the API server would keep this status.
-    Probe(PodExtendedResourceClaimStatus),
     /// Remove the pod's status of an earlier attempt, and then this claim.
     CleanUp(Option<Arc<ResourceClaim>>),
 }
@@ -209,15 +194,9 @@ pub(super) fn own_claim(pod: &PodInfo, requests: &[&OwnRequest]) -> ResourceClai
 }
 
 impl DeviceInventory {
-    /// Says what is known of the API server.
-    #[doc(hidden)]
-    pub fn set_extended_resources(&mut self, support: ExtendedResources) {
-        self.extended_resources = support;
-    }
-
-    /// The resources of a pod that a class provides, or may once the API server has been probed.
+    /// The resources of a pod that a class provides.
     pub(crate) fn class_resources(&self, pod: &PodInfo) -> Box<[String]> {
-        if self.extended_resources == ExtendedResources::Off {
+        if !self.gates.extended_resources {
             return Box::default();
         }
 
@@ -238,9 +217,7 @@ impl Snapshot {
     /// A pod that is to be scheduled, with the resources that it can get from classes.
     pub(crate) fn pending(&self, pod: &CachedPod) -> PodInfo {
         let mut pod = self.pod_info(pod);
-        if self.devices.extended_resources == ExtendedResources::On {
-            pod.device_resources = self.devices.class_resources(&pod);
-        }
+        pod.device_resources = self.devices.class_resources(&pod);
         pod
     }
 
@@ -259,14 +236,6 @@ impl Snapshot {
 
         let named = self.devices.claims.get(&(pod.namespace.clone(), claim_name(&pod)));
         let earlier = named.filter(|claim| is_controlled_by(claim, &pod.uid));
-        if has_status || earlier.is_some() {
-            return Some(Preparation::CleanUp(earlier.cloned()));
-        }
-
-        if self.devices.extended_resources != ExtendedResources::Unknown {
-            return None;
-        }
-        let request = own_requests(&self.devices, &pod).pop()?;
-        Some(Preparation::Probe(claim_status(&pod, &[&request])))
+        (has_status || earlier.is_some()).then(|| Preparation::CleanUp(earlier.cloned()))
     }
 }

@@ -4,12 +4,13 @@ use serde_json::{Value, json};
 use xebec_cached_pod::CachedPod;
 
 use super::{
-    ClaimPlan, ExtendedResources, Preparation,
+    ClaimPlan, Preparation,
     tests::{DRIVER, cluster, parse},
 };
 use crate::{
     Profile, Snapshot,
     decide::Decision,
+    gates::Gates,
     hints::{ClusterEvent, QueueingHint},
     profile::{RESOURCES_FIT, Strategy},
     tests::{node, pod, schedule},
@@ -27,7 +28,7 @@ fn add_class(snapshot: &mut Snapshot, name: &str, created: &str) {
 fn with_class(devices: u32) -> Snapshot {
     let mut snapshot = cluster(devices);
     add_class(&mut snapshot, "gpu", "2027-01-01");
-    snapshot.devices.set_extended_resources(ExtendedResources::On);
+    snapshot.set_gates(Gates::new(|_| Some(true)));
     snapshot
 }
 
@@ -115,18 +116,18 @@ fn of_two_classes_with_one_name_the_newer_provides_it() {
 }
 
 #[test]
-fn classes_provide_nothing_unless_the_api_server_keeps_the_pods_status() {
+fn classes_provide_nothing_unless_the_gate_is_known_to_be_on() {
     let snapshot = &mut with_class(1);
     let pod = asking(IMPLICIT, 1);
     assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), None);
 
-    snapshot.devices.set_extended_resources(ExtendedResources::Unknown);
-    assert!(matches!(snapshot.preparation(&snapshot.pending(&pod)), Some(Preparation::Probe(_))));
-    assert_eq!(snapshot.preparation(&snapshot.pending(&asking("example.com/other", 1))), None);
+    assert!(plan(snapshot, &pod).is_ok());
 
-    snapshot.devices.set_extended_resources(ExtendedResources::Off);
-    assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), None);
-    assert_eq!(plan(snapshot, &pod).unwrap_err(), format!("0/3 nodes are available: 3 Insufficient {IMPLICIT}."));
+    for state in [Some(false), None] {
+        snapshot.set_gates(Gates::except("DRAExtendedResource", state));
+        assert_eq!(snapshot.preparation(&snapshot.pending(&pod)), None);
+        assert_eq!(plan(snapshot, &pod).unwrap_err(), format!("0/3 nodes are available: 3 Insufficient {IMPLICIT}."));
+    }
 }
 
 #[test]
@@ -147,7 +148,7 @@ fn the_claim_and_the_status_of_an_earlier_attempt_are_removed_first() {
 #[test]
 fn a_change_of_devices_wakes_a_pod_only_if_a_class_provides_its_resource() {
     let snapshot = &mut cluster(1);
-    snapshot.devices.set_extended_resources(ExtendedResources::On);
+    snapshot.set_gates(Gates::new(|_| Some(true)));
     let hint = QueueingHint::of(&Profile::default(), Arc::new(snapshot.pending(&asking(GPU, 1)))).unwrap();
     assert!(!ClusterEvent::Devices(snapshot).may_help(&hint));
 

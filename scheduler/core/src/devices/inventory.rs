@@ -9,7 +9,8 @@ use k8s_openapi::api::resource::{
     v1alpha3::DeviceTaintRuleSpec,
 };
 
-use super::{ExtendedResources, pools::Slices, taints::TaintRules, usage::Usage};
+use super::{pools::Slices, taints::TaintRules, usage::Usage};
+use crate::gates::Gates;
 
 /// Before a class's name, the extended resource that every class provides.
 const IMPLICIT_RESOURCE: &str = "deviceclass.resource.kubernetes.io/";
@@ -27,7 +28,7 @@ pub struct DeviceInventory {
     pub(super) classes: OrdMap<String, Arc<DeviceClass>>,
     /// Pairs of an `extendedResourceName` and the name of a class that has it.
     resource_classes: OrdSet<(String, String)>,
-    pub(super) extended_resources: ExtendedResources,
+    pub(crate) gates: Gates,
     pub(super) slices: Slices,
     pub(super) taint_rules: TaintRules,
     pub(super) claims: OrdMap<ClaimKey, Arc<ResourceClaim>>,

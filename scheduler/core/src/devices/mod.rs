@@ -23,7 +23,7 @@ mod tests;
 mod usage;
 
 pub use binding::{DeviceBinding, unreserve};
-pub use extended::{ExtendedResources, Preparation};
+pub use extended::Preparation;
 pub use inventory::DeviceInventory;
 pub(crate) use plugin::PodClaims;
 pub use plugin::{ClaimPlan, ClaimProblem, ClaimStep, OwnClaim};

@@ -11,7 +11,7 @@ use k8s_openapi::api::{
     resource::v1::{Device, DeviceAttribute, ResourceSlice, ResourceSliceSpec},
 };
 
-use crate::{node::NodeInfo, selector::term_accepts};
+use crate::{gates::Gates, node::NodeInfo, selector::term_accepts};
 
 /// A driver's name and its pool's.
 type PoolId = (String, String);
@@ -33,6 +33,8 @@ pub(super) struct PoolDevice<'a> {
     pub(super) device: &'a Device,
     /// The position of its pool in [`Reachable::pools`].
     pub(super) pool: usize,
+    /// Whether the cluster has shares. Without them, every device is exclusive.
+    may_be_shared: bool,
 }
 
 /// What a node can reach.
@@ -135,7 +137,7 @@ impl Slices {
         entries.filter_map(|(_, name)| self.by_name.get(name)).map(|slice| &slice.spec).collect()
     }
 
-    pub(super) fn reachable_from(&self, node: &NodeInfo) -> Reachable<'_> {
+    pub(super) fn reachable_from(&self, node: &NodeInfo, gates: Gates) -> Reachable<'_> {
         let nearby = [&*node.name, ""].into_iter().flat_map(|name| self.indexed(&self.by_node, name.to_owned()));
         let mut pools: BTreeMap<PoolId, Vec<_>> = BTreeMap::new();
         for slice in nearby.filter(|slice| reaches(node, slice)) {
@@ -168,6 +170,9 @@ impl Slices {
             let position = reachable.pools.len();
             reachable.pools.push(all);
             let mut devices: Vec<_> = near.into_iter().flat_map(|slice| PoolDevice::all_of(slice, position)).collect();
+            for device in &mut devices {
+                device.may_be_shared = gates.shares;
+            }
             let has_conditions = devices.iter().any(|each| each.device.binding_conditions.is_some());
             devices.retain(|each| each.slice.per_device_node_selection != Some(true) || each.nodes().includes(node));
 
@@ -182,11 +187,19 @@ impl Slices {
 
 impl<'a> PoolDevice<'a> {
     pub(super) fn all_of(slice: &'a ResourceSliceSpec, pool: usize) -> impl Iterator<Item = Self> {
-        slice.devices.iter().flatten().map(move |device| Self { slice, device, pool })
+        slice.devices.iter().flatten().map(move |device| Self { slice, device, pool, may_be_shared: false })
     }
 
     pub(super) fn is_shared(self) -> bool {
-        self.device.allow_multiple_allocations == Some(true)
+        self.may_be_shared && self.device.allow_multiple_allocations == Some(true)
+    }
+
+    /// Whether it depends on a feature that is off. Its slice keeps the fields that it was stored with.
+    pub(super) fn is_unsupported(self, gates: Gates) -> bool {
+        let is_partition = self.slice.per_device_node_selection == Some(true)
+            || self.device.consumes_counters.as_ref().is_some_and(|counters| !counters.is_empty());
+        let has_conditions = self.device.binding_conditions.as_ref().is_some_and(|conditions| !conditions.is_empty());
+        (is_partition && !gates.partitions) || (has_conditions && !gates.binding_conditions)
     }
 
     pub(super) fn nodes(self) -> NodeSelection<'a> {

@@ -110,7 +110,7 @@ impl<'r> Search<'r> {
         let mut search = Self {
             inventory,
             requests,
-            reachable: inventory.slices.reachable_from(node),
+            reachable: inventory.slices.reachable_from(node, inventory.gates),
             selections: BTreeMap::new(),
             picks: Vec::new(),
             ledger: Ledger::new(&inventory.usage),
@@ -249,6 +249,9 @@ impl<'r> Search<'r> {
     }
 
     fn is_taken(&self, pick: Pick<'r>) -> bool {
+        if pick.device.is_unsupported(self.inventory.gates) {
+            return true;
+        }
         if pick.alternative().admin_access {
             return false;
         }
@@ -282,7 +285,7 @@ impl<'r> Search<'r> {
 
     fn is_tainted(&self, pick: Pick<'r>) -> Result<bool, AllocationError> {
         let tolerations = pick.alternative().tolerations;
-        let all = self.inventory.taint_rules.taints_of(pick.device);
+        let all = self.inventory.taint_rules.taints_of(pick.device, self.inventory.gates);
         self.steps.spend((all.len() * (1 + tolerations.len())) as u64)?;
         Ok(all.into_iter().any(|taint| taints::repels(taint, tolerations)))
     }

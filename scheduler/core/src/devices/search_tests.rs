@@ -4,7 +4,7 @@ use k8s_openapi::api::resource::v1alpha3::DeviceTaintRuleSpec;
 use serde_json::{Value, json};
 
 use super::tests::{DRIVER, NONE_FREE, claim, cluster, outcome, parse, watch};
-use crate::{ClaimStep, Snapshot};
+use crate::{ClaimStep, Snapshot, gates::Gates};
 
 /// Publishes one of the `slices` of the pool `p`.
 pub(super) fn publish(snapshot: &mut Snapshot, name: &str, slices: u32, mut spec: Value) {
@@ -93,6 +93,10 @@ fn a_rule_taints_the_devices_that_it_selects_until_it_is_changed_or_removed() {
         snapshot.devices.set_taint_rule("r", parse::<DeviceTaintRuleSpec>(rule).as_deref());
         assert_eq!(outcome(snapshot, one()), expected, "{selector}");
     }
+
+    let mut without_gate = snapshot.clone();
+    without_gate.set_gates(Gates::except("DRADeviceTaintRules", Some(false)));
+    assert_eq!(outcome(&mut without_gate, one()), "a=d0");
 
     snapshot.devices.set_taint_rule("r", None);
     assert_eq!(outcome(snapshot, one()), "a=d0");
@@ -279,4 +283,40 @@ fn a_selector_can_ask_for_a_shared_device() {
     let selectors = json!([{"cel": {"expression": "device.allowMultipleAllocations"}}]);
 
     assert_eq!(outcome(snapshot, asking(&[json!({"selectors": selectors})])), "a=shared");
+}
+
+#[test]
+fn without_shares_a_device_goes_whole_to_one_claim_and_never_beside_a_share() {
+    for state in [Some(false), None] {
+        let devices = ["used", "free"].map(|name| json!({"name": name, "allowMultipleAllocations": true}));
+        let snapshot = &mut with_devices(json!(devices));
+        assert!(first_result(&allocate(snapshot, "share", one()))["shareID"].is_string());
+
+        snapshot.set_gates(Gates::except("DRAConsumableCapacity", state));
+        let whole = first_result(&allocate(snapshot, "whole", one()));
+        assert_eq!((&whole["device"], &whole["shareID"]), (&json!("free"), &Value::Null));
+        assert_eq!(outcome(snapshot, one()), NONE_FREE);
+
+        snapshot.set_gates(Gates::default());
+        assert_eq!(outcome(snapshot, asking(&[json!({"count": 2})])), NONE_FREE);
+    }
+}
+
+#[test]
+fn a_stored_field_follows_its_gate_and_is_safe_while_that_is_unknown() {
+    let tainted = json!({"name": "d", "taints": [{"key": "k", "effect": "NoSchedule"}]});
+    let attachable = json!({"name": "d", "bindingConditions": ["Attached"], "bindingFailureConditions": ["Failed"]});
+
+    for (gate, device, on_off_unknown) in [
+        ("DRADeviceTaints", tainted, [NONE_FREE, "a=d", NONE_FREE]),
+        ("DRADeviceBindingConditions", attachable, ["a=d", NONE_FREE, NONE_FREE]),
+        ("DRAPartitionableDevices", partition("d", "4Gi"), ["a=d", NONE_FREE, "a=d"]),
+    ] {
+        let snapshot = &mut partitioned(json!({"nodeName": "n1", "devices": [device]}));
+        let outcomes = [Some(true), Some(false), None].map(|state| {
+            snapshot.set_gates(Gates::except(gate, state));
+            outcome(snapshot, one())
+        });
+        assert_eq!(outcomes, on_off_unknown, "{gate}");
+    }
 }

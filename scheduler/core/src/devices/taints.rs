@@ -7,6 +7,7 @@ use k8s_openapi::api::resource::{
 };
 
 use super::pools::PoolDevice;
+use crate::gates::Gates;
 
 /// The driver, the pool and the device that a rule names. `None` stands for any.
 type Selector = (Option<String>, Option<String>, Option<String>);
@@ -42,10 +43,14 @@ impl TaintRules {
         self.taints.entry(selector).or_default().insert(name.to_owned(), taint);
     }
 
-    /// The device's own taints, and those of the rules that select it.
-    pub(super) fn taints_of<'a>(&'a self, device: PoolDevice<'a>) -> Vec<&'a DeviceTaint> {
+    /// The device's own taints, and those of the rules that select it, as far as their gates are on.
+    pub(super) fn taints_of<'a>(&'a self, device: PoolDevice<'a>, gates: Gates) -> Vec<&'a DeviceTaint> {
+        if !gates.device_taints {
+            return Vec::new();
+        }
+
         let mut taints: Vec<&DeviceTaint> = device.device.taints.iter().flatten().collect();
-        if self.taints.is_empty() {
+        if self.taints.is_empty() || !gates.taint_rules {
             return taints;
         }
 

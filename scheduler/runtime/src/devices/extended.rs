@@ -1,8 +1,7 @@
 //! The writes for extended resources that a DeviceClass provides.
 //!
-//! A node runs such a pod only with its `status.extendedResourceClaimStatus`, which the API server drops below Kubernetes 1.36. So
-//! the first pod that could use a class waits for a dry run of that write. If the field is dropped, classes provide nothing for a
-//! while, and then the question is open again.
+//! A node runs such a pod only with its `status.extendedResourceClaimStatus`, which the API server drops while the feature is off.
+//! The scheduler learns of that late, so it checks what was stored.
 //!
 //! The pod's status is written before its claim is created, so that no claim exists without it. Both writes of the status are
 //! conditional on the pod's version, so that they never reach a pod that is bound.
@@ -17,73 +16,25 @@ use kube::{
     Api,
     api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions},
 };
-use serde_json::{Value, json};
-use tokio::sync::watch;
+use serde_json::json;
 use xebec_cached_pod::CachedPod;
-use xebec_client::{ObjectKey, error_text::with_causes, failure};
+use xebec_client::ObjectKey;
 use xebec_scheduler_core::{
     ClaimStep,
-    internal::{ClaimPlan, ExtendedResources, OwnClaim},
+    internal::{ClaimPlan, OwnClaim},
 };
 
 use super::{Devices, FINALIZER, wait_for};
 use crate::bind::BindError;
 
-/// Time until the next dry run, after one whose field was dropped, and after one that failed.
-const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Time for the watch to show a claim that was just created.
 const WATCH_LAG_MAX: Duration = Duration::from_secs(30);
-
-/// The last pod that has asked for a dry run, with a status that is valid for it.
-pub(super) type Probe = Option<(ObjectKey, PodExtendedResourceClaimStatus)>;
 
 fn has_status(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some())
 }
 
 impl Devices {
-    /// Asks for a dry run. Its outcome wakes the pod.
-    pub(crate) fn probe(&self, pod: ObjectKey, status: PodExtendedResourceClaimStatus) {
-        self.probes.send_replace(Some((pod, status)));
-    }
-
-    /// Makes one dry run at a time, for ever.
-    pub(super) async fn answer_probes(&self, mut probes: watch::Receiver<Probe>) {
-        let params = PatchParams::default().dry_run();
-        while probes.changed().await.is_ok() {
-            let probe = probes.borrow_and_update().clone();
-            let Some((pod, status)) = probe else { continue };
-
-            let patch = json!({"status": {"extendedResourceClaimStatus": status}});
-            let pause = match self.patch_pod_status(&pod, &params, patch).await {
-                Ok(written) if has_status(&written) => {
-                    probes.mark_unchanged();
-                    self.set_support(ExtendedResources::On);
-                    continue;
-                }
-                Ok(_) => PROBE_INTERVAL,
-                Err(error) if failure::is_not_found(&error) => {
-                    self.set_support(ExtendedResources::Unknown);
-                    continue;
-                }
-                Err(error) => {
-                    tracing::warn!(%pod, error = with_causes(&error), "failed to find out whether DeviceClasses provide extended resources");
-                    RETRY_PAUSE
-                }
-            };
-
-            self.set_support(ExtendedResources::Off);
-            tokio::time::sleep(pause).await;
-            probes.mark_unchanged();
-            self.set_support(ExtendedResources::Unknown);
-        }
-    }
-
-    pub(super) fn set_support(&self, support: ExtendedResources) {
-        self.update(|inventory| inventory.set_extended_resources(support));
-    }
-
     /// Returns the step that allocates the new claim, if the plan has one. The devices that were assumed for its placeholder pass to
     /// it, or are freed.
     pub(super) async fn create_own_claim(
@@ -115,7 +66,7 @@ impl Devices {
     async fn create(&self, pod: &CachedPod, own: &OwnClaim) -> Result<ResourceClaim, BindError> {
         let written = self.write_claim_status(pod, Some(&own.status)).await.map_err(BindError::Claim)?;
         if !has_status(&written) {
-            self.set_support(ExtendedResources::Unknown);
+            self.features.catch_up();
             return Err(BindError::ClaimStatusDropped);
         }
 
@@ -154,11 +105,9 @@ impl Devices {
             "metadata": {"resourceVersion": pod.metadata.resource_version},
             "status": {"extendedResourceClaimStatus": status},
         });
-        self.patch_pod_status(&ObjectKey::of(pod), &PatchParams::default(), patch).await
-    }
 
-    async fn patch_pod_status(&self, pod: &ObjectKey, params: &PatchParams, patch: Value) -> kube::Result<Pod> {
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace);
-        pods.patch_status(&pod.name, params, &Patch::Merge(patch)).await
+        let key = ObjectKey::of(pod);
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        pods.patch_status(&key.name, &PatchParams::default(), &Patch::Merge(patch)).await
     }
 }

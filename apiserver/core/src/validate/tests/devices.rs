@@ -129,11 +129,22 @@ fn a_driver_reports_on_each_share_of_a_device() {
     let share = |release| update_in(release, &stored, "status", status(SHARE)).unwrap()["status"]["devices"][0].take();
 
     assert_eq!(share(NEWEST)["shareID"], SHARE);
-    assert_eq!(share(OLDEST)["shareID"], Value::Null);
     assert_eq!(
         fields(update_in(NEWEST, &stored, "status", status("1"))),
         ["status.devices[0].shareID", "status.devices[0]"]
     );
+}
+
+#[test]
+fn an_allocation_is_refused_if_it_would_lose_its_share_or_its_conditions() {
+    let pending = create_in(NEWEST, claim(json!({}))).unwrap();
+    for (field, value) in [("shareID", json!(SHARE)), ("bindingConditions", json!(["Attached"]))] {
+        let result = json!({"request": "r", "driver": "a.com", "pool": "p", "device": "d", field: value});
+        let allocation = json!({"status": {"allocation": {"devices": {"results": [result]}}}});
+
+        let refused = fields(update_in(OLDEST, &pending, "status", allocation));
+        assert_eq!(refused, [format!("status.allocation.devices.results[0].{field}")]);
+    }
 }
 
 #[test]
