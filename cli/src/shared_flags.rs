@@ -28,7 +28,7 @@ pub(crate) struct NoFlags {}
 
 pub(crate) type Apiserver = Component<xebec_apiserver::Flags, NoFlags>;
 pub(crate) type Scheduler = Component<xebec_scheduler::Flags, NoFlags>;
-pub(crate) type Controllers = Component<xebec_controllers::Flags>;
+pub(crate) type Controllers = Component<xebec_controllers::Flags, NoFlags>;
 pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags>;
 pub(crate) type Node = Component<xebec_node::Flags>;
 

@@ -2,16 +2,12 @@
 //! volume (upstream `pkg/controller/volume/pvcprotection`).
 //!
 //! Unlike for the claim's protection, a pod without a node counts, and one that has terminated, or is deleted and runs nothing,
-//! does not. The API server admits the condition in every release, so no field shows whether the feature is on. The controller's
-//! role does: it has the permission to write the status exactly while the feature is on.
+//! does not. The caller checks the gate `PersistentVolumeClaimUnusedSinceTime`: the API server admits the condition in every release.
 
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::{
-    core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition},
-    rbac::v1::ClusterRole,
-};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 use xebec_api::typed::{
     enums::{ClaimPhase, ConditionStatus},
     volume::is_ephemeral_of,
@@ -21,18 +17,7 @@ use xebec_cached_pod::CachedPod;
 use super::attach_detach::needs_volumes;
 use crate::{Action, meta, protection};
 
-/// The role that [`is_on`] reads.
-pub const ROLE: &str = "system:controller:pvc-protection-controller";
 pub(crate) const CONDITION: &str = "Unused";
-
-/// Whether the cluster has the feature `PersistentVolumeClaimUnusedSinceTime`.
-#[must_use]
-pub fn is_on(role: &ClusterRole) -> bool {
-    role.rules.iter().flatten().any(|rule| {
-        rule.verbs.iter().any(|verb| verb == "update")
-            && rule.resources.iter().flatten().any(|resource| resource == "persistentvolumeclaims/status")
-    })
-}
 
 /// Sets the condition if it is missing or wrong. `pods` are at least those of the namespace that name the claim.
 #[must_use]

@@ -46,7 +46,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
     let stop = CancellationToken::new();
     let client = fake.client();
     let context = Context::new(
-        Informers::open(&xebec_client::SharedCaches::default(), &client, &stop),
+        Informers::open(&xebec_client::SharedCaches::default(), &client, Default::default(), &stop),
         Settings {
             root_ca: Some("PEM".into()),
             fills_tokens: true,

@@ -39,6 +39,8 @@ pub(crate) struct State {
     held: bool,
     /// Whether discovery lists the stable kinds of Kubernetes 1.37.
     serves_later_kinds: bool,
+    /// The published gates; `None` if the server publishes nothing.
+    gates: Option<Value>,
     /// Whether discovery lists Widgets.
     serves_widgets: bool,
     /// The requests that fail, by method and resource.
@@ -57,7 +59,13 @@ pub(crate) struct Fake {
 
 impl Fake {
     pub(crate) fn new() -> Self {
-        Self { state: Arc::default(), delivered: watch::Sender::new(0) }
+        let fake = Self { state: Arc::default(), delivered: watch::Sender::new(0) };
+        fake.publish_gates(Some(json!({ "DRADeviceTaints": true, "DRADeviceTaintRules": true })));
+        fake
+    }
+
+    pub(crate) fn publish_gates(&self, gates: Option<Value>) {
+        self.state.lock().gates = gates;
     }
 
     pub(crate) fn client(&self) -> kube::Client {
@@ -173,6 +181,12 @@ impl Fake {
         let body = body.collect().await.expect("bodies in memory are whole").to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let path: Vec<&str> = parts.uri.path().trim_matches('/').split('/').collect();
+        if parts.uri.path() == xebec_client::features::PATH {
+            return match self.read(|state| state.gates.clone()) {
+                Some(gates) => reply(&json!({ "version": "1.37", "gates": gates })),
+                None => failure(403, "Forbidden"),
+            };
+        }
         if let Some(document) = self.read(|state| discovery(&path, state)) {
             return reply(&document);
         }

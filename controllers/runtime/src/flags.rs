@@ -111,6 +111,9 @@ pub struct Flags {
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub rate_limit: xebec_client::RateLimit,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub features: xebec_client::features::FeatureFlags,
 }
 
 /// clap's own parser rejects the empty path that kubeadm passes when the CA's key is kept elsewhere.

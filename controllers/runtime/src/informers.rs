@@ -32,7 +32,11 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
 use xebec_cached_pod::CachedPod;
-use xebec_client::{Cache, ObjectKey, SharedCaches, cache::Cached};
+use xebec_client::{
+    Cache, ObjectKey, SharedCaches,
+    cache::Cached,
+    features::{FeatureFlags, FeatureWatch},
+};
 use xebec_controllers_core::{
     Action, Resource, bootstrap_signer, disruption,
     endpoint::MANAGED_BY,
@@ -99,6 +103,7 @@ pub(crate) struct Informers {
     pub(crate) csi_drivers: Arc<Informer<CSIDriver>>,
     pub(crate) network_policies: Arc<Informer<NetworkPolicy>>,
     pub(crate) resolved_policies: Arc<Informer<ConfigMap>>,
+    pub(crate) features: FeatureWatch,
     kinds: Vec<Watched>,
     /// The `renewTime` of each node's Lease; a change is a heartbeat.
     renewed: Arc<FirstSeen<Option<Timestamp>>>,
@@ -232,7 +237,12 @@ const RESOURCE_CLAIM_INDEXES: [Index<ResourceClaim>; 2] =
 
 impl Informers {
     /// Starts every cache. They run until `stop`.
-    pub(crate) fn open(caches: &SharedCaches, client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
+    pub(crate) fn open(
+        caches: &SharedCaches,
+        client: &kube::Client,
+        features: FeatureFlags,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
         // No controller replaces a pod, a Lease or a Secret whole, so their JSON is not kept.
         let leases = caches.leases(client, stop);
         let secrets = Cache::builder(Api::all(client.clone())).transform(strip_secret).start(stop.clone());
@@ -282,6 +292,7 @@ impl Informers {
             network_policies: open.all(&[(peer_index::PEER, peer_index::by_peer)]),
             // After the ConfigMaps that are cached by name: a write is looked for in the first cache that may hold it.
             resolved_policies: open.config_maps(Scope::Namespace(POLICY_NAMESPACE), &[(POLICY, indexes::by_policy)]),
+            features: FeatureWatch::start(client.clone(), features, stop),
             kinds: open.kinds,
             renewed: Arc::default(),
             posted: Arc::default(),
@@ -369,6 +380,7 @@ impl Informers {
         }
         self.taint_rules.catch_up();
         self.trust_bundles.catch_up();
+        self.features.catch_up();
     }
 
     fn listen(&self) {

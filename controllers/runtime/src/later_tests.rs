@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use xebec_controllers_core::unused_claim;
 
 use crate::{
     engine_tests::{run_dry, start},
@@ -105,6 +104,26 @@ async fn a_taint_that_only_the_cache_still_has_evicts_no_pod() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_device_taint_evicts_only_while_its_gate_is_known_to_be_on() {
+    for gates in [None, Some(json!({ "DRADeviceTaints": false }))] {
+        let fake = Fake::new();
+        put_pod_with_device(&fake);
+        let _cluster = start(&fake, &["device-taint-eviction-controller"]);
+        pass(1).await;
+
+        // The controller meets the taint before its next poll of the gates.
+        fake.publish_gates(gates);
+        put_slice(&fake, &json!([{ "key": "broken", "effect": "NoExecute", "timeAdded": "2020-01-01T00:00:00Z" }]));
+        pass(30).await;
+        pass(30).await;
+        assert_eq!(fake.of("pods").len(), 1);
+
+        fake.publish_gates(Some(json!({ "DRADeviceTaints": true })));
+        fake.wait_for("the pod is evicted", |fake| fake.of("pods").is_empty()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_trust_bundle_is_published_once_its_stable_version_is_served() {
     let fake = Fake::new();
     let _cluster = start(&fake, &[PUBLISHER]);
@@ -140,7 +159,7 @@ async fn an_unknown_field_of_a_template_reaches_the_pods_and_starts_a_rollout() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_is_called_unused_only_once_the_role_allows_it() {
+async fn a_claim_is_called_unused_only_once_its_gate_is_on() {
     let fake = Fake::new();
     let metadata = json!({ "name": "c", "finalizers": ["kubernetes.io/pvc-protection"] });
     fake.put("persistentvolumeclaims", "a", json!({ "metadata": metadata, "status": { "phase": "Bound" } }));
@@ -148,8 +167,7 @@ async fn a_claim_is_called_unused_only_once_the_role_allows_it() {
     pass(30).await;
     assert!(fake.read(|state| state.log.is_empty()));
 
-    let rule = json!({ "apiGroups": [""], "resources": ["persistentvolumeclaims/status"], "verbs": ["update"] });
-    fake.put("clusterroles", "", json!({ "metadata": { "name": unused_claim::ROLE }, "rules": [rule] }));
+    fake.publish_gates(Some(json!({ "PersistentVolumeClaimUnusedSinceTime": true })));
     let is_unused = |fake: &Fake| fake.of("persistentvolumeclaims")[0]["status"]["conditions"][0]["status"] == "True";
     fake.wait_for("the condition", is_unused).await;
 }

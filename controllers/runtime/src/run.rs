@@ -154,7 +154,7 @@ impl ControllerManager {
         let authority = authority(flags)?;
         let table = selection::select(&flags.controllers)?;
 
-        let context = Context::new(Informers::open(caches, client, stop), settings);
+        let context = Context::new(Informers::open(caches, client, flags.features.clone(), stop), settings);
         context.garbage.follow_informers(&context.informers);
         tokio::spawn(Arc::clone(&context.garbage).watch(client.clone(), Arc::clone(&context.discovery), stop.clone()));
         let loops = table.iter().map(|controller| ControllerLoop::new(controller, &context)).collect();

@@ -159,6 +159,7 @@ impl Flags {
             cluster_name: self.cluster_name,
             secure_serving: self.secure_serving,
             rate_limit,
+            features: Default::default(),
         }
     }
 }

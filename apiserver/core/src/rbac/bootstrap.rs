@@ -17,7 +17,7 @@ const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
 const READ: [&str; 3] = ["get", "list", "watch"];
 const WRITE: [&str; 5] = ["create", "delete", "deletecollection", "patch", "update"];
 
-/// A rule that a controller's role has exactly while a feature gate is on. The controller learns from it whether to act.
+/// A rule that a controller's role has exactly while a feature gate is on. The controller of Xebec 0.4 learns from it whether to act.
 pub struct SwitchedRule {
     /// The gate's name.
     pub gate: String,

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
-use xebec_api::{
-    Features,
-    typed::enums::{ConditionStatus, JobConditionType, PodPhase, RestartPolicy},
-};
+use xebec_api::typed::enums::{ConditionStatus, JobConditionType, PodPhase, RestartPolicy};
 use xebec_cached_pod::CachedPod;
 
 use super::{
@@ -162,8 +159,7 @@ impl PodCounts<'_> {
             }
         } else if self.is_suspended() && !is_deleting {
             set(JobConditionType::Suspended, "True", "JobSuspended", "Job suspended");
-            let may_be_moved = Features::of(observed.release).is_on("MutableSchedulingDirectivesForSuspendedJobs");
-            if may_be_moved && super::is_being_suspended(self.job) {
+            if observed.may_be_moved && super::is_being_suspended(self.job) {
                 start_time = None;
             }
         } else if resumes && !is_deleting {

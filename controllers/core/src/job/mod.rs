@@ -28,10 +28,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec};
 use serde_json::json;
-use xebec_api::{
-    Release,
-    typed::enums::{ConditionStatus, JobConditionType},
-};
+use xebec_api::typed::enums::{ConditionStatus, JobConditionType};
 use xebec_cached_pod::CachedPod;
 
 pub(crate) use self::counts::INDEX_FAILURES;
@@ -54,8 +51,8 @@ pub struct Observed {
     pub job: Arc<Job>,
     /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<CachedPod>>,
-    /// The API server's Kubernetes version. It matters only while [`is_being_suspended`].
-    pub release: Release,
+    /// Whether `MutableSchedulingDirectivesForSuspendedJobs` is on. It matters only while [`is_being_suspended`].
+    pub may_be_moved: bool,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
@@ -222,7 +219,7 @@ mod tests {
             let observed = Observed {
                 job: Arc::new(job.clone()),
                 pods: pods.iter().cloned().map(Arc::new).collect(),
-                release: Release::OLDEST,
+                may_be_moved: false,
                 failure: None,
                 now,
             };
@@ -300,7 +297,7 @@ mod tests {
         let spec = json!({ "parallelism": 1, "selector": { "matchLabels": { "job": "j" } }, "template": {} });
         let job = crate::testing::parse(json!({ "metadata": { "name": "j" }, "spec": spec }));
         let mut observed =
-            Observed { job, pods: Vec::new(), release: Release::OLDEST, failure: None, now: Timestamp::UNIX_EPOCH };
+            Observed { job, pods: Vec::new(), may_be_moved: false, failure: None, now: Timestamp::UNIX_EPOCH };
         let creates_first = |observed: &Observed| {
             matches!(reconcile(observed, &mut Backoff::default()).first(), Some(Action::Create { .. }))
         };
@@ -342,7 +339,7 @@ mod tests {
         assert_eq!(written(&released)["metadata"]["finalizers"], json!(["other"]));
         let pods = vec![pod(&[], &[])];
         let actions = reconcile(
-            &Observed { job, pods, release: Release::OLDEST, failure: None, now: Timestamp::UNIX_EPOCH },
+            &Observed { job, pods, may_be_moved: false, failure: None, now: Timestamp::UNIX_EPOCH },
             &mut Backoff::default(),
         );
         assert_eq!(written(&actions)["metadata"]["finalizers"], json!([TRACKING]));
@@ -356,7 +353,7 @@ mod tests {
             let job = json!({ "metadata": { "name": "j" }, "spec": spec, "status": { "conditions": conditions } });
             let job = crate::testing::parse(job);
             crate::testing::printed(&reconcile(
-                &Observed { job, pods: Vec::new(), release: Release::OLDEST, failure: None, now: Timestamp::MAX },
+                &Observed { job, pods: Vec::new(), may_be_moved: false, failure: None, now: Timestamp::MAX },
                 &mut Backoff::default(),
             ))
         };
@@ -372,13 +369,7 @@ mod tests {
         for (completed, creates) in [("2,3", 2), ("1-3", 1), ("0-3", 0)] {
             let job = crate::testing::parse(json!({ "spec": spec, "status": { "completedIndexes": completed } }));
             let actions = reconcile(
-                &Observed {
-                    job,
-                    pods: Vec::new(),
-                    release: Release::OLDEST,
-                    failure: None,
-                    now: Timestamp::UNIX_EPOCH,
-                },
+                &Observed { job, pods: Vec::new(), may_be_moved: false, failure: None, now: Timestamp::UNIX_EPOCH },
                 &mut Backoff::default(),
             );
             assert_eq!(actions.iter().filter(|action| matches!(action, Action::Create { .. })).count(), creates);

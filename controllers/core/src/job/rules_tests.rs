@@ -27,7 +27,7 @@ fn observed(mut spec: Value, pods: &[&str]) -> Observed {
         parse::<CachedPod>(json!({ "metadata": metadata, "status": { "phase": phase.replace("Deleted", "Running") } }))
     };
     let pods = pods.iter().enumerate().map(pod).collect();
-    Observed { job, pods, release: Release::OLDEST, failure: None, now: NOW.parse().unwrap() }
+    Observed { job, pods, may_be_moved: false, failure: None, now: NOW.parse().unwrap() }
 }
 
 fn indexed(parallelism: i32, mut spec: Value) -> Value {
@@ -136,13 +136,13 @@ fn pods_that_are_deleted_with_their_job_do_not_fail_it() {
 }
 
 #[test]
-fn a_suspension_removes_the_start_time_from_1_36() {
-    for release in Release::all() {
-        let mut observed = Observed { release, ..observed(json!({ "suspend": true }), &[]) };
+fn a_suspension_removes_the_start_time_only_with_its_gate() {
+    for may_be_moved in [false, true] {
+        let mut observed = Observed { may_be_moved, ..observed(json!({ "suspend": true }), &[]) };
         let status = serde_json::from_value(json!({ "startTime": NOW })).unwrap();
         Arc::make_mut(&mut observed.job).status = status;
 
         let actions = reconcile(&observed, &mut Backoff::default());
-        assert_eq!(written(&actions)["status"]["startTime"].is_null(), release.is_at_least(36), "{release}");
+        assert_eq!(written(&actions)["status"]["startTime"].is_null(), may_be_moved);
     }
 }

@@ -1,7 +1,7 @@
 //! Eviction by the taints of devices.
 //!
 //! The caches decide when a pod is due. Each of them may lag, while the scheduler has already given the pod a device whose taint is
-//! gone. So the causes are read again from the API server before a pod is deleted.
+//! gone. So the causes, and the feature gates, are read again from the API server before a pod is deleted.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use xebec_cached_pod::CachedPod;
-use xebec_client::{ObjectKey, failure};
+use xebec_client::{ObjectKey, failure, features::FeatureGates};
 use xebec_controllers_core::{
     Action, Resource,
     device_taint::{self, Eviction, STATUS_PERIOD},
@@ -20,7 +20,7 @@ use xebec_controllers_core::{
     resource_claim::reservations,
 };
 
-use super::synced;
+use super::{gates, synced};
 use crate::{
     context::{Context, DeviceTimer},
     engine::{Controller, Decide},
@@ -36,10 +36,11 @@ const STALE_CAUSE_RECHECK: Duration = Duration::from_secs(10);
 /// Pods whose devices have a `NoExecute` taint. Keys without a namespace are DeviceTaintRules, whose status it writes.
 pub(crate) static EVICTION: Controller = Controller {
     name: "device-taint-eviction-controller",
-    synced: synced!(pods, resource_claims, resource_slices, taint_rules),
+    synced: synced!(pods, resource_claims, resource_slices, taint_rules, features),
     wake: |context, queue| {
         wake_pods(context, queue);
         wake_rules(context, queue);
+        gates::wake_on_change(context, queue, EVICTION.keys);
     },
     keys: |context| {
         let informers = &context.informers;
@@ -156,7 +157,7 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
     let claims = claims_of(informers, &pod);
     let slices = slices_of(informers, &claims);
     let rules = rules_of(informers, &claims);
-    let observed = device_taint::Observed { pod, claims, slices, rules };
+    let observed = in_force(device_taint::Observed { pod, claims, slices, rules }, &informers.features.gates());
     let pod = &*observed.pod;
     let Some(eviction) = device_taint::eviction(&observed) else {
         return Ok(timer.and_then(|_| device_taint::cancel(pod)).into_iter().collect());
@@ -178,6 +179,7 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
     }
 
     let stored = read_causes(executor, &observed.pod, &eviction).await?;
+    let stored = in_force(stored, &informers.features.read().await?);
     let Some(confirmed) = device_taint::eviction(&stored).filter(|confirmed| confirmed.due <= eviction.due) else {
         return Ok(vec![Action::Wake { after: STALE_CAUSE_RECHECK }]);
     };
@@ -186,6 +188,21 @@ async fn evict_pod(context: &Context, executor: &Executor, key: &ObjectKey) -> k
         context.term.lock().rule_tallies.entry(meta::uid(&**rule).to_owned()).or_default().request(pod);
     }
     Ok(device_taint::evict(pod, left, now))
+}
+
+fn has_rules(features: &FeatureGates) -> bool {
+    features.is_on(gates::DEVICE_TAINTS) && features.is_on(gates::DEVICE_TAINT_RULES)
+}
+
+/// Leaves out the taints whose gate is not on. A slice keeps them then, but a new claim loses its tolerations.
+fn in_force(mut observed: device_taint::Observed, features: &FeatureGates) -> device_taint::Observed {
+    if !features.is_on(gates::DEVICE_TAINTS) {
+        observed.slices.clear();
+    }
+    if !has_rules(features) {
+        observed.rules.clear();
+    }
+    observed
 }
 
 async fn read_causes(
@@ -228,6 +245,10 @@ fn report_rule(context: &Context, key: &ObjectKey) -> Vec<Action> {
         context.term.lock().rule_tallies.retain(|uid, _| uids.contains(uid.as_str()));
         return Vec::new();
     };
+
+    if !has_rules(&informers.features.gates()) {
+        return Vec::new();
+    }
 
     let now = Timestamp::now();
     match device_taint::needs_status(&rule, now) {

@@ -3,15 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use jiff::Timestamp;
-use xebec_api::Release;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{Action, Failure, cron_job, daemonset, job, meta, pod_changes, statefulset};
 
-use super::{apps::wake_by_pods, nodes::taints, synced};
+use super::{apps::wake_by_pods, gates, nodes::taints, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
-    execute::Executor,
     informers::{Informers, owner_key},
     injected_bugs,
 };
@@ -168,18 +166,11 @@ pub(crate) static JOB: Controller = Controller {
         );
     },
     keys: |context| context.informers.jobs.keys(),
-    decide: Decide::LiveWithFailure(|context, executor, key, failure| {
-        Box::pin(sync_job(context, executor, key, failure))
-    }),
+    decide: Decide::LiveWithFailure(|context, _, key, failure| Box::pin(sync_job(context, key, failure))),
     concurrent: true,
 };
 
-async fn sync_job(
-    context: &Context,
-    executor: &Executor,
-    key: &ObjectKey,
-    failure: Option<Failure>,
-) -> kube::Result<Vec<Action>> {
+async fn sync_job(context: &Context, key: &ObjectKey, failure: Option<Failure>) -> kube::Result<Vec<Action>> {
     let informers = &context.informers;
     let Some(job) = informers.jobs.with_templates(key) else {
         context.term.lock().job_backoffs.remove(key);
@@ -188,8 +179,9 @@ async fn sync_job(
 
     let labels = job.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.as_ref());
     let pods = informers.pods.claimable_with_labels(&*job, labels);
-    let release = if job::is_being_suspended(&job) { served_release(&executor.client).await? } else { Release::OLDEST };
-    let observed = job::Observed { job, pods, release, failure, now: Timestamp::now() };
+    // Read now, since a Job is suspended once, and keeps what that has left of its status.
+    let may_be_moved = job::is_being_suspended(&job) && informers.features.read().await?.is_on(gates::MOVABLE_JOBS);
+    let observed = job::Observed { job, pods, may_be_moved, failure, now: Timestamp::now() };
 
     let mut backoff = context.term.lock().job_backoffs.remove(key).unwrap_or_default();
     let mut actions = job::reconcile(&observed, &mut backoff);
@@ -197,13 +189,6 @@ async fn sync_job(
 
     injected_bugs::count_pods_before_release(&mut actions);
     Ok(actions)
-}
-
-/// The API server's Kubernetes version, or the nearest one that this program knows.
-async fn served_release(client: &kube::Client) -> kube::Result<Release> {
-    let version = client.apiserver_version().await?;
-    let minor = version.emulation_minor.unwrap_or(version.minor).trim_end_matches('+').parse().unwrap_or(0);
-    Ok(Release::all().take_while(|release| release.minor() <= minor).last().unwrap_or(Release::OLDEST))
 }
 
 /// Pods that have the Job tracking finalizer but no Job.

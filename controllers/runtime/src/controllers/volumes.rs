@@ -13,7 +13,7 @@ use xebec_controllers_core::{
 };
 use xebec_failpoints::control_loops::Bug;
 
-use super::synced;
+use super::{gates, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
@@ -175,7 +175,7 @@ async fn create_ephemeral_claims(context: &Context, executor: &Executor, key: &O
 /// Claims that pods use.
 pub(crate) static CLAIM_PROTECTION: Controller = Controller {
     name: "persistentvolumeclaim-protection-controller",
-    synced: synced!(pods, claims, cluster_roles),
+    synced: synced!(pods, claims, features),
     wake: |context, queue| {
         context.informers.claims.feed(queue);
         context.informers.pods.feed_with(queue, |pod| {
@@ -183,11 +183,7 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
             names.map(|name| ObjectKey::new(meta::namespace(pod), name)).collect()
         });
 
-        let informers = Arc::downgrade(&context.informers);
-        context.informers.cluster_roles.feed_with(queue, move |role| match informers.upgrade() {
-            Some(informers) if meta::name(role) == unused_claim::ROLE => informers.claims.keys(),
-            _ => Vec::new(),
-        });
+        gates::wake_on_change(context, queue, CLAIM_PROTECTION.keys);
     },
     keys: |context| context.informers.claims.keys(),
     decide: Decide::Live(|context, executor, key| Box::pin(protect_claim(context, executor, key))),
@@ -206,8 +202,7 @@ async fn protect_claim(context: &Context, executor: &Executor, key: &ObjectKey) 
         action = protection::keep_claim(&claim, &pods).or(Some(Action::Wake { after: POD_RECHECK }));
     }
 
-    let role = context.informers.cluster_roles.get(&ObjectKey::cluster(unused_claim::ROLE));
-    if action.is_none() && role.is_some_and(|role| unused_claim::is_on(&role)) {
+    if action.is_none() && context.informers.features.gates().is_on(gates::UNUSED_CLAIMS) {
         action = unused_claim::reconcile(&claim, &users, Timestamp::now());
     }
     Ok(action.into_iter().collect())

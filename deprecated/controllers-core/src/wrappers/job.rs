@@ -29,7 +29,7 @@ impl Observed {
         live::job::Observed {
             job: self.job.clone(),
             pods: cached_all(&self.pods),
-            release: xebec_api::Release::OLDEST,
+            may_be_moved: false,
             failure: self.failure.clone(),
             now: self.now,
         }

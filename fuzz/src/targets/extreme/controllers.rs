@@ -77,8 +77,7 @@ fn workloads(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
     }
 
     for job in cluster.all() {
-        let release = xebec_api::Release::NEWEST;
-        let observed = job::Observed { job, pods: pods.to_vec(), release, failure: None, now: NOW };
+        let observed = job::Observed { job, pods: pods.to_vec(), may_be_moved: true, failure: None, now: NOW };
         let mut backoff = job::Backoff::default();
         for _ in 0..2 {
             cluster.check("job", || job::reconcile(&observed, &mut backoff));

@@ -18,7 +18,6 @@ use tokio::time::Instant;
 use xebec_api::{Features, Release, Status, meta};
 use xebec_apiserver_core::{
     patch::PatchType,
-    rbac::bootstrap::switched_rules,
     request::{DeleteOptions, Propagation},
 };
 
@@ -104,12 +103,8 @@ pub fn has_condition(object: &Value, condition_type: &str) -> bool {
 
 /// An API server with what all scenarios share, and a task that renews the nodes' Leases.
 pub fn start_cluster(release: Release, clock: Clock, heartbeat_period: Duration, obstacles: Obstacles) -> Result<Api> {
-    let features = Features::of(release);
-    // Nothing is authorized here, but our controllers learn from these roles which features are on.
-    let roles = switched_rules().into_iter().filter(|rule| features.is_on(&rule.gate)).map(|rule| rule.role);
-
-    let mut store = Store::new(features, clock);
-    for object in objects::cluster().into_iter().chain(roles) {
+    let mut store = Store::new(Features::of(release), clock);
+    for object in objects::cluster() {
         Writer { store: &mut store, name: DRIVER }.create(kind(meta::kind(&object)), "", object)?;
     }
 
