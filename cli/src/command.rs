@@ -156,7 +156,10 @@ async fn perform(task: Task) -> Result<()> {
         Task::Apiserver(flags) => Ok(xebec_apiserver::run(flags.own, stop).await?),
         Task::Scheduler(flags) => Ok(xebec_scheduler::run(flags.own, SharedCaches::default(), stop).await?),
         Task::Controllers(flags) => Ok(xebec_controllers::run(flags.own, SharedCaches::default(), stop).await?),
-        Task::CloudController(flags) => xebec_controllers::cloud_manager::run(flags.own, stop).await,
+        Task::CloudController(flags) => {
+            flags.warn_of_ineffective();
+            xebec_controllers::cloud_manager::run(flags.own, stop).await
+        }
         Task::Node(flags) => Ok(xebec_node::run(flags.own, stop).await?),
         Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),

@@ -1,7 +1,7 @@
 //! The flags that several Kubernetes components have in common.
 
 use clap::Args;
-use xebec_apiserver::VersionFlags;
+use xebec_client::features::FeatureFlags;
 use xebec_store::LogLevel;
 
 use crate::master::overrides::Overrides;
@@ -11,26 +11,32 @@ const DEBUG_VERBOSITY: u32 = 4;
 
 /// A component's own flags, and those of all.
 #[derive(Args, Debug)]
-pub(crate) struct Component<F: Args, V: Args = VersionFlags<NoFlags>> {
+pub(crate) struct Component<F: Args, V: Args = NoFlags> {
     #[command(flatten)]
     pub(crate) own: F,
     /// Log verbosity: 4 and above add debug lines. XEBEC_LOG takes precedence
     #[arg(short, long, value_name = "LEVEL", default_value_t = 0)]
     v: u32,
-    /// Only checked: what a version or a gate changes, the API server admits or refuses.
+    /// The flags of version and features, unless they are among its own.
     #[command(flatten)]
-    _version: V,
+    pub(crate) features: V,
 }
 
-/// The API server has the version's flags among its own, and no other component has those of a new store.
 #[derive(Args, Debug)]
 pub(crate) struct NoFlags {}
 
-pub(crate) type Apiserver = Component<xebec_apiserver::Flags, NoFlags>;
-pub(crate) type Scheduler = Component<xebec_scheduler::Flags, NoFlags>;
-pub(crate) type Controllers = Component<xebec_controllers::Flags, NoFlags>;
-pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags>;
+pub(crate) type Apiserver = Component<xebec_apiserver::Flags>;
+pub(crate) type Scheduler = Component<xebec_scheduler::Flags>;
+pub(crate) type Controllers = Component<xebec_controllers::Flags>;
+pub(crate) type CloudController = Component<xebec_controllers::cloud_manager::Flags, FeatureFlags>;
 pub(crate) type Node = Component<xebec_node::Flags>;
+
+impl CloudController {
+    /// It follows no gate.
+    pub(crate) fn warn_of_ineffective(&self) {
+        self.features.warn_of_ineffective("cloud-controller", &[]);
+    }
+}
 
 impl<F: Args, V: Args> Component<F, V> {
     pub(crate) fn log_level(&self) -> LogLevel {

@@ -113,6 +113,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     let endpoint_reconciler = tokio::spawn(endpoints.run(app.draining.clone()));
 
     tracing::info!(address = %local, "API server listens");
+    flags.version.warn_of_ineffective();
     if flags.version.emulated_version.is_some() {
         app.cluster_version.announce();
     }

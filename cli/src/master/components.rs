@@ -248,7 +248,10 @@ fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xeb
 fn cloud_controller(master: &Flags, controllers: &xebec_controllers::Flags) -> Result<cloud_manager::Flags> {
     let overrides = Overrides::new::<shared_flags::CloudController>("cloud-controller", &master.cloud_controller_arg)?;
     anyhow::ensure!(overrides.has("cloud_provider"), "--cloud-controller-arg: cloud-provider is required");
-    let mut flags: cloud_manager::Flags = overrides.over_defaults()?;
+    let given: shared_flags::CloudController = overrides.over_defaults()?;
+    given.warn_of_ineffective();
+
+    let mut flags = given.own;
     set_unless_overridden!(flags, overrides, {
         kubeconfig: controllers.kubeconfig.clone(),
         leader_elect_identity: Some(master.name.clone()),

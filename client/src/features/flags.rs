@@ -18,6 +18,24 @@ pub struct FeatureFlags {
     pub min_compatibility_version: Option<u32>,
 }
 
+impl FeatureFlags {
+    /// Logs a warning for each setting that switches nothing in a component which follows these gates.
+    pub fn warn_of_ineffective(&self, component: &str, followed: &[&str]) {
+        for flag in self.ineffective(followed) {
+            tracing::warn!(component, flag, "a flag switches nothing in this component");
+        }
+    }
+
+    fn ineffective(&self, followed: &[&str]) -> Vec<String> {
+        let gates = GateList::last_values(&self.feature_gates).into_iter().filter(|(gate, _)| !followed.contains(gate));
+        let mut flags: Vec<_> = gates.map(|(gate, is_on)| format!("--feature-gates={gate}={is_on}")).collect();
+
+        flags.extend(self.emulated_version.map(|release| format!("--emulated-version={release}")));
+        flags.extend(self.min_compatibility_version.map(|minor| format!("--min-compatibility-version=1.{minor}")));
+        flags
+    }
+}
+
 /// One value of `--feature-gates`.
 #[derive(Clone, Debug)]
 pub struct GateList {
@@ -78,4 +96,23 @@ pub fn parse_min_compatibility_version(text: &str) -> Result<u32, String> {
     let minors = Release::OLDEST.minor() - 1..=Release::NEWEST.minor();
     let minor = without_component(text).strip_prefix("1.").and_then(|minor| minor.parse().ok());
     minor.filter(|minor| minors.contains(minor)).ok_or(format!("expected 1.{} to 1.{}", minors.start(), minors.end()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_setting_is_followed_or_named() {
+        let flags = FeatureFlags {
+            feature_gates: vec![GateList::parse("DRADeviceTaints=false,HPAGeneration=false,MemoryQoS=1").unwrap()],
+            emulated_version: Some(Release::OLDEST),
+            min_compatibility_version: None,
+        };
+
+        assert_eq!(
+            flags.ineffective(&["DRADeviceTaints"]),
+            ["--feature-gates=HPAGeneration=false", "--feature-gates=MemoryQoS=true", "--emulated-version=1.35"]
+        );
+    }
 }

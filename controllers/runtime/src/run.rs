@@ -73,6 +73,7 @@ pub fn run(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> BoxFu
 }
 
 async fn run_until(mut flags: Flags, caches: SharedCaches, stop: CancellationToken) -> Result<(), Error> {
+    flags.features.warn_of_ineffective("controllers", &controllers::gates::ALL);
     for file in [&mut flags.cluster_signing_cert_file, &mut flags.cluster_signing_key_file] {
         file.take_if(|path| path.as_os_str().is_empty());
     }

@@ -148,6 +148,7 @@ impl Agent {
             (key.to_owned(), value.to_owned())
         };
         let taints = flags.register_with_taints.iter().map(|text| parse_taint(text)).collect::<Result<Vec<_>, _>>();
+        let own_gates = xebec_client::features::FeatureGates::new(None, &flags.features);
 
         Ok(NodeConfig {
             name: self.name.clone(),
@@ -161,6 +162,7 @@ impl Agent {
             state,
             provider_id: flags.provider_id.clone(),
             external_cloud: flags.cloud_provider.is_some(),
+            declared_features: xebec_node_core::declared_features::declared(|gate| own_gates.is_off(gate)),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use clap::{Args, Command, FromArgMatches};
 use serde_json::{Map, Value, json};
-use xebec_api::feature_gates;
+use xebec_client::features::GateList;
 use xebec_node_core::{
     cgroup::Driver,
     eviction::{Signals, Threshold},
@@ -104,11 +104,11 @@ pub fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
                 Ok(parsed) => copy(&mut flags, &parsed),
                 Err(error) => errors.push(format!("{key}: {error}")),
             },
-            None if key == "featureGates" && value.is_object() => {
-                errors.extend(
-                    feature_gates::check_flag(&flag_text(key, value)).err().map(|error| format!("{key}: {error}")),
-                );
-            }
+            None if key == "featureGates" && value.is_object() => match GateList::parse(&flag_text(key, value)) {
+                // First, so that the command line wins.
+                Ok(gates) => flags.features.feature_gates.insert(0, gates),
+                Err(error) => errors.push(format!("{key}: {error}")),
+            },
             None if key == "tracing" && value.is_object() => match xebec_yaml::decode(value, key) {
                 Ok(config) => flags.tracing = Some(config),
                 Err(error) => errors.push(error.to_string()),
@@ -263,6 +263,15 @@ mod tests {
         };
         assert_eq!(with_gates("RotateKubeletServerCertificate: true, MemoryQoS: false"), Ok(()));
         assert!(with_gates("QOSReserved: true").unwrap_err().contains("does not implement the feature QOSReserved"));
+    }
+
+    #[test]
+    fn the_files_gates_count_where_the_command_line_has_none() {
+        let file = "{kind: KubeletConfiguration, featureGates: {NodeDeclaredFeatures: false, MemoryQoS: false}}";
+        let flags = apply(parse("feature_gates", "MemoryQoS=true").unwrap(), file.as_bytes()).unwrap();
+
+        let gates = GateList::last_values(&flags.features.feature_gates);
+        assert_eq!(Vec::from_iter(gates), [("MemoryQoS", true), ("NodeDeclaredFeatures", false)]);
     }
 
     #[test]

@@ -263,6 +263,8 @@ pub struct Flags {
     /// Directory of the pods' volumes, of seccomp profiles, and of the sockets of CSI drivers and the PodResources API.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
     pub kubelet_dir: PathBuf,
+    #[command(flatten)]
+    pub features: xebec_client::features::FeatureFlags,
 }
 
 impl Flags {

@@ -52,6 +52,8 @@ pub struct NodeConfig {
     pub provider_id: Option<String>,
     /// Whether a cloud controller initializes it and owns its addresses.
     pub external_cloud: bool,
+    /// Its `status.declaredFeatures`.
+    pub declared_features: Vec<String>,
 }
 
 /// Keeps the Node object and its heartbeat until `stop`.
@@ -69,6 +71,7 @@ pub async fn run(
         runtime: Reporter::new(runtime),
         cluster_release: Mutex::new(None),
         release_reported: Notify::new(),
+        keeps_declared_features: Mutex::new(None),
     };
     let work = async {
         updater.register().await;
@@ -78,6 +81,7 @@ pub async fn run(
         () = stop.cancelled() => {}
         () = work => {}
         () = updater.follow_cluster_release() => {}
+        () = updater.follow_features() => {}
     }
 }
 
@@ -91,6 +95,8 @@ struct NodeUpdater {
     cluster_release: Mutex<Option<Release>>,
     /// Notified when the response to a renewal has reported the cluster's version.
     release_reported: Notify,
+    /// The cluster's `NodeDeclaredFeatures`; `None` while it is unknown.
+    keeps_declared_features: Mutex<Option<bool>>,
 }
 
 impl NodeUpdater {

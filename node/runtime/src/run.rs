@@ -36,6 +36,7 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
 
     // Before the node waits for its certificate, so that a mistake shows at once.
     flags.check()?;
+    flags.features.warn_of_ineffective("node", &xebec_node_core::declared_features::GATES);
     if flags.servers.is_empty() && flags.kubeconfig.is_none() {
         return Err(Error::flag("server", "either --server or --kubeconfig is required"));
     }

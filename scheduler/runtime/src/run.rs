@@ -20,6 +20,18 @@ use crate::metrics::Metrics;
 use crate::state::{Informers, State};
 use crate::term::Term;
 
+/// The gates that the scheduler follows.
+const GATES: [&str; 8] = [
+    "DRAConsumableCapacity",
+    "DRADeviceBindingConditions",
+    "DRADeviceTaintRules",
+    "DRADeviceTaints",
+    "DRAExtendedResource",
+    "DRAPartitionableDevices",
+    "NodeDeclaredFeatures",
+    "VolumeLimitScaling",
+];
+
 /// Why the scheduler cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -70,6 +82,7 @@ fn config(flags: &Flags) -> Result<Config, Error> {
 }
 
 async fn run_until(flags: Flags, caches: SharedCaches, stop: CancellationToken) -> Result<(), Error> {
+    flags.features.warn_of_ineffective("scheduler", &GATES);
     let mut config = config(&flags)?;
     let election = config.leader_election_name.get_or_insert(flags.leader_elect_resource_name).clone();
     let elects = config.leader_elect.unwrap_or(flags.leader_elect);
@@ -194,5 +207,22 @@ impl Health for Status {
 
     fn metrics(&self) -> String {
         self.metrics.encode(&self.state.sizes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_api::Features;
+    use xebec_scheduler_core::internal::Gates;
+
+    use super::GATES;
+
+    #[test]
+    fn the_gates_without_a_warning_are_those_that_switch_something() {
+        let all_on = Gates::new(|_| Some(true));
+        for gate in Features::gates() {
+            let switches = Gates::new(|name| Some(name != gate)) != all_on;
+            assert_eq!(GATES.contains(&gate), switches, "{gate}");
+        }
     }
 }

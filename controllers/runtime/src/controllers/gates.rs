@@ -10,6 +10,7 @@ pub(super) const DEVICE_TAINTS: &str = "DRADeviceTaints";
 pub(super) const DEVICE_TAINT_RULES: &str = "DRADeviceTaintRules";
 pub(super) const MOVABLE_JOBS: &str = "MutableSchedulingDirectivesForSuspendedJobs";
 pub(super) const UNUSED_CLAIMS: &str = "PersistentVolumeClaimUnusedSinceTime";
+pub(crate) const ALL: [&str; 4] = [DEVICE_TAINTS, DEVICE_TAINT_RULES, MOVABLE_JOBS, UNUSED_CLAIMS];
 
 /// Enqueues `keys` whenever the features change.
 pub(super) fn wake_on_change(context: &Arc<Context>, queue: &WorkQueue, keys: fn(&Context) -> Vec<ObjectKey>) {

@@ -11,7 +11,7 @@ mod device_taints;
 mod devices;
 mod disks;
 mod disruption;
-mod gates;
+pub(crate) mod gates;
 mod network;
 pub(crate) mod nodes;
 mod policies;

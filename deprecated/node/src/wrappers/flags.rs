@@ -247,6 +247,7 @@ impl Flags {
             resources: self.given.resources,
             hollow_nodes: self.given.hollow,
             tracing: None,
+            features: Default::default(),
             eviction_hard: self.given.eviction_hard.with_defaults(self.eviction_hard),
             secondary: self.secondary,
             config: self.config,

@@ -10,7 +10,7 @@ use k8s_openapi::{
 };
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_client::ObjectKey;
-use xebec_node_core::{declared_features, eviction::Pressure, runtime_features::RuntimeFeatures};
+use xebec_node_core::{eviction::Pressure, runtime_features::RuntimeFeatures};
 
 use super::NodeUpdater;
 use crate::machine::{self, Resources};
@@ -100,7 +100,7 @@ impl NodeUpdater {
             daemon_endpoints: Some(NodeDaemonEndpoints {
                 kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(config.port) }),
             }),
-            declared_features: Some(declared_features::FEATURES.map(str::to_owned).into()),
+            declared_features: Some(config.declared_features.clone()),
             images: Some(images),
             runtime_handlers: Some(runtime_handlers(&runtime.features)),
             features: Some(NodeFeatures {

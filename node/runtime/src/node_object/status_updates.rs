@@ -45,7 +45,10 @@ impl NodeUpdater {
             };
             let lacks_features = stored.as_ref().is_some_and(|stored| {
                 let release = *self.cluster_release.lock();
-                declaration.take_write(release, stored.declared_features.as_deref().unwrap_or_default())
+                let gate = *self.keeps_declared_features.lock();
+                let is_stored =
+                    stored.declared_features.as_deref().unwrap_or_default() == self.config.declared_features;
+                declaration.take_write(release, gate, is_stored)
             });
             let is_overwritten = stored
                 .as_ref()

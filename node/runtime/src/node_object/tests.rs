@@ -22,6 +22,7 @@ fn config() -> NodeConfig {
         state: watch::channel(NodeState::default()).1,
         provider_id: None,
         external_cloud: false,
+        declared_features: FEATURES.map(str::to_owned).into(),
     }
 }
 
@@ -143,6 +144,37 @@ async fn features_that_are_dropped_are_written_again_only_when_the_version_is_ra
     serve(Release::NEWEST);
     assert_eq!(declarations_within(VERSION_RETRY * 3).await, 3);
     assert_eq!(declarations_within(VERSION_RETRY * 4).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_published_gate_decides_whether_missing_features_are_written_again() {
+    for is_on in [false, true] {
+        // No patch is applied.
+        let (api, client) = FakeApi::start();
+        let node = json!({"metadata": {"name": "n"}, "status": {}});
+        let serve = |path: &str, body| api.lock().objects.insert(path.into(), body);
+        let publish = |release: Release, is_on: bool| {
+            serve("/version", json!({"minor": release.minor().to_string()}));
+            let gates = json!({"NodeDeclaredFeatures": is_on});
+            serve(xebec_client::features::PATH, json!({"version": release.to_string(), "gates": gates}));
+        };
+        serve("/api/v1/nodes", node.clone());
+        serve("/api/v1/nodes/n", node.clone());
+        publish(Release::OLDEST, false);
+
+        let nodes = Cache::<Node>::fixed([serde_json::from_value::<Node>(node).unwrap()]);
+        let runtime = Arc::new(HollowRuntime::default());
+        let mut running = Box::pin(run(config(), hedged(&client, &client), nodes, runtime, CancellationToken::new()));
+        assert!(tokio::time::timeout(VERSION_RETRY, &mut running).await.is_err());
+
+        api.lock().patches.clear();
+        publish(Release::NEWEST, is_on);
+        assert!(tokio::time::timeout(VERSION_RETRY * 4, &mut running).await.is_err());
+
+        // One write has the new `kubeletVersion`.
+        let writes = api.lock().patches.iter().filter(|patch| patch["status"].is_object()).count();
+        assert_eq!(writes > 1, is_on, "{writes} writes");
+    }
 }
 
 #[tokio::test(start_paused = true)]

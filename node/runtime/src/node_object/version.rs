@@ -1,4 +1,4 @@
-//! The Node's Kubernetes versions.
+//! The Node's Kubernetes versions, and the cluster's features.
 //!
 //! An annotation names the newest Kubernetes release that this agent supports. `kubeletVersion` follows the cluster's version, which
 //! may be older and may change, since a kubelet must not be newer than its API server.
@@ -8,7 +8,7 @@ use std::time::Duration;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use xebec_api::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release};
-use xebec_client::{ObjectKey, error_text::with_causes, jitter};
+use xebec_client::{ObjectKey, error_text::with_causes, features, jitter};
 use xebec_node_core::declared_features;
 
 use super::{CHECK_PERIOD, JITTER, NodeUpdater};
@@ -57,6 +57,38 @@ impl NodeUpdater {
                 }
             };
             while tokio::time::timeout(jitter(pause, JITTER), self.release_reported.notified()).await.is_ok() {}
+        }
+    }
+
+    /// Reads the published features every [`VERSION_PERIOD`], and soon after the cluster's version has changed. A failed read keeps
+    /// the last state.
+    pub(super) async fn follow_features(&self) {
+        loop {
+            let published = match features::read(&self.client.preferred()).await {
+                Ok(published) => published,
+                Err(error) => {
+                    tracing::warn!(error = with_causes(&error), "failed to read the cluster's features; retrying");
+                    tokio::time::sleep(jitter(VERSION_RETRY, JITTER)).await;
+                    continue;
+                }
+            };
+            let gate = published.as_ref().and_then(|published| published.gates.get(declared_features::GATE).copied());
+            *self.keeps_declared_features.lock() = gate;
+
+            let read_at = published.and_then(|published| published.version.parse::<Release>().ok());
+            let until_outdated = async {
+                loop {
+                    tokio::time::sleep(jitter(CHECK_PERIOD, JITTER)).await;
+                    let release = *self.cluster_release.lock();
+                    if read_at.zip(release).is_some_and(|(read_at, release)| read_at != release) {
+                        return;
+                    }
+                }
+            };
+            tokio::select! {
+                () = tokio::time::sleep(jitter(VERSION_PERIOD, JITTER)) => {}
+                () = until_outdated => {}
+            }
         }
     }
 
