@@ -203,8 +203,8 @@ pub(crate) fn populate(fake: &Fake) {
         ("networkpolicies", "a/deny", json!({ "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } })),
         (
             "volumeattachments",
-            &xebec_api::typed::csi::attachment_name("disk", "gone", "gone"),
-            json!({ "spec": { "attacher": "disk", "nodeName": "gone", "source": { "persistentVolumeName": "gone" } } }),
+            &xebec_api::typed::csi::attachment_name("disk", "gone", "n"),
+            json!({ "spec": { "attacher": "disk", "nodeName": "n", "source": { "persistentVolumeName": "gone" } } }),
         ),
         ("clusterroles", "part", json!({ "rules": [{ "verbs": ["get"] }] })),
         ("clusterroles", "whole", json!({ "aggregationRule": { "clusterRoleSelectors": [{}] } })),
