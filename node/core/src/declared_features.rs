@@ -21,7 +21,8 @@ const WRITES_PER_VERSION_MAX: u8 = 3;
 
 /// What an agent declares. `is_off` tells whether its own flags turn a gate off, which keeps the pods that need it away.
 pub fn declared(is_off: impl Fn(&str) -> bool) -> Vec<String> {
-    let is_declared = |feature: &&str| !is_off(GATE) && !(GATES.contains(feature) && is_off(feature));
+    let has_gate_off = |feature: &str| GATES.contains(&feature) && is_off(feature);
+    let is_declared = |feature: &&str| !is_off(GATE) && !has_gate_off(feature);
     FEATURES.into_iter().filter(is_declared).map(str::to_owned).collect()
 }
 
