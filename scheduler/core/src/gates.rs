@@ -20,7 +20,8 @@ pub struct Gates {
 
 impl Default for Gates {
     fn default() -> Self {
-        Self { extended_resources: false, ..Self::new(|_| Some(true)) }
+        let all_on = Self::new(|_| Some(true));
+        Self { extended_resources: false, ..all_on }
     }
 }
 
