@@ -197,6 +197,15 @@ async fn finalize(pipeline: Arc<Pipeline>, name: String, uid: String) {
 /// One attempt; `true` once the finalizer is gone.
 async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool, Status> {
     let objects = &pipeline.objects;
+    let prefix = prefix_of_objects(objects, name);
+    let registry = objects.crd_registry();
+    let served = if prefix.is_some() { registry.stored(name) } else { None };
+    // Listed before the CRD is read: if that still has its UID, none of these belongs to a later CRD of the same name.
+    let listed = match served {
+        Some(served) => objects.all_of(served).await?,
+        None => Vec::new(),
+    };
+
     let definitions = objects.definitions();
     let Some(stored) = objects.get(definitions, "", name).await? else { return Ok(true) };
     let waits = meta::finalizers(&stored.object).contains(&CLEANUP);
@@ -204,19 +213,8 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
         return Ok(true);
     }
 
-    let prefix = prefix_of_objects(objects, name);
-    if let Some(served) = objects.crd_registry().stored(name)
-        && prefix.is_some()
-    {
-        for object in objects.all_of(served).await? {
-            let request = pipeline.own_request(served, Verb::Delete, meta::namespace(&object), meta::name(&object));
-            match delete_object(pipeline, &request, meta::name(&object), &DeleteOptions::default()).await {
-                Ok(_) => {}
-                // Another master was faster.
-                Err(status) if matches!(status.code, 404 | 409) => {}
-                Err(status) => return Err(status),
-            }
-        }
+    if let Some(served) = served {
+        delete_listed(pipeline, served, &listed).await?;
     }
 
     let mut new = stored.object.clone();
@@ -238,4 +236,19 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
         txn.puts.push((stored.key, definitions.encode(&new)?));
     }
     Ok(matches!(commit::commit(objects, txn, None).await?, commit::Commit::Done(_)))
+}
+
+/// Deletes these objects, and no later one that has the name of one of them.
+async fn delete_listed(pipeline: &Pipeline, served: &Arc<ServedResource>, listed: &[Value]) -> Result<(), Status> {
+    for object in listed {
+        let request = pipeline.own_request(served, Verb::Delete, meta::namespace(object), meta::name(object));
+        let options = DeleteOptions { uid: Some(meta::uid(object).to_owned()), ..DeleteOptions::default() };
+        match delete_object(pipeline, &request, meta::name(object), &options).await {
+            Ok(_) => {}
+            // Another master was faster.
+            Err(status) if matches!(status.code, 404 | 409) => {}
+            Err(status) => return Err(status),
+        }
+    }
+    Ok(())
 }

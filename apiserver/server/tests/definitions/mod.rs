@@ -2,6 +2,7 @@
 
 mod changes;
 mod conversion;
+mod deletion;
 mod evolution;
 mod migration;
 mod schemas;

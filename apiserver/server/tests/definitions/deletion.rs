@@ -1,0 +1,48 @@
+//! The deletion of a CRD's objects by a master that is behind the others.
+
+use super::super::world::{World, eventually};
+use super::{DEFINITIONS, WIDGETS, definition, establish, widget};
+use http::StatusCode;
+use serde_json::json;
+
+const DEFINITION_KEY: &str = "/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+const REUSED_KEY: &str = "/registry/example.com/widgets/default/reused";
+/// Objects that the master deletes before it comes to the reused name, while the test replaces the CRD.
+const EARLIER_OBJECTS: usize = 200;
+
+#[tokio::test]
+async fn a_slow_master_deletes_no_object_of_a_definition_that_was_created_again() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let widgets = definition(&json!({"type": "object"}));
+    let path = format!("{DEFINITIONS}/widgets.example.com");
+    let is_gone = async |path: &str| api.get(path).await.0 == StatusCode::NOT_FOUND;
+
+    // Another incarnation of the CRD and of one object, as the store holds them.
+    establish(&api, &widgets).await;
+    let other = api.create(WIDGETS, &widget("reused", &json!({}))).await;
+    let other_definition = world.stored(DEFINITION_KEY).await.expect("stored");
+    let other_object = world.stored(REUSED_KEY).await.expect("stored");
+    assert_eq!(api.delete(&path).await.0, StatusCode::OK);
+    eventually("the definition is gone", async || is_gone(&path).await).await;
+
+    // Objects are deleted in the order of their names.
+    establish(&api, &widgets).await;
+    for index in 0..EARLIER_OBJECTS {
+        api.create(WIDGETS, &widget(&format!("earlier-{index}"), &json!({}))).await;
+    }
+    api.create(WIDGETS, &widget("reused", &json!({}))).await;
+    api.create(WIDGETS, &widget("the-last", &json!({}))).await;
+    assert_eq!(api.delete(&path).await.0, StatusCode::OK);
+    eventually("the deletion has begun", async || is_gone(&format!("{WIDGETS}/earlier-0")).await).await;
+
+    // What other masters would have written, had they finished the deletion and then served the new creations.
+    world.store(DEFINITION_KEY, other_definition.into()).await;
+    world.store(REUSED_KEY, other_object.into()).await;
+
+    let last_key = "/registry/example.com/widgets/default/the-last";
+    eventually("the master has passed the reused name", async || world.stored(last_key).await.is_none()).await;
+    let kept = world.stored(REUSED_KEY).await.expect("the new object stays");
+    let kept: serde_json::Value = serde_json::from_slice(&kept).expect("JSON");
+    assert_eq!(kept["metadata"]["uid"], other["metadata"]["uid"]);
+}
