@@ -11,7 +11,7 @@ use super::{Operation, Request};
 const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 /// The namespace and the name of the controller's ServiceAccount.
 const ACCOUNT: (&str, &str) = ("kube-system", "network-policy-controller");
-/// Marks the token of a pod. Whoever may create pods in a namespace can have one for each of its accounts.
+/// Marks the token of a pod. A user who may create pods in a namespace can get one for each of its accounts.
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 
 /// Whether this is such a write. The caller must have excluded impersonation.
