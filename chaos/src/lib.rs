@@ -4,11 +4,13 @@
 
 pub mod api;
 mod cpu_quota;
+mod data;
 mod delay;
 mod deprecated_methods;
 pub mod etcd;
 pub mod faults;
 mod installed;
+mod names;
 mod own_command;
 mod packet_filter;
 pub mod plane;

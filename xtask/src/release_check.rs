@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 30] = [
+const STEPS: [(&str, &str); 31] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -41,8 +41,9 @@ const STEPS: [(&str, &str); 30] = [
     ("chaos-upgrade", "chaos --binary PREVIOUS --upgrade-to THIS --faults rolling-upgrade --time 3m --out OUT"),
     ("chaos-cluster", "chaos --reference --time 10m --out OUT"),
     ("chaos-installed", "chaos --installed --time 10m --out OUT"),
+    ("chaos-data", "chaos --data --time 5m --out OUT"),
     ("failover", "bench failover --against PREVIOUS --turns 1 --out OUT"),
-    ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,failover"),
+    ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,takeover,failover"),
     ("slow", "slow --time 1m --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),

@@ -5,6 +5,7 @@
 
 pub mod checks;
 pub mod cycles;
+pub mod data;
 pub mod export;
 pub mod history;
 pub mod linear;

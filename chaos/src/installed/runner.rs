@@ -21,17 +21,14 @@ use super::{
     schedule::{self, Round},
     slow::{self, SlowFlags},
 };
-use crate::run::Flags;
+use crate::{names, run::Flags};
 
 /// A rotation rewrites every Secret, so there should not be many.
 const WRITES_PER_SECOND_DEFAULT: u32 = 3;
 
 pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Result<()> {
     if flags.faults == ["list"] || flags.workload == ["list"] {
-        print!(
-            "{}",
-            if flags.faults == ["list"] { schedule::listing::<Fault>() } else { schedule::listing::<Operation>() }
-        );
+        print!("{}", if flags.faults == ["list"] { names::listing::<Fault>() } else { names::listing::<Operation>() });
         return Ok(());
     }
 
@@ -43,11 +40,11 @@ pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Resu
 
 fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> Result<()> {
     let seed = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let mut operations: Vec<Operation> = schedule::chosen("--workload", &flags.workload)?;
+    let mut operations: Vec<Operation> = names::chosen("--installed --workload", &flags.workload)?;
     if flags.upgrade_to.is_some() && flags.workload.is_empty() {
         operations.retain(|operation| !operation.needs_shared_state());
     }
-    let rounds = schedule::rounds(seed, operations, schedule::chosen("--faults", &flags.faults)?);
+    let rounds = schedule::rounds(seed, operations, names::chosen("--installed --faults", &flags.faults)?);
 
     ensure!(preflight::is_root(), "--installed needs root, for network namespaces and simulated disks");
     for binary in flags.binary.iter().chain(&flags.upgrade_to) {

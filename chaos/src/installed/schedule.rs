@@ -2,11 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use anyhow::{Result, anyhow};
-use clap::ValueEnum;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use super::{faults::Fault, operations::Operation};
+use crate::names::name;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Round {
@@ -45,41 +44,21 @@ pub fn rounds(seed: u64, operations: Vec<Operation>, faults: Vec<Fault>) -> impl
     })
 }
 
-/// The values that a flag names; all if it names none.
-pub fn chosen<T: ValueEnum>(flag: &str, names: &[String]) -> Result<Vec<T>> {
-    if names.is_empty() {
-        return Ok(T::value_variants().to_vec());
-    }
-    names
-        .iter()
-        .map(|name| {
-            T::from_str(name, false).map_err(|_| anyhow!("unknown name {name}; --installed {flag} list shows them"))
-        })
-        .collect()
-}
-
-pub fn listing<T: ValueEnum>() -> String {
-    let values = T::value_variants().iter().filter_map(T::to_possible_value);
-    values.map(|value| format!("{:<23}{}\n", value.get_name(), value.get_help().cloned().unwrap_or_default())).collect()
-}
-
-fn name(value: impl ValueEnum) -> String {
-    value.to_possible_value().unwrap_or_default().get_name().to_owned()
-}
-
 impl fmt::Display for Round {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} on m{}", name(self.operation), self.hosts[0] + 1)?;
+        write!(out, "{} on m{}", name(&self.operation), self.hosts[0] + 1)?;
         if self.fault == Fault::None {
             return Ok(());
         }
         let when = self.delay.map_or("before it".to_owned(), |delay| format!("after {delay:.1?}"));
-        write!(out, ", {} (m{}) {when}", name(self.fault), self.victim + 1)
+        write!(out, ", {} (m{}) {when}", name(&self.fault), self.victim + 1)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum as _;
+
     use super::*;
 
     #[test]

@@ -166,6 +166,12 @@ pub struct Flags {
     #[arg(long, conflicts_with_all = ["endpoints", "etcd", "hollow", "reference", "kubeconfig", "judge", "summary"])]
     #[arg(conflicts_with_all = NOT_WHEN_INSTALLED)]
     pub installed: bool,
+    /// Test databases on local and CSI volumes, in a cluster with real containers. The faults are restores, failovers, nodes that lose
+    /// their data, and objects that are deleted and created again.
+    #[arg(long, conflicts_with_all = ["endpoints", "etcd", "hollow", "reference", "kubeconfig", "judge", "summary"])]
+    #[arg(conflicts_with_all = NOT_WHEN_INSTALLED)]
+    #[arg(conflicts_with_all = ["installed", "workload", "rate", "upgrade_to", "disk"])]
+    pub data: bool,
     #[command(flatten)]
     pub slow: SlowFlags,
 }
@@ -458,6 +464,7 @@ mod tests {
             &["--request-timeout=0s"],
             &["--fault-keeps-quorum=reboot"],
             &["--installed", "--runs=2"],
+            &["--data", "--workload=register"],
         ] {
             assert!(checked(arguments).is_err(), "{arguments:?}");
         }
