@@ -42,7 +42,7 @@ const LEADERSHIPS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 pub struct Cluster {
     name: String,
     dir: PathBuf,
-    is_stock: bool,
+    pub is_stock: bool,
     pub credentials: Credentials,
     pub servers: Vec<String>,
     kubeconfig: String,
@@ -55,8 +55,6 @@ pub struct Cluster {
     expected_pods: Cell<usize>,
     /// Elections that the run has caused so far.
     expected_terms: usize,
-    /// How often masters that were killed since had become a leader.
-    past_terms: usize,
 }
 
 impl Cluster {
@@ -90,7 +88,6 @@ impl Cluster {
             figures: RefCell::default(),
             expected_pods: Cell::new(0),
             expected_terms: LEADERSHIPS.len(),
-            past_terms: 0,
         })
     }
 
@@ -208,12 +205,12 @@ impl Cluster {
     }
 
     pub fn lost_leaderships(&self) -> Result<usize> {
-        let terms = self.past_terms + self.masters.iter().map(Master::terms).sum::<Result<usize>>()?;
+        let terms = self.masters.iter().map(Master::terms).sum::<Result<usize>>()?;
         Ok(terms.saturating_sub(self.expected_terms))
     }
 
-    /// Kills the master whose controllers lead. The kernel kills its children.
-    pub async fn kill_leader(&mut self) -> Result<()> {
+    /// The index of the master whose controllers lead. The caller kills it, so its successors' elections are no losses.
+    pub async fn depose_leader(&mut self) -> Result<usize> {
         let mut holders = Vec::new();
         for name in LEADERSHIPS {
             let lease =
@@ -222,10 +219,17 @@ impl Cluster {
             holders.push(index.with_context(|| format!("no master holds the Lease {name}"))?);
         }
 
-        let leader = self.masters.remove(holders[0]);
-        self.past_terms += leader.terms()?;
         self.expected_terms += holders.iter().filter(|holder| **holder == holders[0]).count();
-        drop(leader);
-        Ok(())
+        Ok(holders[0])
+    }
+
+    pub async fn connect_to(&self, master: usize) -> Result<Api> {
+        Ok(Api(connect(&self.kubeconfig, &self.servers[master..=master]).await?.client()?))
+    }
+
+    /// Starts a killed master again, and waits until it is ready.
+    pub async fn restart(&mut self, master: usize) -> Result<()> {
+        self.masters[master].start(&self.dir)?;
+        self.connect_to(master).await?.until_ready().await
     }
 }

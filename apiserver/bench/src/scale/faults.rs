@@ -67,7 +67,8 @@ async fn connect_as_user(cluster: &Cluster) -> Result<Vec<Api>> {
 
 pub async fn fail_over(cluster: &mut Cluster, workload: Workload, nodes: usize) -> Result<()> {
     cluster.begin("failover")?;
-    cluster.kill_leader().await?;
+    let leader = cluster.depose_leader().await?;
+    cluster.masters[leader].kill();
     let killed = Instant::now();
 
     workload.deploy(cluster, "failover", workload.deployments(nodes).div_ceil(10), REPLICAS).await?;

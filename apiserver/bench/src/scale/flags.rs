@@ -23,7 +23,7 @@ pub struct Flags {
     /// Length of the idle window, at whose end memory is read
     #[arg(long, default_value_t = 120, value_parser = value_parser!(u64).range(10..=3600))]
     pub idle_seconds: u64,
-    /// Another `xebec` whose masters and hollow nodes run the phases `pods` and `job`
+    /// Another `xebec` whose masters and hollow nodes run the phases `pods`, `job` and `takeover`
     #[arg(long, value_name = "BINARY")]
     pub against: Option<PathBuf>,
     /// The version that all sides serve [default: the newest that both builds serve]
@@ -56,6 +56,8 @@ pub enum Phase {
     Pods,
     /// A Job of 500 pods runs alone, and another beside a rollout
     Job,
+    /// The leading master is killed five times, and restarted
+    Takeover,
     /// 1,500 clients write for a minute
     Overload,
     /// Lease renewals saturate the masters while 100 pods start
@@ -65,6 +67,11 @@ pub enum Phase {
 }
 
 impl Flags {
+    /// Whether the nodes get their pods.
+    pub fn has_workload(&self) -> bool {
+        self.phases().iter().any(|phase| matches!(phase, Phase::Pods | Phase::Takeover))
+    }
+
     pub fn phases(&self) -> &[Phase] {
         if self.no_faults {
             &[Phase::Pods]

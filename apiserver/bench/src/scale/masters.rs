@@ -3,9 +3,10 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use super::stock;
 use crate::{compare::side::Programs, credentials::Credentials, processes::Process};
@@ -24,6 +25,10 @@ pub struct Master {
     pub peer_port: u16,
     /// Those that the benchmark started; they may have children.
     pub processes: Vec<Process>,
+    /// `None` for a stock master.
+    command: Option<Command>,
+    /// Set while it is killed.
+    last_log: Option<PathBuf>,
 }
 
 /// Starts the masters. `arguments` are further ones of `xebec master`.
@@ -55,7 +60,9 @@ pub fn start(programs: Programs<'_>, dir: &Path, credentials: &Credentials, argu
                 ("cluster-cidr", CLUSTER_CIDR),
             ],
         );
-        master.processes.push(Process::start(dir, &master.name, command.args(arguments))?);
+        command.args(arguments);
+        master.command = Some(command);
+        master.start(dir)?;
     }
     Ok(masters)
 }
@@ -74,14 +81,29 @@ impl Master {
             store_port: ports[1],
             peer_port: ports[2],
             processes: Vec::new(),
+            command: None,
+            last_log: None,
         }
+    }
+
+    /// Its log goes on where it ended.
+    pub fn start(&mut self, dir: &Path) -> Result<()> {
+        let command = self.command.as_mut().context("a stock master cannot be restarted")?;
+        self.processes.push(Process::start(dir, &self.name, command)?);
+        self.last_log = None;
+        Ok(())
+    }
+
+    /// The kernel kills its children.
+    pub fn kill(&mut self) {
+        self.last_log = self.processes.pop().map(|process| process.log.clone());
     }
 
     /// How often its scheduler or controllers have become the leader. Logs show a term that a Lease's reader would miss.
     pub fn terms(&self) -> Result<usize> {
         let mut terms = 0;
-        for process in &self.processes {
-            let log = fs::read_to_string(&process.log)?;
+        for log in self.processes.iter().map(|process| &process.log).chain(&self.last_log) {
+            let log = fs::read_to_string(log)?;
             terms += ELECTED.into_iter().map(|phrase| log.matches(phrase).count()).sum::<usize>();
         }
         Ok(terms)

@@ -15,6 +15,7 @@ mod report;
 mod soak;
 mod steady;
 mod stock;
+mod takeover;
 mod usage;
 mod workload;
 
@@ -40,7 +41,10 @@ struct Benchmark<'a> {
 
 pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     let has_pods = flags.phases().contains(&Phase::Pods);
-    ensure!(has_pods || (flags.against.is_none() && flags.turns == 1), "--against and --turns need the phase `pods`");
+    ensure!(
+        flags.has_workload() || (flags.against.is_none() && flags.turns == 1),
+        "--against and --turns need the phase `pods` or `takeover`"
+    );
 
     let mut builds = vec![xebec];
     if let Some(against) = flags.against.as_deref() {
@@ -78,23 +82,26 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
 }
 
 impl Benchmark<'_> {
-    /// Lets the sides take turns, and prints their table. Only the measured build's last turn has the faults.
+    /// Lets the sides take turns, and prints their table. Only the measured build's last turn has the phases that are not compared.
     async fn compare(&self, nodes: usize, phases: &[Phase], others: &[(&'static str, Programs<'_>)]) -> Result<()> {
         let mut ours = Series::new("xebec");
         let mut theirs: Vec<Series> = others.iter().map(|&(name, _)| Series::new(name)).collect();
         let mut losses = 0;
-        let without_faults: Vec<_> =
-            phases.iter().copied().filter(|phase| matches!(phase, Phase::Pods | Phase::Job)).collect();
+        let compared: Vec<_> = phases
+            .iter()
+            .copied()
+            .filter(|phase| matches!(phase, Phase::Pods | Phase::Job | Phase::Takeover))
+            .collect();
 
         for turn in 1..=self.flags.turns {
             for ((side, programs), series) in others.iter().zip(&mut theirs) {
                 let mut cluster = Cluster::start(*programs, self.dir, &format!("{side}-{nodes}-{turn}"), &[]).await?;
                 let agent = if let Programs::Xebec(own, _) = programs { own } else { self.xebec };
                 cluster.join(agent, nodes).await?;
-                series.figures.extend(self.run_phases(&mut cluster, nodes, &without_faults).await?);
+                series.figures.extend(self.run_phases(&mut cluster, nodes, &compared).await?);
             }
 
-            let phases: &[Phase] = if turn == self.flags.turns { phases } else { &without_faults };
+            let phases: &[Phase] = if turn == self.flags.turns { phases } else { &compared };
             let name = format!("xebec-{nodes}-{turn}");
             let mut cluster = Cluster::start(Programs::Xebec(self.xebec, self.release), self.dir, &name, &[]).await?;
             cluster.join(self.xebec, nodes).await?;
@@ -103,7 +110,7 @@ impl Benchmark<'_> {
             cluster.stop().await?;
         }
 
-        let pods = if phases.contains(&Phase::Pods) { self.flags.workload.deployments(nodes) * REPLICAS } else { 0 };
+        let pods = if self.flags.has_workload() { self.flags.workload.deployments(nodes) * REPLICAS } else { 0 };
         println!("\n{}", report::table(&format!("{nodes} nodes, {pods} pods"), &ours, &theirs));
         ensure!(losses == 0, "the cluster lost nodes or leaderships");
         Ok(())
@@ -116,6 +123,13 @@ impl Benchmark<'_> {
         }
         if phases.contains(&Phase::Job) {
             job::measure(cluster, workload, nodes).await?;
+        }
+        // The stock side's leaders hold their Leases for two minutes.
+        if phases.contains(&Phase::Takeover) && !cluster.is_stock {
+            if !phases.contains(&Phase::Pods) {
+                workload.deploy(cluster, "standing", workload.deployments(nodes), REPLICAS).await?;
+            }
+            takeover::measure(cluster).await?;
         }
         if phases.contains(&Phase::Overload) {
             faults::overload(cluster).await?;
