@@ -11,6 +11,7 @@ mod testbed;
 mod tutorial;
 mod upgrade;
 mod upgrade_files;
+mod upgrade_ledger;
 mod writer;
 
 use std::path::PathBuf;

@@ -3,7 +3,7 @@
 //!
 //! One master is killed or cut off during each command, and between some. A command that this stops is run again, as by an operator.
 //! After each step every master must serve the expected version and have all acknowledged writes, every container must still be the
-//! same process, and new pods must start.
+//! same process, new pods must start, and the [ledger](super::upgrade_ledger) must have its data and its isolation.
 
 use std::{
     collections::BTreeSet,
@@ -20,12 +20,13 @@ use super::{
     faults::{FaultFlags, Faults},
     poll::Polls,
     testbed::{STEP_MAX, Testbed, join_commands},
+    upgrade_ledger::Ledger,
     writer::Writer,
 };
 use crate::{build, lifecycle::hosts::Host, wait};
 
-/// The Kubernetes version of the last release, and the newest of this build.
-const PREVIOUS_VERSION: &str = "1.35";
+/// The Kubernetes version that every release serves, and the newest of this build.
+const OLDEST_VERSION: &str = "1.35";
 const NEWEST_VERSION: &str = "1.37";
 /// Roughly how long the commands take, so that a fault can meet any of their steps.
 const RESTARTS_TIME: Duration = Duration::from_secs(40);
@@ -56,6 +57,7 @@ struct Upgrade<'a> {
     faults: Faults,
     /// The ID and PID of each container that must go on running.
     containers: BTreeSet<String>,
+    ledger: Ledger<'a>,
     replicas: u32,
     /// They fail the run at its end, so that they hide no other finding.
     failed_visits: Vec<String>,
@@ -81,6 +83,7 @@ pub fn run(testbed: &mut Testbed, previous: &Path, faults: &FaultFlags) -> Resul
         current,
         faults,
         containers: BTreeSet::new(),
+        ledger: Ledger::deploy(&masters[0])?,
         replicas: FIRST_REPLICAS,
         failed_visits: Vec::new(),
     };
@@ -142,40 +145,46 @@ impl Upgrade<'_> {
     /// Returns the containers of the pod that needs the newest version.
     fn go_forward(&mut self) -> Result<BTreeSet<String>> {
         let raise = format!("xebec upgrade --kubernetes {NEWEST_VERSION}");
+        let first_version = self.served_by(&self.masters[0])?;
+        let lacks_newest = first_version != NEWEST_VERSION;
 
         self.masters.iter().try_for_each(|master| install(master, &self.current))?;
         self.run_under_fault("xebec upgrade", RESTARTS_TIME)?;
-        self.require_output(&raise, "node n1 supports at most")?;
+        if lacks_newest {
+            self.require_output(&raise, "node n1 supports at most")?;
+        }
         self.suffer_fault()?;
-        self.check("the masters run this build", PREVIOUS_VERSION)?;
+        self.check("the masters run this build", &first_version)?;
 
         self.restart_node(&self.current)?;
-        self.check("the node runs this build", PREVIOUS_VERSION)?;
+        self.check("the node runs this build", &first_version)?;
 
-        self.require_output(&format!("{raise} --dry-run"), "nothing was changed")?;
-        self.run_under_fault(&raise, VERSION_CHANGE_TIME)?;
+        if lacks_newest {
+            self.require_output(&format!("{raise} --dry-run"), "nothing was changed")?;
+            self.run_under_fault(&raise, VERSION_CHANGE_TIME)?;
+            self.require_output(&format!("{:?} upgrade --dry-run", self.previous), "refused.*the Kubernetes version")?;
+        }
         let newer_containers = self.create_newer_objects()?;
-        self.require_output(&format!("{:?} upgrade --dry-run", self.previous), "refused.*the Kubernetes version")?;
         self.suffer_fault()?;
-        self.check("the version is raised", NEWEST_VERSION)?;
+        self.check("the version is the newest", NEWEST_VERSION)?;
         Ok(newer_containers)
     }
 
     fn go_back(&mut self, newer_containers: &BTreeSet<String>) -> Result<()> {
-        let lower = format!("xebec upgrade --kubernetes {PREVIOUS_VERSION}");
+        let lower = format!("xebec upgrade --kubernetes {OLDEST_VERSION}");
 
         self.require_output(&format!("{lower} --dry-run"), "Pod default/newer uses")?;
         self.run_under_fault(&lower, VERSION_CHANGE_TIME)?;
-        self.check("the version is lowered", PREVIOUS_VERSION)?;
+        self.check("the version is lowered", OLDEST_VERSION)?;
 
         self.delete_newer_pod(newer_containers)?;
         self.restart_node(&self.previous)?;
         self.suffer_fault()?;
-        self.check("the node runs the last release", PREVIOUS_VERSION)?;
+        self.check("the node runs the last release", OLDEST_VERSION)?;
 
         self.masters.iter().try_for_each(|master| install(master, &self.previous))?;
         self.run_under_fault("xebec upgrade", RESTARTS_TIME)?;
-        self.check("the masters run the last release", PREVIOUS_VERSION)
+        self.check("the masters run the last release", OLDEST_VERSION)
     }
 
     fn finish(&self, longest_write_gap: Duration) -> Result<()> {
@@ -297,12 +306,16 @@ impl Upgrade<'_> {
         Ok(running)
     }
 
+    fn served_by(&self, master: &Host) -> Result<String> {
+        let version = self.writer.get(master, "/version")?;
+        Ok(format!("1.{}", version["minor"].as_str().unwrap_or_default()))
+    }
+
     fn check(&mut self, step: &str, version: &str) -> Result<()> {
         let status = self.wait_until_healthy()?;
         let mut writes = 0;
         for master in self.masters {
-            let served = self.writer.get(master, "/version")?;
-            let served = format!("1.{}", served["minor"].as_str().unwrap_or_default());
+            let served = self.served_by(master)?;
             ensure!(served == version, "{step}, but {} serves Kubernetes {served}", master.name);
             writes = self.writer.require_all_on(master).context(step.to_owned())?;
         }
@@ -316,9 +329,11 @@ impl Upgrade<'_> {
         let gone = &self.containers - &running;
         ensure!(gone.is_empty(), "{step}, but containers have stopped or restarted: {gone:?}");
 
-        let kept = std::mem::replace(&mut self.containers, running).len();
+        let kept = self.containers.len();
+        let ledger = self.ledger.check().context(step.to_owned())?;
+        self.containers = self.running_containers()?;
         self.testbed.report(&format!(
-            "{step}: Kubernetes {version}; all {writes} acknowledged writes are on each master; none of {kept} containers restarted\n{status}"
+            "{step}: Kubernetes {version}; all {writes} acknowledged writes are on each master; none of {kept} containers restarted; {ledger}\n{status}"
         ));
         Ok(())
     }
