@@ -17,6 +17,8 @@ pub const DRIVER_FIELD: &str = "spec.csi.driver";
 /// The selectable field with [`NODE_ATTRIBUTE`].
 pub const NODE_FIELD: &str = "spec.csi.volumeAttributes.node";
 
+const PROVISIONED_PREFIX: &str = "pvc-";
+
 /// What a volume's node has recorded of its directory. With either value, no node makes the directory again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Directory {
@@ -60,12 +62,31 @@ pub fn node(volume: &PersistentVolume) -> Option<&str> {
     source(volume)?.volume_attributes.as_ref()?.get(NODE_ATTRIBUTE).map(String::as_str)
 }
 
+/// The name and the handle of the volume that the provisioner makes for a claim.
+pub fn provisioned_name(claim_uid: &str) -> String {
+    format!("{PROVISIONED_PREFIX}{claim_uid}")
+}
+
+/// Whether the volume has a handle that the provisioner made for another claim than its own. It was then bound again, restored by a
+/// tool, or written by hand to recover data.
+pub fn is_of_earlier_claim(volume: &PersistentVolume) -> bool {
+    let own = provisioned_name(claim_uid(volume).unwrap_or_default());
+    handle(volume).is_some_and(|handle| handle.contains(PROVISIONED_PREFIX) && handle != own)
+}
+
+fn claim_uid(volume: &PersistentVolume) -> Option<&str> {
+    volume.spec.as_ref()?.claim_ref.as_ref()?.uid.as_deref().filter(|uid| !uid.is_empty())
+}
+
 /// Whether the reclaim policy asks for the deletion of a provisioned volume's data.
 pub fn is_to_be_deleted(volume: &PersistentVolume) -> bool {
+    // The finalizer goes once the node has confirmed, and others may keep the object for longer.
+    let is_provisioned = volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER)
+        || Directory::of(volume) == Some(Directory::Deleted);
+
     // The phase lags behind an administrator who has removed the reference, to bind the volume again.
-    let claim_uid = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_deref());
-    claim_uid.is_some_and(|uid| !uid.is_empty())
+    claim_uid(volume).is_some()
         && VolumePhase::of(volume) == Some(VolumePhase::Released)
         && ReclaimPolicy::of(volume) == Some(ReclaimPolicy::Delete)
-        && volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER)
+        && is_provisioned
 }

@@ -121,7 +121,8 @@ impl<'run> Databases<'run> {
         })?;
         self.wait_for_phase(&volume, "Released")?;
 
-        self.api.patch(&volume, &json!({"spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": null}}))?;
+        let reserved = json!({"uid": null, "resourceVersion": null});
+        self.api.patch(&volume, &json!({"spec": {"persistentVolumeReclaimPolicy": "Retain", "claimRef": reserved}}))?;
         self.create_claim(name, json!({"volumeName": volume_name}))?;
         self.wait_for_phase(&claim, "Bound")?;
 

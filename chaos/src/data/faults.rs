@@ -5,6 +5,7 @@ use std::{thread, time::Duration};
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use rand::{RngExt as _, rngs::StdRng, seq::SliceRandom as _};
+use serde_json::json;
 use xebec_chaos_core::data::Event;
 use xebec_cluster::{Cluster, Host, kill_worker_host, start_host};
 
@@ -15,6 +16,7 @@ use super::{
     hosts,
 };
 
+const NODE_OBJECTS: &str = "/api/v1/nodes";
 /// The longest time for which an object is missing. It is below the 40 s after which a missing Node's pods are collected.
 const ABSENCE_MAX: Duration = Duration::from_secs(8);
 /// The longest time from a change to the death of the leader that works on it.
@@ -142,7 +144,15 @@ impl Nemesis<'_> {
     fn recreate_node(&mut self, on_disk: &str) -> Result<()> {
         let node = self.node(&self.databases.current(on_disk)?.node)?;
         self.cluster.component(&node).kill()?;
-        self.api.delete(&format!("/api/v1/nodes/{}", node.name))?;
+        let path = format!("{NODE_OBJECTS}/{}", node.name);
+        let metadata = self.api.get(&path)?["metadata"].take();
+        self.api.delete(&path)?;
+
+        // Either the agent registers it again, or a backup tool creates it, without a status.
+        if self.rng.random() {
+            let kept = json!({"name": node.name, "labels": metadata["labels"], "annotations": metadata["annotations"]});
+            self.api.create(NODE_OBJECTS, &json!({"apiVersion": "v1", "kind": "Node", "metadata": kept}))?;
+        }
 
         self.databases.move_away(on_disk)?;
         self.databases.force_delete_pods(on_disk, &node.name)?;

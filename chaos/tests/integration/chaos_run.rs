@@ -102,6 +102,14 @@ async fn five_members_serve_on_slow_hardware_and_through_partial_partitions() ->
     nothing_is_left(out.path())
 }
 
+/// One round of each fault.
+#[tokio::test(flavor = "multi_thread")]
+async fn databases_keep_their_rows_through_restores_lost_disks_and_recreated_objects() -> Result<()> {
+    let out = tempfile::tempdir()?;
+    flags(out.path(), &["--data", "--time=1s", "--seed=1"])?.run(CancellationToken::new()).await?;
+    nothing_is_left(out.path())
+}
+
 /// The fault stops all members for longer than the bound, and claims that a majority remains.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_of_ones_own_is_injected_and_healed_and_its_outage_is_found() -> Result<()> {

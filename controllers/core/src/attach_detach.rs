@@ -10,7 +10,7 @@
 //! - A volume in `status.volumesInUse` may still be mounted. It stays attached to a ready node, and for
 //!   `UNMOUNT_WAIT_MAX` to one that is not ready or deleted, or of which nothing is known.
 //!   The `out-of-service` taint ends the wait.
-//! - A volume without a `*Many` access mode is not attached while its disk has an attachment to another node.
+//! - A disk goes to a second node only if its PersistentVolumes there and on the first both have a `*Many` access mode.
 //! - Attachments have no owner, so only those whose name has this controller's form are deleted.
 
 use std::{sync::Arc, time::Duration};
@@ -46,6 +46,8 @@ pub struct Needed {
     pub is_attached_elsewhere: bool,
     /// Whether that attachment is not known to be this PersistentVolume's.
     pub is_held_by_other_volume: bool,
+    /// Whether the PersistentVolume of such an attachment is exclusive, or unknown.
+    pub is_held_exclusively: bool,
 }
 
 /// A claim of a pod on the node that leads to no volume: one of the two is missing, or they do not name each other.
@@ -127,6 +129,12 @@ pub fn attachment_name(volume: &PersistentVolume, node: &str) -> Option<String> 
 #[must_use]
 pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
     volume.spec.as_ref()?.csi.as_ref().map(|source| csi::unique_name(&source.driver, &source.volume_handle))
+}
+
+/// Whether the volume's access modes allow only one node.
+#[must_use]
+pub fn is_exclusive(volume: &PersistentVolume) -> bool {
+    !volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
 
 /// Whether the attachment is that of the disk with this unique name.
@@ -224,15 +232,21 @@ fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Atta
     let rest_of_wait = UNMOUNT_WAIT_MAX.checked_sub(attached.unneeded_for);
     // The Node was deleted before this leader's term, and its machine may still be writing.
     let Some(node) = present.or(last_seen) else { return rest_of_wait };
-    let status = node.status.as_ref()?;
+    let status = node.status.as_ref();
 
-    let is_ready =
-        status.conditions.iter().flatten().any(|condition| {
-            NodeConditionType::Ready.is(&condition.type_) && ConditionStatus::True.is(&condition.status)
-        });
+    let is_ready = status
+        .into_iter()
+        .flat_map(|status| status.conditions.iter().flatten())
+        .any(|condition| NodeConditionType::Ready.is(&condition.type_) && ConditionStatus::True.is(&condition.status));
     let is_out_of_service =
         node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
-    let is_in_use = status.volumes_in_use.iter().flatten().any(|disk| is_of_disk(&attached.attachment, disk));
+
+    // A Node that was created again, as from a manifest, knows nothing of its machine's mounts until the agent reports.
+    let created =
+        node.metadata.creation_timestamp.as_ref().zip(attached.attachment.metadata.creation_timestamp.as_ref());
+    let is_unknown = !is_ready && created.is_some_and(|(node, attachment)| node.0 > attachment.0);
+    let mut listed = status.into_iter().flat_map(|status| status.volumes_in_use.iter().flatten());
+    let is_in_use = is_unknown || listed.any(|disk| is_of_disk(&attached.attachment, disk));
     match is_in_use && !is_out_of_service {
         true if is_ready && present.is_some() => Some(UNMOUNT_WAIT_MAX),
         true => rest_of_wait,
@@ -241,11 +255,9 @@ fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Atta
 }
 
 fn attach(node: &str, needed: &Needed, name: &str) -> Vec<Action> {
-    let Needed { pod, volume, is_attached_elsewhere, is_held_by_other_volume } = needed;
-    let Some((spec, disk)) = volume.spec.as_ref().and_then(|spec| Some((spec, spec.csi.as_ref()?))) else {
-        return Vec::new();
-    };
-    if *is_attached_elsewhere && !spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")) {
+    let Needed { pod, volume, is_attached_elsewhere, is_held_by_other_volume, is_held_exclusively } = needed;
+    let Some(disk) = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref()) else { return Vec::new() };
+    if *is_attached_elsewhere && (is_exclusive(volume) || *is_held_exclusively) {
         let message = format!(
             "Multi-Attach error for volume {:?} Volume is already exclusively attached to one node and can't be attached to another",
             meta::name(&**volume)
@@ -290,7 +302,13 @@ mod tests {
     }
 
     fn needed(is_attached_elsewhere: bool) -> Needed {
-        Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere, is_held_by_other_volume: false }
+        Needed {
+            pod: Arc::default(),
+            volume: volume(),
+            is_attached_elsewhere,
+            is_held_by_other_volume: false,
+            is_held_exclusively: false,
+        }
     }
 
     fn unneeded(volume: Option<Arc<PersistentVolume>>, unneeded_for: Duration) -> Vec<Attached> {
@@ -368,6 +386,17 @@ mod tests {
     }
 
     #[test]
+    fn a_shared_volume_waits_for_an_exclusive_one_of_its_disk() {
+        let mut shared = PersistentVolume::clone(&volume());
+        shared.spec.as_mut().unwrap().access_modes = Some(vec!["ReadOnlyMany".to_owned()]);
+        let beside_shared = Needed { volume: Arc::new(shared), is_held_by_other_volume: true, ..needed(true) };
+        let beside_exclusive = Needed { is_held_exclusively: true, ..beside_shared.clone() };
+
+        assert_eq!(verbs(json!({}), vec![beside_shared], Vec::new()), ["create"]);
+        assert_eq!(verbs(json!({}), vec![beside_exclusive], Vec::new()), ["event", "wake"]);
+    }
+
+    #[test]
     fn an_attachment_of_another_client_is_neither_deleted_nor_reported() {
         let unneeded = |name: &str, volume| {
             let annotations = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
@@ -401,6 +430,22 @@ mod tests {
         assert_eq!(detach("True", &mounted, 9999), ["wake"]);
         assert_eq!(detach("Unknown", &mounted, 300), ["wake"]);
         assert_eq!(detach("Unknown", &mounted, 361), ["delete"]);
+    }
+
+    #[test]
+    fn a_node_that_is_newer_than_an_attachment_keeps_it_until_its_agent_has_reported() {
+        let mut attachment = VolumeAttachment::clone(&attachment(&csi::attachment_name("d", "h", "n")));
+        attachment.metadata.creation_timestamp = serde_json::from_value(json!("2001-01-01T00:00:00Z")).unwrap();
+        let attached = Attached { attachment: Arc::new(attachment), volume: None, unneeded_for: Duration::ZERO };
+        let wait = |created: &str, status: serde_json::Value| {
+            let node =
+                json!({"metadata": {"creationTimestamp": format!("{created}-01-01T00:00:00Z")}, "status": status});
+            detach_wait(Some(&serde_json::from_value(node).unwrap()), None, &attached)
+        };
+
+        assert_eq!(wait("2002", json!(null)), Some(UNMOUNT_WAIT_MAX));
+        assert_eq!(wait("2002", json!({"conditions": [{"type": "Ready", "status": "True"}]})), None);
+        assert_eq!(wait("2000", json!(null)), None);
     }
 
     #[test]

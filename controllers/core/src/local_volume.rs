@@ -88,7 +88,7 @@ pub fn class_on_use(
 /// The name of a claim's volume.
 #[must_use]
 pub fn volume_name(claim: &PersistentVolumeClaim) -> String {
-    format!("pvc-{}", meta::uid(claim))
+    local_volume::provisioned_name(meta::uid(claim))
 }
 
 /// Whether the claim waits for this provisioner.
@@ -195,6 +195,10 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
         return vec![Action::Delete { target: crate::action::Target::of(volume), options }];
     }
 
+    if !meta::has_finalizer(volume, FINALIZER) {
+        return Vec::new();
+    }
+
     let message = "The volume's node does not exist. Its data stays on that machine.";
     let warning = (!is_confirmed).then(|| Action::warning(volume, "VolumeFailedDelete", message.to_owned()));
     warning.into_iter().chain([remove_finalizer(volume)]).collect()
@@ -250,6 +254,10 @@ mod tests {
 
         assert_eq!(on_node(&released(Directory::Deleted)), ["delete persistentvolumes"]);
         assert_eq!(on_node(&terminating(released(Directory::Deleted))), ["patch persistentvolumes"]);
+
+        let mut held_by_another = terminating(released(Directory::Deleted));
+        held_by_another.metadata.finalizers = Some(vec!["example.com/hold".to_owned()]);
+        assert!(on_node(&held_by_another).is_empty());
     }
 
     #[test]

@@ -59,8 +59,8 @@ pub(crate) struct Term {
     pub(crate) zones: Option<(Instant, ZoneStates)>,
     /// For each pod whose Node does not exist: the pod's UID, and when that was first seen.
     pub(crate) without_node: HashMap<ObjectKey, (String, Instant)>,
-    /// For each disk that the cache has no attachment of: the node that is getting one, and since when.
-    pub(crate) attaching: HashMap<String, (String, Instant)>,
+    /// For each disk that the cache has no attachment of: the node that is getting one.
+    pub(crate) attaching: HashMap<String, DiskReservation>,
     /// By node and VolumeAttachment: since when no pod has needed it.
     pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,
     /// For each pod that tolerates its node's taints for a limited time: the pod's UID, and when it is evicted.
@@ -88,6 +88,13 @@ pub(crate) struct DeviceTimer {
     pub(crate) due: Timestamp,
     /// The same by the monotonic clock.
     pub(crate) deadline: Instant,
+}
+
+pub(crate) struct DiskReservation {
+    pub(crate) node: String,
+    pub(crate) since: Instant,
+    /// Whether the PersistentVolume that it was reserved for allows only one node.
+    pub(crate) is_exclusive: bool,
 }
 
 impl Term {

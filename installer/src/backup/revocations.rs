@@ -24,10 +24,14 @@ pub async fn of_master(machine: &Machine, staging: &Path) -> Result<RevokedClien
         return Ok(list);
     }
     ensure!(store_dir::has_member(&machine.store_dir()), "this master has no store");
+    of_stopped_store(machine, &machine.store_dir(), staging).await
+}
 
+/// `staging` has room for a snapshot.
+pub async fn of_stopped_store(machine: &Machine, store: &Path, staging: &Path) -> Result<RevokedClients> {
     let dir = Staging::create(staging.join("old-store"))?;
     let exported = dir.0.join("snapshot.db");
-    retry(EXPORT_RETRY_MAX, async || store_dir::export(&machine.store_dir(), &exported).await).await?;
+    retry(EXPORT_RETRY_MAX, async || store_dir::export(store, &exported).await).await?;
     parse(snapshot::get(&exported, &machine.registry_key(REVOKED_CLIENTS_KEY))?.as_deref())
 }
 

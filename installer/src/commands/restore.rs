@@ -156,7 +156,7 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
         staging,
         source,
         kept_revocations: None,
-        makes_test_copy: flags.without_virtual_ip && flags.archive.is_some(),
+        makes_test_copy: flags.makes_test_copy(),
         force: flags.plan.force,
         must_start_old_master: false,
     };
@@ -240,6 +240,11 @@ async fn lasting_holder(machine: &Machine) -> Result<Option<Holder>> {
 }
 
 impl Restore {
+    /// A test copy's store that was moved aside has the mark with it.
+    fn makes_test_copy(&self) -> bool {
+        self.archive.as_ref().is_some_and(|archive| self.without_virtual_ip || archive.join(TEST_COPY_FILE).exists())
+    }
+
     /// The source, the machine at its future address, and the keys and configuration that it gets.
     async fn read_source(&self, installed: &Machine, staging: &Path) -> Result<(Source, Machine, Contents)> {
         let machine = self.machine.readdressed(installed);
@@ -334,7 +339,13 @@ impl Restoring {
             }
         };
         if !is_in_place {
-            let revocations = Revocations::Lost("this machine does not have the cluster's old store".into());
+            let revocations = match store_dir::last_aside(&self.installed, &self.contents.keys.fingerprint()) {
+                Some(store) => {
+                    let list = revocations::of_stopped_store(&self.machine, &store, &self.staging.0).await;
+                    self.keep_revocations(list)?
+                }
+                None => Revocations::Lost("this machine does not have the cluster's old store".into()),
+            };
             return Ok(Rollback::Backup { revocations, keyring: Keyring::Unknown });
         }
 
@@ -344,16 +355,18 @@ impl Restoring {
             Err(_) => Keyring::Unknown,
         };
 
-        // A damaged store is a reason for a restore, and must not prevent it.
-        let revocations = match revocations::of_master(&self.installed, &self.staging.0).await {
-            Ok(list) => {
-                let users = revocations::add_to_snapshot(&self.machine, &self.staging.0.join(SNAPSHOT_FILE), &list)?;
-                self.kept_revocations = Some(list);
-                Revocations::Kept(users)
-            }
+        let list = revocations::of_master(&self.installed, &self.staging.0).await;
+        self.kept_revocations = list.as_ref().ok().cloned();
+        Ok(Rollback::Backup { revocations: self.keep_revocations(list)?, keyring })
+    }
+
+    /// A damaged store is a reason for a restore, and must not prevent it.
+    fn keep_revocations(&self, list: Result<RevokedClients>) -> Result<Revocations> {
+        let snapshot = self.staging.0.join(SNAPSHOT_FILE);
+        Ok(match list {
+            Ok(list) => Revocations::Kept(revocations::add_to_snapshot(&self.machine, &snapshot, &list)?),
             Err(error) => Revocations::Lost(format!("failed to read the old store: {}", one_line(&error))),
-        };
-        Ok(Rollback::Backup { revocations, keyring })
+        })
     }
 
     /// The only master serves while its new store is built.
@@ -498,5 +511,22 @@ mod tests {
         let mut dirs = machine.config.data_dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
         let aside = dirs.find(|dir| dir.join("store/member/log/old").exists()).unwrap();
         assert_eq!(Contents::read(&aside).unwrap().keys.fingerprint(), old_keys.fingerprint());
+        assert_eq!(store_dir::last_aside(&machine, &old_keys.fingerprint()), Some(aside.join(STORE_DIR)));
+        assert_eq!(store_dir::last_aside(&machine, &new_keys.fingerprint()), None);
+    }
+
+    #[test]
+    fn a_test_copys_store_is_moved_aside_with_its_mark() {
+        let (_dir, machine) = testing::machine("");
+        let keys = Keys::load_or_create(&machine).unwrap();
+        fs::create_dir_all(machine.store_dir().join("member/log/copy")).unwrap();
+        machine.set_test_copy(true).unwrap();
+
+        store_dir::move_aside(&machine).unwrap();
+
+        let mut dirs = machine.config.data_dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let aside = dirs.find(|dir| dir.join("store/member/log/copy").exists()).unwrap();
+        assert!(aside.join(TEST_COPY_FILE).exists());
+        assert_eq!(store_dir::last_aside(&machine, &keys.fingerprint()), None);
     }
 }

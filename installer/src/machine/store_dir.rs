@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use xebec_installer_core::args;
 
-use super::{Machine, MasterInstallation, program};
+use super::{Machine, MasterInstallation, TEST_COPY_FILE, program};
 use crate::{
     backup::archive::{Contents, STORE_DIR},
     files,
@@ -17,6 +17,9 @@ const LOG_DIR: &str = "member/log";
 /// Files without content, which hold disk space for a member. It makes them again when it runs.
 const RESERVE_FILES: [&str; 2] = ["member/reserve", "member/reserve-to-start"];
 
+/// Followed by the time.
+const ASIDE_STEM: &str = "replaced";
+
 /// A member that failed to join has only an empty log.
 pub fn has_member(store_dir: &Path) -> bool {
     ["member/keyspace", "member/snap", LOG_DIR].iter().any(|part| files::has_entries(&store_dir.join(part)))
@@ -25,9 +28,21 @@ pub fn has_member(store_dir: &Path) -> bool {
 
 /// A new directory for data that a command replaces. Only the operator deletes it.
 pub fn create_aside(machine: &Machine) -> Result<PathBuf> {
-    let dir = files::unused_name(&machine.config.data_dir.join("replaced"));
+    let dir = files::unused_name(&machine.config.data_dir.join(ASIDE_STEM));
     files::create_dir(&dir, 0o700)?;
     Ok(dir)
+}
+
+/// The store that was last moved aside on this machine, of the cluster with this fingerprint. A test copy's does not count.
+pub fn last_aside(machine: &Machine, fingerprint: &str) -> Option<PathBuf> {
+    let entries = machine.config.data_dir.read_dir().ok()?.flatten();
+    let aside = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(ASIDE_STEM));
+    let is_of_cluster = |dir: &PathBuf| {
+        has_member(&dir.join(STORE_DIR))
+            && !dir.join(TEST_COPY_FILE).exists()
+            && Contents::read(dir).is_ok_and(|contents| contents.keys.fingerprint() == fingerprint)
+    };
+    aside.map(|entry| entry.path()).filter(is_of_cluster).max().map(|dir| dir.join(STORE_DIR))
 }
 
 pub async fn export(store_dir: &Path, snapshot: &Path) -> Result<()> {
@@ -64,6 +79,9 @@ pub fn move_aside(machine: &Machine) -> Result<()> {
     }
 
     let dir = create_aside(machine)?;
+    if machine.is_test_copy() {
+        files::write(&dir.join(TEST_COPY_FILE), "")?;
+    }
     match Contents::of(machine) {
         Ok(contents) => contents.write(&dir)?,
         Err(error) => eprintln!("warning: the old store is kept without its keys: {error:#}"),

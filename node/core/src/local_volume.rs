@@ -91,7 +91,9 @@ pub fn origin(volume: &PersistentVolume, node: &str, traces: Traces) -> Result<O
     // A volume of an earlier release has no record. If it is older than the data directory, it was in one that is lost.
     let times = volume.metadata.creation_timestamp.as_ref().zip(traces.data_dir_created);
     let is_older = times.is_some_and(|(provisioned, created)| created.duration_since(provisioned.0) > CLOCK_SKEW_MAX);
-    if Directory::of(volume).is_some() || traces.has_marker || is_older { Err(Refusal::Lost) } else { Ok(Origin::New) }
+    let has_existed =
+        Directory::of(volume).is_some() || traces.has_marker || is_older || local_volume::is_of_earlier_claim(volume);
+    if has_existed { Err(Refusal::Lost) } else { Ok(Origin::New) }
 }
 
 /// A directory that was moved aside. The oldest sorts first.

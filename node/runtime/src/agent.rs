@@ -15,7 +15,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
-use tokio::{net::TcpListener, sync::watch};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Connection, Recorder, watch_node_pods};
 use xebec_node_core::{pod, resources, security::HostSecurity};
@@ -29,7 +29,6 @@ use crate::{
     kubelet::{Kubelet, Settings},
     machine::{self, CapacityOptions, Machine},
     node_object::{self, HedgedClient, NodeConfig, parse_taint},
-    node_state::NodeState,
     objects::{ApiObjects, ObjectSource},
     restart::Loops,
     runtime::Runtime,
@@ -123,7 +122,7 @@ impl Agent {
         let mut loops = Loops::new(self.stop.clone());
 
         let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
-        let config = self.node_config(kubelet.node_state(), port)?;
+        let config = self.node_config(kubelet, port)?;
         let heartbeat_client = self.heartbeat_client.clone();
         let runtime = kubelet.settings.runtime.clone();
         loops.spawn("node status", (self.nodes.clone(), self.stop.clone()), move |(nodes, stop)| {
@@ -141,7 +140,7 @@ impl Agent {
         Ok(loops)
     }
 
-    fn node_config(&self, state: watch::Receiver<NodeState>, port: u16) -> Result<NodeConfig, Error> {
+    fn node_config(&self, kubelet: &Kubelet, port: u16) -> Result<NodeConfig, Error> {
         let flags = &self.flags;
         let pair = |text: &String| {
             let (key, value) = text.split_once('=').unwrap_or((text, ""));
@@ -159,10 +158,11 @@ impl Agent {
             machine: self.machine.clone(),
             port,
             lease_seconds: flags.node_lease_duration_seconds,
-            state,
+            state: kubelet.node_state(),
             provider_id: flags.provider_id.clone(),
             external_cloud: flags.cloud_provider.is_some(),
             declared_features: xebec_node_core::declared_features::declared(|gate| own_gates.is_off(gate)),
+            volumes_in_use: kubelet.settings.volumes.disks_in_use(),
         })
     }
 

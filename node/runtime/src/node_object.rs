@@ -54,6 +54,8 @@ pub struct NodeConfig {
     pub external_cloud: bool,
     /// Its `status.declaredFeatures`.
     pub declared_features: Vec<String>,
+    /// The disks that were mounted when the agent started. No further one is mounted before the Node exists.
+    pub volumes_in_use: Vec<String>,
 }
 
 /// Keeps the Node object and its heartbeat until `stop`.

@@ -6,7 +6,7 @@ use k8s_openapi::api::{core::v1::PersistentVolume, storage::v1::VolumeAttachment
 use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    attach_detach::{self, Unresolved},
+    attach_detach::{self, Needed, Unresolved},
     meta, protection, volume,
 };
 
@@ -26,6 +26,30 @@ pub(super) fn attachments(informers: &Informers, volume: &PersistentVolume, node
         None => all.extend(informers.attachments.index_values(NODE).iter().filter_map(|other| on(other))),
     }
     all
+}
+
+/// A pod's volume on `node`, with what the `attachments` of its disk to other nodes mean for it.
+pub(super) fn needed(
+    informers: &Informers,
+    pod: Arc<CachedPod>,
+    volume: Arc<PersistentVolume>,
+    node: &str,
+    attachments: &[Arc<VolumeAttachment>],
+) -> Needed {
+    let elsewhere = attachments.iter().filter(|attachment| attachment.spec.node_name != node);
+    let holders: Vec<_> = elsewhere.map(|attachment| &attachment.spec.source.persistent_volume_name).collect();
+    let is_exclusive = |holder: &&Option<String>| {
+        let holder = holder.as_ref().and_then(|name| informers.volumes.get(&ObjectKey::cluster(name)));
+        holder.is_none_or(|holder| attach_detach::is_exclusive(&holder))
+    };
+
+    Needed {
+        is_attached_elsewhere: !holders.is_empty(),
+        is_held_by_other_volume: holders.iter().any(|holder| **holder != volume.metadata.name),
+        is_held_exclusively: holders.iter().any(is_exclusive),
+        pod,
+        volume,
+    }
 }
 
 /// The claims of a pod that lead to no volume.

@@ -9,7 +9,7 @@ use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
-    attach_detach::{self, Attached, Needed, Observed},
+    attach_detach::{self, Attached, Observed},
     local_volume, meta, protection, volume,
 };
 
@@ -158,26 +158,20 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
         unresolved.extend(disks::unresolved_claims(informers, &pod));
         for volume in attachable(informers, &pod) {
             let attachments = disks::attachments(informers, &volume, &name);
-            let disk = attach_detach::unique_name(&volume).unwrap_or_default();
             // The pods of a deleted Node may still be writing. They keep their attachments, and get no new ones.
             if node.is_none() && attachments.iter().all(|attachment| attachment.spec.node_name != name) {
                 continue;
             }
 
-            let mut is_attached_elsewhere = attachments.iter().any(|attachment| attachment.spec.node_name != name);
+            let mut need = disks::needed(informers, pod.clone(), volume, &name, &attachments);
             // The cache may not have an attachment yet that was just created for another node.
+            let disk = attach_detach::unique_name(&need.volume).unwrap_or_default();
             if attachments.is_empty() {
-                let entry = term.attaching.entry(disk);
-                let (attaching_to, _) = entry.or_insert((name.clone(), Instant::now()));
-                is_attached_elsewhere = *attaching_to != name;
+                reservations::claim(term.attaching.entry(disk), &name, &mut need);
             } else {
                 term.attaching.remove(&disk);
             }
-            let is_held_by_other_volume = is_attached_elsewhere
-                && attachments
-                    .iter()
-                    .all(|attachment| attachment.spec.source.persistent_volume_name != volume.metadata.name);
-            needed.push(Needed { pod: pod.clone(), volume, is_attached_elsewhere, is_held_by_other_volume });
+            needed.push(need);
         }
     }
 

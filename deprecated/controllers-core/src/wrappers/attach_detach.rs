@@ -28,6 +28,7 @@ impl Needed {
             volume: self.volume.clone(),
             is_attached_elsewhere: self.is_attached_elsewhere,
             is_held_by_other_volume: false,
+            is_held_exclusively: false,
         }
     }
 }

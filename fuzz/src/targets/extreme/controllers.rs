@@ -264,6 +264,7 @@ fn storage(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
             volume: volume.clone(),
             is_attached_elsewhere: false,
             is_held_by_other_volume: false,
+            is_held_exclusively: false,
         });
     }
     let observed = attach_detach::Observed {

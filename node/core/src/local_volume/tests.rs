@@ -61,6 +61,29 @@ fn a_directory_is_made_only_if_nothing_says_that_it_has_existed() {
 }
 
 #[test]
+fn a_handle_that_was_made_for_another_claim_gets_no_new_directory() {
+    let with_handle = |handle: &str| {
+        let mut volume = PersistentVolume::clone(&bound(None));
+        volume.spec.as_mut().unwrap().csi.as_mut().unwrap().volume_handle = handle.to_owned();
+        origin(&volume, "n", Traces::default())
+    };
+
+    assert_eq!(with_handle("pvc-claim"), Ok(Origin::New));
+    assert_eq!(with_handle("pvc-earlier"), Err(Refusal::Lost));
+    assert_eq!(with_handle("1799098380-pvc-earlier"), Err(Refusal::Lost));
+}
+
+#[test]
+fn a_confirmed_deletion_holds_while_another_finalizer_keeps_the_volume() {
+    let mut held = PersistentVolume::clone(&volume("Released", "Delete", Some(Directory::Deleted)));
+    held.metadata.finalizers = Some(vec!["example.com/hold".to_owned()]);
+    let observed = moved_aside(vec![Arc::new(held)]);
+
+    check(&observed, &[]);
+    assert_eq!(observed.erasable().len(), 1);
+}
+
+#[test]
 fn a_volume_of_an_earlier_release_is_adopted_if_its_directory_exists() {
     check(&with_directory(vec![bound(None)]), &["created"]);
     check(&with_directory(vec![bound(Some(Directory::Created))]), &[]);

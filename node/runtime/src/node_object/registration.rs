@@ -73,7 +73,9 @@ impl NodeUpdater {
         };
 
         loop {
-            node.status = Some(self.status(&NodeStatus::default()).await);
+            // A Node that registers again without them would have its disks detached under their pods.
+            let volumes_in_use = Some(self.config.volumes_in_use.clone()).filter(|disks| !disks.is_empty());
+            node.status = Some(NodeStatus { volumes_in_use, ..self.status(&NodeStatus::default()).await });
             match self.api().create(&PostParams::default(), &node).await {
                 Ok(_) => {
                     tracing::info!(node = self.config.name, "node registered");

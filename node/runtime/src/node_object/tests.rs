@@ -23,6 +23,7 @@ fn config() -> NodeConfig {
         provider_id: None,
         external_cloud: false,
         declared_features: FEATURES.map(str::to_owned).into(),
+        volumes_in_use: Vec::new(),
     }
 }
 
@@ -100,6 +101,20 @@ async fn a_node_reads_the_version_only_while_its_renewals_do_not_report_it() {
 
     api.lock().headers.clear();
     assert_eq!(versions_written().await.last(), Some(&json!(Release::OLDEST.version())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_registers_with_the_disks_that_it_has_mounted() {
+    let (api, client) = FakeApi::start();
+    api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
+    let config = NodeConfig { volumes_in_use: vec!["kubernetes.io/csi/d^h".to_owned()], ..config() };
+
+    let nodes = Cache::fixed(Vec::<Node>::new());
+    let running =
+        run(config, hedged(&client, &client), nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
+    assert!(tokio::time::timeout(STATUS_REPORT_PERIOD, running).await.is_err());
+
+    assert_eq!(api.lock().writes[0]["status"]["volumesInUse"], json!(["kubernetes.io/csi/d^h"]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -100,6 +100,10 @@ pub trait Volumes: Send + Sync + 'static {
     }
     /// Takes a pod's volumes away, and what they held.
     async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError>;
+    /// The unique names of the attached disks that may be mounted.
+    fn disks_in_use(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// The volumes of hollow nodes, which mount nothing.

@@ -88,7 +88,8 @@ pub(crate) fn remove_tree(dir: &Path) -> io::Result<()> {
     if let Some((rest, _)) = mounts_below(dir)?.first() {
         return Err(io::Error::other(format!("{} is still mounted; unmount it", dir.join(rest).display())));
     }
-    super::removal::remove_dir_all(dir)
+    let named = |error: io::Error| io::Error::new(error.kind(), format!("failed to erase {}: {error}", dir.display()));
+    super::removal::remove_dir_all(dir).map_err(named)
 }
 
 #[cfg(test)]

@@ -215,6 +215,10 @@ impl NodeVolumes {
 
 #[async_trait]
 impl Volumes for NodeVolumes {
+    fn disks_in_use(&self) -> Vec<String> {
+        self.csi.in_use().into_iter().collect()
+    }
+
     async fn mount(
         &self,
         pod: &Pod,

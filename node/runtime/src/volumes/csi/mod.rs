@@ -90,12 +90,15 @@ impl Csi {
         self.reported.lock().await.take_if(|reported| *reported != listed);
     }
 
+    pub(super) fn in_use(&self) -> BTreeSet<String> {
+        let volumes = self.records.csi_volumes();
+        volumes.iter().filter(|volume| volume.is_attachable).map(|volume| volume.unique_name()).collect()
+    }
+
     /// Tells the attach-detach controller which volumes it must not detach.
     pub(super) async fn report_in_use(&self) -> io::Result<()> {
         let mut reported = self.reported.lock().await;
-        let volumes = self.records.csi_volumes();
-        let in_use: BTreeSet<String> =
-            volumes.iter().filter(|volume| volume.is_attachable).map(|volume| volume.unique_name()).collect();
+        let in_use = self.in_use();
 
         if reported.as_ref() != Some(&in_use) {
             // After a failed patch, the stored list is unknown.
