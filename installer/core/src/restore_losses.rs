@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-/// Users that are named in one line.
-const USERS_NAMED_MAX: usize = 20;
+/// Users or volumes that are named in one line.
+const NAMED_MAX: usize = 20;
 
 /// What becomes of the certificates that were revoked after the backup.
 #[derive(Debug)]
@@ -20,6 +20,15 @@ pub enum Keyring {
     Same,
     Rotated,
     Unknown,
+}
+
+/// What a restore has done to the backup's PersistentVolumes.
+#[derive(Debug, Default)]
+pub struct Volumes {
+    /// Those that were about to be deleted.
+    pub retained: Vec<String>,
+    /// The number of those that are encrypted, and so were left as they are.
+    pub unreadable: usize,
 }
 
 /// The restore whose losses are listed.
@@ -63,16 +72,37 @@ pub fn list(rollback: &Rollback) -> Vec<String> {
     lines
 }
 
+pub fn of_volumes(volumes: &Volumes) -> Vec<String> {
+    let mut lines = Vec::new();
+    if !volumes.retained.is_empty() {
+        lines.push(format!(
+            "the backup was deleting {} PersistentVolumes, which may have been rescued since: {}; they get the reclaim policy \
+             Retain, so set Delete again on those that are to go",
+            volumes.retained.len(),
+            named(&volumes.retained)
+        ));
+    }
+    if volumes.unreadable > 0 {
+        lines.push(format!(
+            "{} PersistentVolumes are encrypted, and were not checked: those that the backup was deleting lose their data",
+            volumes.unreadable
+        ));
+    }
+    lines
+}
+
+fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let mut names = names.into_iter().map(String::as_str);
+    let first: Vec<_> = names.by_ref().take(NAMED_MAX).collect();
+    let more = if names.next().is_some() { " and others" } else { "" };
+    format!("{}{more}", first.join(", "))
+}
+
 fn of_revocations(revocations: &Revocations) -> String {
     match revocations {
         Revocations::Kept(users) if users.is_empty() => "revoked certificates stay revoked".into(),
         Revocations::Kept(users) => {
-            let named: Vec<_> = users.iter().take(USERS_NAMED_MAX).map(String::as_str).collect();
-            let more = if users.len() > named.len() { " and others" } else { "" };
-            format!(
-                "revoked certificates stay revoked, also those of {}{more}, which the backup accepts",
-                named.join(", ")
-            )
+            format!("revoked certificates stay revoked, also those of {}, which the backup accepts", named(users))
         }
         Revocations::Lost(reason) => {
             format!(

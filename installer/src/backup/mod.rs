@@ -7,5 +7,6 @@ pub mod revocations;
 mod snapshot;
 mod space;
 mod take;
+pub mod volumes;
 
 pub use take::{Kind, take, take_now, take_unless_test_copy};

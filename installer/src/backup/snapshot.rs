@@ -1,6 +1,7 @@
-//! Reading and setting one key in a snapshot file.
+//! Reading and setting keys in a snapshot file.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{BufWriter, Write as _},
     path::Path,
@@ -14,45 +15,73 @@ use xebec_store_snapshot::{
 };
 
 pub fn get(path: &Path, key: &str) -> Result<Option<Vec<u8>>> {
-    let (current, _) = find(&Database::open(path)?, key)?;
-    Ok(current.map(|pair| pair.value.to_vec()))
+    let (mut current, _) = find(&Database::open(path)?, |found| found == key)?;
+    Ok(current.remove(key).map(|pair| pair.value.to_vec()))
 }
 
-/// Replaces the file by one in which the value was written last.
+/// For each prefix, the values of its keys by the rest of the key.
+pub fn list<const N: usize>(path: &Path, prefixes: &[String; N]) -> Result<[BTreeMap<String, Vec<u8>>; N]> {
+    let (current, _) = find(&Database::open(path)?, |key| prefixes.iter().any(|prefix| key.starts_with(prefix)))?;
+
+    Ok(prefixes.each_ref().map(|prefix| {
+        let below = current.iter().filter_map(|(key, pair)| Some((key.strip_prefix(prefix)?, pair)));
+        below.map(|(name, pair)| (name.to_owned(), pair.value.to_vec())).collect()
+    }))
+}
+
 pub fn put(path: &Path, key: &str, value: Vec<u8>) -> Result<()> {
+    put_all(path, BTreeMap::from([(key.to_owned(), value)]))
+}
+
+/// Replaces the file by one in which these values were written last.
+pub fn put_all(path: &Path, values: BTreeMap<String, Vec<u8>>) -> Result<()> {
+    if values.is_empty() {
+        return Ok(());
+    }
+
     let database = Database::open(path)?;
     let contents = contents_of(&database)?;
-    let (current, latest) = find(&database, key)?;
+    let (current, latest) = find(&database, |key| values.contains_key(key))?;
 
-    let revision = Revision(latest.max(contents.compacted).0 + 1);
-    let pair = KeyValue {
-        key: key.to_owned().into(),
-        value: value.into(),
-        create_revision: current.as_ref().map_or(revision, |pair| pair.create_revision),
-        mod_revision: revision,
-        version: current.map_or(1, |pair| pair.version + 1),
-        lease: LeaseId(0),
-    };
-    let added = VersionRecord { key: BucketKey { revision, sub: 0, is_tombstone: false }, kv: Some(pair) };
+    let mut revision = latest.max(contents.compacted);
+    let mut added = Vec::new();
+    for (key, value) in values {
+        revision = Revision(revision.0 + 1);
+        let before = current.get(&key);
+        let pair = KeyValue {
+            key: key.into(),
+            value: value.into(),
+            create_revision: before.map_or(revision, |pair| pair.create_revision),
+            mod_revision: revision,
+            version: before.map_or(1, |pair| pair.version + 1),
+            lease: LeaseId(0),
+        };
+        added.push(VersionRecord { key: BucketKey { revision, sub: 0, is_tombstone: false }, kv: Some(pair) });
+    }
 
     let partial = path.with_added_extension("partial");
     create(&partial, &contents, &mut |visit: &mut VersionVisit<'_>| {
         read_versions(&database, visit)?;
-        visit(&added)
+        added.iter().try_for_each(visit)
     })?;
     Ok(fs::rename(partial, path)?)
 }
 
-/// The key's current version, and the revision of the snapshot's last write.
-fn find(database: &Database, key: &str) -> Result<(Option<KeyValue>, Revision)> {
-    let mut current = None;
+/// The current versions of the wanted keys, and the revision of the snapshot's last write.
+fn find(database: &Database, is_wanted: impl Fn(&str) -> bool) -> Result<(BTreeMap<String, KeyValue>, Revision)> {
+    let mut current = BTreeMap::new();
     let mut latest = Revision(0);
     read_versions(database, &mut |version| {
         latest = version.key.revision;
         if let Some(pair) = &version.kv
-            && pair.key == key.as_bytes()
+            && let Ok(key) = str::from_utf8(&pair.key)
+            && is_wanted(key)
         {
-            current = (!version.key.is_tombstone).then(|| pair.clone());
+            if version.key.is_tombstone {
+                current.remove(key);
+            } else {
+                current.insert(key.to_owned(), pair.clone());
+            }
         }
         Ok(())
     })?;
@@ -92,7 +121,7 @@ mod tests {
 
         SnapshotFile::verify(&path, false).unwrap();
         assert_eq!(["a", "b", "c"].map(|key| get(&path, key).unwrap()), [Some("3".into()), Some("2".into()), None]);
-        let pair = find(&Database::open(&path).unwrap(), "a").unwrap().0.unwrap();
+        let pair = find(&Database::open(&path).unwrap(), |key| key == "a").unwrap().0.remove("a").unwrap();
         assert_eq!((pair.create_revision, pair.mod_revision, pair.version), (Revision(8), Revision(10), 2));
     }
 }

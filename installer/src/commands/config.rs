@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
+use serde_json::Value;
 use xebec_installer_core::{
     advice::Advice,
     config_rollout,
@@ -108,12 +109,12 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
         program::run(program::xebec(&["run", "master-check", "--config-dir"]).arg(dir)).await?;
     }
     let has_store = check_secrets(&machine).await?;
-    check_dropped_keys(&machine).await?;
+    let keys = Keys::load(&machine)?;
+    check_dropped_keys(&machine, &keys, &encryption::effective_config(&machine, &keys.shared.keyring)?).await?;
     if !has_store {
         return Ok("config.yaml is valid; the store does not respond, so the keys of its Secrets were not checked");
     }
 
-    let keys = Keys::load(&machine)?;
     let Ok(revisions) = Revisions::read(&machine, &keys).await else {
         return Ok("config.yaml is valid; the cluster's configuration could not be read for a comparison");
     };
@@ -209,13 +210,11 @@ async fn check_secrets(machine: &Machine) -> Result<bool> {
     )
 }
 
-/// Fails if the configuration takes a key from the running one, unless the store shows that no object needs it.
-async fn check_dropped_keys(machine: &Machine) -> Result<()> {
-    let keyring = Keys::load(machine)?.shared.keyring;
-    let before = encryption::with_keyring(encryption::own_config_in_use(machine)?, &keyring);
-    let after = encryption::effective_config(machine, &keyring)?;
+/// Fails if the EncryptionConfiguration `after` takes a key from the running one, unless the store shows that no object needs it.
+pub(super) async fn check_dropped_keys(machine: &Machine, keys: &Keys, after: &Value) -> Result<()> {
+    let before = encryption::with_keyring(encryption::own_config_in_use(machine)?, &keys.shared.keyring);
 
-    for key in needed_keys::lost_by(machine, &before, &after).await? {
+    for key in needed_keys::lost_by(machine, &before, after).await? {
         let is_repair = key.loss == KeyLoss::Replaced && key.is_unreadable(machine).await;
         ensure!(is_repair, "{key}");
     }

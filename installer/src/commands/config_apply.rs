@@ -86,8 +86,15 @@ impl Rollback {
     pub(super) async fn run(self, machine: &Machine, check_args: CheckArgs) -> Result<()> {
         let _lock = files::lock(&machine.dir)?;
         if self.edit {
-            let revisions = Revisions::read(machine, &Keys::load(machine)?).await?;
+            let keys = Keys::load(machine)?;
+            let revisions = Revisions::read(machine, &keys).await?;
             let current = config_show::find(&revisions, None)?;
+
+            // The API server may have reloaded the edit, and written with its key.
+            let after = shared_config::encryption_config(machine, &current.config, &keys)?;
+            let checked = config::check_dropped_keys(machine, &keys, &after).await;
+            checked.context("refused: the edit's encryption key is in use; `xebec config apply` keeps it")?;
+
             shared_config::write(machine, &current.config)?;
             println!("this master's files have revision {}", current.number);
             return Ok(());

@@ -39,14 +39,13 @@ use crate::{
         self,
         archive::{self, Contents, SNAPSHOT_FILE, STORE_DIR},
         bucket::Bucket,
-        revocations,
+        revocations, volumes,
     },
     failpoints,
     files::{self, Staging},
     machine::{
         INSTALLATION_FILE, Machine, TEST_COPY_FILE, config, config_trial, interface,
         keys::Keys,
-        named_files::NamedFiles,
         preflight,
         records::{FORMER_MASTERS_KEY, MASTER_TOKENS_PREFIX, MASTERS_PREFIX, SHARED_CONFIG_PREFIX},
         service::Service,
@@ -163,6 +162,10 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     let seen = restoring.observe().await?;
     let mut plan = restore::plan(&seen, restoring.force)?;
     plan.warnings.extend(restore_losses::list(&restoring.prepare_rollback(&seen).await?));
+    if let Source::Backup { .. } = restoring.source {
+        let volumes = volumes::protect_in_snapshot(&restoring.machine, &restoring.staging.0.join(SNAPSHOT_FILE))?;
+        plan.warnings.extend(restore_losses::of_volumes(&volumes));
+    }
     if restoring.makes_test_copy || restoring.installed.is_test_copy() {
         plan.warnings.push(restoring.machine.test_copy_notice());
     }
@@ -255,8 +258,10 @@ impl Restore {
                 return Ok((Source::Staged, machine, contents));
             }
             machine.check_settings()?;
-            let contents =
-                Contents { config: machine.config.clone(), files: NamedFiles::default(), ..Contents::of(installed)? };
+
+            // The data needs the encryption keys that were in use, whatever an edit has made of them since.
+            let mut contents = Contents::of(installed)?;
+            contents.config = contents.config.under(&machine.config.to_yaml()?, true)?;
             return Ok((Source::ThisMaster, machine, contents));
         };
 
