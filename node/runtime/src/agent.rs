@@ -162,7 +162,7 @@ impl Agent {
             provider_id: flags.provider_id.clone(),
             external_cloud: flags.cloud_provider.is_some(),
             declared_features: xebec_node_core::declared_features::declared(|gate| own_gates.is_off(gate)),
-            volumes_in_use: kubelet.settings.volumes.disks_in_use(),
+            volumes: kubelet.settings.volumes.clone(),
         })
     }
 

@@ -18,7 +18,7 @@ use xebec_api::Release;
 use xebec_client::Cache;
 
 pub(crate) use self::{hedged_client::HedgedClient, lease::heartbeat_period, registration::parse_taint};
-use crate::{machine::Machine, node_state::NodeState, runtime::Runtime, runtime_report::Reporter};
+use crate::{machine::Machine, node_state::NodeState, runtime::Runtime, runtime_report::Reporter, volumes::Volumes};
 
 /// Time between two checks of a ready Node.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
@@ -54,8 +54,8 @@ pub struct NodeConfig {
     pub external_cloud: bool,
     /// Its `status.declaredFeatures`.
     pub declared_features: Vec<String>,
-    /// The disks that were mounted when the agent started. No further one is mounted before the Node exists.
-    pub volumes_in_use: Vec<String>,
+    /// They report their disks themselves, but a new Node must have them before it is ready.
+    pub volumes: Arc<dyn Volumes>,
 }
 
 /// Keeps the Node object and its heartbeat until `stop`.

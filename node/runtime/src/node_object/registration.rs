@@ -73,8 +73,7 @@ impl NodeUpdater {
         };
 
         loop {
-            // A Node that registers again without them would have its disks detached under their pods.
-            let volumes_in_use = Some(self.config.volumes_in_use.clone()).filter(|disks| !disks.is_empty());
+            let volumes_in_use = self.completed_disks(None);
             node.status = Some(NodeStatus { volumes_in_use, ..self.status(&NodeStatus::default()).await });
             match self.api().create(&PostParams::default(), &node).await {
                 Ok(_) => {

@@ -53,6 +53,7 @@ impl NodeUpdater {
             let is_overwritten = stored
                 .as_ref()
                 .is_some_and(|stored| self.own_part(stored, &written) != self.own_part(&accepted, &written));
+            let volumes_in_use = self.completed_disks(stored.as_ref());
             if let Some(stored) = stored.filter(|stored| contradicts(stored, &written)) {
                 written = stored;
             }
@@ -69,7 +70,8 @@ impl NodeUpdater {
             // The watch may lag behind a write, or have failed with it.
             is_settled = ready && is_answered && !must_write;
             if must_write {
-                match self.client.send(|client| self.write_status(client, &status)).await {
+                let with_disks = NodeStatus { volumes_in_use, ..status.clone() };
+                match self.client.send(|client| self.write_status(client, &with_disks)).await {
                     Ok(node) => {
                         accepted = node.status.unwrap_or_default();
                         written = status;
@@ -93,6 +95,20 @@ impl NodeUpdater {
                 Ok(()) = state.changed() => {}
             }
         }
+    }
+
+    /// `volumesInUse`, if the stored list lacks a mounted disk. The controller believes a ready Node, and would detach that disk from one
+    /// that was created again.
+    pub(super) fn completed_disks(&self, stored: Option<&NodeStatus>) -> Option<Vec<String>> {
+        let mut listed = stored.and_then(|stored| stored.volumes_in_use.clone()).unwrap_or_default();
+        let mut missing = self.config.volumes.disks_in_use();
+        missing.retain(|disk| !listed.contains(disk));
+        if missing.is_empty() {
+            return None;
+        }
+
+        listed.append(&mut missing);
+        Some(listed)
     }
 
     /// What `status` has in the fields that this agent has `written`.

@@ -1,13 +1,24 @@
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use xebec_api::NEWEST_RELEASE_ANNOTATION;
-use xebec_node_core::{cgroup::Limits, declared_features::FEATURES};
+use xebec_node_core::{
+    cgroup::Limits,
+    declared_features::FEATURES,
+    env::{DownwardValues, Objects},
+};
 
 use super::{
     status_updates::STATUS_REPORT_PERIOD,
     version::{VERSION_PERIOD, VERSION_RETRY},
     *,
 };
-use crate::{fake_api::FakeApi, hollow::HollowRuntime, machine::Resources};
+use crate::{
+    fake_api::FakeApi,
+    hollow::HollowRuntime,
+    machine::Resources,
+    objects::Tokens,
+    volumes::{HollowVolumes, Mounts, VolumeError},
+};
 
 fn config() -> NodeConfig {
     NodeConfig {
@@ -23,7 +34,7 @@ fn config() -> NodeConfig {
         provider_id: None,
         external_cloud: false,
         declared_features: FEATURES.map(str::to_owned).into(),
-        volumes_in_use: Vec::new(),
+        volumes: Arc::new(HollowVolumes),
     }
 }
 
@@ -103,18 +114,42 @@ async fn a_node_reads_the_version_only_while_its_renewals_do_not_report_it() {
     assert_eq!(versions_written().await.last(), Some(&json!(Release::OLDEST.version())));
 }
 
+const DISK: &str = "kubernetes.io/csi/d^h";
+
+struct OneDisk;
+
+#[async_trait::async_trait]
+impl Volumes for OneDisk {
+    async fn mount(&self, _: &Pod, _: &Objects, _: &Tokens, _: &DownwardValues) -> Result<Mounts, VolumeError> {
+        Ok(Mounts::new())
+    }
+
+    async fn unmount(&self, _: &Pod) -> Result<(), VolumeError> {
+        Ok(())
+    }
+
+    fn disks_in_use(&self) -> Vec<String> {
+        vec![DISK.to_owned()]
+    }
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_node_registers_with_the_disks_that_it_has_mounted() {
+async fn a_node_that_is_created_again_is_never_ready_without_its_mounted_disks() {
     let (api, client) = FakeApi::start();
-    api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
-    let config = NodeConfig { volumes_in_use: vec!["kubernetes.io/csi/d^h".to_owned()], ..config() };
+    let bare = json!({"metadata": {"name": "n"}});
+    api.lock().objects.extend(["/api/v1/nodes", "/api/v1/nodes/n"].map(|path| (path.into(), bare.clone())));
+    let config = NodeConfig { volumes: Arc::new(OneDisk), ..config() };
 
     let nodes = Cache::fixed(Vec::<Node>::new());
     let running =
         run(config, hedged(&client, &client), nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
     assert!(tokio::time::timeout(STATUS_REPORT_PERIOD, running).await.is_err());
 
-    assert_eq!(api.lock().writes[0]["status"]["volumesInUse"], json!(["kubernetes.io/csi/d^h"]));
+    let api = api.lock();
+    let first_update = api.patches.iter().find(|patch| patch["status"]["conditions"].is_array()).unwrap();
+    for written in [&api.writes[0], first_update] {
+        assert_eq!(written["status"]["volumesInUse"], json!([DISK]));
+    }
 }
 
 #[tokio::test(start_paused = true)]
