@@ -68,7 +68,16 @@ pub fn reconcile(policy: Option<&NetworkPolicy>, existing: &[Arc<ConfigMap>], cl
     }
 
     let stale = existing.iter().filter(|map| policy.is_none_or(|policy| meta::name(&***map) != meta::uid(policy)));
-    actions.extend(stale.map(|map| Action::delete(&**map)));
+    for map in stale {
+        // Nodes follow a ConfigMap for as long as it exists, so nobody's finalizer may keep it.
+        if map.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty()) {
+            let mut released = ConfigMap::clone(map);
+            released.metadata.finalizers = None;
+            actions.push(Action::update(&released));
+        } else {
+            actions.push(Action::delete(&**map));
+        }
+    }
     actions
 }
 
@@ -162,6 +171,18 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn no_finalizer_keeps_a_deleted_policy_in_force() {
+        let cluster = Cluster { namespaces: Vec::new(), pods_with: &|_, _| Vec::new(), dns: None };
+        let left = |finalizers: Value| {
+            let map = serde_json::from_value(json!({"metadata": {"name": "uid", "finalizers": finalizers}})).unwrap();
+            reconcile(None, &[map], &cluster)
+        };
+
+        assert!(matches!(left(json!(["example.com/hold"]))[..], [Action::Update { .. }]));
+        assert!(matches!(left(json!([]))[..], [Action::Delete { .. }]));
+    }
 
     fn egress(rule: Value) -> Value {
         let namespace =
