@@ -22,7 +22,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use xebec_api::typed::local_volume::{self, Directory, is_to_be_deleted};
 
 use crate::{
-    eviction::{Availability, Policy, Signal},
+    eviction::{Availability, Policy, Signal, Threshold},
     validate::path_component,
 };
 
@@ -193,6 +193,14 @@ impl Observed {
         steps
     }
 
+    /// Whether a volume's directory has existed, and is neither in its place nor aside.
+    pub fn has_lost(&self, volume: &PersistentVolume) -> bool {
+        let name = path_component(local_volume::handle(volume).unwrap_or_default());
+        Directory::of(volume) == Some(Directory::Created)
+            && !self.present.contains(&*name)
+            && self.deleted.iter().all(|deleted| deleted.name != name)
+    }
+
     /// The deleted directories that no known volume may want back, the oldest first. A volume whose deletion is not recorded yet
     /// may still be bound again.
     pub fn erasable(&self) -> Vec<Deleted> {
@@ -217,6 +225,14 @@ impl Observed {
         erasable.retain(|deleted| age_seconds(deleted).unwrap_or(0) >= retention.as_secs());
         erasable
     }
+}
+
+/// The thresholds for volumes on a disk of their own. An amount was chosen for the size of another disk, but a percentage fits any.
+pub fn for_separate_disk(policy: &Policy) -> Policy {
+    let mut policy = policy.clone();
+    policy.hard.retain(|_, threshold| matches!(threshold, Threshold::Percent(_)));
+    policy.soft.retain(|_, (threshold, _)| matches!(threshold, Threshold::Percent(_)));
+    policy
 }
 
 /// Whether deleted volumes must make room on their file system. The image thresholds count too: it is usually the same one.

@@ -2,7 +2,6 @@ use serde_json::{from_value, json};
 use xebec_api::typed::{csi::LOCAL_DRIVER, local_volume::FINALIZER};
 
 use super::*;
-use crate::eviction::Threshold;
 
 const DAY_SECONDS: i64 = 86_400;
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
@@ -154,4 +153,16 @@ fn space_is_short_before_any_eviction_threshold_is_reached() {
 
     policy.soft.insert(Signal::ImageFsBytes, (Threshold::Bytes(200.0), WEEK));
     assert!(is_short_of_space(&policy, free(249), free(100)));
+
+    assert!(!is_short_of_space(&for_separate_disk(&policy), free(249), free(100)));
+    assert!(is_short_of_space(&for_separate_disk(&policy), free(149), free(100)));
+}
+
+#[test]
+fn a_directory_is_lost_if_it_is_neither_in_its_place_nor_aside() {
+    assert!(Observed::default().has_lost(&released()));
+
+    assert!(!Observed::default().has_lost(&volume("Released", "Delete", None)));
+    assert!(!with_directory(Vec::new()).has_lost(&released()));
+    assert!(!moved_aside(Vec::new()).has_lost(&released()));
 }

@@ -150,10 +150,14 @@ impl LocalDirs {
     }
 
     pub(super) fn is_short_of_space(&self, policy: &Policy) -> bool {
-        let FileSystem { available, capacity, .. } = FileSystem::of(&self.volumes);
+        let FileSystem { id, available, capacity, .. } = FileSystem::of(&self.volumes);
         let bytes = Availability { available: available.bytes, capacity: capacity.bytes };
         let inodes = Availability { available: available.inodes, capacity: capacity.inodes };
-        local_volume::is_short_of_space(policy, bytes, inodes)
+
+        if id == FileSystem::of(&self.markers).id {
+            return local_volume::is_short_of_space(policy, bytes, inodes);
+        }
+        local_volume::is_short_of_space(&local_volume::for_separate_disk(policy), bytes, inodes)
     }
 }
 

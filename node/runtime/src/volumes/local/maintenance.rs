@@ -86,6 +86,10 @@ impl LocalVolumes {
         }
 
         let observed = self.observe_live(guess.orders).await?;
+        for volume in observed.volumes.iter().filter(|volume| is_to_be_deleted(volume) && observed.has_lost(volume)) {
+            report_nothing_to_delete(recorder, volume);
+        }
+
         let mut result = Ok(());
         for (name, steps) in observed.plan() {
             if let Err(error) = self.carry_out(&name, steps).await {
@@ -161,7 +165,14 @@ impl LocalVolumes {
         let observed = self.observe(listed.ok().and_then(Result::ok).flatten(), Vec::new())?;
 
         let policy = policy.clone();
-        self.erase_while(observed.erasable(), move |dirs| dirs.is_short_of_space(&policy)).await
+        let is_needed = move |dirs: &LocalDirs| {
+            let is_short = dirs.is_short_of_space(&policy);
+            if is_short {
+                tracing::warn!("the disk of local volumes is short of space; erasing a deleted one before its time");
+            }
+            is_short
+        };
+        self.erase_while(observed.erasable(), is_needed).await
     }
 
     /// Completes earlier erasures, and then erases these in turn. Returns the first error.
@@ -184,6 +195,15 @@ impl LocalVolumes {
             result
         });
         erasing.await?
+    }
+}
+
+/// The deletion is confirmed all the same, or the volumes of a reinstalled node could never go.
+fn report_nothing_to_delete(recorder: Option<&Recorder>, volume: &PersistentVolume) {
+    tracing::warn!(volume = handle(volume), "the directory of a deleted local volume is missing; nothing was erased");
+    if let Some(recorder) = recorder {
+        let message = "The node has no directory of this volume. If its disk is not mounted, the data stays there.";
+        recorder.event(volume, EventType::Warning, "VolumeFailedDelete", message.to_owned());
     }
 }
 
