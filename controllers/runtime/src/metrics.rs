@@ -3,7 +3,6 @@
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::{
-    encoding::text,
     metrics::{
         counter::Counter,
         family::Family,
@@ -112,8 +111,7 @@ impl Metrics {
     }
 
     pub(crate) fn encode(&self) -> String {
-        let mut encoded = xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"]);
-        text::encode(&mut encoded, &self.registry).expect("writing to a String cannot fail");
-        encoded
+        xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"])
+            + &xebec_metrics::encode_registry(&self.registry)
     }
 }

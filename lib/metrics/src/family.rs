@@ -1,7 +1,7 @@
 //! Counters, gauges and histograms with labels, and their text format.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{OnceLock, atomic::AtomicU64},
     time::Instant,
 };
@@ -67,6 +67,24 @@ pub fn encode_families(prefixes: &[&str]) -> String {
                 &format!(" {name} "),
                 2,
             );
+        }
+    }
+    encoded
+}
+
+/// A registry whose counters all end in `_total`, in the text format 0.0.4. The library writes OpenMetrics, whose `HELP` and `TYPE`
+/// lines lack that suffix, so that a parser of the older format takes the samples for untyped.
+pub fn encode_registry(registry: &Registry) -> String {
+    let mut open_metrics = String::new();
+    text::encode_registry(&mut open_metrics, registry).expect("writing to a String cannot fail");
+
+    let counters: BTreeSet<&str> =
+        open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
+    let mut encoded = String::with_capacity(open_metrics.len());
+    for line in open_metrics.split_inclusive('\n') {
+        match line.strip_prefix("# ").and_then(|comment| comment.split(' ').nth(1)) {
+            Some(name) if counters.contains(name) => encoded += &line.replacen(name, &format!("{name}_total"), 1),
+            _ => encoded += line,
         }
     }
     encoded
@@ -173,6 +191,17 @@ impl Drop for Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_registrys_counters_are_declared_under_their_samples_names() {
+        let mut registry = Registry::default();
+        registry.register("adds", "All adds", counter::Counter::<u64>::default());
+        registry.register("depth", "Depth", gauge::Gauge::<i64>::default());
+
+        let expected = "# HELP adds_total All adds.\n# TYPE adds_total counter\nadds_total 0\n\
+            # HELP depth Depth.\n# TYPE depth gauge\ndepth 0\n";
+        assert_eq!(encode_registry(&registry), expected);
+    }
 
     #[test]
     fn an_endpoint_has_the_metrics_of_its_prefixes_and_of_the_process() {

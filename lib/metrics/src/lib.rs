@@ -8,4 +8,6 @@ mod family;
 pub mod process;
 pub mod text;
 
-pub use family::{Counter, DEFAULT_BUCKETS, Gauge, Histogram, Timer, encode, encode_families, set_relayed};
+pub use family::{
+    Counter, DEFAULT_BUCKETS, Gauge, Histogram, Timer, encode, encode_families, encode_registry, set_relayed,
+};

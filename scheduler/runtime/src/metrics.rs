@@ -1,6 +1,5 @@
 //! The scheduler's metrics, under the names that kube-scheduler's dashboards and alerts use.
 
-use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -111,9 +110,8 @@ impl Metrics {
             self.cache_size.get_or_create(&[("type", kind.to_owned())]).set(value(count));
         }
         self.cache_nodes.set(value(sizes.nodes));
-        let mut encoded = xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"]);
-        text::encode(&mut encoded, &self.registry).expect("writing to a String cannot fail");
-        encoded
+        xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"])
+            + &xebec_metrics::encode_registry(&self.registry)
     }
 }
 

@@ -11,6 +11,7 @@ mod devices;
 mod equivalent;
 mod lookups;
 mod policy;
+mod webhook_metrics;
 mod webhooks;
 
 pub use config_file::read_pod_security;

@@ -4,12 +4,13 @@ use super::Chain;
 use super::configuration::PreparedWebhook;
 use super::equivalent::Equivalents;
 use super::lookups::with_snapshot;
+use super::webhook_metrics;
 use crate::authz::Authorizer;
 use crate::http::waiting;
 use crate::request::ResourceRequest;
 use serde_json::{Value, json};
 use std::collections::HashSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use xebec_api::Status;
 use xebec_apiserver_core::admission::matching::match_rules;
 use xebec_apiserver_core::admission::webhook::Verdict;
@@ -177,7 +178,11 @@ async fn invoke<'a>(
     }
 
     webhook.check_dry_run(attributes)?;
-    let patch = match call(attributes, prepared, seen_as, (&object, &old)).await {
+    let started = Instant::now();
+    let outcome = call(attributes, prepared, seen_as, (&object, &old)).await;
+    webhook_metrics::observe(webhook, attributes.request.operation, &outcome, started.elapsed());
+
+    let patch = match outcome {
         Ok(Verdict::Allowed(patch)) => patch,
         Ok(Verdict::Denied(status)) => return Err(status),
         Err(error) => {

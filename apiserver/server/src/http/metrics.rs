@@ -201,15 +201,14 @@ impl Metrics {
     }
 
     /// The text format; `caches` are each cache's key prefix, resource and size.
-    pub fn render(&self, caches: impl Iterator<Item = (String, String, usize)>) -> Result<String, std::fmt::Error> {
+    pub fn render(&self, caches: impl Iterator<Item = (String, String, usize)>) -> String {
         self.objects.clear();
         for (prefix, resource, size) in caches {
             self.objects.get_or_create(&[("prefix", prefix), ("resource", resource)]).set(count(size));
         }
 
-        let mut text = xebec_metrics::encode(&["aggregator_", "apiserver_", "xebec_"]);
-        prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
-        Ok(text)
+        xebec_metrics::encode(&["aggregator_", "apiserver_", "xebec_"])
+            + &xebec_metrics::encode_registry(&self.registry)
     }
 }
 
@@ -226,7 +225,7 @@ mod tests {
         }
 
         metrics.retain_resources(|labels| labels.resource == "gadgets");
-        let text = metrics.render(std::iter::empty()).unwrap();
+        let text = metrics.render(std::iter::empty());
         assert!(text.contains("gadgets") && !text.contains("widgets"), "{text}");
     }
 }

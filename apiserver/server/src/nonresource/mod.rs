@@ -109,7 +109,7 @@ pub async fn serve(
         zpages::STATUSZ if zpages::paths(features()).contains(&zpages::STATUSZ) => {
             pages.zpages.statusz(features(), headers)
         }
-        "/metrics" => metrics(app),
+        "/metrics" => Ok(metrics(app)),
         "/metrics/slis" => Ok(health::slis(app).await),
         "/api" | "/apis" => discovery().await?.groups(path, headers),
         "/openapi/v2" => openapi::v2(objects, &app.aggregator, &pages.openapi, headers).await,
@@ -152,13 +152,12 @@ fn version(app: &App) -> Reply {
     json_reply(StatusCode::OK, &version)
 }
 
-fn metrics(app: &App) -> Result<Reply, Status> {
+fn metrics(app: &App) -> Reply {
     app.metrics.set_release(app.objects.registry.features().release);
     app.metrics.set_flow_control(app.fairness.usage(), app.fairness.nominal_seats());
     let caches =
         app.objects.caches.sizes().into_iter().map(|(prefix, size)| (prefix.clone(), resource_of(&prefix), size));
-    let text = app.metrics.render(caches).map_err(|error| Status::internal_error(&error.to_string()))?;
-    Ok(bytes_reply(StatusCode::OK, METRICS_CONTENT_TYPE, text))
+    bytes_reply(StatusCode::OK, METRICS_CONTENT_TYPE, app.metrics.render(caches))
 }
 
 /// The resource whose keys have this prefix: `/registry/pods/`, or `/registry/example.com/widgets/`.

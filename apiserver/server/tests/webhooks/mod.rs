@@ -212,6 +212,15 @@ async fn a_broken_webhook_fails_by_its_policy_and_can_always_be_deleted() {
         configure(&api, "mutating", &[hook]).await;
         api.create(MAPS, &map(&path[1..])).await;
     }
+
+    let (_, metrics) = api.get("/metrics").await;
+    for line in [
+        r#"apiserver_admission_webhook_fail_open_count{name="broken.example.com",type="admit"}"#,
+        r#"apiserver_admission_webhook_rejection_count{error_type="calling_webhook_error",name="broken.example.com""#,
+        "# TYPE apiserver_request_total counter",
+    ] {
+        assert!(metrics.as_str().unwrap().contains(line), "{line}");
+    }
 }
 
 #[tokio::test]
