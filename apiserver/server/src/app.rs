@@ -64,7 +64,7 @@ pub struct App {
     /// Routes to aggregated API servers.
     pub aggregator: Arc<Aggregator>,
     /// The clients of deprecated API versions.
-    pub deprecated_use: DeprecatedUse,
+    pub deprecated_use: Arc<DeprecatedUse>,
     /// Owned here; `objects` calls it.
     pub _converter: Arc<dyn WebhookConverter>,
 }

@@ -9,7 +9,7 @@ use crate::authn::{Authenticator, AuthenticatorConfig, ClientCas, TokenKeysConfi
 use crate::authz::Authorizer;
 use crate::bootstrapped::Bootstrapped;
 use crate::cache::Caches;
-use crate::cluster_version::{ClusterVersion, DeprecatedUse};
+use crate::cluster_version::ClusterVersion;
 use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::encryption::{Encryption, KeyLayout};
@@ -168,6 +168,7 @@ fn spawn_controllers(app: &App, flags: &Flags, tasks: &mut JoinSet<()>) {
     tasks.spawn(bootstrap.run());
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
     tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
+    tasks.spawn(Arc::clone(&app.deprecated_use).keep_saved(Arc::clone(&app.objects)));
     tasks.spawn(post_start::expire_pod_certificate_requests(pipeline()));
     tasks.spawn(post_start::run_crd_controller(pipeline(), Arc::clone(&app.metrics)));
     tasks.spawn(post_start::run_flow_control(pipeline(), Arc::clone(&app.fairness), app.bootstrapped.clone()));
@@ -234,7 +235,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
         store_health: Arc::new(StoreHealth::new(stop.clone())),
         abandoned_candidates: Arc::default(),
         aggregator: Arc::new(aggregator),
-        deprecated_use: DeprecatedUse::default(),
+        deprecated_use: Arc::default(),
         _converter: converter,
     };
     Ok(Router { app, request_timeout: flags.request_timeout, auditor, tracer, pages, summaries: Summaries::default() })

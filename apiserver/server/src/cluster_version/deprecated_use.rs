@@ -1,12 +1,28 @@
-//! Who has used an API version that a served release deprecates, since this server started.
+//! Who has used an API version that a served release deprecates.
+//!
+//! An upgrade restarts every server just before its rehearsal, so the servers also keep one list in the store (ADR 187). A client is
+//! added to it within seconds, and its time is then renewed once an hour.
 
+use crate::objects::Objects;
 use crate::registry::ServedResource;
+use crate::store::{Compare, Outcome, Txn};
+use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use xebec_api::Release;
+use std::sync::Arc;
+use std::time::Duration;
+use xebec_api::{Release, Status};
 use xebec_apiserver_core::{User, warnings};
 
+/// Below the store's prefix. The value is a JSON list of [`LastRequest`].
+const KEY: &str = "deprecatedrequests";
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Pause after a failure, such as that of a full store.
+const RETRY: Duration = Duration::from_secs(60);
+const RENEWAL_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
+/// Long enough for a monthly job.
+const RETENTION: SignedDuration = SignedDuration::from_hours(35 * 24);
 /// Beyond this, the client that has been silent for longest is forgotten.
 const CLIENTS_MAX: usize = 256;
 /// Of a user's name or a user agent.
@@ -21,21 +37,65 @@ const CONTROLLERS: [&str; 6] = [
     "system:serviceaccount:kube-system:resourcequota-controller",
 ];
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Client {
     api: String,
-    deprecated_in: Release,
+    deprecated_in: String,
     user: String,
     user_agent: String,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LastRequest {
+    #[serde(flatten)]
+    client: Client,
+    last_request: Timestamp,
+}
+
 /// The time of each client's last request.
+#[derive(Clone, Default)]
+struct Clients(BTreeMap<Client, Timestamp>);
+
+impl Clients {
+    fn add(&mut self, client: Client, time: Timestamp) {
+        let last = self.0.entry(client).or_insert(time);
+        *last = time.max(*last);
+
+        if self.0.len() > CLIENTS_MAX
+            && let Some(oldest) = self.0.iter().min_by_key(|(_, time)| **time).map(|(client, _)| client.clone())
+        {
+            self.0.remove(&oldest);
+        }
+    }
+
+    /// Whether `saved` lacks a client, or has an outdated time of one.
+    fn is_ahead_of(&self, saved: &Self) -> bool {
+        let is_saved = |(client, time): (&Client, &Timestamp)| {
+            saved.0.get(client).is_some_and(|saved| time.duration_since(*saved) < RENEWAL_INTERVAL)
+        };
+        !self.0.iter().all(is_saved)
+    }
+
+    /// These and the stored ones, without those that have been silent for too long.
+    fn with_stored(mut self, stored: Vec<LastRequest>, now: Timestamp) -> Vec<LastRequest> {
+        for LastRequest { client, last_request } in stored {
+            self.add(client, last_request);
+        }
+
+        let recent = self.0.into_iter().filter(|(_, time)| now.duration_since(*time) < RETENTION);
+        recent.map(|(client, last_request)| LastRequest { client, last_request }).collect()
+    }
+}
+
+/// The clients of this server since it started.
 #[derive(Default)]
-pub struct DeprecatedUse(Mutex<BTreeMap<Client, jiff::Timestamp>>);
+pub struct DeprecatedUse(Mutex<Clients>);
 
 impl DeprecatedUse {
     /// Notes a request, if its resource's version is deprecated in any release.
-    pub fn record(&self, served: &ServedResource, user: &User, user_agent: &str, now: jiff::Timestamp) {
+    pub fn record(&self, served: &ServedResource, user: &User, user_agent: &str, now: Timestamp) {
         let in_every_release = warnings::of_resource(&served.api.group, &served.api.plural).map(|_| Release::OLDEST);
         let Some(deprecated_in) = served.lifecycle.deprecated.or(in_every_release) else { return };
         // Agents, and commands such as `xebec status`, are upgraded with the masters.
@@ -45,23 +105,56 @@ impl DeprecatedUse {
 
         let short = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
         let api = format!("{} {}", served.descriptor.gvk.api_version(), served.api.plural);
-        let client = Client { api, deprecated_in, user: short(&user.name), user_agent: short(user_agent) };
+        let client = Client {
+            api,
+            deprecated_in: deprecated_in.to_string(),
+            user: short(&user.name),
+            user_agent: short(user_agent),
+        };
+        self.0.lock().add(client, Timestamp::from_second(now.as_second()).unwrap_or(now));
+    }
 
-        let mut clients = self.0.lock();
-        clients.insert(client, now);
-        if clients.len() > CLIENTS_MAX
-            && let Some(oldest) = clients.iter().min_by_key(|(_, time)| **time).map(|(client, _)| client.clone())
-        {
-            clients.remove(&oldest);
+    /// The clients of all servers. Another's newest may be missing for some seconds.
+    pub async fn report(&self, objects: &Objects) -> Result<Vec<LastRequest>, Status> {
+        let (stored, _) = read(objects).await?;
+        Ok(self.0.lock().clone().with_stored(stored, Timestamp::now()))
+    }
+
+    /// Runs until it is dropped.
+    pub async fn keep_saved(self: Arc<Self>, objects: Arc<Objects>) {
+        let mut saved = Clients::default();
+        loop {
+            tokio::time::sleep(SAVE_INTERVAL).await;
+            if !self.0.lock().is_ahead_of(&saved) {
+                continue;
+            }
+
+            let own = self.0.lock().clone();
+            match save(&objects, own.clone()).await {
+                Ok(Outcome::Committed(_)) => saved = own,
+                // Another server has just written.
+                Ok(Outcome::Failed(_)) => {}
+                Err(status) => {
+                    tracing::warn!(error = status.message, "failed to save the clients of deprecated APIs; retrying");
+                    tokio::time::sleep(RETRY).await;
+                }
+            }
         }
     }
+}
 
-    /// The clients, as JSON.
-    pub fn report(&self) -> Vec<Value> {
-        let entry = |(client, time): (&Client, &jiff::Timestamp)| {
-            json!({"api": client.api, "deprecatedIn": client.deprecated_in.to_string(), "user": client.user,
-                "userAgent": client.user_agent, "lastRequest": xebec_api::time::format_time(*time)})
-        };
-        self.0.lock().iter().map(entry).collect()
-    }
+/// The stored list and its revision. One that cannot be parsed counts as empty, and is replaced.
+async fn read(objects: &Objects) -> Result<(Vec<LastRequest>, i64), Status> {
+    let (found, _) = objects.store.get(&objects.path(KEY)).await?;
+    let Some(found) = found else { return Ok((Vec::new(), 0)) };
+    Ok((serde_json::from_slice(&found.value).unwrap_or_default(), found.mod_revision))
+}
+
+async fn save(objects: &Objects, own: Clients) -> Result<Outcome, Status> {
+    let (stored, mod_revision) = read(objects).await?;
+    let merged = serde_json::json!(own.with_stored(stored, Timestamp::now())).to_string();
+
+    let key = objects.path(KEY);
+    let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision }];
+    Ok(objects.store.commit(&Txn { checks, puts: vec![(key, merged.into())], ..Txn::default() }).await?)
 }

@@ -26,7 +26,7 @@ pub async fn serve(app: &App, method: &Method, query: &str) -> Result<Reply, Sta
             json!({
                 "version": app.objects.registry.features().release.to_string(),
                 "supported": Release::all().map(|release| release.to_string()).collect::<Vec<_>>(),
-                "deprecatedRequests": app.deprecated_use.report(),
+                "deprecatedRequests": app.deprecated_use.report(&app.objects).await?,
             })
         }
         Method::PUT => change(app, query).await?,

@@ -114,6 +114,19 @@ async fn a_rehearsal_names_objects_and_clients_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_server_that_has_just_started_knows_the_clients_of_deprecated_apis() {
+    let world = World::new();
+    let first = world.client(&world.server().await, Some("admin"));
+    first.with("user-agent", "nightly-job/1").get("/api/v1/endpoints").await;
+
+    let later = world.client(&world.server().await, Some("admin"));
+    eventually("the client is in the stored list", async || {
+        later.get(PATH).await.1["deprecatedRequests"][0]["userAgent"] == "nightly-job/1"
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_rehearsal_names_an_unreadable_object_and_a_client_of_endpoints() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
