@@ -23,7 +23,14 @@ pub fn read_optional(path: &Path) -> Result<Option<String>> {
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let Some(text) = read_optional(path)? else { return Ok(None) };
     // The parser's message may quote a key.
-    serde_json::from_str(&text).map_err(|error| anyhow!("{} is corrupt at line {}", path.display(), error.line()))
+    serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        .map_err(|error| anyhow!("{} is corrupt at line {}", path.display(), error.line()))
+}
+
+/// Reads a file that a person may have saved: with a byte order mark, or as UTF-16.
+pub fn read_text(path: &Path) -> Result<String> {
+    let read = || anyhow::Ok(xebec_yaml::text(&fs::read(path)?)?.trim_start_matches('\u{feff}').to_owned());
+    read().with_context(|| format!("failed to read {}", path.display()))
 }
 
 /// Replaces a file atomically; only its owner can read it. The same content is not written again, so that needs no free space.

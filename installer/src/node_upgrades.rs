@@ -105,9 +105,12 @@ impl Upgrades<'_> {
 
         let own = match &mut self.program {
             Some(known) => known,
-            unknown => {
-                unknown.insert(NodeProgram { binary: program::this_binary().await?, nonce: nonce(), failure: None })
-            }
+            unknown => unknown.insert(NodeProgram {
+                binary: program::this_binary().await?,
+                release: xebec_machine::version::describe().to_owned(),
+                nonce: nonce(),
+                failure: None,
+            }),
         };
         let selector = WatchParams::default().fields(&format!("metadata.name={name}"));
         let mut events = Box::pin(nodes.watch(&selector, "0").await?);

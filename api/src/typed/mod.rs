@@ -5,6 +5,7 @@ pub mod csi;
 pub mod enums;
 pub mod local_volume;
 pub mod network_policy;
+pub mod node_labels;
 pub mod node_network;
 pub mod pod_cidr;
 pub mod selector;

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::{
     manifests,
     report::{Report, RestartingChild},
-    survey::{Local, Member, Peer, Survey},
+    survey::{Local, Member, Peer, Response, Survey},
 };
 
 /// Certificates are renewed with 121 days left, so less than this means that renewal is failing, or that a CA is ending.
@@ -110,6 +110,17 @@ impl Advice {
                 "{name} has not finished joining: repeat `xebec join` on {}, or {replace}.",
                 member.address
             ));
+        } else if member.is_learner && survey.status_of(member).is_some() {
+            self.failures.push(format!("{name} has not caught up with the store yet: wait, or read its log."));
+        } else if !survey.is_healthy(member) && survey.status_of(member).is_some() {
+            self.failures.push(format!(
+                "{name} runs, but does not reach the store's leader: check the network between the masters, on port 2380 and with large packets."
+            ));
+        } else if let Some(error) = refusal_by(survey, member) {
+            self.failures.push(format!(
+                "{name} listens, but does not answer as a member ({error}): read its log, or restart it. If `xebec init` has made it a cluster of \
+                 its own, see \"A second cluster from init\" on the disaster recovery page."
+            ));
         } else if !survey.is_healthy(member) && seen.reports.get(&name).is_some_and(has_new_package) {
             self.failures.push(format!("{name} is down, and has a new package: if it does not start, see \"A bad upgrade\" on the disaster recovery page."));
         } else if !survey.is_healthy(member) {
@@ -207,6 +218,13 @@ impl Advice {
     }
 }
 
+fn refusal_by<'a>(survey: &'a Survey, member: &Member) -> Option<&'a str> {
+    match &survey.peers.iter().find(|peer| peer.member.address == member.address)?.response {
+        Response::Failed(error) => Some(error),
+        Response::Status(_) | Response::Unreachable(_) => None,
+    }
+}
+
 fn has_new_package(report: &Report) -> bool {
     report.program.as_ref().is_some_and(|program| program.is_replaced)
 }
@@ -238,7 +256,8 @@ mod tests {
         assert_eq!(advised(HEALTHY, |_| {}), "");
         for (states, expected) in [
             ("serving down serving", "m2 is down"),
-            ("running serving serving", "m1 is down"),
+            ("running serving serving", "m1 runs, but does not reach the store's leader"),
+            ("serving untrusted serving", "m2 listens, but does not answer as a member (unknown CA)"),
             ("running down down", "The store has no quorum"),
             ("corrupt down down", "This master does not respond"),
             ("corrupt serving-without-m1", "This master is no longer a member"),

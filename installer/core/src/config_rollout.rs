@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     advice::Advice,
     plan::{Plan, Refusal},
-    survey::{Member, Survey},
+    survey::{Member, Survey, quorum},
 };
 
 /// What a master's files were made from.
@@ -113,13 +113,15 @@ pub enum Step {
 }
 
 /// # Errors
-/// A master is not healthy or cannot follow, or another operator's change would be lost.
+/// A master is not healthy or cannot follow, or another operator's change would be lost. With `force`, masters that are down are left
+/// to follow when they return; `masters` must then lack them.
 pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
     let Observation { survey, masters, current, files, base } = *seen;
-    survey.require_all_healthy()?;
+    let mut plan = Plan::of([]);
+    survey.require_healthy_but(&survey.unhealthy())?;
+    plan.require(survey.require_all_healthy(), force)?;
     require_settled(masters)?;
 
-    let mut plan = Plan::of([]);
     let is_edited = current.is_none_or(|current| current != files && *base != Base::Revision(files.to_owned()));
     let first = if is_edited { survey.own_member() } else { None };
     if let Some(own) = first {
@@ -134,13 +136,15 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
 
     let wanted = if is_edited { Some(files) } else { current };
     let running = |member: &Member| Some(masters.get(&member.name)?.as_ref()?.running.as_str());
+    let healthy: Vec<_> = survey.members().iter().filter(|member| survey.is_healthy(member)).collect();
     let mut others: Vec<_> =
-        survey.members().iter().filter(|member| Some(*member) != first && running(member) != wanted).collect();
+        healthy.iter().copied().filter(|member| Some(*member) != first && running(member) != wanted).collect();
     others.sort_by_key(|member| survey.leader() == Some(*member));
     plan.steps.extend(others.into_iter().cloned().map(Step::RollOut));
 
-    if survey.members().len() < 3 && !plan.steps.is_empty() {
-        plan.warnings.push("with fewer than three masters, the API is unavailable during each restart".into());
+    if healthy.len() <= quorum(survey.voters().count()) && !plan.steps.is_empty() {
+        plan.warnings
+            .push("the quorum needs every healthy master, so the API is unavailable during each restart".into());
     }
     Ok(plan)
 }
@@ -283,6 +287,21 @@ mod tests {
         let expected = [Step::Try(member(1)), Step::RollOut(member(3)), Step::RollOut(member(2))];
         assert_eq!(apply("a+b a+b a", "a", false).unwrap(), expected);
         assert_eq!(apply("a a a", "a", false).unwrap(), []);
+    }
+
+    #[test]
+    fn a_master_that_is_down_is_left_out_only_by_force_and_with_a_quorum() {
+        let beside = |states: &str, force| {
+            let (survey, masters) = (&survey(states), &masters("a+b a"));
+            plan(&Observation { survey, masters, current: Some("a"), files: "b", base: &base("a") }, force)
+        };
+
+        assert_refused(beside("serving leading down", false), "--force overrides");
+        assert_refused(beside("running down down", true), "m1 is not healthy");
+
+        let forced = beside("serving leading down", true).unwrap();
+        assert_eq!(forced.steps, [Step::Try(member(1)), Step::RollOut(member(2))]);
+        assert!(forced.warnings[1].contains("the API is unavailable"), "{forced:?}");
     }
 
     #[test]

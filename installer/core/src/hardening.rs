@@ -50,6 +50,7 @@ enum Rule {
     /// Of a switch that is on by default.
     NotOff,
     Has(&'static str),
+    DefaultOrHas(&'static str),
     Lacks(&'static str),
     AtLeast(u64),
     DefaultOrAtLeast(u64),
@@ -57,10 +58,12 @@ enum Rule {
 }
 
 /// Number, subject, component, flag and rule.
-const FLAG_CONTROLS: [(&str, &str, &str, &str, Rule); 19] = [
+const FLAG_CONTROLS: [(&str, &str, &str, &str, Rule); 21] = [
     ("1.2.2", "no file of static tokens", "apiserver", "token-auth-file", Rule::Unset),
     ("1.2.3", "no externalIPs", "apiserver", "enable-admission-plugins", Rule::Has("DenyServiceExternalIPs")),
     ("1.2.5", "kubelets' certificates are verified", "apiserver", "kubelet-insecure-tls", Rule::NotOn),
+    ("1.2.7", "the node authorizer", "apiserver", "authorization-mode", Rule::DefaultOrHas("Node")),
+    ("1.2.8", "RBAC", "apiserver", "authorization-mode", Rule::DefaultOrHas("RBAC")),
     ("1.2.11", "each pod pulls its images", "apiserver", "enable-admission-plugins", Rule::Has("AlwaysPullImages")),
     ("1.2.12", "the plugin ServiceAccount", "apiserver", "disable-admission-plugins", Rule::Lacks("ServiceAccount")),
     ("1.2.16", "an audit log", "apiserver", "audit-log-path", Rule::Set),
@@ -105,6 +108,7 @@ impl Rule {
             Self::NotOn => (last.is_none_or(|value| value == "false"), format!("remove {flag}")),
             Self::NotOff => (last != Some("false"), format!("remove {flag}")),
             Self::Has(name) => (has(name), format!("add {name} to {flag}")),
+            Self::DefaultOrHas(name) => (last.is_none() || has(name), format!("add {name} to {flag}")),
             Self::Lacks(name) => (!has(name), format!("remove {name} from {flag}")),
             Self::AtLeast(least) => (number >= Some(least), format!("set {flag}={least}")),
             Self::DefaultOrAtLeast(least) => (last.is_none() || number >= Some(least), format!("remove {flag}")),

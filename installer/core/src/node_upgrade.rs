@@ -4,7 +4,10 @@ use std::{fmt, net::IpAddr, num::NonZeroUsize};
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{Plan, Refusal};
+use crate::{
+    names::listed,
+    plan::{Plan, Refusal},
+};
 
 /// A [`NodeProgram`]. Only a node that allows upgrades has it.
 pub const PROGRAM_ANNOTATION: &str = "xebec.io/program";
@@ -13,8 +16,6 @@ pub const REQUEST_ANNOTATION: &str = "xebec.io/upgrade-request";
 /// On a Node from the start of its upgrade until it is healthy again. Its value is [`UNCORDON`] if the command cordoned it.
 pub const UPGRADING_ANNOTATION: &str = "xebec.io/upgrading";
 pub const UNCORDON: &str = "uncordon";
-/// Skipped nodes that a warning names.
-const NAMES_SHOWN_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Binary {
@@ -28,6 +29,9 @@ pub struct Binary {
 #[serde(rename_all = "camelCase")]
 pub struct NodeProgram {
     pub binary: Binary,
+    /// Such as `1.2.3 (0123abc)`. Release 0.4 does not say.
+    #[serde(default)]
+    pub release: String,
     /// Random. It changes with each start and each failed request, so that no request is carried out twice.
     pub nonce: String,
     /// Why the last request failed.
@@ -57,8 +61,14 @@ pub struct Node {
 pub struct Batch(pub Vec<String>);
 
 /// # Errors
-/// A node is not ready. With `force` it is skipped.
-pub fn plan(nodes: &[Node], wanted: &Binary, batch_size: NonZeroUsize, force: bool) -> Result<Plan<Batch>, Refusal> {
+/// A node is not ready; with `force` it is skipped. Or it has a later release than `release`; with `force` it goes back.
+pub fn plan(
+    nodes: &[Node],
+    wanted: &Binary,
+    release: &str,
+    batch_size: NonZeroUsize,
+    force: bool,
+) -> Result<Plan<Batch>, Refusal> {
     let mut unwilling = Vec::new();
     let mut other_architecture = Vec::new();
     let mut not_ready = Vec::new();
@@ -84,6 +94,13 @@ pub fn plan(nodes: &[Node], wanted: &Binary, batch_size: NonZeroUsize, force: bo
         let reason = format!("these nodes are not ready, and cannot be upgraded: {}", listed(&not_ready));
         plan.require(Err(Refusal::new(reason, "repair or delete them first")), force)?;
     }
+    let is_newer = |node: &&Node| node.program.as_ref().is_some_and(|own| numbers(&own.release) > numbers(release));
+    let newer: Vec<_> = nodes.iter().filter(is_newer).map(|node| &node.name).collect();
+    if !newer.is_empty() {
+        let reason =
+            format!("these nodes have a later release than the masters, and would be downgraded: {}", listed(newer));
+        plan.require(Err(Refusal::new(reason, "upgrade the masters, or leave them out with --selector")), force)?;
+    }
     for (names, reason) in
         [(unwilling, "do not allow upgrades"), (other_architecture, "have another architecture than this master")]
     {
@@ -94,11 +111,9 @@ pub fn plan(nodes: &[Node], wanted: &Binary, batch_size: NonZeroUsize, force: bo
     Ok(plan)
 }
 
-fn listed(names: &[String]) -> String {
-    match names.split_at_checked(NAMES_SHOWN_MAX) {
-        Some((shown, rest)) if !rest.is_empty() => format!("{} and {} more", shown.join(", "), rest.len()),
-        _ => names.join(", "),
-    }
+/// In an order in which releases compare.
+fn numbers(release: &str) -> Vec<u64> {
+    release.split(['.', ' ', '-']).take(3).map_while(|part| part.parse().ok()).collect()
 }
 
 impl fmt::Display for Batch {
@@ -121,11 +136,15 @@ mod tests {
         let node = |(state, number): (&str, u32)| Node {
             name: format!("n{number}"),
             is_ready: state != "down",
-            program: (state != "unwilling").then(|| NodeProgram { binary: binary(state), ..NodeProgram::default() }),
+            program: (state != "unwilling").then(|| NodeProgram {
+                binary: binary(state),
+                release: if state == "later" { "0.10.0 (abc)" } else { "" }.into(),
+                ..NodeProgram::default()
+            }),
             is_upgrading: state == "unfinished",
         };
         let nodes: Vec<_> = states.split(' ').zip(1..).map(node).collect();
-        plan(&nodes, &binary("new"), NonZeroUsize::new(2).unwrap(), force)
+        plan(&nodes, &binary("new"), "0.9.1", NonZeroUsize::new(2).unwrap(), force)
     }
 
     fn batches(plan: &Plan<Batch>) -> Vec<String> {
@@ -142,6 +161,12 @@ mod tests {
         let plan = upgrade("unwilling arm old", false).unwrap();
         assert_eq!(batches(&plan), ["n3"]);
         assert!(plan.warnings[0].ends_with("n1") && plan.warnings[1].ends_with("n2"));
+    }
+
+    #[test]
+    fn a_later_release_is_replaced_only_by_force() {
+        assert_refused(upgrade("old later", false), "downgraded: n2");
+        assert_eq!(batches(&upgrade("old later", true).unwrap()), ["n1 n2"]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct Refusal {
 }
 
 impl<S> Plan<S> {
-    pub(crate) fn of(steps: impl IntoIterator<Item = S>) -> Self {
+    pub fn of(steps: impl IntoIterator<Item = S>) -> Self {
         Self { steps: steps.into_iter().collect(), warnings: Vec::new() }
     }
 

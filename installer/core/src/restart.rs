@@ -28,6 +28,18 @@ pub enum Action {
     RestartNow,
 }
 
+/// The value of a request to restart: the run that it is for, and then the masters that need not be healthy, each on a line. Release 0.4
+/// knows only a request without those.
+pub fn request(run_id: &str, excused: &[String]) -> String {
+    excused.iter().fold(run_id.to_owned(), |text, name| format!("{text}\n{name}"))
+}
+
+/// The excused masters of a request, if it is for this run.
+pub fn read_request(text: &str, run_id: &str) -> Option<Vec<String>> {
+    let mut lines = text.lines();
+    (lines.next()? == run_id).then(|| lines.map(str::to_owned).collect())
+}
+
 pub fn decide(seen: Observation) -> Action {
     if !seen.is_wanted && seen.are_certificates_valid {
         Action::None

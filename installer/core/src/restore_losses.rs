@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// Users or volumes that are named in one line.
-const NAMED_MAX: usize = 20;
+use crate::names::listed;
 
 /// What becomes of the certificates that were revoked after the backup.
 #[derive(Debug)]
@@ -79,7 +78,7 @@ pub fn of_volumes(volumes: &Volumes) -> Vec<String> {
             "the backup was deleting {} PersistentVolumes, which may have been rescued since: {}; they get the reclaim policy \
              Retain, so set Delete again on those that are to go",
             volumes.retained.len(),
-            named(&volumes.retained)
+            listed(&volumes.retained)
         ));
     }
     if volumes.unreadable > 0 {
@@ -91,18 +90,11 @@ pub fn of_volumes(volumes: &Volumes) -> Vec<String> {
     lines
 }
 
-fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let mut names = names.into_iter().map(String::as_str);
-    let first: Vec<_> = names.by_ref().take(NAMED_MAX).collect();
-    let more = if names.next().is_some() { " and others" } else { "" };
-    format!("{}{more}", first.join(", "))
-}
-
 fn of_revocations(revocations: &Revocations) -> String {
     match revocations {
         Revocations::Kept(users) if users.is_empty() => "revoked certificates stay revoked".into(),
         Revocations::Kept(users) => {
-            format!("revoked certificates stay revoked, also those of {}, which the backup accepts", named(users))
+            format!("revoked certificates stay revoked, also those of {}, which the backup accepts", listed(users))
         }
         Revocations::Lost(reason) => {
             format!(

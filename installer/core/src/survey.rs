@@ -176,11 +176,23 @@ impl Survey {
     /// # Errors
     /// A master is down, catching up, or without a quorum.
     pub fn require_all_healthy(&self) -> Result<(), Refusal> {
+        self.require_healthy_but(&[])
+    }
+
+    /// The names of the other masters that are not healthy.
+    pub fn unhealthy(&self) -> Vec<String> {
+        let others = self.members().iter().filter(|member| Some(*member) != self.own_member());
+        others.filter(|member| !self.is_healthy(member)).map(Member::label).collect()
+    }
+
+    /// # Errors
+    /// A master that is not among `excused` is down, catching up, or without a quorum.
+    pub fn require_healthy_but(&self, excused: &[String]) -> Result<(), Refusal> {
         if !matches!(self.local, Local::Running(_)) {
             return Err(self.refusal("this master does not respond", "start it, or use another master"));
         }
 
-        match self.members().iter().find(|member| !self.is_healthy(member)) {
+        match self.members().iter().find(|member| !self.is_healthy(member) && !excused.contains(&member.label())) {
             Some(member) => {
                 Err(self.refusal(format!("master {} is not healthy", member.label()), "start or remove it first"))
             }

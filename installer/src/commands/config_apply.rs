@@ -8,6 +8,7 @@ use clap::Args;
 use xebec_installer_core::{
     config_revisions::SharedConfig,
     config_rollout::{self, Base, Masters, Observation, Step},
+    harmful_settings,
     plan::Plan,
     survey::{Member, Survey},
 };
@@ -22,6 +23,7 @@ use crate::{
     machine::{
         Machine, config_trial,
         keys::Keys,
+        records::WRITE_PROBE_KEY,
         shared_config::{self, Revisions},
         store_client::StoreClient,
         survey,
@@ -59,27 +61,45 @@ struct Rollout<'a> {
     machine: &'a Machine,
     keys: Keys,
     survey: Survey,
+    /// The masters that are down, and that `--force` goes on without.
+    excused: Vec<String>,
     masters: Masters,
     revisions: Revisions,
 }
 
 pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: CheckArgs) -> Result<()> {
     let _lock = files::lock(&machine.dir)?;
-    let rollout = Rollout::observe(machine).await?;
+    let rollout = Rollout::observe(machine, flags).await?;
     config::check(&machine.dir, check_args).await.context("refused: this master would not start again")?;
 
     // Read again: the master may have taken another's revision meanwhile.
     let edited = Machine::load(&machine.dir)?;
     let wanted = shared_config::read(&edited);
-    let plan = rollout.plan(&wanted, &config_trial::base(&machine.dir)?, flags)?;
+    let mut plan = rollout.plan(&wanted, &config_trial::base(&machine.dir)?, flags)?;
 
     let running = machine.with_config(machine.running_config()?);
+    let cluster = exposure(machine).await?;
+    plan.require(harmful_settings::check(flags_of(&running), flags_of(&edited), cluster), flags.plan.force)?;
+
     if plan.steps.is_empty() && shared_config::merged(&running, &wanted)? != shared_config::merged(&edited, &wanted)? {
         eprintln!(
             "warning: config.yaml changes only settings of this machine's own; restart its services to apply them"
         );
     }
     rollout.carry_out(plan, &wanted, flags).await
+}
+
+fn flags_of(machine: &Machine) -> harmful_settings::Flags<'_> {
+    harmful_settings::Flags { apiserver: &machine.config.args.apiserver, store: &machine.config.args.store }
+}
+
+/// From the store, since the change may be the repair of the API server.
+async fn exposure(machine: &Machine) -> Result<harmful_settings::Cluster> {
+    let store = StoreClient::local(machine)?;
+    Ok(harmful_settings::Cluster {
+        has_nodes: store.has_prefix(&machine.registry_key("minions/")).await?,
+        store_bytes: store.status().await?.db_size_in_use.try_into()?,
+    })
 }
 
 impl Rollback {
@@ -100,7 +120,7 @@ impl Rollback {
             return Ok(());
         }
 
-        let rollout = Rollout::observe(machine).await?;
+        let rollout = Rollout::observe(machine, self.rollout).await?;
         let current = config_show::find(&rollout.revisions, None)?;
         let wanted = config_show::find(&rollout.revisions, self.revision.or(Some(current.number - 1)))?;
         let plan = rollout.plan(&wanted.config, &rollout.base(), self.rollout)?;
@@ -122,19 +142,31 @@ impl Rollback {
 }
 
 impl<'a> Rollout<'a> {
-    async fn observe(machine: &'a Machine) -> Result<Self> {
+    async fn observe(machine: &'a Machine, flags: RolloutFlags) -> Result<Self> {
         // Another operator may just have saved an edit.
         tokio::time::sleep(status::REPORT_DELAY).await;
-        retry(SETTLE_MAX, async || {
+        let observe = async |may_excuse: bool| {
             let survey = survey::running(machine).await;
-            survey.require_all_healthy()?;
-            let masters = shared_config::masters(&StoreClient::local(machine)?).await?;
-            config_rollout::require_settled(&masters)?;
+            let excused = if may_excuse { survey.unhealthy() } else { Vec::new() };
+            let masters = settled_masters(machine, &survey, &excused).await?;
 
             let keys = Keys::load(machine)?;
-            Ok(Self { machine, survey, masters, revisions: Revisions::read(machine, &keys).await?, keys })
-        })
-        .await
+            Ok(Self { machine, survey, excused, masters, revisions: Revisions::read(machine, &keys).await?, keys })
+        };
+
+        // Without --force, the plan then refuses, and says that the flag would help.
+        let rollout = match retry(SETTLE_MAX, async || observe(flags.plan.force).await).await {
+            Ok(rollout) => rollout,
+            Err(_) => observe(true).await?,
+        };
+
+        // What the masters have published is current only if they can write.
+        let written = StoreClient::local(machine)?.put(WRITE_PROBE_KEY, Vec::new()).await;
+        written.context(
+            "refused: the store takes no writes, so no master can be asked to restart; see `xebec status`. To undo an edit, \
+             run `xebec config rollback --edit` and `systemctl restart xebec-master` on its master",
+        )?;
+        Ok(rollout)
     }
 
     /// That of an edit which is to replace what the store has now.
@@ -159,21 +191,27 @@ impl<'a> Rollout<'a> {
         carry_out(plan, flags.plan.dry_run, async |step| match step {
             Step::Try(member) => self.try_here(&member, wanted, limit).await,
             Step::RollOut(member) => {
-                roll_out(machine, &member, limit).await.context("the rollout has stopped; see `xebec status`")
+                self.roll_out(&member, limit).await.context("the rollout has stopped; see `xebec status`")
             }
         })
         .await?;
 
         if !flags.plan.dry_run {
             let revisions = Revisions::read(machine, &self.keys).await?;
-            println!("all masters run revision {}", config_show::find(&revisions, None)?.number);
+            let number = config_show::find(&revisions, None)?.number;
+            match &self.excused[..] {
+                [] => println!("all masters run revision {number}"),
+                down => {
+                    println!("the masters run revision {number}, but for {}, which must return first", down.join(", "))
+                }
+            }
         }
         Ok(())
     }
 
     async fn try_here(&self, own: &Member, wanted: &SharedConfig, limit: Duration) -> Result<()> {
         config_trial::set_base(&self.machine.dir, &self.base())?;
-        upgrade::restart(self.machine, own, limit, false).await?;
+        self.restart(own, limit).await?;
 
         let recorded = retry(SETTLE_MAX, async || Revisions::read(self.machine, &self.keys).await).await?;
         ensure!(
@@ -182,17 +220,30 @@ impl<'a> Rollout<'a> {
         );
         Ok(())
     }
+
+    /// Restarts a master, unless it has taken the current revision by itself.
+    async fn roll_out(&self, member: &Member, limit: Duration) -> Result<()> {
+        let machine = self.machine;
+        let is_current = retry(limit, async || {
+            let mut masters = settled_masters(machine, &survey::running(machine).await, &self.excused).await?;
+            let running = masters.remove(&member.name).flatten().map(|master| master.running);
+            Ok(running == Revisions::read(machine, &Keys::load(machine)?).await?.current)
+        });
+        if is_current.await? { Ok(()) } else { self.restart(member, limit).await }
+    }
+
+    async fn restart(&self, member: &Member, limit: Duration) -> Result<()> {
+        let terms = upgrade::Restart { limit, must_reconcile: false, excused: &self.excused };
+        upgrade::restart(self.machine, member, &terms).await
+    }
 }
 
-/// Restarts a master, unless it has taken the current revision by itself.
-async fn roll_out(machine: &Machine, member: &Member, limit: Duration) -> Result<()> {
-    let is_current = retry(limit, async || {
-        survey::running(machine).await.require_all_healthy()?;
-        let mut masters = shared_config::masters(&StoreClient::local(machine)?).await?;
-        config_rollout::require_settled(&masters)?;
+/// What the masters but the `excused` ones have published. Fails unless they are healthy, and none is trying a change.
+async fn settled_masters(machine: &Machine, survey: &Survey, excused: &[String]) -> Result<Masters> {
+    survey.require_healthy_but(excused)?;
 
-        let running = masters.remove(&member.name).flatten().map(|master| master.running);
-        Ok(running == Revisions::read(machine, &Keys::load(machine)?).await?.current)
-    });
-    if is_current.await? { Ok(()) } else { upgrade::restart(machine, member, limit, false).await }
+    let mut masters = shared_config::masters(&StoreClient::local(machine)?).await?;
+    masters.retain(|name, _| !excused.contains(name));
+    config_rollout::require_settled(&masters)?;
+    Ok(masters)
 }

@@ -1,6 +1,6 @@
 //! Evicts a cordoned node's pods, by the rules of `kubectl drain --ignore-daemonsets`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use k8s_openapi::api::core::v1::Pod;
@@ -12,12 +12,14 @@ use super::output::one_line;
 
 const POLL: Duration = Duration::from_secs(2);
 
-/// Returns when the pods are gone.
+/// Returns when the pods that the node has now are gone. One that tolerates every taint may come back, and is left alone.
 pub(super) async fn run(client: &Client, node: &str, force: bool, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let mut said = String::new();
+    let doomed: BTreeSet<_> = pods_to_evict(client, node, force).await?.iter().map(|pod| pod.uid()).collect();
     loop {
-        let pods = pods_to_evict(client, node, force).await?;
+        let mut pods = running_on(client, node).await?;
+        pods.retain(|pod| doomed.contains(&pod.uid()));
         let Some(first) = pods.first() else { return Ok(()) };
 
         let mut obstacle = format!("pod {} is terminating", path(first));
@@ -38,8 +40,12 @@ pub(super) async fn run(client: &Client, node: &str, force: bool, limit: Duratio
 
 /// Fails if an eviction would lose something, unless that is forced.
 pub(super) async fn pods_to_evict(client: &Client, node: &str, force: bool) -> Result<Vec<Pod>> {
+    select(running_on(client, node).await?, force)
+}
+
+async fn running_on(client: &Client, node: &str) -> Result<Vec<Pod>> {
     let selector = format!("spec.nodeName={node},status.phase!=Succeeded,status.phase!=Failed");
-    select(Api::<Pod>::all(client.clone()).list(&ListParams::default().fields(&selector)).await?.items, force)
+    Ok(Api::<Pod>::all(client.clone()).list(&ListParams::default().fields(&selector)).await?.items)
 }
 
 fn select(mut pods: Vec<Pod>, force: bool) -> Result<Vec<Pod>> {

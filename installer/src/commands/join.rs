@@ -1,6 +1,6 @@
 //! `xebec join`: finding and verifying the cluster, for either role.
 
-use std::{fs, net::IpAddr, path::PathBuf, time::Duration};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
@@ -67,9 +67,7 @@ fn parse_wait(text: &str) -> Result<Duration> {
 
 pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     let token: JoinToken = match &flags.token_file {
-        Some(path) => {
-            fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?.parse()?
-        }
+        Some(path) => token_in(&files::read_text(path)?).parse()?,
         None => flags.token.as_deref().unwrap_or_default().parse()?,
     };
     let is_master = flags.role == JoinRole::Master;
@@ -90,6 +88,11 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
         Box::pin(attempt(&flags, token.clone(), installed, check_args)).await
     })
     .await
+}
+
+/// A file has the token alone, or the whole command that `xebec token create` prints.
+fn token_in(text: &str) -> &str {
+    text.split_whitespace().find(|word| word.contains('@')).unwrap_or(text)
 }
 
 fn check_role(found: &Installation, role: JoinRole) -> Result<()> {
@@ -208,6 +211,13 @@ pub(super) fn adopt_config(machine: &Machine, offered: Config, role: JoinRole) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_file_may_hold_the_printed_command() {
+        for text in ["id.secret@m1/hash\r\n", "xebec join --role master id.secret@m1/hash\n"] {
+            assert_eq!(token_in(text), "id.secret@m1/hash");
+        }
+    }
     use crate::testing;
 
     #[test]

@@ -13,6 +13,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
 use xebec_api::Release;
 use xebec_client::{ConnectOptions, Connection};
+use xebec_installer_core::plan::Plan;
 use xebec_installer_core::survey::Member;
 
 use super::output::PlanFlags;
@@ -80,9 +81,7 @@ impl Cluster {
     /// A master that is down has no lease, so the API servers cannot tell which package it would come back with.
     pub async fn installed(machine: Machine, force: bool) -> Result<Self> {
         let survey = survey::thorough(&machine).await;
-        if !force {
-            survey.require_all_healthy()?;
-        }
+        Plan::<()>::of([]).require(survey.require_all_healthy(), force)?;
 
         // This master comes first and makes the change, since another may have an old package.
         let mut members = survey.members().to_vec();
@@ -118,7 +117,7 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
     println!("Kubernetes {} to {target}", rehearsal.from);
     print_section("Changes", &rehearsal.changes);
     print_section(&format!("Findings in {} stored objects", rehearsal.checked), &rehearsal.objects);
-    print_section("Requests to deprecated APIs since the masters started", &deprecated_requests(cluster, target).await);
+    print_section("Requests to deprecated APIs in the last 35 days", &deprecated_requests(cluster, target).await);
     print_section("Blockers", &rehearsal.blockers);
     ensure!(rehearsal.blockers.is_empty(), "refused: see the blockers above (--force overlooks those of nodes)");
 

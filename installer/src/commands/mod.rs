@@ -18,6 +18,7 @@ pub mod kubeconfig;
 mod kubernetes_version;
 pub mod member;
 mod node_flags;
+mod node_status;
 mod output;
 mod prepared;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use xebec_api::typed::node_labels;
 use xebec_installer_core::args;
 
 use crate::{
@@ -31,9 +32,11 @@ impl NodeFlags {
             "on a master, --node-label, --node-taint and --allow-upgrades need --with-node"
         );
         for label in &self.node_label {
+            let key = label.split_once('=').map_or("", |(key, _)| key);
+            ensure!(!key.is_empty(), "--node-label {label} is not KEY=VALUE");
             ensure!(
-                label.split_once('=').is_some_and(|(key, _)| !key.is_empty()),
-                "--node-label {label} is not KEY=VALUE"
+                !node_labels::is_reserved(key),
+                "a node may not give itself the label {key}; once it has joined, run `kubectl label node NAME {label}`"
             );
         }
         for taint in &self.node_taint {

@@ -223,7 +223,9 @@ async fn abandon(mut installed: Machine, dry_run: bool) -> Result<()> {
 /// the new store in.
 fn progress(installed: &Machine) -> Result<Progress> {
     if !installed.staged_restore_dir().exists() {
-        return Ok(Progress::NothingStaged);
+        let is_over =
+            Service::new(installed, Role::Master).is_running() || config_trial::base(&installed.dir)? == Base::Restored;
+        return Ok(if is_over { Progress::Over } else { Progress::NothingStaged });
     }
 
     let (staged, _) = read_staged(installed)?;
@@ -510,6 +512,7 @@ mod tests {
         fs::remove_dir(machine.kubeconfig()).unwrap();
         put_in_place(&machine).unwrap();
         assert!(machine.store_dir().join("member/log/new").exists() && !staged.exists());
+        assert_eq!(progress(&machine).unwrap(), Progress::Over);
         assert!(machine.is_test_copy());
         assert_eq!(Keys::load(&machine).unwrap().fingerprint(), new_keys.fingerprint());
 

@@ -1,7 +1,7 @@
 //! `xebec certs revoke`: the list of client certificates that the API servers reject (ADR 143).
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -11,6 +11,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::{Args, builder::NonEmptyStringValueParser};
 use jiff::Timestamp;
+use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleBinding, Subject};
+use kube::{Api, api::ListParams};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use xebec_installer_core::{advice::CLOCK_SKEW_MAX, config_rollout::require_settled};
@@ -19,6 +21,7 @@ use xebec_pki::{CertificateSummary, Identity, REVOKED_CLIENTS_KEY, RevokedClient
 use super::output::OutputFlags;
 use crate::{
     endpoint::Endpoint,
+    files,
     machine::{Machine, shared_config, store_client::StoreClient},
     wait::within,
 };
@@ -27,6 +30,7 @@ use crate::{
 const ENTRIES_MAX: usize = 1_000;
 const WRITE_ATTEMPTS_MAX: usize = 5;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const EMBEDDED_FIELD: &str = "client-certificate-data";
 /// The users of the masters' own certificates.
 const MASTER_USERS: [&str; 4] =
     ["kubernetes-admin", "system:kube-scheduler", "system:kube-controller-manager", "kube-apiserver-kubelet-client"];
@@ -34,7 +38,7 @@ const MASTER_USERS: [&str; 4] =
 /// Flags of `xebec certs revoke`.
 #[derive(Args)]
 pub struct Revoke {
-    /// A certificate in PEM, or a kubeconfig with one. Every certificate of the same key is revoked
+    /// Certificates in PEM, or a kubeconfig with one. Every certificate of their keys is revoked
     #[arg(required_unless_present = "user", conflicts_with = "user")]
     file: Option<PathBuf>,
     /// Revoke all certificates that were issued to this user until now
@@ -60,35 +64,48 @@ impl Revoke {
     }
 
     async fn revoke_key(&self, machine: &Machine, path: &Path) -> Result<String> {
-        let certificate = read_certificate(path).with_context(|| format!("failed to read {}", path.display()))?;
-        let user = Identity::from_der(&certificate)?.common_name;
-        let summary = CertificateSummary::from_der(&certificate)?;
-        ensure!(
-            summary.subject != summary.issuer,
-            "{} is a CA; replace one with `xebec certs rotate --ca`",
-            path.display()
-        );
-        if MASTER_USERS.contains(&user.as_str()) && !self.undo {
-            require_replaced(machine, &summary).await?;
-        }
+        let certificates = read_certificates(path).with_context(|| format!("failed to read {}", path.display()))?;
 
-        let entry = RevokedKey { user: user.clone(), revoked_unix_seconds: Timestamp::now().as_second() };
+        // By the hash of the key. A chain ends with its CA.
+        let mut users = BTreeMap::new();
+        for certificate in &certificates {
+            let user = Identity::from_der(certificate)?.common_name;
+            let summary = CertificateSummary::from_der(certificate)?;
+            if summary.subject == summary.issuer {
+                continue;
+            }
+            if MASTER_USERS.contains(&user.as_str()) && !self.undo {
+                require_replaced(machine, &summary).await?;
+            }
+            users.insert(summary.key_hash, user);
+        }
+        ensure!(!users.is_empty(), "{} is a CA; replace one with `xebec certs rotate --ca`", path.display());
+
+        let revoked_unix_seconds = Timestamp::now().as_second();
         let change = |list: &mut RevokedClients| {
-            if self.undo {
-                list.keys.remove(&summary.key_hash).context("this certificate is not on the list")?;
-            } else {
-                list.keys.insert(summary.key_hash.clone(), entry.clone());
+            for (key, user) in &users {
+                if self.undo {
+                    list.keys.remove(key).with_context(|| format!("this certificate of {user} is not on the list"))?;
+                } else {
+                    list.keys.insert(key.clone(), RevokedKey { user: user.clone(), revoked_unix_seconds });
+                }
             }
             Ok(())
         };
         update(machine, change).await?;
-        Ok(format!("this certificate of {user}"))
+
+        let which = if users.len() == 1 { "this certificate" } else { "these certificates" };
+        Ok(format!("{which} of {}", users.into_values().collect::<Vec<_>>().join(", ")))
     }
 
     async fn revoke_user(&self, machine: &Machine, user: &str) -> Result<String> {
         ensure!(
             !MASTER_USERS.contains(&user),
             "refused: the masters themselves act as {user}; revoke a single certificate"
+        );
+        ensure!(
+            self.undo || !user.starts_with("system:serviceaccount:"),
+            "refused: a ServiceAccount has tokens, not certificates; delete it to revoke them, and create it again"
         );
 
         let entry = RevokedUser { revoked_unix_seconds: Timestamp::now().as_second(), later_keys: BTreeSet::new() };
@@ -101,6 +118,16 @@ impl Revoke {
             Ok(())
         };
         update(machine, change).await?;
+
+        // No record of issued certificates exists, so this is all that can show a misspelt name.
+        if !self.undo
+            && !user.starts_with("system:node:")
+            && is_bound(machine, user).await.is_ok_and(|is_bound| !is_bound)
+        {
+            eprintln!(
+                "warning: no RBAC binding names {user}; check the spelling against the certificate's common name"
+            );
+        }
         Ok(format!("the certificates that {user} has so far"))
     }
 }
@@ -124,17 +151,44 @@ async fn require_replaced(machine: &Machine, old: &CertificateSummary) -> Result
     Ok(())
 }
 
-fn read_certificate(path: &Path) -> Result<CertificateDer<'static>> {
-    let content = fs::read(path)?;
-    match CertificateDer::from_pem_slice(&content) {
-        Ok(certificate) => Ok(certificate),
-        Err(_) => embedded_certificate(&xebec_yaml::read(&content).unwrap_or_default().value),
+async fn is_bound(machine: &Machine, user: &str) -> Result<bool> {
+    let client = machine.client().await?;
+    let is_named = |subjects: &Option<Vec<Subject>>| subjects.iter().flatten().any(|subject| subject.name == user);
+
+    let in_cluster = Api::<ClusterRoleBinding>::all(client.clone()).list(&ListParams::default()).await?;
+    let in_namespaces = Api::<RoleBinding>::all(client).list(&ListParams::default()).await?;
+    Ok(in_cluster.iter().any(|binding| is_named(&binding.subjects))
+        || in_namespaces.iter().any(|binding| is_named(&binding.subjects)))
+}
+
+/// Those of a PEM file, or that of a kubeconfig's one user.
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let text = files::read_text(path)?;
+    let certificates = from_pem(&text)?;
+    if !certificates.is_empty() {
+        return Ok(certificates);
+    }
+
+    let kubeconfig = xebec_yaml::read(text.as_bytes()).unwrap_or_default().value;
+    match users_with(&kubeconfig, "client-certificate")[..] {
+        [file] if users_with(&kubeconfig, EMBEDDED_FIELD).is_empty() => {
+            from_pem(&files::read_text(&path.parent().unwrap_or(path).join(file))?)
+        }
+        _ => Ok(vec![embedded_certificate(&kubeconfig)?]),
     }
 }
 
+fn from_pem(text: &str) -> Result<Vec<CertificateDer<'static>>> {
+    Ok(CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>()?)
+}
+
+/// The values that a kubeconfig's users have in this field.
+fn users_with<'a>(kubeconfig: &'a Value, field: &str) -> Vec<&'a str> {
+    kubeconfig["users"].as_array().into_iter().flatten().filter_map(|user| user["user"][field].as_str()).collect()
+}
+
 fn embedded_certificate(kubeconfig: &Value) -> Result<CertificateDer<'static>> {
-    let users = kubeconfig["users"].as_array().into_iter().flatten();
-    let found: Vec<_> = users.filter_map(|user| user["user"]["client-certificate-data"].as_str()).collect();
+    let found = users_with(kubeconfig, EMBEDDED_FIELD);
     let [encoded] = found[..] else { bail!("it holds {} client certificates, and must hold one", found.len()) };
     Ok(CertificateDer::from_pem_slice(&STANDARD.decode(encoded)?)?)
 }
@@ -190,4 +244,25 @@ pub(super) async fn list(machine: &Machine, output: OutputFlags) -> Result<()> {
         &users.chain(keys).collect::<Vec<_>>(),
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_pki::Authority;
+
+    use super::*;
+
+    #[test]
+    fn every_certificate_of_a_file_is_read_however_it_was_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str, content: String| {
+            fs::write(dir.path().join(name), content).unwrap();
+            read_certificates(&dir.path().join(name)).unwrap().len()
+        };
+        let pem = ["a", "b"].map(|name| Authority::create(name).unwrap().certificate_pem().to_owned()).concat();
+
+        assert_eq!(read("two.pem", pem.clone()), 2);
+        assert_eq!(read("windows.pem", format!("\u{feff}{}", pem.replace('\n', "\r\n"))), 2);
+        assert_eq!(read("kubeconfig", "users: [{user: {client-certificate: two.pem}}]".to_owned()), 2);
+    }
 }

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 use serde_json::{Value, json};
 use xebec_installer_core::{
-    advice::{self, Observation},
+    advice::{self, Advice, Observation},
     args::{self, KUBELET_INSECURE_FLAG},
     report::Report,
     settings::VIRTUAL_IP,
@@ -20,7 +20,7 @@ use xebec_machine::supervision;
 use super::{
     CheckArgs, Location, config,
     control_plane::{ControlPlane, check_reconciling},
-    hardening, kubernetes_version, member,
+    hardening, kubernetes_version, member, node_status,
     output::{OutputFlags, one_line, table},
 };
 use crate::{
@@ -61,11 +61,14 @@ pub struct StatusFlags {
     /// Check the controls of the CIS Kubernetes Benchmark instead; on a node, those of its files
     #[arg(long)]
     hardening: bool,
+    /// Exit with 1 also for a warning, such as a node that is down
+    #[arg(long, conflicts_with = "hardening")]
+    fail_on_warnings: bool,
 }
 
 impl From<Location> for StatusFlags {
     fn from(location: Location) -> Self {
-        Self { location, output: OutputFlags::default(), hardening: false }
+        Self { location, output: OutputFlags::default(), hardening: false, fail_on_warnings: false }
     }
 }
 
@@ -73,6 +76,7 @@ pub(super) struct Status {
     pub text: String,
     document: Value,
     is_degraded: bool,
+    has_warnings: bool,
 }
 
 pub(super) async fn run(flags: StatusFlags, check_args: CheckArgs) -> Result<()> {
@@ -84,6 +88,7 @@ pub(super) async fn run(flags: StatusFlags, check_args: CheckArgs) -> Result<()>
     let status = read(&Machine::load_master(dir)?, check_args).await;
     flags.output.print(&status.text, &status.document);
     ensure!(!status.is_degraded, "the control plane is degraded");
+    ensure!(!(flags.fail_on_warnings && status.has_warnings), "there are warnings");
     Ok(())
 }
 
@@ -99,7 +104,8 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         now: Timestamp::now(),
         ..Observation::default()
     };
-    let Probed { control_plane, reconcile_error, outdated_masters } = probe_cluster(machine, &survey, &mut seen).await;
+    let Probed { control_plane, reconcile_error, outdated_masters, nodes } =
+        probe_cluster(machine, &survey, &mut seen).await;
 
     let own = seen.reports.entry(seen.name.clone()).or_default();
     if let Err(error) = config_check::check_files(&machine.dir, check_args).and_then(|machine| machine.check_address())
@@ -120,6 +126,8 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         .failures
         .extend(reconcile_error.map(|error| format!("Nothing reconciles ({error}): read the masters' logs.")));
     advice.failures.extend(outdated_masters);
+    advice.failures.extend(nodes.failures);
+    advice.warnings.extend(nodes.warnings);
     advice.warnings.extend(control_plane.slowness());
     if machine.is_test_copy() {
         advice
@@ -134,13 +142,14 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     }
 
     let is_degraded = !advice.failures.is_empty();
+    let has_warnings = !advice.warnings.is_empty();
     let masters = masters(&survey, &seen.reports, &control_plane.leaders);
     let document =
         json!({"healthy": !is_degraded, "masters": masters, "failures": advice.failures, "warnings": advice.warnings});
 
     let lines = [advice.failures, advice.warnings].concat();
     let conclusion = if lines.is_empty() { "Nothing needs attention.".into() } else { lines.join("\n") };
-    Status { text: format!("{}\n{conclusion}", masters_table(masters)), document, is_degraded }
+    Status { text: format!("{}\n{conclusion}", masters_table(masters)), document, is_degraded, has_warnings }
 }
 
 /// The state from which a rolling restart is planned.
@@ -174,6 +183,7 @@ struct Probed {
     control_plane: ControlPlane,
     reconcile_error: Option<String>,
     outdated_masters: Vec<String>,
+    nodes: Advice,
 }
 
 /// Completes `seen` if the store has a quorum.
@@ -219,11 +229,19 @@ async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observatio
 
     let mut reconcile_error = None;
     let ready: Vec<_> = healthy.iter().map(|member| member.address).collect();
-    if !ready.is_empty() {
-        let reconciling = retry(FAILOVER_MAX, async || check_reconciling(machine, &ready).await);
-        reconcile_error = failure(within(PROBE_TIMEOUT, reconciling).await);
+    let mut nodes = Advice::default();
+    if let Some(server) = ready.first() {
+        let (reconciling, of_nodes) = tokio::join!(
+            within(PROBE_TIMEOUT, retry(FAILOVER_MAX, async || check_reconciling(machine, &ready).await)),
+            within(PROBE_TIMEOUT, node_status::advice(machine, *server)),
+        );
+        reconcile_error = failure(reconciling);
+        match of_nodes {
+            Ok(advice) => nodes = advice,
+            Err(error) => nodes.warnings.push(format!("The nodes were not checked ({}).", one_line(&error))),
+        }
     }
-    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error, outdated_masters }
+    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error, outdated_masters, nodes }
 }
 
 struct ReadyServer {

@@ -10,6 +10,7 @@ use xebec_installer_core::{
     plan::Plan,
     plans::upgrade::{self, Step},
     report::Report,
+    restart,
     survey::Member,
 };
 
@@ -98,7 +99,9 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
         Step::Backup => {
             backup::take_unless_test_copy(machine).await.context("failed to take a backup, so no master was restarted")
         }
-        Step::Restart(member) => restart(machine, &member, limit, must_reconcile).await.context(STOPPED),
+        Step::Restart(member) => {
+            restart(machine, &member, &Restart { limit, must_reconcile, excused: &[] }).await.context(STOPPED)
+        }
         Step::RestartThroughKeyring => {
             certs::restart_masters(machine, limit * u32::try_from(survey.members().len())?).await.context(STOPPED)
         }
@@ -153,13 +156,23 @@ fn run_id(report: &Report) -> String {
     report.program.as_ref().map(|program| program.run_id.clone()).unwrap_or_default()
 }
 
+/// What a restart requires.
+pub(super) struct Restart<'a> {
+    /// For each of its steps.
+    pub limit: Duration,
+    pub must_reconcile: bool,
+    /// The masters that need not be healthy.
+    pub excused: &'a [String],
+}
+
 /// Restarts a master, and waits until it is healthy.
-pub(super) async fn restart(machine: &Machine, member: &Member, limit: Duration, must_reconcile: bool) -> Result<()> {
+pub(super) async fn restart(machine: &Machine, member: &Member, terms: &Restart<'_>) -> Result<()> {
+    let Restart { limit, must_reconcile, excused } = *terms;
     let name = &member.name;
     // Another master may be restarting into the cluster's configuration.
     let all_healthy = async || {
         let survey = survey::thorough(machine).await;
-        survey.require_all_healthy()?;
+        survey.require_healthy_but(excused)?;
         Ok(survey)
     };
     let survey = retry(limit, all_healthy).await?;
@@ -167,7 +180,7 @@ pub(super) async fn restart(machine: &Machine, member: &Member, limit: Duration,
 
     // A handover is quicker than the election that follows otherwise.
     if survey.leader() == Some(member)
-        && let Some(successor) = survey.voters().find(|other| *other != member)
+        && let Some(successor) = survey.voters().find(|other| *other != member && survey.is_healthy(other))
         && let Err(error) = StoreClient::at(machine, member.address)?.move_leader(successor.id).await
     {
         eprintln!("warning: failed to move the leadership first: {error:#}");
@@ -177,7 +190,8 @@ pub(super) async fn restart(machine: &Machine, member: &Member, limit: Duration,
     let request = format!("{RESTART_REQUESTS_PREFIX}{name}");
     let store = StoreClient::local(machine)?;
     let old_failure = retry(limit, async || config_of(&store, member).await).await?.and_then(|config| config.failure);
-    retry(limit, async || store.put_for(&request, old_run.clone().into_bytes(), limit).await).await?;
+    retry(limit, async || store.put_for(&request, restart::request(&old_run, excused).into_bytes(), limit).await)
+        .await?;
 
     let new_failure = |config: Option<MasterConfig>| {
         let failure = config?.failure.filter(|failure| Some(failure) != old_failure.as_ref())?;

@@ -76,13 +76,14 @@ pub(super) async fn run(
         "none of {} nodes allows upgrades; a node of release 0.4 or later does while it has the file /etc/xebec/allow-upgrades",
         seen.len()
     );
-    let plan = node_upgrade::plan(&seen, &wanted, flags.max_unavailable, plan_flags.force)?;
+    let release = xebec_machine::version::describe();
+    let plan = node_upgrade::plan(&seen, &wanted, release, flags.max_unavailable, plan_flags.force)?;
     let count: usize = plan.steps.iter().map(|batch| batch.0.len()).sum();
 
     let upgrading = Upgrading { machine, nodes, wanted, drains: flags.drain, force: plan_flags.force, limit };
     carry_out(plan, plan_flags.dry_run, async |batch| upgrading.upgrade_batch(batch).await).await?;
     if !plan_flags.dry_run {
-        println!("upgraded {count} of {} nodes to {}", seen.len(), xebec_machine::version::describe());
+        println!("upgraded {count} of {} nodes to {release}", seen.len());
     }
     Ok(())
 }

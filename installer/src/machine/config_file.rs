@@ -175,7 +175,8 @@ fn in_our_words(message: &str) -> String {
 pub fn read_text(path: &Path) -> Result<Option<String>> {
     let read = || match std::fs::read(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => anyhow::Ok(None),
-        bytes => Ok(Some(xebec_yaml::text(&bytes?)?.into_owned())),
+        // YAML ends a line at a lone CR too. Otherwise a first comment would hide the whole file.
+        bytes => Ok(Some(xebec_yaml::text(&bytes?)?.replace("\r\n", "\n").replace('\r', "\n"))),
     };
     read().with_context(|| format!("failed to read {}", path.display()))
 }

@@ -108,11 +108,18 @@ pub fn before_master_start(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether config.yaml is missing or empty, although the master has run with one. That must not count as an edit, which would
+/// Whether config.yaml is missing, empty or only comments, although the master has run with one. That must not count as an edit, which would
 /// give all masters the defaults.
 pub fn is_file_lost(dir: &Path) -> bool {
     let is_empty = |name| read_text(&dir.join(name)).is_ok_and(|text| text.unwrap_or_default().trim().is_empty());
-    is_empty(config::FILE_NAME) && !is_empty(LAST_GOOD_FILE)
+    let has_no_document = |name| {
+        let is_blank =
+            |text: &str| xebec_yaml::documents(text).iter().all(|(_, document)| xebec_yaml::is_blank(document));
+        read_text(&dir.join(name)).is_ok_and(|text| is_blank(&text.unwrap_or_default()))
+    };
+
+    (is_empty(config::FILE_NAME) && !is_empty(LAST_GOOD_FILE))
+        || (has_no_document(config::FILE_NAME) && !has_no_document(LAST_GOOD_FILE))
 }
 
 pub fn recover_lost_file(dir: &Path) -> Result<()> {

@@ -54,6 +54,12 @@ pub fn tls(machine: &Machine, protocol: &[u8]) -> ClientTls {
     }
 }
 
+/// The keys below a prefix that ends in a slash.
+fn below(prefix: &str) -> RangeRequest {
+    let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
+    RangeRequest { key: prefix.to_owned().into(), range_end, ..RangeRequest::default() }
+}
+
 impl StoreClient {
     /// A client of this master's own member.
     pub fn local(machine: &Machine) -> Result<Self> {
@@ -89,12 +95,16 @@ impl StoreClient {
         self.get(key).await?.map(parse).transpose()
     }
 
+    /// Whether any key is below a prefix that ends in a slash.
+    pub async fn has_prefix(&self, prefix: &str) -> Result<bool> {
+        let request = RangeRequest { limit: 1, keys_only: true, ..below(prefix) };
+        Ok(!self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs.is_empty())
+    }
+
     /// Visits the values below a prefix that ends in a slash, with the rest of their keys.
     pub async fn scan(&self, prefix: &str, mut visit: impl FnMut(String, &[u8]) -> Result<()>) -> Result<()> {
         let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
-        let mut request =
-            RangeRequest { key: prefix.to_owned().into(), range_end, limit: KEYS_PER_PAGE, ..RangeRequest::default() };
+        let mut request = RangeRequest { limit: KEYS_PER_PAGE, ..below(prefix) };
 
         loop {
             let page = self.reply(client.range(request.clone()).await)?;

@@ -2,7 +2,7 @@
 //! trial, records an edit that has passed, and publishes what it runs. [`Follower`] takes the revisions of other masters.
 //!
 //! A master that restarts itself into changed files is on trial. It passes when it is ready, no child keeps restarting,
-//! and it can read all Secrets. If it has not passed within `TRIAL_MAX`, it restarts into its last good files. There is
+//! the store takes its write, and it can read all Secrets. If it has not passed within `TRIAL_MAX`, it restarts into its last good files. There is
 //! no such fallback once it has served with a changed encryption configuration, since Secrets may need the new key.
 //!
 //! An edit becomes the cluster's revision only after the trial, and only while its master is healthy. A master that
@@ -38,7 +38,7 @@ use crate::{
         keys::Keys,
         named_files::NamedFiles,
         needed_keys,
-        records::SHARED_CONFIG_PREFIX,
+        records::{SHARED_CONFIG_PREFIX, WRITE_PROBE_KEY},
         shared_config::{self, Record, Revisions},
         store_client::StoreClient,
     },
@@ -144,6 +144,9 @@ async fn check_healthy(machine: &Machine) -> Result<()> {
     if let Some(child) = supervision::restarting().first() {
         bail!("it keeps restarting its {} process: {}", child.name, child.last_exit);
     }
+
+    let written = StoreClient::local(machine)?.put(WRITE_PROBE_KEY, Vec::new()).await;
+    written.context("the store takes no writes")?;
     within(HEALTH_TIMEOUT, machine.get(Ipv4Addr::LOCALHOST.into(), SECRETS_PATH)).await.map(drop)
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A restart needs a configuration that the installed program accepts, all masters healthy with no other on trial, and
 //! the restart lock in the store. The master releases the lock when it is ready again and its trial is over. If it does
-//! not return, the lock expires with its lease.
+//! not return, the lock expires with its lease. A forced command excuses the masters that were down at its start.
 //!
 //! Otherwise the restart is postponed, with two exceptions. A master that runs with invalid certificates cannot reach
 //! the store, so it restarts without the lock. Certificates that are about to expire are renewed in place.
@@ -38,6 +38,8 @@ const LOCK_TTL_SECONDS: i64 = 120;
 struct Pending {
     newer_keys: Option<SharedKeys>,
     is_restart_requested: bool,
+    /// The masters that the request does not need healthy.
+    excused: Vec<String>,
     is_lock_free: bool,
     must_follow_config: bool,
 }
@@ -144,21 +146,21 @@ async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
         are_certificates_valid: state.certificates_validity.contains(&now),
         seconds_left: if validity.contains(&now) { validity.end - now } else { 0 },
         would_start,
-        are_all_healthy: is_wanted && would_start && check_all_healthy(&state.machine).await.is_ok(),
+        are_all_healthy: is_wanted && would_start && check_all_healthy(&state.machine, &pending.excused).await.is_ok(),
     })
 }
 
-async fn check_all_healthy(machine: &Machine) -> Result<()> {
+async fn check_all_healthy(machine: &Machine, excused: &[String]) -> Result<()> {
     let survey = survey::running(machine).await;
-    survey.require_all_healthy()?;
+    survey.require_healthy_but(excused)?;
 
     // A trial may outlast the lock, and end in another restart.
     let mut others = shared_config::masters(&StoreClient::local(machine)?).await?;
-    others.remove(&machine.installation.name);
+    others.retain(|name, _| *name != machine.installation.name && !excused.contains(name));
     ensure!(others.values().flatten().all(|other| !other.is_on_trial), "another master is trying a change");
 
     // The lock of a master whose store came back without its API server expires.
-    for peer in &survey.peers {
+    for peer in survey.peers.iter().filter(|peer| !excused.contains(&peer.member.label())) {
         machine.get(peer.member.address, "/readyz").await?;
     }
     Ok(())
@@ -180,9 +182,17 @@ async fn read_pending(state: &State, store: &StoreClient, follower: &mut Followe
         }
     }
 
-    let is_restart_requested = request.is_some_and(|request| request.value == state.run_id.as_bytes());
+    let excused =
+        request.and_then(|found| restart::read_request(&String::from_utf8_lossy(&found.value), &state.run_id));
+    let is_restart_requested = excused.is_some();
     let must_follow_config = follower.is_due(state, is_restart_requested).await?;
-    Ok(Pending { newer_keys, is_restart_requested, is_lock_free, must_follow_config })
+    Ok(Pending {
+        newer_keys,
+        is_restart_requested,
+        excused: excused.unwrap_or_default(),
+        is_lock_free,
+        must_follow_config,
+    })
 }
 
 async fn lock(state: &State, store: &StoreClient) -> Result<bool> {

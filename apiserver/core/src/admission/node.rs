@@ -4,25 +4,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
+use xebec_api::typed::node_labels;
 use xebec_api::{Status, meta, typed::local_volume::Directory};
 
 use super::{Operation, Request, Snapshot, node_pods, pod_certificates};
 use crate::rbac::node::node_of_local_volume;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
-/// Labels of these domains a node may set on itself (KEP-279's list).
-const OWN_LABELS: [&str; 10] = [
-    "kubernetes.io/hostname",
-    "kubernetes.io/arch",
-    "kubernetes.io/os",
-    "beta.kubernetes.io/arch",
-    "beta.kubernetes.io/os",
-    "beta.kubernetes.io/instance-type",
-    "node.kubernetes.io/instance-type",
-    "failure-domain.beta.kubernetes.io/zone",
-    "failure-domain.beta.kubernetes.io/region",
-    "topology.kubernetes.io/zone",
-];
 
 /// A new node gets no pods before it is ready.
 pub(super) fn taint_new(request: &Request<'_>, node: &mut Value) {
@@ -187,7 +175,7 @@ fn own_node(request: &Request<'_>, object: &Value, node: &str) -> Result<(), Sta
     }
 
     let mut forbidden: Vec<&str> =
-        changed_labels(object, request.old).into_iter().filter(|key| reserved_label(key)).collect();
+        changed_labels(object, request.old).into_iter().filter(|key| node_labels::is_reserved(key)).collect();
     if forbidden.is_empty() {
         return Ok(());
     }
@@ -205,18 +193,6 @@ fn changed_labels<'a>(new: &'a Value, old: Option<&'a Value>) -> Vec<&'a str> {
         |labels: Option<&'a serde_json::Map<String, Value>>, key: &str| labels.and_then(|l| l.get(key)).cloned();
     let keys = before.into_iter().chain(after).flat_map(|labels| labels.keys());
     keys.filter(|key| value(before, key) != value(after, key)).map(String::as_str).collect()
-}
-
-fn reserved_label(key: &str) -> bool {
-    let domain = key.split_once('/').map_or("", |(domain, _)| domain);
-    let of = |suffix: &str| domain == suffix || domain.ends_with(&format!(".{suffix}"));
-    if of("node-restriction.kubernetes.io") {
-        return true;
-    }
-    if of("kubelet.kubernetes.io") || of("node.kubernetes.io") || key == "topology.kubernetes.io/region" {
-        return false;
-    }
-    (of("kubernetes.io") || of("k8s.io")) && !OWN_LABELS.contains(&key)
 }
 
 #[cfg(test)]
