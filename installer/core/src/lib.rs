@@ -12,6 +12,7 @@ pub mod config_revisions;
 pub mod config_rollout;
 pub mod containerd;
 pub mod encryption;
+pub mod extensions;
 pub mod hardening;
 pub mod harmful_settings;
 pub mod kubeadm;

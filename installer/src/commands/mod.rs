@@ -7,6 +7,7 @@ mod config_apply;
 mod config_show;
 mod control_plane;
 mod drain;
+mod extension_status;
 mod from_kubeadm;
 mod hardening;
 pub mod init;

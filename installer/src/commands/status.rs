@@ -20,7 +20,7 @@ use xebec_machine::supervision;
 use super::{
     CheckArgs, Location, config,
     control_plane::{ControlPlane, check_reconciling},
-    hardening, kubernetes_version, member, node_status,
+    extension_status, hardening, kubernetes_version, member, node_status,
     output::{OutputFlags, one_line, table},
 };
 use crate::{
@@ -104,7 +104,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         now: Timestamp::now(),
         ..Observation::default()
     };
-    let Probed { control_plane, reconcile_error, outdated_masters, nodes } =
+    let Probed { control_plane, reconcile_error, outdated_masters, beyond_masters } =
         probe_cluster(machine, &survey, &mut seen).await;
 
     let own = seen.reports.entry(seen.name.clone()).or_default();
@@ -126,8 +126,8 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         .failures
         .extend(reconcile_error.map(|error| format!("Nothing reconciles ({error}): read the masters' logs.")));
     advice.failures.extend(outdated_masters);
-    advice.failures.extend(nodes.failures);
-    advice.warnings.extend(nodes.warnings);
+    advice.failures.extend(beyond_masters.failures);
+    advice.warnings.extend(beyond_masters.warnings);
     advice.warnings.extend(control_plane.slowness());
     if machine.is_test_copy() {
         advice
@@ -183,7 +183,8 @@ struct Probed {
     control_plane: ControlPlane,
     reconcile_error: Option<String>,
     outdated_masters: Vec<String>,
-    nodes: Advice,
+    /// Of the nodes, the webhooks and the aggregated APIs.
+    beyond_masters: Advice,
 }
 
 /// Completes `seen` if the store has a quorum.
@@ -229,19 +230,28 @@ async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observatio
 
     let mut reconcile_error = None;
     let ready: Vec<_> = healthy.iter().map(|member| member.address).collect();
-    let mut nodes = Advice::default();
+    let mut beyond_masters = Advice::default();
     if let Some(server) = ready.first() {
-        let (reconciling, of_nodes) = tokio::join!(
-            within(PROBE_TIMEOUT, retry(FAILOVER_MAX, async || check_reconciling(machine, &ready).await)),
-            within(PROBE_TIMEOUT, node_status::advice(machine, *server)),
-        );
-        reconcile_error = failure(reconciling);
-        match of_nodes {
-            Ok(advice) => nodes = advice,
-            Err(error) => nodes.warnings.push(format!("The nodes were not checked ({}).", one_line(&error))),
-        }
+        let reconciling = within(PROBE_TIMEOUT, retry(FAILOVER_MAX, async || check_reconciling(machine, &ready).await));
+        let (reconciled, advice) = tokio::join!(reconciling, Box::pin(probe_beyond_masters(machine, *server)));
+        reconcile_error = failure(reconciled);
+        beyond_masters = advice;
     }
-    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error, outdated_masters, nodes }
+    Probed { control_plane: control_plane.unwrap_or_default(), reconcile_error, outdated_masters, beyond_masters }
+}
+
+/// What could not be checked is said, since silence would promise health.
+async fn probe_beyond_masters(machine: &Machine, server: IpAddr) -> Advice {
+    let (nodes, extensions) = tokio::join!(
+        within(PROBE_TIMEOUT, node_status::advice(machine, server)),
+        within(PROBE_TIMEOUT, extension_status::warnings(machine, server)),
+    );
+    let unchecked = |what: &str, error| vec![format!("{what} were not checked ({}).", one_line(&error))];
+
+    let mut advice =
+        nodes.unwrap_or_else(|error| Advice { warnings: unchecked("The nodes", error), failures: Vec::new() });
+    advice.warnings.extend(extensions.unwrap_or_else(|error| unchecked("Webhooks and aggregated APIs", error)));
+    advice
 }
 
 struct ReadyServer {
