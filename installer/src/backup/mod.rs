@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod bucket;
 pub mod directory;
+mod doomed_claims;
 pub mod revocations;
 mod snapshot;
 mod space;

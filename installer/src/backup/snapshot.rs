@@ -29,6 +29,12 @@ pub fn list<const N: usize>(path: &Path, prefixes: &[String; N]) -> Result<[BTre
     }))
 }
 
+/// The values of the keys that `is_wanted` accepts.
+pub fn select(path: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<String, Vec<u8>>> {
+    let (current, _) = find(&Database::open(path)?, is_wanted)?;
+    Ok(current.into_iter().map(|(key, pair)| (key, pair.value.to_vec())).collect())
+}
+
 pub fn put(path: &Path, key: &str, value: Vec<u8>) -> Result<()> {
     put_all(path, BTreeMap::from([(key.to_owned(), value)]))
 }

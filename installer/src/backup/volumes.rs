@@ -4,7 +4,10 @@
 //! - A volume that was about to be deleted may have been rescued since. It gets the policy `Retain`.
 //! - A local volume of release 0.4 has no record of its directory (ADR 170). It gets one, so that no node makes an empty directory.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use anyhow::Result;
 use serde_json::Value;
@@ -14,7 +17,7 @@ use xebec_api::{
 };
 use xebec_installer_core::restore_losses::Volumes;
 
-use super::snapshot;
+use super::{doomed_claims, snapshot};
 use crate::machine::Machine;
 
 const VOLUMES: &str = "persistentvolumes/";
@@ -22,11 +25,13 @@ const CLAIMS: &str = "persistentvolumeclaims/";
 const NAMESPACES: &str = "namespaces/";
 
 /// Stored objects by `NAME` or `NAMESPACE/NAME`.
-type Stored = BTreeMap<String, Vec<u8>>;
+pub(super) type Stored = BTreeMap<String, Vec<u8>>;
 
 pub fn protect_in_snapshot(machine: &Machine, path: &Path) -> Result<Volumes> {
     let prefixes = [VOLUMES, CLAIMS, NAMESPACES].map(|resource| machine.registry_key(resource));
     let [volumes, claims, namespaces] = snapshot::list(path, &prefixes)?;
+
+    let doomed = doomed_claims::find(path, &claims, &namespaces)?;
 
     let mut outcome = Volumes::default();
     let mut changed = Stored::new();
@@ -36,7 +41,7 @@ pub fn protect_in_snapshot(machine: &Machine, path: &Path) -> Result<Volumes> {
             continue;
         };
 
-        let is_retained = is_about_to_be_deleted(&volume, &claims, &namespaces);
+        let is_retained = is_about_to_be_deleted(&volume, &claims, &doomed);
         if is_retained {
             volume["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
             outcome.retained.push(name.clone());
@@ -50,8 +55,8 @@ pub fn protect_in_snapshot(machine: &Machine, path: &Path) -> Result<Volumes> {
     Ok(outcome)
 }
 
-/// A claim or a namespace that cannot be decoded counts as one that stays.
-fn is_about_to_be_deleted(volume: &Value, claims: &Stored, namespaces: &Stored) -> bool {
+/// A claim that cannot be decoded counts as one that stays. `doomed` are UIDs.
+fn is_about_to_be_deleted(volume: &Value, claims: &Stored, doomed: &BTreeSet<String>) -> bool {
     let reference = &volume["spec"]["claimRef"];
     let text = |field: &str| reference[field].as_str().unwrap_or_default();
     if volume["spec"]["persistentVolumeReclaimPolicy"] != "Delete" || text("uid").is_empty() {
@@ -59,11 +64,7 @@ fn is_about_to_be_deleted(volume: &Value, claims: &Stored, namespaces: &Stored) 
     }
 
     let Some(claim) = claims.get(&format!("{}/{}", text("namespace"), text("name"))) else { return true };
-    let claim = codec::decode_any(claim).ok();
-    let namespace = namespaces.get(text("namespace")).and_then(|stored| codec::decode_any(stored).ok());
-
-    let is_replaced = claim.as_ref().is_some_and(|claim| claim["metadata"]["uid"] != text("uid"));
-    is_replaced || claim.iter().chain(&namespace).any(|object| !object["metadata"]["deletionTimestamp"].is_null())
+    doomed.contains(text("uid")) || codec::decode_any(claim).is_ok_and(|claim| claim["metadata"]["uid"] != text("uid"))
 }
 
 /// Returns whether it was missing. A volume that no claim has had may still be new.
@@ -97,18 +98,38 @@ mod tests {
         codec::encode_envelope(&GroupVersionKind::from_api_version("v1", kind).unwrap(), object).unwrap()
     }
 
-    /// Its claim is `NAMESPACE/NAME`, with the UID `first`.
+    /// Its claim is `NAMESPACE/NAME`, with its name as its UID.
     fn volume(namespace: &str, name: &str, driver: &str) -> (String, Vec<u8>) {
         let spec = json!({
             "persistentVolumeReclaimPolicy": "Delete",
-            "claimRef": {"namespace": namespace, "name": name, "uid": "first"},
+            "claimRef": {"namespace": namespace, "name": name, "uid": name},
             "csi": {"driver": driver, "volumeHandle": name},
         });
         (format!("{VOLUMES}{name}"), stored("PersistentVolume", &json!({"metadata": {"name": name}, "spec": spec})))
     }
 
+    /// The object's name is its UID, unless `metadata` has another.
+    fn object(kind: &str, key: &str, mut metadata: Value) -> (String, Vec<u8>) {
+        let mut segments = key.rsplit('/');
+        metadata["name"] = segments.next().into();
+        metadata["namespace"] = segments.next().into();
+        if metadata["uid"].is_null() {
+            metadata["uid"] = metadata["name"].clone();
+        }
+        (key.to_owned(), stored(kind, &json!({"metadata": metadata})))
+    }
+
     fn claim(key: &str, metadata: &Value) -> (String, Vec<u8>) {
-        (format!("{CLAIMS}{key}"), stored("PersistentVolumeClaim", &json!({"metadata": metadata})))
+        object("PersistentVolumeClaim", &format!("{CLAIMS}{key}"), metadata.clone())
+    }
+
+    fn terminating() -> Value {
+        json!({"deletionTimestamp": "2001-01-01T00:00:00Z"})
+    }
+
+    fn owned_by(kind: &str, names: &[&str]) -> Value {
+        let owners: Vec<_> = names.iter().map(|name| json!({"kind": kind, "name": name, "uid": name})).collect();
+        json!({"ownerReferences": owners})
     }
 
     /// Returns what was done, and the volumes afterwards.
@@ -128,18 +149,17 @@ mod tests {
 
     #[test]
     fn a_restore_carries_out_no_deletion_that_the_backup_had_begun() {
-        let terminating = json!({"uid": "first", "deletionTimestamp": "2001-01-01T00:00:00Z"});
         let (outcome, volumes) = restore(vec![
             volume("a", "bound", "disks"),
-            claim("a/bound", &json!({"uid": "first"})),
+            claim("a/bound", &json!({})),
             volume("a", "released", "disks"),
             volume("a", "replaced", "disks"),
             claim("a/replaced", &json!({"uid": "second"})),
             volume("a", "terminating", "disks"),
-            claim("a/terminating", &terminating),
+            claim("a/terminating", &terminating()),
             volume("b", "with-namespace", "disks"),
-            claim("b/with-namespace", &json!({"uid": "first"})),
-            (format!("{NAMESPACES}b"), stored("Namespace", &json!({"metadata": terminating}))),
+            claim("b/with-namespace", &json!({})),
+            object("Namespace", "namespaces/b", terminating()),
         ]);
 
         assert_eq!(outcome.retained, ["released", "replaced", "terminating", "with-namespace"]);
@@ -150,10 +170,38 @@ mod tests {
     }
 
     #[test]
+    fn a_claim_goes_with_its_last_owner_and_with_a_scaled_down_pod() {
+        let owners = [
+            object("ConfigMap", "configmaps/a/living", json!({})),
+            object("ConfigMap", "configmaps/a/dying", terminating()),
+            object("ConfigMap", "configmaps/a/dependent", owned_by("ConfigMap", &["dying"])),
+            object("ConfigMap", "configmaps/a/cycle", owned_by("ConfigMap", &["cycle"])),
+            object("Pod", "pods/a/db-0", json!({})),
+            ("secrets/a/encrypted".to_owned(), b"k8s:enc:aescbc:v1:key:...".to_vec()),
+        ];
+        let claims = [
+            ("of-living", owned_by("ConfigMap", &["living"])),
+            ("of-both", owned_by("ConfigMap", &["living", "dying"])),
+            ("of-cycle", owned_by("ConfigMap", &["cycle"])),
+            ("of-encrypted", owned_by("Secret", &["encrypted"])),
+            ("db-0-scratch", owned_by("Pod", &["db-0"])),
+            ("data-db-0", owned_by("Pod", &["db-0"])),
+            ("of-absent", owned_by("ConfigMap", &["absent"])),
+            ("of-dependent", owned_by("ConfigMap", &["dependent"])),
+            ("of-dying", owned_by("ConfigMap", &["dying"])),
+        ];
+        let pairs = claims.map(|(name, metadata)| [volume("a", name, "disks"), claim(&format!("a/{name}"), &metadata)]);
+
+        let (outcome, _) = restore(owners.into_iter().chain(pairs.into_iter().flatten()).collect());
+
+        assert_eq!(outcome.retained, ["data-db-0", "of-absent", "of-dependent", "of-dying"]);
+    }
+
+    #[test]
     fn a_local_volume_of_an_earlier_release_is_restored_with_its_record() {
         let (outcome, volumes) = restore(vec![
             volume("a", "local", LOCAL_DRIVER),
-            claim("a/local", &json!({"uid": "first"})),
+            claim("a/local", &json!({})),
             (format!("{VOLUMES}encrypted"), b"k8s:enc:aescbc:v1:key:...".to_vec()),
         ]);
 
