@@ -20,10 +20,11 @@ use k8s_openapi::api::{
 use serde_json::{Value, json};
 use xebec_api::typed::{
     csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER},
-    enums::VolumePhase,
+    enums::{PodPhase, VolumePhase},
     local_volume::{self, Directory, FINALIZER, NODE_ATTRIBUTE},
     volume::SELECTED_NODE,
 };
+use xebec_cached_pod::CachedPod;
 
 use crate::{action::Action, meta, volume::PROVISIONER};
 
@@ -160,6 +161,25 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
     vec![create::<PersistentVolume>(volume), Action::normal(claim, "ProvisioningSucceeded", message)]
 }
 
+/// Records the directory of a volume on which a pod has started without a record, as on a node of release 0.4. Such a node may be
+/// reinstalled before it ever writes one. `users` are the pods of the volume's claim.
+pub fn record_use(volume: &PersistentVolume, users: impl FnOnce() -> Vec<Arc<CachedPod>>) -> Option<Action> {
+    let is_unrecorded = Directory::of(volume).is_none() && VolumePhase::of(volume) == Some(VolumePhase::Bound);
+    if !is_unrecorded || !users().iter().any(|pod| has_started(pod)) {
+        return None;
+    }
+
+    let annotations = json!({Directory::ANNOTATION: Directory::Created.as_str()});
+    let metadata = json!({"resourceVersion": volume.metadata.resource_version, "annotations": annotations});
+    Some(Action::patch(volume, json!({"metadata": metadata})))
+}
+
+/// Whether the pod's volumes were mounted. A failed pod may have been rejected before that.
+#[must_use]
+pub fn has_started(pod: &CachedPod) -> bool {
+    matches!(pod.status.phase, Some(PodPhase::Running | PodPhase::Succeeded))
+}
+
 /// The node that has a volume of this provisioner.
 #[must_use]
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
@@ -243,6 +263,19 @@ mod tests {
 
     fn on_node(volume: &PersistentVolume) -> Vec<String> {
         described(reclaim(volume, Some(&Node::default())))
+    }
+
+    #[test]
+    fn a_volume_that_an_earlier_release_has_mounted_gets_its_record() {
+        let recorded = volume("Delete", "Bound", Directory::Created);
+        let mut unrecorded = recorded.clone();
+        unrecorded.metadata.annotations = None;
+        let pod = |phase: &str| vec![serde_json::from_value(json!({"status": {"phase": phase}})).unwrap()];
+
+        assert!(record_use(&unrecorded, || pod("Running")).is_some());
+
+        assert!(record_use(&unrecorded, || pod("Pending")).is_none());
+        assert!(record_use(&recorded, || pod("Running")).is_none());
     }
 
     #[test]

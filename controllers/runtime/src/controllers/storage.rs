@@ -210,6 +210,13 @@ pub(crate) static LOCAL_VOLUMES: Controller = Controller {
             },
         );
 
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.pods.feed_if(
+            queue,
+            |old, new| local_volume::has_started(old) != local_volume::has_started(new),
+            move |pod| informers.upgrade().map(|informers| volumes_of(&informers, pod)).unwrap_or_default(),
+        );
+
         // A released volume waits for its node's confirmation only while the Node exists.
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
@@ -239,6 +246,14 @@ pub(crate) static LOCAL_VOLUMES: Controller = Controller {
     concurrent: true,
 };
 
+fn volumes_of(informers: &Informers, pod: &CachedPod) -> Vec<ObjectKey> {
+    let volume = |name: String| {
+        let claim = informers.claims.get(&ObjectKey::new(meta::namespace(pod), name))?;
+        Some(ObjectKey::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))
+    };
+    protection::claims_of(pod).into_iter().filter_map(volume).collect()
+}
+
 fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
     if key.name == INSTALL {
         return Some(local_volume::install(
@@ -250,7 +265,13 @@ fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
     let node = |name: &str| informers.nodes.get(&ObjectKey::cluster(name));
     if key.namespace.is_empty() {
         let volume = informers.volumes.get(key)?;
-        return Some(local_volume::reclaim(&volume, node(xebec_api::typed::local_volume::node(&volume)?).as_deref()));
+        let mut actions =
+            local_volume::reclaim(&volume, node(xebec_api::typed::local_volume::node(&volume)?).as_deref());
+
+        let claim = super::volumes::claim_of(&volume);
+        let users = || claim.map(|claim| informers.pods.indexed(CLAIM, &claim.to_string())).unwrap_or_default();
+        actions.extend(local_volume::record_use(&volume, users));
+        return Some(actions);
     }
 
     let claim = informers.claims.get(key)?;
