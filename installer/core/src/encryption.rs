@@ -99,6 +99,11 @@ pub fn all_prefixes(config: &Value) -> Vec<String> {
     keys(providers).into_iter().map(|key| key.prefix).collect()
 }
 
+/// Whether a configuration has a key of this name for a resource.
+pub fn has_key(config: &Value, resource: &str, prefix: &str) -> bool {
+    keys_of(config, resource).iter().any(|key| key.prefix == prefix)
+}
+
 /// Whether a value that `before` reads could be unreadable under `after`.
 pub fn drops_keys(before: &Value, after: &Value) -> bool {
     // A wildcard stands for the resources that neither file names.

@@ -4,6 +4,7 @@ pub mod archive;
 pub mod bucket;
 pub mod directory;
 mod doomed_claims;
+pub mod missing_keys;
 pub mod revocations;
 mod snapshot;
 mod space;

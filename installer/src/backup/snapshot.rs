@@ -35,6 +35,24 @@ pub fn select(path: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeMap<
     Ok(current.into_iter().map(|(key, pair)| (key, pair.value.to_vec())).collect())
 }
 
+/// For each key below `prefix`, without that: what `summarize` keeps of its current value, if anything.
+pub fn summaries<T>(path: &Path, prefix: &str, summarize: impl Fn(&[u8]) -> Option<T>) -> Result<BTreeMap<String, T>> {
+    let mut current = BTreeMap::new();
+    read_versions(&Database::open(path)?, &mut |version| {
+        if let Some(pair) = &version.kv
+            && let Some(name) = pair.key.strip_prefix(prefix.as_bytes())
+        {
+            let name = String::from_utf8_lossy(name).into_owned();
+            match summarize(&pair.value).filter(|_| !version.key.is_tombstone) {
+                Some(summary) => current.insert(name, summary),
+                None => current.remove(&name),
+            };
+        }
+        Ok(())
+    })?;
+    Ok(current)
+}
+
 pub fn put(path: &Path, key: &str, value: Vec<u8>) -> Result<()> {
     put_all(path, BTreeMap::from([(key.to_owned(), value)]))
 }

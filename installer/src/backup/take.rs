@@ -65,6 +65,11 @@ pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Resul
         "the keys were rotated meanwhile; try again"
     );
 
+    // It is taken all the same: the other objects are worth having, and the key may be found.
+    if let Some(missing) = super::missing_keys::first(machine, &contents, &staging.0.join(SNAPSHOT_FILE)).await? {
+        eprintln!("warning: this archive cannot be restored whole: {missing}");
+    }
+
     contents.write(&staging.0)?;
     let packed = archive::pack(&staging.0, &machine.config.backup.recipients).await?;
     directory.publish(packed, kind.name(), contents.manifest.taken).await

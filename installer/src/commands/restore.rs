@@ -13,6 +13,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
+use futures::future::join_all;
 use jiff::Timestamp;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -21,6 +22,7 @@ use xebec_installer_core::{
     args::Move,
     config_rollout::Base,
     neighbor::Holder,
+    plan::{Plan, Refusal},
     plans::restore::{self, Observation, Source, Step},
     restore_losses::{self, Keyring, Revocations, Rollback},
     survey::Member,
@@ -39,8 +41,9 @@ use crate::{
         self,
         archive::{self, Contents, SNAPSHOT_FILE, STORE_DIR},
         bucket::Bucket,
-        revocations, volumes,
+        missing_keys, revocations, volumes,
     },
+    endpoint::Endpoint,
     failpoints,
     files::{self, Staging},
     machine::{
@@ -163,8 +166,7 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     let mut plan = restore::plan(&seen, restoring.force)?;
     plan.warnings.extend(restore_losses::list(&restoring.prepare_rollback(&seen).await?));
     if let Source::Backup { .. } = restoring.source {
-        let volumes = volumes::protect_in_snapshot(&restoring.machine, &restoring.staging.0.join(SNAPSHOT_FILE))?;
-        plan.warnings.extend(restore_losses::of_volumes(&volumes));
+        restoring.check_backup(&mut plan).await?;
     }
     if restoring.makes_test_copy || restoring.installed.is_test_copy() {
         plan.warnings.push(restoring.machine.test_copy_notice());
@@ -332,7 +334,47 @@ impl Restoring {
                 holder = None;
             }
         }
-        Ok(Observation { source: self.source, survey, holder, with_node: self.with_node, now: Timestamp::now() })
+        let answering = if survey.is_none() { self.answering_masters().await } else { Vec::new() };
+        Ok(Observation {
+            source: self.source,
+            survey,
+            holder,
+            answering,
+            with_node: self.with_node,
+            now: Timestamp::now(),
+        })
+    }
+
+    /// Requires the keys of the backup's objects, and protects its volumes.
+    async fn check_backup(&self, plan: &mut Plan<Step>) -> Result<()> {
+        let snapshot = self.staging.0.join(SNAPSHOT_FILE);
+        if let Some(missing) = missing_keys::first(&self.machine, &self.contents, &snapshot).await? {
+            let reason = format!("the backup has objects that it cannot decrypt ({missing})");
+            plan.require(Err(Refusal::new(reason, "choose another backup")), self.force)?;
+        }
+
+        plan.warnings.extend(restore_losses::of_volumes(&volumes::protect_in_snapshot(&self.machine, &snapshot)?));
+        Ok(())
+    }
+
+    /// The backup's other masters that answer. A test copy is meant to run beside them, unless it has the address of one, where nodes
+    /// would find it.
+    async fn answering_masters(&self) -> Vec<String> {
+        let (own, others): (Vec<_>, Vec<_>) = self
+            .contents
+            .manifest
+            .members
+            .iter()
+            .partition(|member| member.address == self.machine.installation.address);
+        if self.makes_test_copy && own.is_empty() {
+            return Vec::new();
+        }
+
+        let answers = async |member: &Member| {
+            let servers = Endpoint::from(member.address).api_servers().await;
+            (!servers.is_empty()).then(|| member.label())
+        };
+        join_all(others.into_iter().map(answers)).await.into_iter().flatten().collect()
     }
 
     /// Finds what goes back. Revocations that need not are added to the unpacked snapshot, which changes nothing on the machine.

@@ -44,6 +44,19 @@ pub async fn lost_by(machine: &Machine, before: &Value, after: &Value) -> Result
     Ok(usage.lost_by(before, after))
 }
 
+/// The keys that `config` lacks for these objects. Each is its key below the API servers' prefix, and the start of its value.
+pub fn missing(config: &Value, objects: BTreeMap<String, String>) -> Vec<NeededKey> {
+    let mut usage = Usage::default();
+    for (key, prefix) in objects {
+        usage.add(key, prefix.as_bytes());
+    }
+
+    let lacking = usage.0.into_iter().filter(|((resource, prefix), _)| !encryption::has_key(config, resource, prefix));
+    let needed =
+        |((resource, prefix), (example, count))| NeededKey { loss: KeyLoss::Removed, prefix, resource, example, count };
+    lacking.map(needed).collect()
+}
+
 /// By resource and prefix: the first object, and how many there are.
 #[derive(Default)]
 struct Usage(BTreeMap<(String, String), (String, usize)>);

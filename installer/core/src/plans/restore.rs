@@ -5,6 +5,7 @@ use std::fmt;
 use jiff::Timestamp;
 
 use crate::{
+    names::listed,
     neighbor::Holder,
     plan::{Plan, Refusal},
     survey::{Local, Response, Survey, quorum},
@@ -34,6 +35,8 @@ pub struct Observation {
     pub survey: Option<Survey>,
     /// The other host that answers for the virtual IP.
     pub holder: Option<Holder>,
+    /// On a machine that is no master: the backup's masters at whose addresses an API server answers.
+    pub answering: Vec<String>,
     pub with_node: bool,
     pub now: Timestamp,
 }
@@ -99,6 +102,7 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
                 )?;
                 plan.require(others_are_a_minority(survey), force)?;
             }
+            plan.require(none_answers(&seen.answering), force)?;
             let remedy = "stop the old masters first, or to test the backup beside them, pass --without-virtual-ip";
             plan.require(Holder::require_none(seen.holder, remedy), force)?;
 
@@ -144,6 +148,17 @@ fn no_other_serves(survey: &Survey, remedy: &str) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// Nodes could not tell the restored cluster from one that still serves, and would stop the pods that the backup lacks.
+fn none_answers(masters: &[String]) -> Result<(), Refusal> {
+    if masters.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        format!("the backup's cluster may still serve: an API server answers on {}", listed(masters)),
+        "if it does, replace the lost master with `xebec member remove` and `xebec join`; otherwise stop those masters first",
+    ))
 }
 
 fn responding_other_voters(survey: &Survey) -> usize {
@@ -197,7 +212,17 @@ mod tests {
 
     fn seen(source: Source, states: &str) -> Observation {
         let now = Timestamp::from_second(5).unwrap();
-        Observation { source, survey: Some(survey(states)), holder: None, with_node: false, now }
+        Observation { source, survey: Some(survey(states)), holder: None, answering: Vec::new(), with_node: false, now }
+    }
+
+    #[test]
+    fn a_new_machine_makes_no_second_cluster_beside_the_backups_masters() {
+        let new_machine = Observation { survey: None, ..seen(BACKUP, "down") };
+        plan(&new_machine, false).unwrap();
+
+        let beside = Observation { answering: vec!["m2".into(), "m3".into()], ..new_machine };
+        assert_refused(plan(&beside, false), "an API server answers on m2, m3");
+        plan(&beside, true).unwrap();
     }
 
     #[test]
