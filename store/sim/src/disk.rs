@@ -15,6 +15,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
     thread::JoinHandle,
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -159,6 +160,7 @@ impl Inner {
         }
         let took = self.rng.within(self.speed.sync_micros_min, self.speed.sync_micros_max);
         self.busy_until_micros = self.at().saturating_add(took);
+        host_clock::skip(Duration::from_micros(took));
         self.syncs += 1;
         self.note(op);
         Ok(())

@@ -38,6 +38,9 @@ pub struct Arguments {
     /// Instead of random faults: slow disks, links and CPUs on all members, and partitions of the leader, 20 s each. Writes must go on
     #[arg(long)]
     sustained: bool,
+    /// As --sustained, but one member is half alive: it loses large packets, a port or a direction, stalls, or syncs slowly
+    #[arg(long, conflicts_with = "sustained")]
+    half_alive: bool,
     /// Parallel processes
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -70,12 +73,21 @@ impl Arguments {
         self.members.unwrap_or(if seed.is_multiple_of(3) { 5 } else { 3 })
     }
 
+    /// The schedule, and the flag that selects it.
+    fn schedule(&self) -> (Schedule, Option<&'static str>) {
+        match (self.sustained, self.half_alive) {
+            (true, _) => (Schedule::Sustained, Some("--sustained")),
+            (_, true) => (Schedule::HalfAlive, Some("--half-alive")),
+            _ => (Schedule::Random, None),
+        }
+    }
+
     fn replay(&self, seed: u64) -> String {
         let failpoint = self.failpoint.as_ref().map(|bug| format!(" --failpoint {bug}")).unwrap_or_default();
         let members = self.members.map(|members| format!(" --members {members}")).unwrap_or_default();
-        let sustained = if self.sustained { " --sustained" } else { "" };
+        let schedule = self.schedule().1.map(|flag| format!(" {flag}")).unwrap_or_default();
         format!(
-            "cargo xtask sim --seed {seed} --seeds 1 --steps {}{members}{sustained}{failpoint} --verbose",
+            "cargo xtask sim --seed {seed} --seeds 1 --steps {}{members}{schedule}{failpoint} --verbose",
             self.steps
         )
     }
@@ -135,7 +147,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 fn spawn(arguments: &Arguments, seed: u64) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--one", "--seed", &seed.to_string(), "--steps", &arguments.steps.to_string()]);
-    command.args(arguments.sustained.then_some("--sustained"));
+    command.args(arguments.schedule().1);
     if let Some(members) = arguments.members {
         command.args(["--members", &members.to_string()]);
     }
@@ -162,7 +174,7 @@ fn one(arguments: &Arguments) -> Result<()> {
         directory: if memory.is_dir() { memory } else { std::env::temp_dir() },
     };
     let bug = arguments.failpoint.clone();
-    let schedule = if arguments.sustained { Schedule::Sustained } else { Schedule::Random };
+    let (schedule, _) = arguments.schedule();
 
     // A new thread, which has not drawn any randomness yet.
     let run = move || {

@@ -15,6 +15,7 @@ use crate::{
 };
 
 mod estate;
+pub mod half_alive;
 mod tables;
 
 use estate::Estate;

@@ -1,10 +1,10 @@
-//! Hides the host's time from the log's writer.
+//! Shows the log's writer the simulated duration of its syncs, and none of the host's time.
 //!
 //! The writer times its syncs with `std::time::Instant`, and members derive timeouts from the result. A simulator that was
 //! descheduled during a sync would therefore not replay. As in [`crate::entropy`], a symbol in the executable overrides libc's.
 //! The clock runs at all other times, since RocksDB waits for real threads.
 
-use std::cell::Cell;
+use std::{cell::Cell, time::Duration};
 
 use libc::{CLOCK_MONOTONIC, c_int, clockid_t, timespec};
 
@@ -23,6 +23,13 @@ pub(crate) fn frozen<T>(work: impl FnOnce() -> T) -> T {
     let result = work();
     FROZEN_AT.set(before);
     result
+}
+
+/// Moves the stopped clock on. Does nothing outside of [`frozen`].
+pub(crate) fn skip(time: Duration) {
+    let Some(at) = FROZEN_AT.get() else { return };
+    let later = Duration::new(at.tv_sec as u64, at.tv_nsec as u32) + time;
+    FROZEN_AT.set(Some(timespec { tv_sec: later.as_secs() as i64, tv_nsec: i64::from(later.subsec_nanos()) }));
 }
 
 #[unsafe(no_mangle)]

@@ -30,11 +30,13 @@ use xebec_store_rng::SeededRng;
 
 use crate::trace::Trace;
 
+mod black_holes;
 mod body;
 mod delivery;
 mod doubles;
 mod weather;
 
+use black_holes::BlackHoles;
 use body::{FramesBody, Guard, PieceBody};
 pub use weather::Weather;
 
@@ -88,11 +90,22 @@ struct Message {
 
 type Reply = oneshot::Sender<Result<Response<Body>, TransportError>>;
 
+/// Where a transport's calls go.
+#[derive(Clone, Copy)]
+struct Route {
+    client: HostId,
+    server: HostId,
+    port: Port,
+    connection: u64,
+}
+
 /// One call in flight.
 struct Call {
     client: HostId,
     server: HostId,
     port: Port,
+    /// The number of its transport.
+    connection: u64,
     path: String,
     headers: http::HeaderMap,
     is_stream: bool,
@@ -118,6 +131,8 @@ struct Inner {
     boots: Vec<u64>,
     /// `cut[from][to]`.
     cut: Vec<Vec<bool>>,
+    black_holes: BlackHoles,
+    next_connection: u64,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
     messages: BTreeMap<u64, Message>,
     next_message: u64,
@@ -143,6 +158,8 @@ impl Network {
             hosts: vec![None; hosts],
             boots: vec![0; hosts],
             cut: vec![vec![false; hosts]; hosts],
+            black_holes: BlackHoles::default(),
+            next_connection: 0,
             queue: BinaryHeap::new(),
             messages: BTreeMap::new(),
             next_message: 0,
@@ -184,7 +201,9 @@ impl Network {
 
     /// Heals everything.
     pub fn heal(&self) {
-        self.0.lock().cut.iter_mut().flatten().for_each(|cut| *cut = false);
+        let mut inner = self.0.lock();
+        inner.cut.iter_mut().flatten().for_each(|cut| *cut = false);
+        inner.black_holes = BlackHoles::default();
     }
 
     /// A host is up.
@@ -241,20 +260,19 @@ impl Network {
     /// A transport from one host to a port of another.
     #[must_use]
     pub fn transport(&self, from: HostId, to: HostId, port: Port) -> PeerTransport {
+        let mut inner = self.0.lock();
+        inner.next_connection += 1;
+        let route = Route { client: from, server: to, port, connection: inner.next_connection };
+
         let network = self.clone();
         BoxCloneSyncService::new(tower::service_fn(move |request: Request<Body>| {
             let network = network.clone();
-            async move { network.call(from, to, port, request).await }
+            async move { network.call(route, request).await }
         }))
     }
 
-    async fn call(
-        self,
-        client: HostId,
-        server: HostId,
-        port: Port,
-        request: Request<Body>,
-    ) -> Result<Response<Body>, TransportError> {
+    async fn call(self, route: Route, request: Request<Body>) -> Result<Response<Body>, TransportError> {
+        let Route { client, server, .. } = route;
         let (parts, mut body) = request.into_parts();
         let is_stream = STREAMS.iter().any(|name| parts.uri.path().ends_with(name));
         let whole = if is_stream {
@@ -265,7 +283,7 @@ impl Network {
         };
 
         let (reply, answer) = oneshot::channel();
-        let (id, closed) = self.open(client, server, port, &parts, reply, is_stream);
+        let (id, closed) = self.open(route, &parts, reply, is_stream);
         let guard = Guard { network: self.clone(), call: id };
         self.send(id, client, server, Payload::Open { parts: Box::new(parts), whole });
 
@@ -289,15 +307,8 @@ impl Network {
         answered
     }
 
-    fn open(
-        &self,
-        client: HostId,
-        server: HostId,
-        port: Port,
-        parts: &request::Parts,
-        reply: Reply,
-        is_stream: bool,
-    ) -> (u64, CancellationToken) {
+    fn open(&self, route: Route, parts: &request::Parts, reply: Reply, is_stream: bool) -> (u64, CancellationToken) {
+        let Route { client, server, port, connection } = route;
         let mut inner = self.0.lock();
         let id = inner.next_call;
         inner.next_call += 1;
@@ -308,6 +319,7 @@ impl Network {
             client,
             server,
             port,
+            connection,
             path: parts.uri.path().to_owned(),
             headers: parts.headers.clone(),
             is_stream,
@@ -355,8 +367,8 @@ impl Network {
         let freed: Vec<Message> = {
             let mut inner = self.0.lock();
             inner.now_micros = now_micros;
-            let Inner { cut, calls, .. } = &mut *inner;
-            let held = calls.values_mut().flat_map(|call| call.held.iter_mut());
+            let Inner { cut, black_holes, calls, .. } = &mut *inner;
+            let held = calls.values_mut().filter(|call| !black_holes.hold(call)).flat_map(|call| call.held.iter_mut());
             let freed = held.filter(|held| held.front().is_some_and(|message| !cut[message.from][message.to]));
             freed.flat_map(std::mem::take).collect()
         };
@@ -379,9 +391,9 @@ impl Network {
 
         let silent: Vec<_> = {
             let mut inner = self.0.lock();
-            let cut = inner.cut.clone();
-            for call in inner.calls.values_mut() {
-                if cut[call.client][call.server] || cut[call.server][call.client] {
+            let Inner { cut, black_holes, calls, .. } = &mut *inner;
+            for call in calls.values_mut() {
+                if cut[call.client][call.server] || cut[call.server][call.client] || black_holes.is_port_closed(call) {
                     call.silent_since = call.silent_since.or(Some(now_micros));
                 } else if call.request.is_some() {
                     call.silent_since = None;
@@ -396,13 +408,18 @@ impl Network {
             silent.into_iter().filter_map(|id| inner.forget(id)).collect()
         };
         drop(silent);
+
+        let stuck = self.0.lock().break_stuck_connections();
+        drop(stuck);
     }
 
     fn deliver(&self, message: Message) {
         let Message { from, to, call: id, payload } = message;
         let mut inner = self.0.lock();
-        let is_cut = inner.cut[from][to];
-        let Some(call) = inner.calls.get_mut(&id) else { return };
+        let Inner { cut, black_holes, calls, now_micros, .. } = &mut *inner;
+        let Some(call) = calls.get_mut(&id) else { return };
+        black_holes.note(call, &payload, *now_micros);
+        let is_cut = cut[from][to] || black_holes.hold(call);
         let held = &mut call.held[usize::from(from == call.client)];
         if is_cut || !held.is_empty() {
             // TCP retransmits and keeps the order.

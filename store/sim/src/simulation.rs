@@ -135,6 +135,8 @@ pub enum Schedule {
     Random,
     /// Long faults that leave a healthy majority, under which availability is checked.
     Sustained,
+    /// The same, with faults that leave one member half alive.
+    HalfAlive,
 }
 
 /// As [`run`], with this schedule.
@@ -145,7 +147,7 @@ pub fn run_schedule(plan: &Plan, schedule: Schedule) -> Result<Outcome> {
 
     let violation = match schedule {
         Schedule::Random => world.run_random_faults(plan.millis)?,
-        Schedule::Sustained => world.run_sustained_faults(plan.millis, plan.members)?,
+        Schedule::Sustained | Schedule::HalfAlive => world.run_sustained_faults(plan, schedule)?,
     };
     let violation = if violation.is_some() { violation } else { world.quiesce(schedule)? };
 

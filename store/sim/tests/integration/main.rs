@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
+mod calm;
 #[cfg(feature = "failpoints")]
 mod failpoints;
 mod seeds;

@@ -3,28 +3,21 @@
 use std::{
     path::Path,
     process::{Command as Process, Output},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::Ordering,
     thread,
-    time::Duration,
 };
 
-use tempfile::TempDir;
 use xebec_store_core::{
     Alarm, AlarmKind, ClusterTime, Command, LeaseGrant, LeaseId, Put, ReadView,
     auth::{AuthCommand, Caller, Permission, PermissionKind},
 };
-use xebec_store_rng::SeededRng;
 use xebec_store_sim::{
-    disk::Ending,
-    entropy,
+    disk::{DiskSpeed, Ending},
     machine::{ELECTION_MILLIS, Machine},
-    network::Network,
     simulation::Outcome,
-    trace::Trace,
 };
+
+use crate::calm::Calm;
 
 /// Simulated milliseconds with faults; the simulator's default.
 const MILLIS: u64 = 20_000;
@@ -109,82 +102,6 @@ fn regression_seeds_pass() {
     for (what, seed) in found {
         let outcome = one(seed, MILLIS);
         assert_eq!(outcome.violation, None, "{what}: seed {seed}\n{}", outcome.tail.join("\n"));
-    }
-}
-
-/// Members on a fault-free network, without clients.
-struct Calm {
-    now: u64,
-    network: Network,
-    machines: Vec<Machine>,
-    _directory: TempDir,
-}
-
-impl Calm {
-    fn begin() -> Calm {
-        Calm::of(3)
-    }
-
-    /// Members with an established leader. The thread must not have drawn any randomness before.
-    fn of(members: usize) -> Calm {
-        entropy::seed_this_thread(1);
-        let directory = tempfile::tempdir().unwrap();
-        let mut rng = SeededRng::new(1);
-        let network = Network::new(members, rng.split(), Trace::new(false, false));
-        let mut machine = |id| Machine::new(id, members, members, directory.path(), network.clone(), rng.split());
-        let machines = (0..members).map(&mut machine).collect();
-        let mut calm = Calm { now: 0, network: network.clone(), machines, _directory: directory };
-        for machine in &mut calm.machines {
-            machine.start().unwrap();
-        }
-        calm.until("all are up", |machines| machines.iter().all(|machine| machine.member().is_some()));
-        calm.until("a leader", |machines| Calm::leader(machines).is_some());
-        calm.pass(2_000);
-        calm
-    }
-
-    /// Starts a write through a member; the result is set when it completes.
-    fn write(&self, id: usize) -> Arc<AtomicBool> {
-        self.propose(id, Command::Put(Put { key: "key".into(), value: "value".into(), ..Put::default() }))
-    }
-
-    fn propose(&self, id: usize, command: Command) -> Arc<AtomicBool> {
-        let acknowledged = Arc::new(AtomicBool::new(false));
-        let noted = acknowledged.clone();
-        let member = self.machines[id].member().unwrap().clone();
-        self.machines[id].runtime().unwrap().spawn(async move {
-            let outcome = member.propose(command).await;
-            noted.store(matches!(outcome, Ok(Ok(_))), Ordering::Relaxed);
-        });
-        acknowledged
-    }
-
-    /// Advances until a condition holds, and returns the elapsed simulated milliseconds.
-    fn until(&mut self, what: &str, is_true: impl Fn(&[Machine]) -> bool) -> u64 {
-        let since = self.now;
-        while !is_true(&self.machines) {
-            assert!(self.now < since + 60_000, "{what}");
-            self.pass(1);
-        }
-        self.now - since
-    }
-
-    fn pass(&mut self, millis: u64) {
-        for _ in 0..millis {
-            self.now += 1;
-            self.network.advance(self.now * 1_000);
-            for machine in &mut self.machines {
-                machine.advance(self.now);
-            }
-        }
-    }
-
-    /// The leader that all running members agree on.
-    fn leader(machines: &[Machine]) -> Option<usize> {
-        let leader = machines.iter().position(|machine| machine.member().is_some_and(|member| member.leads()))?;
-        let id = machines[leader].member()?.id();
-        let agree = |machine: &Machine| machine.member().is_none_or(|member| *member.leaders().borrow() == Some(id));
-        machines.iter().all(agree).then_some(leader)
     }
 }
 
@@ -348,10 +265,19 @@ fn member_with_divergent_history_lease_or_role_reports_corruption() {
 
 /// Members derive timeouts from the duration of their syncs, so a seed replays only if the host's time is not in it.
 #[test]
-fn a_simulated_sync_takes_none_of_the_hosts_time() {
-    let simulate = || Calm::of(1).machines[0].member().unwrap().log_fsyncs();
-    let syncs = thread::spawn(simulate).join().unwrap();
+fn a_member_measures_the_simulated_time_of_its_syncs_and_none_of_the_hosts() {
+    let simulate = || {
+        let mut calm = Calm::of(1);
+        let syncs = |calm: &Calm| calm.machines[0].member().unwrap().log_fsyncs();
+        let before = syncs(&calm);
 
-    assert!(syncs.count > 0);
-    assert_eq!(Duration::from_secs_f64(syncs.sum_seconds), Duration::ZERO);
+        calm.machines[0].disk.set_speed(DiskSpeed { sync_micros_min: 500_000, sync_micros_max: 500_001 });
+        let written = calm.write(0);
+        calm.until("an answer", |_| written.load(Ordering::Relaxed));
+        (syncs(&calm).count - before.count, syncs(&calm).sum_seconds - before.sum_seconds)
+    };
+    let (count, seconds) = thread::spawn(simulate).join().unwrap();
+
+    assert!(count > 0);
+    assert_eq!((seconds * 1e6).round() as u64, count * 500_000);
 }

@@ -18,11 +18,11 @@ fn a_healthy_majority_takes_writes_during_sustained_faults() {
     assert!(output.status.success() && text.contains("4 seeds (0 failed)"), "{text}");
 }
 
-/// Seed 2 has long round trips, and seed 5 a leader that reaches one member.
+/// Seed 2 has long round trips, and seed 9 a leader that reaches one member.
 #[cfg(feature = "failpoints")]
 #[test]
 fn short_deadlines_and_a_leader_that_blocks_votes_are_detected() {
-    for (bug, seed) in [("short-peer-deadlines", "2"), ("leader-blocks-votes", "5")] {
+    for (bug, seed) in [("short-peer-deadlines", "2"), ("leader-blocks-votes", "9")] {
         let run = ["--seed", seed, "--seeds", "1", "--members", "5"];
         let (output, text) = simulate(&run);
         assert!(output.status.success(), "seed {seed} without a bug: {text}");
