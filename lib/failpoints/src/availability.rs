@@ -9,18 +9,21 @@ pub enum AvailabilityBug {
     ShortPeerDeadlines,
     /// A leader without a quorum keeps the followers that it still reaches from voting.
     LeaderBlocksVotes,
+    /// A leader stays for as long as its heartbeats arrive, even if it commits nothing.
+    LeaderCommitsNothing,
 }
 
 static ENABLED: OnceLock<AvailabilityBug> = OnceLock::new();
 
 impl AvailabilityBug {
-    pub const ALL: [Self; 2] = [Self::ShortPeerDeadlines, Self::LeaderBlocksVotes];
+    pub const ALL: [Self; 3] = [Self::ShortPeerDeadlines, Self::LeaderBlocksVotes, Self::LeaderCommitsNothing];
 
     /// What it is called on command lines.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ShortPeerDeadlines => "short-peer-deadlines",
             Self::LeaderBlocksVotes => "leader-blocks-votes",
+            Self::LeaderCommitsNothing => "leader-commits-nothing",
         }
     }
 

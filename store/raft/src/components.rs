@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     cluster::{exit_signal::ExitSignal, metadata_file::MemberMetadataFile, reconfiguration::ReconfigurationLimits},
-    failover::{campaign::Campaign, fast_failover, stall::StallMonitor},
+    failover::{campaign::Campaign, fast_failover, probes, stall::StallMonitor},
     gc::GarbageCollector,
     lease::{
         expiry,
@@ -86,6 +86,7 @@ impl Components {
         node.spawn(self.reconfigurator.clone().settle_voters());
         node.spawn(self.stall.clone().yield_when_stalled());
         node.spawn(fast_failover::detect_dead_leaders(node.clone()));
+        node.spawn(probes::compare_leaders(node.clone()));
         node.spawn(self.campaign.clone().run());
 
         node.spawn(self.removal.clone().stop_on_exit_signal());

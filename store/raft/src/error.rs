@@ -105,3 +105,17 @@ pub enum StartError {
     #[error("raft: {0}")]
     Raft(String),
 }
+
+/// Why a member that has a leader cannot serve writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoProgress {
+    /// Entries are waiting, and the leader's commit index stands still.
+    #[error("the leader has committed nothing for {seconds} s; check the members' disks, their network and its MTU")]
+    NoCommits {
+        /// For how long.
+        seconds: u64,
+    },
+    /// The leader's heartbeats arrive, but this member's probes get no response.
+    #[error("the leader does not respond to this member; check the firewall of its peer port, and the network's MTU")]
+    LeaderUnreachable,
+}

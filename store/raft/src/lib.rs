@@ -44,7 +44,7 @@ pub use cluster::{
     members::{ClusterMembers, MemberInfo, low_disk_space_command},
     reconfiguration::{MembershipChange, MembershipOutcome, MembershipRefusal, ReconfigurationLimits, are_peer_urls},
 };
-pub use error::{RequestFailure, StartError};
+pub use error::{NoProgress, RequestFailure, StartError};
 pub use inspect::LoggedEntry;
 pub use member::{Member, MemberStatus};
 pub use metrics::{

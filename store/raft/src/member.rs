@@ -16,7 +16,7 @@ use crate::{
         reconfiguration::{MembershipChange, MembershipOutcome},
     },
     components::Components,
-    error::{RequestFailure, StartError},
+    error::{NoProgress, RequestFailure, StartError},
     inspect::{LoggedEntry, logged},
     metrics::{counts::Counts, traffic::PeerCounts},
     state::{feed::Feed, lessor::LeaseTtl},
@@ -134,6 +134,17 @@ impl Member {
     /// [`RequestFailure::NoLeader`], [`RequestFailure::Timeout`] and the like; nothing was changed.
     pub async fn linearizable(&self) -> Result<(), RequestFailure> {
         self.0.reads.linearizable().await
+    }
+
+    /// Checks what a linearizable read does not show: that writes get through. Without a leader it passes, since the read fails.
+    ///
+    /// # Errors
+    /// Why they do not.
+    pub fn check_progress(&self) -> Result<(), NoProgress> {
+        if self.leaders().borrow().is_none() {
+            return Ok(());
+        }
+        self.0.node.leader_contact().check_progress()
     }
 
     /// Renews a lease at the leader and returns its TTL in seconds; `None` if it does not exist.

@@ -159,6 +159,7 @@ impl PeerClient {
             election_timeout_micros: micros(self.timer.measured()),
             quorum_sync_micros: micros(self.leader_contact.quorum_sync()),
             lacks_quorum: self.leader_contact.lacks_quorum() && !AvailabilityBug::LeaderBlocksVotes.is_enabled(),
+            commit_wait_micros: micros(self.leader_contact.commit_wait()),
         };
 
         let sent = self.heartbeats.send(&self.peers, self.to, &self.node, heartbeat);
@@ -313,7 +314,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         }
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.leader_contact.note_answer(self.to);
-            self.timer.record_heartbeat(begun.elapsed());
+            let members = self.peers.members();
+            let voters = members.membership.membership().get_joint_config();
+            self.leader_contact.note_round_trip(self.to, begun, self.peers.own(), voters);
         }
         Ok(result)
     }

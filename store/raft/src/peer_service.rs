@@ -1,7 +1,7 @@
 //! The server side of the peer protocol: the gRPC services on a member's peer port.
 //!
 //! `Raft` carries replication, votes, snapshots and the multiplexed requests of `peer_rpc`. `Leader` carries leader
-//! transfers and membership changes. Both, and `Heartbeats`, check the caller's headers first; the bootstrap service is
+//! transfers and membership changes. Both, `Heartbeats` and `Probes` check the caller's headers first; the bootstrap service is
 //! mounted without that check.
 //!
 //! - FAILED_PRECONDITION means "no effect, retry elsewhere". It must never be returned for a proposal that was queued
@@ -20,8 +20,9 @@ use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap, service
 use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_proto::xebec::{
     heartbeat::v1::{
-        Heartbeat, HeartbeatAck,
+        Heartbeat, HeartbeatAck, Probe,
         heartbeats_server::{Heartbeats, HeartbeatsServer},
+        probes_server::{Probes, ProbesServer},
     },
     peer::v1::{
         Answer, Frame, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest, LeaseRenewResponse,
@@ -88,6 +89,7 @@ impl PeerService {
 
         tonic::service::Routes::new(InterceptedService::new(raft, check.clone()))
             .add_service(InterceptedService::new(heartbeats, check.clone()))
+            .add_service(InterceptedService::new(ProbesServer::new(Self(member.0.clone())), check.clone()))
             .add_service(InterceptedService::new(leader, check))
             .add_service(RosterServer::new(BootstrapService(member.0.bootstrap.clone())))
     }
@@ -262,6 +264,13 @@ impl Heartbeats for PeerService {
     }
 }
 
+#[tonic::async_trait]
+impl Probes for PeerService {
+    async fn echo(&self, request: Request<Probe>) -> Result<Response<Probe>, Status> {
+        Ok(Response::new(request.into_inner()))
+    }
+}
+
 impl PeerService {
     async fn acknowledge(&self, heartbeat: Heartbeat) -> Result<HeartbeatAck, Status> {
         let node = &self.0.node;
@@ -276,6 +285,7 @@ impl PeerService {
             HeartbeatResponse::Success => {
                 node.timer().set_announced(Duration::from_micros(heartbeat.election_timeout_micros));
                 node.leader_contact().set_quorum_sync(Duration::from_micros(heartbeat.quorum_sync_micros));
+                node.leader_contact().set_commit_wait(Duration::from_micros(heartbeat.commit_wait_micros));
             }
             // A heartbeat names only an entry that this member has synced.
             HeartbeatResponse::Conflict => tracing::error!(

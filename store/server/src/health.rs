@@ -206,7 +206,11 @@ impl Check {
                 }
             }
             Self::SerializableRead => read(context, true).await,
-            Self::LinearizableRead => read(context, false).await,
+            // No check of its own: who excludes this one wants a member to be ready without its peers.
+            Self::LinearizableRead => {
+                context.member.check_progress().map_err(|error| error.to_string())?;
+                read(context, false).await
+            }
             Self::NonLearner => match context.member.status().is_learner {
                 true => Err("not supported for learner".to_owned()),
                 false => Ok(()),

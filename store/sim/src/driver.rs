@@ -60,7 +60,8 @@ pub struct Arguments {
     #[arg(long)]
     twice: bool,
     /// Inject a bug (skip-fsync, acknowledge-before-quorum, stale-read, drop-watch-event, forget-lease,
-    /// reuse-revision, vote-for-stale-logs; with --sustained: short-peer-deadlines, leader-blocks-votes); needs the feature failpoints
+    /// reuse-revision, vote-for-stale-logs; with --sustained: short-peer-deadlines, leader-blocks-votes; with --half-alive:
+    /// leader-commits-nothing); needs the feature failpoints
     #[arg(long, alias = "plant")]
     failpoint: Option<String>,
     /// Run one seed in this process and print its outcome as JSON

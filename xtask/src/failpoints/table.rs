@@ -64,7 +64,7 @@ pub const CLEAN_QUICK: [Run; 2] = [
 ];
 
 /// All of them.
-pub const CASES: [Case; 18] = [
+pub const CASES: [Case; 19] = [
     Case {
         bug: Failpoint::AcknowledgeBeforeQuorum.name(),
         about: "acknowledges a write before a quorum has it on disk",
@@ -177,7 +177,7 @@ pub const CASES: [Case; 18] = [
         is_quick: false,
         is_simulated: false,
     },
-    // The simulator finds these two only with `--sustained`, which its own tests run.
+    // The simulator finds these only with `--sustained` or `--half-alive`, which its own tests run.
     Case {
         bug: AvailabilityBug::ShortPeerDeadlines.name(),
         about: "drops a peer's late response",
@@ -189,6 +189,13 @@ pub const CASES: [Case; 18] = [
         bug: AvailabilityBug::LeaderBlocksVotes.name(),
         about: "a leader without a quorum keeps its follower from voting",
         run: Run { system: System::StoreOfFive, ..store("register", "partial-leader", 35) },
+        is_quick: false,
+        is_simulated: false,
+    },
+    Case {
+        bug: AvailabilityBug::LeaderCommitsNothing.name(),
+        about: "a leader stays while its heartbeats arrive, although it commits nothing",
+        run: store("register", "gray-mtu", 35),
         is_quick: false,
         is_simulated: false,
     },

@@ -1,7 +1,8 @@
 //! Elections: when this member campaigns, and when it lets another do so (ADR 0115).
 //!
-//! A member is *without a leader* once its leader's process is [dead](super::fast_failover), or has been silent for the
-//! [election timeout in effect](crate::timing). Only then does it grant votes, and only then does it campaign:
+//! A member is *without a leader* once its leader's process is [dead](super::fast_failover), has been silent for the
+//! [election timeout in effect](crate::timing), or [fails the probes](super::probes) that a quorum passes. Only then does it
+//! grant votes, and only then does it campaign:
 //!
 //! 1. It waits for its turn, by member ID, to avoid a split vote. If it has just granted another member a pre-vote, it gives way,
 //!    once, for as long as that one needs to save its vote and ask for the others'.
@@ -123,7 +124,13 @@ impl Campaign {
     /// The response to a pre-vote. It changes no term and saves nothing. `None` if Raft has stopped.
     pub async fn pre_vote(&self, request: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
         let state = self.vote_state().await?;
-        let is_granted = !self.has_leader(&state) && would_grant(&state, request);
+        let contact = self.node.leader_contact();
+        contact.note_campaign();
+
+        // A leader that is being replaced has the longest log, and could win again.
+        let is_ill =
+            contact.replaceable().is_some_and(|ill| ill.leader_id.voted_for == request.vote.leader_id.voted_for);
+        let is_granted = !self.has_leader(&state) && !is_ill && would_grant(&state, request);
 
         if is_granted {
             let mut grants = self.grants.lock();
@@ -136,7 +143,7 @@ impl Campaign {
 
         // The follower that a leader without a quorum still reaches has the longest log, so no other member may be able to win.
         if request.last_log_id < state.last_log_id {
-            self.node.leader_contact().give_up_leader_without_quorum();
+            contact.give_up_leader_without_quorum();
         }
         Some(VoteResponse::new(state.vote, state.last_log_id, is_granted))
     }
@@ -172,7 +179,7 @@ impl Campaign {
     /// The time until this member gives up on its leader, its quorum, or the election that it has voted in.
     fn time_left(&self, state: &VoteState) -> Duration {
         let contact = self.node.leader_contact();
-        if contact.gone() == Some(state.vote) {
+        if contact.gone() == Some(state.vote) || contact.replaceable() == Some(state.vote) {
             return Duration::ZERO;
         }
 
@@ -231,13 +238,15 @@ impl Campaign {
         }
     }
 
-    /// This member's place among the voters, without the lost leader; `None` if it is no voter.
+    /// This member's place among the voters, without the lost leader; `None` if it is no voter. One that keeps stalling comes
+    /// after all that do not.
     fn turn(&self, state: &VoteState) -> Option<u32> {
         let lost = state.vote.committed.then_some(state.vote.leader_id.voted_for);
         let voters: BTreeSet<MemberId> = self.node.voter_sets().into_iter().flatten().collect();
 
-        let mut candidates = voters.into_iter().filter(|voter| *voter == self.node.id() || Some(*voter) != lost);
-        u32::try_from(candidates.position(|voter| voter == self.node.id())?).ok()
+        let mut candidates = voters.iter().copied().filter(|voter| *voter == self.node.id() || Some(*voter) != lost);
+        let skipped = if self.node.timer().keeps_stalling() { candidates.clone().count() } else { 0 };
+        u32::try_from(skipped + candidates.position(|voter| voter == self.node.id())?).ok()
     }
 
     /// Asks for pre-votes until a quorum has granted them; `false` once there is a leader, or a vote was cast.

@@ -7,6 +7,7 @@ use tokio::time::timeout_at;
 
 use crate::{
     node::{leader_contact::SILENT_ELECTION_TIMEOUTS, raft_node::RaftNode},
+    timing::RunningTime,
     types::{MemberId, TypeConfig},
 };
 
@@ -16,6 +17,7 @@ pub(crate) async fn follow_leadership(node: RaftNode) {
     let mut server = node.raft().server_metrics();
     let mut was_extended = false;
     let mut is_over = false;
+    let mut standstill = None;
 
     loop {
         let failed = all.borrow_watched().running_state.clone().err();
@@ -35,6 +37,9 @@ pub(crate) async fn follow_leadership(node: RaftNode) {
         was_extended = log_extension(&node, was_extended);
         let leader = reachable_leader(&node, &server.borrow_watched());
         publish(&node, leader);
+        standstill = measure_commit_wait(&node, standstill);
+        // No client can renew a lease then.
+        node.lessor().set_clock_stopped(node.leader_contact().lacks_quorum());
 
         // Silence causes no metrics change, so poll as well.
         is_over = matches!(timeout_at(next_tick, server.changed()).await, Ok(Err(_)));
@@ -48,8 +53,8 @@ fn reachable_leader(node: &RaftNode, metrics: &RaftServerMetrics<TypeConfig>) ->
     let leads = metrics.current_leader == Some(node.id());
 
     let time_left = if leads {
-        // The previous leader's measurements are out of date.
-        node.timer().set_announced(node.timer().floor());
+        node.timer().lead();
+        contact.forget_doubts();
         let voters = metrics.membership_config.membership().get_joint_config();
         contact.set_quorum_sync(quorum_sync(node, voters));
         node.timer().time_left(contact.quorum_heard(node.id(), voters), 1)
@@ -59,6 +64,28 @@ fn reachable_leader(node: &RaftNode, metrics: &RaftServerMetrics<TypeConfig>) ->
 
     contact.set_lacks_quorum(leads && time_left.is_zero());
     metrics.current_leader.filter(|_| !time_left.is_zero())
+}
+
+/// A leader's commit index while entries wait behind it.
+#[derive(Clone, Copy)]
+struct Standstill {
+    committed: Option<u64>,
+    since: RunningTime,
+}
+
+/// Records for how long this leader's commit index has stood still.
+fn measure_commit_wait(node: &RaftNode, before: Option<Standstill>) -> Option<Standstill> {
+    node.leads_in_term()?;
+    let (committed, last) = {
+        let metrics = node.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.local_committed.as_ref().map(|id| id.index), metrics.last_log_index)
+    };
+
+    let now = node.timer().now();
+    let since = before.filter(|before| before.committed == committed).map_or(now, |before| before.since);
+    node.leader_contact().set_commit_wait(now.saturating_sub(since));
+    (last > committed).then_some(Standstill { committed, since })
 }
 
 /// The sync time of the slowest member of the quickest majority, as the leader knows it.

@@ -225,7 +225,9 @@ impl RaftNode {
     /// The peer's error status, or a transport error.
     pub async fn ask<Q: PeerRequest>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
         let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("unknown member"))?;
-        self.peers().ask(other, &node, question).await
+
+        self.leader_contact().note_request(other);
+        self.peers().ask(other, &node, question).await.inspect(|_| self.leader_contact().note_response(other))
     }
 
     /// Runs an idempotent request on the leader, locally or remotely, and retries across leader changes.

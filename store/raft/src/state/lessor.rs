@@ -3,9 +3,15 @@
 //! In `Following` there is no lease table. A new leader is `Opening` while it loads the table from a view and buffers
 //! the lease writes applied meanwhile. It replays them and becomes `Leading`, the only state that serves callers and
 //! advances the cluster clock. Losing leadership drops the table. Deadlines continue from the replicated state, so a
-//! leader change does not restart a TTL.
+//! leader change does not restart a TTL. The clock stands still while the leader has no quorum.
 
-use std::{mem, sync::Arc};
+use std::{
+    mem,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -32,6 +38,7 @@ pub(crate) struct Lessor {
     origin: Instant,
     /// The apply path takes this lock, so hold it only briefly, however many leases there are.
     state: Mutex<State>,
+    is_clock_stopped: AtomicBool,
     pub changed: Notify,
 }
 
@@ -85,7 +92,29 @@ pub struct LeaseTtl {
 
 impl Lessor {
     pub fn new() -> Self {
-        Self { origin: Instant::now(), state: Mutex::new(State::Following), changed: Notify::new() }
+        Self {
+            origin: Instant::now(),
+            state: Mutex::new(State::Following),
+            is_clock_stopped: AtomicBool::new(false),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Stops the cluster clock, or lets it go on.
+    pub fn set_clock_stopped(&self, is_stopped: bool) {
+        if self.is_clock_stopped.load(Ordering::Relaxed) != is_stopped {
+            // The time since the last reading belongs to the state that ends.
+            self.now();
+            self.is_clock_stopped.store(is_stopped, Ordering::Relaxed);
+        }
+    }
+
+    fn advance(&self, clock: &mut ClusterClock) -> ClusterTime {
+        let reading_millis = self.reading_millis();
+        if self.is_clock_stopped.load(Ordering::Relaxed) {
+            *clock = ClusterClock::resume(clock.time(), reading_millis);
+        }
+        clock.advance(reading_millis)
     }
 
     fn reading_millis(&self) -> u64 {
@@ -171,7 +200,7 @@ impl Lessor {
             }
             State::Leading(Leading { table, clock, .. }) => {
                 let was_empty = table.is_empty();
-                let now = clock.advance(self.reading_millis());
+                let now = self.advance(clock);
                 applied.iter().for_each(|applied| table.observe(applied, now));
                 if was_empty && !table.is_empty() {
                     self.changed.notify_one();
@@ -188,7 +217,7 @@ impl Lessor {
     pub fn with<T>(&self, act: impl FnOnce(&mut LeaseTable, ClusterTime) -> T) -> Option<T> {
         let mut state = self.state.lock();
         let Leading { table, clock, .. } = state.leading()?;
-        let now = clock.advance(self.reading_millis());
+        let now = self.advance(clock);
         Some(act(table, now))
     }
 

@@ -1,11 +1,11 @@
-//! The delay that a member keeps meeting, of heartbeats and of its own timers. A single outage or pause is no sign of slow
+//! The delay that a member keeps meeting, of round trips or of its own timers. A single outage or pause is no sign of slow
 //! hardware and must not slow the next failover, so a delay counts only once it has recurred.
 
 use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-/// Delays that begin this close together are one event: a stall is seen by the timer and by each peer's heartbeat.
+/// Delays that begin this close together are one event: a stall is seen by several timers or heartbeats.
 const EVENT_SPAN: Duration = Duration::from_millis(500);
 /// How long an event is remembered. With [`EVENT_SPAN`] this bounds their number.
 const WINDOW: Duration = Duration::from_secs(20);

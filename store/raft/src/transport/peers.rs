@@ -37,6 +37,7 @@ pub(crate) enum Purpose {
     Heartbeat,
     Snapshot,
     Forward,
+    Probe,
 }
 
 /// The channels this member holds.
@@ -87,6 +88,10 @@ impl Peers {
             commit_told: AtomicU64::new(0),
             traffic,
         }
+    }
+
+    pub fn own(&self) -> MemberId {
+        self.own
     }
 
     pub fn dialer(&self) -> &Dialer {

@@ -5,5 +5,6 @@
 mod calm;
 #[cfg(feature = "failpoints")]
 mod failpoints;
+mod half_alive;
 mod seeds;
 mod sustained;

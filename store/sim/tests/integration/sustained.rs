@@ -6,8 +6,12 @@ use std::process::{Command, Output};
 const MILLIS: &str = "40000";
 
 fn simulate(arguments: &[&str]) -> (Output, String) {
+    simulate_schedule("--sustained", arguments)
+}
+
+fn simulate_schedule(schedule: &str, arguments: &[&str]) -> (Output, String) {
     let mut simulator = Command::new(env!("CARGO_BIN_EXE_xebec-store-sim"));
-    let output = simulator.args(["--sustained", "--steps", MILLIS]).args(arguments).output().unwrap();
+    let output = simulator.args([schedule, "--steps", MILLIS]).args(arguments).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     (output, text)
 }
@@ -29,5 +33,22 @@ fn short_deadlines_and_a_leader_that_blocks_votes_are_detected() {
 
         let (_, text) = simulate(&[&run[..], &["--failpoint", bug]].concat());
         assert!(text.contains("violated: a healthy majority takes writes"), "{bug}: {text}");
+    }
+}
+
+#[test]
+fn each_healthy_member_serves_beside_a_half_alive_one() {
+    let (output, text) = simulate_schedule("--half-alive", &["--seeds", "6"]);
+    assert!(output.status.success() && text.contains("6 seeds (0 failed)"), "{text}");
+}
+
+/// In seed 6 the leader loses large packets, and in seed 1 its peer port.
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_leader_that_commits_nothing_is_detected() {
+    for (seed, check) in [("6", "a healthy majority takes writes"), ("1", "each healthy member serves")] {
+        let run = ["--seed", seed, "--seeds", "1", "--failpoint", "leader-commits-nothing"];
+        let (_, text) = simulate_schedule("--half-alive", &run);
+        assert!(text.contains(&format!("violated: {check}")), "seed {seed}: {text}");
     }
 }
