@@ -8,7 +8,7 @@ use xebec_neighbor::{Heard, Mac, parse_arp, parse_ndp};
 const PROBE_OPTION: [u8; 8] = *b"\x0e\x01probe?";
 /// The bounds of [`Lifetime`].
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
-const LIFETIME_MAX: Duration = Duration::from_secs(10);
+pub const LIFETIME_MAX: Duration = Duration::from_secs(10);
 /// What a late renewal adds to the lifetime, as a multiple of its delay.
 const DELAY_FACTOR: u32 = 10;
 /// The share of a past delay that is remembered at each renewal.

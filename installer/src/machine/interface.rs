@@ -139,11 +139,16 @@ impl Interface {
 impl Neighbors {
     /// Asks whether another host has the address.
     pub async fn probe(&self) -> Result<Option<Holder>> {
+        Ok(self.probe_and_listen().await?.claim)
+    }
+
+    /// The same, with all that has arrived since the last look.
+    pub async fn probe_and_listen(&self) -> Result<Messages> {
         for _ in 0..PROBES {
             self.send_probe()?;
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
-        Ok(self.take_messages()?.claim)
+        self.take_messages()
     }
 
     pub fn send_probe(&self) -> Result<()> {

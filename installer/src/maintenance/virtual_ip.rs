@@ -1,8 +1,8 @@
 //! The virtual IP. Masters whose link has a carrier campaign for it; the leader probes it, adds it to its interface and announces it.
 //!
 //! A holder gives way to a successor, never to silence: without a leadership, as while the store is slow, full or without a
-//! quorum, it keeps the address until another host probes or claims it. A holder that has not learnt of its successor yet is
-//! probed too, and gives way if its own store member has no quorum.
+//! quorum, it keeps the address until another host probes or claims it. A holder whose API server hangs or is cut off does not
+//! learn of its successor, and is probed too: it gives way if that server is not ready while the probes go on.
 //!
 //! A full store elects nobody, and its way out is through the API. So there any master takes an address that nobody announces.
 
@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
 use rtnetlink::{AddressMessageBuilder, Handle};
 use tokio::{
-    sync::{Notify, watch},
+    sync::watch,
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
@@ -24,19 +24,24 @@ use xebec_installer_core::{
     neighbor::Holder,
     settings::VIRTUAL_IP,
     survey::{MemberStatus, Response},
-    virtual_ip::Lifetime,
+    virtual_ip::{LIFETIME_MAX, Lifetime},
 };
 
 use super::State;
-use crate::machine::{
-    interface::{Interface, Neighbors},
-    survey,
+use crate::{
+    machine::{
+        interface::{Interface, Neighbors},
+        survey,
+    },
+    wait::within,
 };
 
 /// The name of the leadership, and of its Lease in `kube-system`.
 const LEADERSHIP: &str = "xebec-virtual-ip";
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
-/// A host that answers for longer than this is not the previous leader, whose address has expired by then.
+/// How long a probed holder waits for its API server. A successor has waited for the tolerated silence already.
+const READY_MAX: Duration = Duration::from_secs(2);
+/// A master that answers for longer than this is not the previous leader, which has given way by then if it runs.
 const HANDOVER_MAX: Duration = Duration::from_secs(5);
 /// After a conflict, the other host must be silent for longer than a failover of its own cluster takes.
 const QUIET_MIN: Duration = Duration::from_secs(8);
@@ -198,11 +203,15 @@ impl VirtualIp<'_> {
         let started = Instant::now();
         let mut quiet_until = started;
         loop {
-            match neighbors.probe().await? {
+            let messages = neighbors.probe_and_listen().await?;
+            match messages.claim {
                 None if Instant::now() >= quiet_until => return Ok(()),
                 Some(holder) if started.elapsed() > HANDOVER_MAX => {
                     self.report(Some(holder.to_string()));
-                    quiet_until = Instant::now() + QUIET_MIN;
+                    // A holder that runs probes too. For a frozen one only its kernel answers, until the address expires.
+                    if messages.is_probed || started.elapsed() > LIFETIME_MAX {
+                        quiet_until = Instant::now() + QUIET_MIN;
+                    }
                     sleep(RENEWAL_INTERVAL).await;
                 }
                 None | Some(_) => {}
@@ -212,15 +221,8 @@ impl VirtualIp<'_> {
 
     /// Keeps the address until this master gives way. Returns the host that it was in conflict with, if that is no successor.
     async fn keep(&self, index: u32, neighbors: &Neighbors) -> Result<Option<Holder>> {
-        let probed = Notify::new();
-        let replaced = async {
-            loop {
-                probed.notified().await;
-                if self.store_with_quorum().await.is_none() {
-                    return;
-                }
-            }
-        };
+        let probed = watch::Sender::new(None);
+        let replaced = wait_until_replaced(probed.subscribe(), || self.state.machine.check_ready());
 
         tokio::select! {
             conflict = self.renew(index, neighbors, &probed) => conflict,
@@ -228,7 +230,12 @@ impl VirtualIp<'_> {
         }
     }
 
-    async fn renew(&self, index: u32, neighbors: &Neighbors, probed: &Notify) -> Result<Option<Holder>> {
+    async fn renew(
+        &self,
+        index: u32,
+        neighbors: &Neighbors,
+        probed: &watch::Sender<Option<Instant>>,
+    ) -> Result<Option<Holder>> {
         let mut lifetime = Lifetime::default();
         let mut claims = 0;
         let mut last_claim = Instant::now();
@@ -248,7 +255,7 @@ impl VirtualIp<'_> {
                 return Ok(None);
             }
             if messages.is_probed {
-                probed.notify_one();
+                probed.send_replace(Some(Instant::now()));
             }
 
             if let Some(holder) = messages.claim {
@@ -285,5 +292,68 @@ impl VirtualIp<'_> {
             IpAddr::V6(address) => AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build(),
         };
         Ok(self.netlink.address().del(message).execute().await?)
+    }
+}
+
+/// Returns when this master is not ready and another one wants the address. `probed` is when the last probe was seen. A successor
+/// probes until it has the address; a command stops at the first response.
+async fn wait_until_replaced<Check>(mut probed: watch::Receiver<Option<Instant>>, check_ready: impl Fn() -> Check)
+where
+    Check: Future<Output = Result<()>>,
+{
+    let mut unready_at = None::<Instant>;
+    while probed.changed().await.is_ok() {
+        let seen = *probed.borrow_and_update();
+        if seen.zip(unready_at).is_some_and(|(seen, unready_at)| seen.duration_since(unready_at) < READY_MAX) {
+            return;
+        }
+
+        unready_at = None;
+        if let Err(error) = within(READY_MAX, check_ready()).await {
+            tracing::warn!(error = format!("{error:#}"), "the virtual IP is probed, and this master is not ready");
+            unready_at = Some(Instant::now());
+            probed.mark_unchanged();
+        }
+    }
+    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds after which a holder gives way that sees so many probes, if its API server takes `ready_after`.
+    async fn gives_way_after(probes: usize, ready_after: Duration) -> Option<u64> {
+        let start = Instant::now();
+        let probed = watch::Sender::new(None);
+        let check_ready = || async move {
+            tokio::time::sleep_until(Instant::now() + ready_after).await;
+            Ok(())
+        };
+        let replaced = wait_until_replaced(probed.subscribe(), check_ready);
+
+        let probing = async {
+            let mut ticks = tokio::time::interval(RENEWAL_INTERVAL);
+            for tick in 0..60 {
+                ticks.tick().await;
+                if tick < probes {
+                    probed.send_replace(Some(Instant::now()));
+                }
+            }
+        };
+        tokio::select! {
+            () = replaced => Some(start.elapsed().as_secs()),
+            () = probing => None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_unready_holder_gives_way_and_only_to_a_successor() {
+        let hangs = Duration::from_secs(3_600);
+
+        assert_eq!(gives_way_after(60, hangs).await, Some(2));
+        assert_eq!(gives_way_after(60, Duration::from_secs(1)).await, None);
+        assert_eq!(gives_way_after(2, hangs).await, None, "a command's probes");
+        assert_eq!(gives_way_after(0, hangs).await, None);
     }
 }
