@@ -3,6 +3,7 @@
 use http::HeaderValue;
 use parking_lot::RwLock;
 use std::sync::Arc;
+use tokio::{sync::watch, time::Instant};
 
 /// The header that carries the token.
 pub const FENCE_HEADER: &str = "x-xebec-fence";
@@ -12,7 +13,11 @@ pub const FENCE_HEADER: &str = "x-xebec-fence";
 /// There is one fence per leadership, not per process: work left over from an earlier leadership of the same process
 /// holds the old, lost fence and cannot write under the new one.
 #[derive(Clone, Default)]
-pub struct Fence(Arc<RwLock<State>>);
+pub struct Fence {
+    state: Arc<RwLock<State>>,
+    /// When the last fenced write that is known to have committed was sent.
+    confirmed: Arc<watch::Sender<Option<Instant>>>,
+}
 
 #[derive(Clone, Default)]
 enum State {
@@ -51,21 +56,30 @@ impl Fence {
             }
             Some(Err(_)) => State::Lost,
         };
-        Self(Arc::new(RwLock::new(state)))
+        Self { state: Arc::new(RwLock::new(state)), confirmed: Arc::default() }
     }
 
     /// Ends the leadership for every holder of this fence. Final.
     pub fn lose(&self) {
-        *self.0.write() = State::Lost;
+        *self.state.write() = State::Lost;
     }
 
     /// Whether this process is still the leader, as far as it knows.
     pub fn stands(&self) -> bool {
-        matches!(*self.0.read(), State::Leading(_))
+        matches!(*self.state.read(), State::Leading(_))
+    }
+
+    /// Records that the leadership still stood at some time after `sent`.
+    pub(crate) fn confirm(&self, sent: Instant) {
+        self.confirmed.send_replace(Some(sent));
+    }
+
+    pub(crate) fn confirmations(&self) -> watch::Receiver<Option<Instant>> {
+        self.confirmed.subscribe()
     }
 
     pub(crate) fn decide(&self) -> FenceDecision {
-        match &*self.0.read() {
+        match &*self.state.read() {
             State::Lost => FenceDecision::Refused,
             State::Leading(None) => FenceDecision::Plain,
             State::Leading(Some(token)) => FenceDecision::Tagged(token.clone()),

@@ -6,7 +6,8 @@
 //! within `RENEW_DEADLINE`, which is shorter than that duration. Each update carries the version that was read, so only
 //! one of two candidates wins. Such a term has no fencing token.
 //!
-//! The mirror decides nothing. It overwrites any holder, through a fenced client, so that a former leader cannot.
+//! The mirror elects nobody. It overwrites any holder, through a fenced client, so that a former leader cannot. Each of its writes
+//! thus proves that the leadership stood, which [unfenced work](crate::unfenced) relies on.
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -30,7 +31,7 @@ const LEASE_DURATION_SECONDS: i32 = 15;
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Pause between attempts (client-go default).
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
-/// Pause between two renewals of the mirror; nothing depends on it, so it costs few writes.
+/// Pause between two renewals of the mirror; no failover waits for it, so it costs few writes.
 const MIRROR_PERIOD: Duration = Duration::from_secs(5);
 
 /// Keeps the Lease naming the elected identity, as long as it leads.
@@ -42,12 +43,14 @@ pub(crate) async fn mirror(campaign: &Campaign, fence: Fence) {
 
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
     while fence.stands() {
-        if let Err(error) = hold(&leases, campaign, Takeover::Always).await {
-            tracing::debug!(
+        let sent = Instant::now();
+        match hold(&leases, campaign, Takeover::Always).await {
+            Ok(_) => fence.confirm(sent),
+            Err(error) => tracing::debug!(
                 error = with_causes(&error),
                 lease = campaign.name,
                 "failed to mirror the leader in its Lease"
-            );
+            ),
         }
         tokio::time::sleep(MIRROR_PERIOD).await;
     }

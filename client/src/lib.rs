@@ -40,6 +40,7 @@ mod shared_caches;
 mod single_flight;
 mod socket;
 mod typed_protobuf;
+mod unfenced;
 
 pub use balancer::BalancerFlags;
 pub use cache::Cache;
@@ -58,3 +59,4 @@ pub use queue::{Outcome, Queue};
 pub use rate_limit::RateLimit;
 pub use service_account::ServiceAccountToken;
 pub use shared_caches::SharedCaches;
+pub use unfenced::run_unfenced;

@@ -37,6 +37,10 @@ impl Provider for Metal {
         "metal"
     }
 
+    fn is_remote(&self) -> bool {
+        false
+    }
+
     async fn instance(&self, node: &Node) -> Result<Option<Instance>> {
         let address = |ip: IpAddr| NodeAddress { type_: "InternalIP".into(), address: ip.to_string() };
         let addresses = node::provided_ips(node).into_iter().map(address).collect();

@@ -55,7 +55,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
             metrics.leading.set(1);
             let term = async {
                 let client = cloud_controller_client(connection, &fence).await?;
-                term::lead(flags, client, metrics, identity, &stop).await
+                term::lead(flags, client, &fence, metrics, identity, &stop).await
             };
             if let Some(Err(error)) = stop.run_until_cancelled(term).await {
                 tracing::error!(error = format!("{error:#}"), "failed to start the cloud controllers");

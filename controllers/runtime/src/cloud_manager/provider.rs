@@ -18,6 +18,9 @@ pub(super) trait Provider: Send + Sync {
     /// The scheme of its provider IDs.
     fn name(&self) -> &'static str;
 
+    /// Whether it calls a cloud's API, where no fence stops a deposed leader.
+    fn is_remote(&self) -> bool;
+
     /// `None` only if the cloud says that there is no such instance.
     async fn instance(&self, node: &Node) -> Result<Option<Instance>>;
 

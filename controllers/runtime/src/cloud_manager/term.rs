@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::{Node, Service};
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, ObjectKey, Recorder, panics};
+use xebec_client::{Cache, Fence, ObjectKey, Recorder, panics, run_unfenced};
 use xebec_controllers_core::{
     Action,
     cloud_manager::{
@@ -59,6 +59,7 @@ impl Outcome {
 pub(super) async fn lead(
     flags: &Flags,
     client: kube::Client,
+    fence: &Fence,
     metrics: &Metrics,
     host: &str,
     stop: &CancellationToken,
@@ -78,11 +79,18 @@ pub(super) async fn lead(
     let _open = [&nodes, &services, &routes].map(WorkQueue::begin_term);
     term.watch(&nodes, &services, &routes);
 
-    tokio::join!(
-        term.work(&nodes, |key| term.sync_node(key)),
-        term.work(&services, |key| term.sync_service(key)),
-        term.work(&routes, |_| term.sync_routes()),
-    );
+    let work = async {
+        tokio::join!(
+            term.work(&nodes, |key| term.sync_node(key)),
+            term.work(&services, |key| term.sync_service(key)),
+            term.work(&routes, |_| term.sync_routes()),
+        );
+    };
+    if term.provider.is_remote() {
+        run_unfenced(fence, work).await;
+    } else {
+        work.await;
+    }
     Ok(())
 }
 

@@ -92,6 +92,10 @@ impl Provider for Aws {
         "aws"
     }
 
+    fn is_remote(&self) -> bool {
+        true
+    }
+
     async fn instance(&self, node: &Node) -> Result<Option<Instance>> {
         Ok(self.find_instance(node).await?.map(|found| found.describe(&self.ec2.region)))
     }
