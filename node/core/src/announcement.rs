@@ -8,11 +8,16 @@
 //!
 //! An agent that is stopped also sends a [restart notice](crate::restart_notice). The others then take over only if its
 //! machine falls silent too, or if it does not return in time (ADR 0151).
+//!
+//! A holder that has lost the masters serves stale endpoints, and says so. A candidate with a current [view](crate::cluster_view)
+//! takes that for silence, and the holder gives way to it (ADR 0191).
 
 use std::{net::IpAddr, time::Duration};
 
 use k8s_openapi::api::core::v1::Service;
 pub use xebec_neighbor::{Heard, Mac, advertisement, arp, parse_arp, parse_ndp, solicited_node};
+
+use crate::cluster_view::ClusterView;
 
 /// The annotation with which the `metal` provider marks its Services.
 pub const ANNOTATION: &str = "xebec.io/load-balancer";
@@ -62,6 +67,7 @@ pub struct Candidate {
     resuming_until: Duration,
     /// The address of the predecessor's machine, if its last announcement was a restart notice.
     restarting: Option<IpAddr>,
+    view: ClusterView,
 }
 
 impl Candidate {
@@ -77,7 +83,12 @@ impl Candidate {
             predecessor: None,
             resuming_until: Duration::ZERO,
             restarting: None,
+            view: ClusterView::Uncertain,
         }
+    }
+
+    pub fn set_view(&mut self, view: ClusterView) {
+        self.view = view;
     }
 
     /// Holds the address again after a restart that took less than [`RETURN_MAX`].
@@ -107,8 +118,26 @@ impl Candidate {
         is_due
     }
 
-    /// Of two holders, the one that has just been replaced stays; otherwise, as after a long partition, the lower MAC.
+    /// Takes the announcement of a holder whose view is not stale.
     pub fn hear(&mut self, from: Mac, now: Duration) {
+        if self.view == ClusterView::Stale && from != self.mac {
+            self.is_holder = false;
+        }
+        self.hear_equal(from, now);
+    }
+
+    /// Takes an announcement with a stale notice.
+    pub fn hear_stale(&mut self, from: Mac, now: Duration) {
+        match self.view {
+            ClusterView::Current => {}
+            // That holder gives way when it hears this one.
+            ClusterView::Uncertain if self.is_holder => {}
+            ClusterView::Uncertain | ClusterView::Stale => self.hear_equal(from, now),
+        }
+    }
+
+    /// Of two holders, the one that has just been replaced stays; otherwise, as after a long partition, the lower MAC.
+    fn hear_equal(&mut self, from: Mac, now: Duration) {
         if from == self.mac || now < self.resuming_until {
             return;
         }
@@ -151,9 +180,12 @@ mod tests {
     /// Runs candidates that hear each other from one time to another, in milliseconds; returns who holds the address.
     fn run(candidates: &mut [Candidate], from: u64, to: u64) -> Vec<u8> {
         for now in (from..to).step_by(50).map(Duration::from_millis) {
-            let announcing: Vec<Mac> =
-                candidates.iter_mut().filter_map(|one| one.is_due(now).then_some(one.mac)).collect();
-            announcing.iter().for_each(|mac| candidates.iter_mut().for_each(|one| one.hear(*mac, now)));
+            let announcing: Vec<_> =
+                candidates.iter_mut().filter_map(|one| one.is_due(now).then_some((one.mac, one.view))).collect();
+            for (mac, view) in announcing {
+                let hear = if view == ClusterView::Stale { Candidate::hear_stale } else { Candidate::hear };
+                candidates.iter_mut().for_each(|one| hear(one, mac, now));
+            }
         }
         candidates.iter().filter(|one| one.is_holder()).map(|one| one.mac[0]).collect()
     }
@@ -180,6 +212,31 @@ mod tests {
         assert_eq!(run(&mut all[1..], 10_000, 13_000), [1], "of two that took over together, one stays");
         run(&mut all[1..], 13_000, 60_000);
         assert_eq!(run(&mut all, 60_000, 61_000), [1], "the partition has healed");
+    }
+
+    #[test]
+    fn only_a_node_with_a_current_view_takes_the_address_of_one_with_a_stale_view() {
+        use ClusterView::{Current, Stale, Uncertain};
+
+        for (holder, other) in [(1, 2), (2, 1)] {
+            let holders_with = |views: [ClusterView; 2]| {
+                let mut all =
+                    [(holder, 0), (other, 400)].map(|(mac, random)| Candidate::new([mac; 6], random, Duration::ZERO));
+                assert_eq!(run(&mut all, 0, 10_000), [holder]);
+
+                all.iter_mut().zip(views).for_each(|(candidate, view)| candidate.set_view(view));
+                let holders = run(&mut all, 10_000, 13_000);
+
+                all.iter_mut().for_each(|candidate| candidate.set_view(Current));
+                assert_eq!(run(&mut all, 13_000, 20_000), holders, "it does not move back");
+                holders
+            };
+
+            assert_eq!(holders_with([Stale, Current]), [other]);
+            for views in [[Stale, Stale], [Stale, Uncertain], [Uncertain, Current], [Current, Stale]] {
+                assert_eq!(holders_with(views), [holder], "{views:?}");
+            }
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub mod cdi;
 pub mod certificate_files;
 pub mod cgroup;
 pub mod cluster_id;
+pub mod cluster_view;
 pub mod cni;
 pub mod cpu_policy;
 pub mod cpu_set;

@@ -28,7 +28,7 @@ use crate::{
     identity::{self, Identity},
     kubelet::{Kubelet, Settings},
     machine::{self, CapacityOptions, Machine},
-    node_object::{self, HedgedClient, NodeConfig, parse_taint},
+    node_object::{self, HedgedClient, NodeConfig, ViewTracker, parse_taint},
     objects::{ApiObjects, ObjectSource},
     restart::Loops,
     runtime::Runtime,
@@ -46,6 +46,7 @@ struct Agent {
     connection: Connection,
     client: kube::Client,
     heartbeat_client: Arc<HedgedClient>,
+    view: ViewTracker,
     /// Only this node.
     nodes: Cache<Node>,
     /// Only this node's.
@@ -68,6 +69,7 @@ impl Agent {
         let connection = identity.connection.with_ping_timeout(heartbeat_period);
         let client = connection.client()?;
         let heartbeat_client = Arc::new(HedgedClient::connect(&connection, heartbeat_period)?);
+        let view = ViewTracker::new(flags.node_lease_duration_seconds);
 
         let without_images = |node: &mut Node| {
             if let Some(status) = &mut node.status {
@@ -78,7 +80,7 @@ impl Agent {
         let nodes = nodes.fields(&format!("metadata.name={name}")).start(stop.clone());
         let pods = watch_node_pods(client.clone(), &name, stop.clone());
 
-        Ok(Self { flags, name, ip, machine, identity, connection, client, heartbeat_client, nodes, pods, stop })
+        Ok(Self { flags, name, ip, machine, identity, connection, client, heartbeat_client, view, nodes, pods, stop })
     }
 
     /// The ConfigMaps, Secrets and tokens of the API server.
@@ -158,6 +160,7 @@ impl Agent {
             machine: self.machine.clone(),
             port,
             lease_seconds: flags.node_lease_duration_seconds,
+            view: self.view.clone(),
             state: kubelet.node_state(),
             provider_id: flags.provider_id.clone(),
             external_cloud: flags.cloud_provider.is_some(),

@@ -36,6 +36,7 @@ use crate::{
     network_checkpoint::Checkpoint,
     network_policy::{Enforcer, Sources},
     nftables,
+    node_object::ViewTracker,
     proxy::{HealthServers, Proxy},
     restart::{Loops, after_panics},
     routes,
@@ -115,6 +116,7 @@ impl Network {
         self,
         runtime: Arc<dyn Runtime>,
         own_node: Cache<Node>,
+        view: ViewTracker,
         loops: &mut Loops,
         stop: &CancellationToken,
     ) {
@@ -138,8 +140,8 @@ impl Network {
         }
         loops.spawn(
             "announcer",
-            (self, own_node),
-            |(Self { config, node_name, nodes, services, slices }, own_node)| {
+            (self, own_node, view),
+            |(Self { config, node_name, nodes, services, slices }, own_node, view)| {
                 let checkpoint = Checkpoint::new(&config.data_dir, "announced");
                 Announcer {
                     node_name,
@@ -148,6 +150,7 @@ impl Network {
                     services: services.cache,
                     slices: slices.cache,
                     checkpoint,
+                    view,
                 }
                 .run()
             },

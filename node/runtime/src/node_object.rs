@@ -6,6 +6,7 @@ mod registration;
 mod status;
 mod status_updates;
 mod version;
+mod view_tracker;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -17,7 +18,9 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::Release;
 use xebec_client::Cache;
 
-pub(crate) use self::{hedged_client::HedgedClient, lease::heartbeat_period, registration::parse_taint};
+pub(crate) use self::{
+    hedged_client::HedgedClient, lease::heartbeat_period, registration::parse_taint, view_tracker::ViewTracker,
+};
 use crate::{machine::Machine, node_state::NodeState, runtime::Runtime, runtime_report::Reporter, volumes::Volumes};
 
 /// Time between two checks of a ready Node.
@@ -46,6 +49,8 @@ pub struct NodeConfig {
     pub port: u16,
     /// How long a heartbeat is good.
     pub lease_seconds: u32,
+    /// Is told of each heartbeat.
+    pub view: ViewTracker,
     /// Its pressure conditions and devices.
     pub state: watch::Receiver<NodeState>,
     /// Its ID at the cloud provider.

@@ -236,7 +236,7 @@ fn start_network(
         };
         network.enforce_policies(loops, enforcer, sources);
     }
-    network.start(settings.runtime.clone(), agent.nodes.clone(), loops, &agent.stop);
+    network.start(settings.runtime.clone(), agent.nodes.clone(), agent.view.clone(), loops, &agent.stop);
 }
 
 fn start_volume_maintenance(loops: &mut Loops, agent: &Agent, kubelet: Arc<Kubelet>, volumes: Arc<NodeVolumes>) {

@@ -20,6 +20,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{Interest, unix::AsyncFd};
 use xebec_node_core::{
     announcement::{self, Heard, Mac},
+    cluster_view::{ClusterView, STALE_NOTICE},
     restart_notice,
 };
 
@@ -67,6 +68,8 @@ pub(super) struct Received {
     pub(super) index: usize,
     /// The address in its restart notice.
     pub(super) restarting: Option<IpAddr>,
+    /// Whether it has a stale notice.
+    pub(super) is_stale: bool,
 }
 
 /// Each is opened with its family's first address.
@@ -129,12 +132,20 @@ impl Sockets {
         let arp = next(&self.arp, |frame, from: LinkAddr| {
             let (heard, (mac, address)) = announcement::parse_arp(frame)?;
             let restarting = restart_notice::decode(frame);
-            Some(Received { heard, sender: Sender::Arp(mac, address), index: from.ifindex(), restarting })
+            let is_stale = frame.ends_with(STALE_NOTICE);
+            Some(Received { heard, sender: Sender::Arp(mac, address), index: from.ifindex(), restarting, is_stale })
         });
         let ndp = next(&self.ndp, |message, from: SockaddrIn6| {
             let heard = announcement::parse_ndp(message)?;
             let restarting = restart_notice::decode(message);
-            Some(Received { heard, sender: Sender::Ndp(from.ip()), index: from.scope_id() as usize, restarting })
+            let is_stale = message.ends_with(STALE_NOTICE);
+            Some(Received {
+                heard,
+                sender: Sender::Ndp(from.ip()),
+                index: from.scope_id() as usize,
+                restarting,
+                is_stale,
+            })
         });
         tokio::select! {
             heard = arp => heard,
@@ -143,8 +154,12 @@ impl Sockets {
     }
 
     /// Tells all hosts that this node has the address.
-    pub(super) fn announce(&self, address: IpAddr, link: &Link) {
-        self.send(address, link, &announcement_of(address, link), ALL_NODES);
+    pub(super) fn announce(&self, address: IpAddr, link: &Link, view: ClusterView) {
+        let mut packet = announcement_of(address, link);
+        if view == ClusterView::Stale {
+            packet.extend(STALE_NOTICE);
+        }
+        self.send(address, link, &packet, ALL_NODES);
     }
 
     pub(super) fn announce_restart(&self, address: IpAddr, link: &Link) {

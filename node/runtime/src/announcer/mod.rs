@@ -32,11 +32,12 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
     announcement::{self, Candidate, Heard},
+    cluster_view::ClusterView,
     load_balancer,
 };
 
 use self::link::{Link, Received, Sockets};
-use crate::{network_checkpoint::Checkpoint, routes};
+use crate::{network_checkpoint::Checkpoint, node_object::ViewTracker, routes};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Time between two looks at the Services while this node is a candidate for nothing.
@@ -57,6 +58,7 @@ pub(crate) struct Announcer {
     pub(crate) slices: Cache<EndpointSlice>,
     /// The addresses that this node holds. Its age is the time since their last announcement.
     pub(crate) checkpoint: Checkpoint,
+    pub(crate) view: ViewTracker,
 }
 
 struct State {
@@ -116,7 +118,7 @@ impl Announcer {
                 chosen = Instant::now();
             }
 
-            state.announce(started.elapsed());
+            state.announce(self.view.get(), started.elapsed());
             state.probe_awaited(started.elapsed());
 
             let held = state.held();
@@ -249,6 +251,9 @@ impl State {
         let on_link = self.candidates.get_mut(&address).filter(|(link, _)| [0, link.index()].contains(&received.index));
 
         match (received.heard, on_link) {
+            (Heard::Announcement(_, from), Some((_, candidate))) if received.is_stale => {
+                candidate.hear_stale(from, now)
+            }
             (Heard::Announcement(_, from), Some((_, candidate))) => {
                 candidate.hear(from, now);
                 if let Some(machine) = received.restarting {
@@ -283,11 +288,12 @@ impl State {
         }
     }
 
-    fn announce(&mut self, now: Duration) {
+    fn announce(&mut self, view: ClusterView, now: Duration) {
         for (address, (link, candidate)) in &mut self.candidates {
             let was_holder = candidate.is_holder();
+            candidate.set_view(view);
             if candidate.is_due(now) {
-                self.sockets.announce(*address, link);
+                self.sockets.announce(*address, link, view);
             }
             if candidate.is_holder() && !was_holder {
                 tracing::info!(%address, "announcing a load balancer's address");

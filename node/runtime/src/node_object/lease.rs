@@ -60,6 +60,9 @@ impl NodeUpdater {
             }
 
             failing = outcome.is_err();
+            if !failing {
+                self.config.view.record_renewal();
+            }
             let pause = jitter(if failing { RETRY.min(period) } else { period }, JITTER);
             tokio::time::sleep(aligned(pause, Timestamp::now())).await;
         }

@@ -30,6 +30,7 @@ fn config() -> NodeConfig {
         machine: Machine { capacity: Resources::new(), allocatable: Resources::new(), all_pods: Limits::weighted(0) },
         port: 0,
         lease_seconds: 40,
+        view: ViewTracker::new(40),
         state: watch::channel(NodeState::default()).1,
         provider_id: None,
         external_cloud: false,
