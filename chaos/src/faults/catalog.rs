@@ -7,12 +7,14 @@ use rand::rngs::StdRng;
 
 use super::{
     ALL_FAULTS, ClusterState, Fault, FaultAction, Injection, Lasts, Requirement, command::CommandFault, degraded, find,
-    full_store, goes_within, old_image, partial, silent,
+    full_store, goes_within, gray, old_image, partial, silent,
 };
 use crate::{cpu_quota, own_command::OwnCommand};
 
 /// The fewest members of which one can be down while a majority without the leader remains.
 const PARTIAL_MEMBERS_MIN: usize = 5;
+/// The commonest failures, which a run has first, in this order. Each takes the leader away.
+const COMMON: [&str; 5] = ["kill-leader", "silent-leader", "leader-alone", "pause-leader", "one-way"];
 
 /// A kind of fault.
 #[derive(Clone)]
@@ -127,6 +129,14 @@ pub(crate) fn built_in() -> Vec<FaultKind> {
             &[networks],
             silent::leader,
         ),
+        long("gray-mtu", "packets above 1,400 bytes between the leader and its peers vanish", &[networks], gray::mtu),
+        long("gray-port", "the leader's peer port drops packets; its own connections work", &[networks], gray::port),
+        long(
+            "gray-stalls",
+            "the leader stalls for longer and longer, up to 4 s",
+            &[Need::Basic(Requirement::Processes)],
+            gray::stalls,
+        ),
     ];
     ALL_FAULTS.iter().map(FaultKind::from).chain(further).collect()
 }
@@ -217,6 +227,11 @@ impl FaultKind {
     /// Whether it may begin and be healed while `outer` lasts.
     pub(crate) fn goes_within(&self, outer: &Self) -> bool {
         find(&self.name).zip(find(&outer.name)).is_some_and(|(inner, outer)| goes_within(inner, outer))
+    }
+
+    /// Its place among the common faults of the leader, if it is one.
+    pub(crate) fn common_rank(&self) -> Option<usize> {
+        COMMON.iter().position(|name| *name == self.name)
     }
 
     fn unmet(&self, met: &[Need]) -> Option<Need> {

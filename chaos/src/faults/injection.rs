@@ -3,10 +3,11 @@
 use std::fmt;
 
 use anyhow::{Context as _, Result};
+use xebec_chaos_core::checks::COMMAND_DETAIL;
 
 use super::{
-    FaultAction, command::CommandFault, degraded::Degraded, full_store, old_image::OldImage, partial::Partial,
-    silent::Silent,
+    FaultAction, command::CommandFault, degraded::Degraded, full_store, gray::Gray, old_image::OldImage,
+    partial::Partial, silent::Silent,
 };
 use crate::{own_command::CommandEnvironment, run::Recorder, stores::Hosts};
 
@@ -25,6 +26,7 @@ pub(crate) enum Injection {
     Degraded(Degraded),
     Partial(Partial),
     FullStore,
+    Gray(Gray),
     OldImage(OldImage),
     Silent(Silent),
     Command(CommandFault),
@@ -43,6 +45,7 @@ impl Injection {
             Self::Degraded(degraded) => degraded.inject(target.hosts()?),
             Self::Partial(partial) => partial.inject(target.hosts()?).await,
             Self::FullStore => full_store::inject(target.hosts()?).await,
+            Self::Gray(gray) => gray.inject(target.hosts()?),
             Self::OldImage(image) => image.inject(target.hosts()?).await,
             Self::Silent(silent) => silent.inject(target.hosts()?),
             Self::Command(command) => command.inject(target).await,
@@ -56,6 +59,7 @@ impl Injection {
             Self::Degraded(degraded) => degraded.heal(target.hosts()?),
             Self::Partial(partial) => partial.heal(target.hosts()?).await,
             Self::FullStore => full_store::heal(target.hosts()?, target.recorder).await,
+            Self::Gray(gray) => gray.heal(target.hosts()?),
             Self::OldImage(image) => image.heal(target.hosts()?).await,
             Self::Silent(silent) => silent.heal(target.hosts()?),
             Self::Command(command) => command.heal(target).await,
@@ -70,9 +74,10 @@ impl fmt::Display for Injection {
             Self::Degraded(degraded) => degraded.fmt(out),
             Self::Partial(partial) => partial.fmt(out),
             Self::FullStore => out.write_str("all members"),
+            Self::Gray(gray) => gray.fmt(out),
             Self::OldImage(image) => image.fmt(out),
             Self::Silent(silent) => silent.fmt(out),
-            Self::Command(_) => out.write_str("by command"),
+            Self::Command(_) => out.write_str(COMMAND_DETAIL),
         }
     }
 }

@@ -11,6 +11,7 @@ mod degraded;
 mod disks;
 mod flip;
 mod full_store;
+mod gray;
 mod injection;
 mod kill;
 mod limits;

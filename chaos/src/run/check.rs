@@ -8,16 +8,17 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use xebec_chaos_core::{
-    checks::check_all,
+    checks::check_each,
     export,
     history::settings,
     report::{Results, faults_left_out, render},
+    verdict::Judgement,
 };
 
 use super::flags::{Export, Flags};
 
 /// Checks `history.jsonl` in a run's folder, and writes `report.html`, `verdicts.json` and the exports beside it. Returns
-/// the results, and a line for each reason for which faults were left out.
+/// the results, a line for each reason for which faults were left out, and one for the checkers that had nothing to check.
 ///
 /// # Errors
 /// The history cannot be read or the results not be written.
@@ -38,14 +39,22 @@ pub(super) fn check_folder(folder: &Path, flags: &Flags) -> Result<(Results, Vec
         fs::write(folder.join(name), text).with_context(|| format!("failed to write {name}"))?;
     }
 
-    let verdicts = check_all(&history, &settings);
+    let verdicts = check_each(&history, &settings);
     fs::write(folder.join("report.html"), render(&history, &settings, &verdicts)).context("cannot write the report")?;
+    let (empty, verdicts): (Vec<_>, Vec<_>) =
+        verdicts.into_iter().partition(|verdict| verdict.outcome == Judgement::Empty);
     let results = Results::new(&history, verdicts);
     fs::write(folder.join("verdicts.json"), serde_json::to_vec_pretty(&results)?)
         .context("cannot write the verdicts")?;
 
     let left_out = faults_left_out(&history, &settings).into_iter();
-    Ok((results, left_out.map(|(reason, names)| format!("left out ({reason}): {}", names.join(" "))).collect()))
+    let mut lines: Vec<_> =
+        left_out.map(|(reason, names)| format!("left out ({reason}): {}", names.join(" "))).collect();
+    if !empty.is_empty() {
+        let names: Vec<&str> = empty.iter().map(|verdict| verdict.checker.as_str()).collect();
+        lines.push(format!("nothing to check: {}", names.join(" ")));
+    }
+    Ok((results, lines))
 }
 
 /// Reads the `verdicts.json` of each folder.

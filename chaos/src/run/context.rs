@@ -10,7 +10,7 @@ use xebec_chaos_disk::Names;
 use super::{
     DiskNames, Flags, Recorder,
     command_workload::{CommandClient, CommandWorkloads},
-    schedule::{ScheduledFault, schedule},
+    schedule::{FirstTurn, ScheduledFault, schedule},
 };
 use crate::{
     faults::{Need, Requirement, Selection},
@@ -53,7 +53,9 @@ impl Run<'_> {
 
     /// `outage_max` is the longest bound of the run's liveness checks.
     pub(super) fn schedule(&self, faults: &Selection, outage_max: Duration) -> Vec<ScheduledFault> {
-        schedule(&faults.chosen, self.flags.time, self.flags.timing(outage_max), self.seed)
+        let first_turn =
+            if self.flags.fault_duration.is_some() { FirstTurn::AsTheOthers } else { FirstTurn::BeyondOutageMax };
+        schedule(&faults.chosen, self.flags.time, self.flags.timing(outage_max), first_turn, self.seed)
     }
 
     /// Begins the history; its time 0 is now.

@@ -133,7 +133,7 @@ pub struct Flags {
     /// Clients of each workload that has several, and copies of each --workload-command [default: the workload's own, and 1].
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(2..=256))]
     pub concurrency: Option<u32>,
-    /// Mean duration of a fault; those that must outlast a timeout add it [default: 4s].
+    /// Mean duration of a fault; those that must outlast a timeout add it. If not given, the leader's common faults outlast --outage-max once [default: 4s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub fault_duration: Option<Duration>,
     /// Mean time between the end of a fault and the start of the next [default: 5s].

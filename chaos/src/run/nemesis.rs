@@ -158,9 +158,13 @@ impl Nemesis<'_> {
 }
 
 impl ActiveFault {
-    /// Advances a flapping or two-phase fault when it is due.
+    /// Advances a flapping, two-phase or gray fault when it is due.
     async fn advance(&mut self, target: &FaultTarget<'_>) -> Result<()> {
-        let Injection::Action(action) = &mut self.action else { return Ok(()) };
+        let action = match &mut self.action {
+            Injection::Action(action) => action,
+            Injection::Gray(gray) => return gray.advance(target.hosts()?),
+            _ => return Ok(()),
+        };
         let pause = match action {
             FaultAction::Flap(_) => FLAP,
             FaultAction::Turn(..) if self.changes == 0 => TURN,

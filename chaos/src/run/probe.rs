@@ -9,7 +9,10 @@ use std::{sync::Arc, time::Duration};
 use rand::{SeedableRng as _, rngs::StdRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use xebec_chaos_core::history::{Action, Answer};
+use xebec_chaos_core::{
+    checks::probe_key,
+    history::{Action, Answer},
+};
 
 use super::Recorder;
 use crate::{
@@ -19,8 +22,10 @@ use crate::{
 
 /// Between two writes. With their timeout, it bounds the writes in flight.
 const PERIOD: Duration = Duration::from_millis(500);
-/// Registers that are written in turn, so that writes in flight rarely conflict.
-const KEYS: usize = 64;
+/// Between two writes at one member. The checkers take a longer pause for a client that is idle.
+const ROUND_MAX: Duration = Duration::from_millis(2_500);
+/// Registers of each member that are written in turn, so that writes in flight rarely conflict.
+const KEYS: usize = 24;
 
 /// Writes to the members in turn until `stop`. `write` sets a register to a value.
 pub(super) async fn probe<M, F>(
@@ -33,18 +38,19 @@ pub(super) async fn probe<M, F>(
     M: Clone + Send + Sync + 'static,
     F: Future<Output = Result<Answer, Failure>> + Send + 'static,
 {
+    let period = PERIOD.min(ROUND_MAX / members.len().max(1) as u32);
     let mut in_flight = JoinSet::new();
     for (number, member) in members.iter().cycle().enumerate() {
         let only = Arc::new(vec![member.clone()]);
         let mut client = Client::new((0, 1), StdRng::seed_from_u64(0), Arc::clone(&recorder), only, "", stop.clone());
 
-        let key = format!("probe-{}", number % KEYS);
+        let key = probe_key(number % members.len(), number / members.len() % KEYS);
         let value = client.new_value();
         let work = until_stopped(write(member.clone(), &key, value), stop.clone());
         in_flight.spawn(async move { client.perform_within(timeout, Action::Write { key, value }, work).await });
 
         tokio::select! {
-            () = tokio::time::sleep(PERIOD) => while in_flight.try_join_next().is_some() {},
+            () = tokio::time::sleep(period) => while in_flight.try_join_next().is_some() {},
             () = stop.cancelled() => break,
         }
     }

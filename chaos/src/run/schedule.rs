@@ -36,6 +36,14 @@ pub(super) struct Timing {
     pub(super) outage_max: Duration,
 }
 
+/// How long a common fault of the leader lasts when it first occurs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FirstTurn {
+    /// If the run has the time. A system that never fails over passes every fault that is healed sooner.
+    BeyondOutageMax,
+    AsTheOthers,
+}
+
 /// One occurrence of a fault in the schedule.
 pub(super) struct ScheduledFault {
     /// The kind of fault.
@@ -65,10 +73,16 @@ impl ScheduledFault {
 }
 
 /// The faults that fit into `time`, ordered by start; they are sequential or nested. The same seed and faults give the
-/// same schedule.
-pub(super) fn schedule(faults: &[FaultKind], time: Duration, timing: Timing, seed: u64) -> Vec<ScheduledFault> {
+/// same schedule. Each round has every fault once, the common ones first.
+pub(super) fn schedule(
+    faults: &[FaultKind],
+    time: Duration,
+    timing: Timing,
+    first_turn: FirstTurn,
+    seed: u64,
+) -> Vec<ScheduledFault> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut turns = Vec::new();
+    let mut turns: Vec<ScheduledFault> = Vec::new();
     let mut begin = LEAD_IN;
     let mut bag: Vec<&FaultKind> = Vec::new();
 
@@ -77,17 +91,25 @@ pub(super) fn schedule(faults: &[FaultKind], time: Duration, timing: Timing, see
             // Every fault occurs once before any repeats.
             bag.extend(faults);
         }
-        let fault = bag.swap_remove(rng.random_range(0..bag.len()));
+        let common = bag.iter().enumerate().filter_map(|(at, fault)| Some((fault.common_rank()?, at))).min();
+        let fault = bag.swap_remove(common.map_or_else(|| rng.random_range(0..bag.len()), |(_, at)| at));
 
         let hold = about(timing.duration, DURATION_SPREAD_PERCENT, &mut rng);
+        let beyond_outage_max = hold + timing.outage_max + OUTAGE_MARGIN;
+        let tests_failover = first_turn == FirstTurn::BeyondOutageMax
+            && common.is_some()
+            && turns.iter().all(|turn| turn.fault.name != fault.name)
+            && begin + beyond_outage_max + LEAD_OUT <= time;
         let hold = match fault.hold {
+            _ if tests_failover => beyond_outage_max,
             Hold::Basic(Lasts::Seconds) => hold,
             Hold::Basic(Lasts::Unmissed) => hold.min(UNMISSED_MAX),
             Hold::Basic(Lasts::UntilMissed) => hold + UNTIL_MISSED,
-            Hold::BeyondOutageMax => hold + timing.outage_max + OUTAGE_MARGIN,
+            Hold::BeyondOutageMax => beyond_outage_max,
         };
 
-        let outer = around(fault, faults, &mut rng);
+        // Another fault could take the quorum away, and excuse the outage.
+        let outer = if tests_failover { None } else { around(fault, faults, &mut rng) };
         let margin = if outer.is_some() { OVERLAP_MARGIN } else { Duration::ZERO };
         let end = begin + margin + hold + margin;
         if end + LEAD_OUT > time {
@@ -143,7 +165,7 @@ mod tests {
     };
 
     fn turns(seed: u64) -> Vec<ScheduledFault> {
-        schedule(&built_in(), LONG, TIMING, seed)
+        schedule(&built_in(), LONG, TIMING, FirstTurn::BeyondOutageMax, seed)
     }
 
     fn names(seed: u64) -> Vec<(String, Duration)> {
@@ -161,7 +183,7 @@ mod tests {
         let turns = turns(5);
         assert!(built_in().iter().all(|fault| turns.iter().any(|turn| turn.fault.name == fault.name)));
         assert!(turns.iter().all(|turn| turn.end() + LEAD_OUT <= LONG));
-        assert!(schedule(&[], LONG, TIMING, 1).is_empty());
+        assert!(schedule(&[], LONG, TIMING, FirstTurn::BeyondOutageMax, 1).is_empty());
     }
 
     #[test]
@@ -190,9 +212,23 @@ mod tests {
     }
 
     #[test]
+    fn a_run_begins_with_the_leaders_death_which_once_outlasts_the_bound_if_there_is_time() {
+        let killed: Vec<_> = built_in().into_iter().filter(|fault| fault.name == "kill-leader").collect();
+        let are_long = |seconds, first_turn| {
+            let turns = schedule(&killed, Duration::from_secs(seconds), TIMING, first_turn, 5);
+            turns.iter().take(2).map(|turn| turn.hold > TIMING.outage_max).collect::<Vec<_>>()
+        };
+
+        assert!((0..20).all(|seed| turns(seed)[0].name() == "kill-leader"));
+        assert_eq!(are_long(180, FirstTurn::BeyondOutageMax), [true, false]);
+        assert_eq!(are_long(16, FirstTurn::BeyondOutageMax), [false]);
+        assert_eq!(are_long(180, FirstTurn::AsTheOthers), [false, false]);
+    }
+
+    #[test]
     fn the_timing_sets_the_pace() {
         let timing = Timing { duration: Duration::from_millis(1), interval: Duration::from_secs(100), ..TIMING };
-        let turns = schedule(&built_in()[..1], LONG, timing, 5);
+        let turns = schedule(&built_in()[..1], LONG, timing, FirstTurn::BeyondOutageMax, 5);
 
         assert!(turns.len() > 1 && turns.iter().all(|turn| turn.hold == timing.duration));
         assert!(turns.windows(2).all(|pair| (60..140).contains(&(pair[1].begin - pair[0].end()).as_secs())));
@@ -201,6 +237,6 @@ mod tests {
     #[test]
     fn faults_of_one_family_do_not_overlap() {
         let killed: Vec<_> = built_in().into_iter().filter(|fault| fault.name.starts_with("kill-")).collect();
-        assert!(schedule(&killed, LONG, TIMING, 5).iter().all(|turn| !turn.overlaps));
+        assert!(schedule(&killed, LONG, TIMING, FirstTurn::BeyondOutageMax, 5).iter().all(|turn| !turn.overlaps));
     }
 }

@@ -20,10 +20,13 @@ use xebec_machine::{cgroups, process::wait_for};
 
 /// Two runs of a development build at full load share two cores, so an election can take many times as long as usual.
 const SHARED_MACHINE: &str = "--outage-max=30s";
+/// Without it, the leader's faults would outlast that bound, and leave no time for the others.
+const SHORT_FAULTS: &str = "--fault-duration=4s";
 /// Long enough for each of these faults. `power-loss-all` guards against a regression: data directories whose own directory
 /// entries are not synced.
-const STORE: [&str; 5] = [
+const STORE: [&str; 6] = [
     SHARED_MACHINE,
+    SHORT_FAULTS,
     "--time=200s",
     "--seed=20261121",
     "--rate=600",
@@ -33,8 +36,9 @@ const STORE: [&str; 5] = [
 ];
 /// Long enough for each of these faults. The first four guard against a retried creation that resurrects a deleted Service,
 /// the clock jumps against tolerations that are timed by the wall clock.
-const PLANE: [&str; 5] = [
+const PLANE: [&str; 6] = [
     SHARED_MACHINE,
+    SHORT_FAULTS,
     "--time=150s",
     "--seed=20261121",
     "--hollow=2",
@@ -107,6 +111,16 @@ async fn five_members_serve_on_slow_hardware_and_through_partial_partitions() ->
 async fn databases_keep_their_rows_through_restores_lost_disks_and_recreated_objects() -> Result<()> {
     let out = tempfile::tempdir()?;
     flags(out.path(), &["--data", "--time=1s", "--seed=1"])?.run(CancellationToken::new()).await?;
+    nothing_is_left(out.path())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_healthy_member_serves_beside_a_half_alive_leader() -> Result<()> {
+    let out = tempfile::tempdir()?;
+    let timing = ["--time=85s", "--seed=1", "--outage-max=15s", "--fault-duration=2s", "--fault-interval=3s"];
+    let load = ["--rate=20", "--workload=register", "--faults=gray"];
+
+    flags(out.path(), &[&timing[..], &load].concat())?.run(CancellationToken::new()).await?;
     nothing_is_left(out.path())
 }
 

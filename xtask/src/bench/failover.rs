@@ -81,6 +81,8 @@ pub fn run(flags: &Flags) -> Result<()> {
 fn chaos_run(runner: &Path, binary: &Path, seed: u32, flags: &Flags) -> Result<Value> {
     let mut command = Command::new(runner);
     command.args(["chaos", "--time", &flags.time, "--seed", &seed.to_string(), "--faults", &FAULTS.join(",")]);
+    // Each fault is a sample, so none needs to outlast the bound.
+    command.arg("--fault-duration=4s");
     let output = command.args(LOAD).arg("--binary").arg(binary).arg("--out").arg(&flags.out).output()?;
 
     let printed = String::from_utf8_lossy(&output.stdout);

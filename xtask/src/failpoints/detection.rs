@@ -70,7 +70,8 @@ impl Detector {
         let mut command = Command::new(&self.runner);
         command.arg("chaos").arg("--binary").arg(&self.binary).arg("--out").arg(folder).arg("--until-violated");
         command.args(["--time", &format!("{}s", run.seconds), "--seed", &seed.to_string()]);
-        command.args(["--workload", run.workloads, "--faults", run.faults]);
+        // Many short faults find more than a few that outlast the bound.
+        command.args(["--workload", run.workloads, "--faults", run.faults, "--fault-duration=4s"]);
         command.args((run.system == System::Plane).then_some("--hollow"));
         command.args((run.system == System::StoreOfFive).then_some("--members=5"));
         command.envs(bug.map(|bug| (VARIABLE, bug)));

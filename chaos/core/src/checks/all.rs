@@ -1,6 +1,6 @@
 //! Every checker there is.
 
-use super::{availability, bank, counter, evidence, fenced, lease, panics, plane, revisions, set, watch};
+use super::{availability, bank, counter, each_member, evidence, fenced, lease, panics, plane, revisions, set, watch};
 use crate::{
     cycles,
     history::{History, settings::RunSettings},
@@ -10,6 +10,11 @@ use crate::{
 
 /// Every checker that found something to look at in the history.
 pub fn check_all(history: &History, settings: &RunSettings) -> Vec<Verdict> {
+    check_each(history, settings).into_iter().filter(|verdict| verdict.outcome != Judgement::Empty).collect()
+}
+
+/// Every checker, also those that had nothing to look at.
+pub fn check_each(history: &History, settings: &RunSettings) -> Vec<Verdict> {
     let verdicts = [
         linear::check(history, Limits::default()),
         cycles::check(history),
@@ -22,6 +27,7 @@ pub fn check_all(history: &History, settings: &RunSettings) -> Vec<Verdict> {
         revisions::check(history),
         watch::check(history),
         availability::writes(history, settings),
+        each_member::check(history, settings),
         availability::scheduling(history, settings),
         availability::reconciling(history, settings),
         panics::check(history),
@@ -36,6 +42,5 @@ pub fn check_all(history: &History, settings: &RunSettings) -> Vec<Verdict> {
         plane::eviction_rate(history),
     ];
 
-    let weighed = verdicts.into_iter().map(|verdict| evidence::weigh(verdict, history));
-    weighed.filter(|verdict| verdict.outcome != Judgement::Empty).collect()
+    verdicts.into_iter().map(|verdict| evidence::weigh(verdict, history)).collect()
 }

@@ -55,14 +55,18 @@ struct Outage<'history> {
 
 /// Whether writes succeeded.
 pub(super) fn writes(history: &History, settings: &RunSettings) -> Verdict {
-    let service = Service {
+    let requests = history.operations.iter().filter(|operation| stores_data(operation)).collect();
+    check(&write_service(requests, settings), history, settings)
+}
+
+fn write_service<'history>(requests: Vec<&'history Operation>, settings: &RunSettings) -> Service<'history> {
+    Service {
         checker: "availability",
         successes: "writes acknowledged",
-        requests: history.operations.iter().filter(|operation| stores_data(operation)).collect(),
+        requests,
         is_expected: !settings.workloads.is_empty(),
         outage_max: settings.outage_max,
-    };
-    check(&service, history, settings)
+    }
 }
 
 /// Whether the scheduler decided on pods.
@@ -100,12 +104,29 @@ fn control_loop<'history>(
     }
 }
 
-fn check(service: &Service<'_>, history: &History, settings: &RunSettings) -> Verdict {
+/// The outages of these writes, in order of invocation, that are too long outside the ordered `excused` intervals.
+pub(super) fn long_outages(
+    writes: Vec<&Operation>,
+    excused: &[Range<u64>],
+    history: &History,
+    settings: &RunSettings,
+) -> Vec<Violation> {
+    let service = write_service(writes, settings);
+    let outages = outages(&service, &successes(&service), history, excused);
+    outages.iter().filter_map(|outage| violation(outage, &service, history)).collect()
+}
+
+/// When requests succeeded, in order.
+fn successes(service: &Service<'_>) -> Vec<u64> {
     let answered = service.requests.iter().filter(|request| request.answer().is_some());
     let mut successes: Vec<u64> = answered.filter_map(|request| request.completed).collect();
     successes.sort_unstable();
+    successes
+}
 
-    let outages = outages(service, &successes, history, settings);
+fn check(service: &Service<'_>, history: &History, settings: &RunSettings) -> Verdict {
+    let successes = successes(service);
+    let outages = outages(service, &successes, history, &spans_without_quorum(history, settings));
     let violations = outages.iter().filter_map(|outage| violation(outage, service, history)).collect();
 
     let longest = outages.iter().map(|outage| outage.longest).max().unwrap_or(0);
@@ -138,9 +159,8 @@ fn outages<'history>(
     service: &Service<'history>,
     successes: &[u64],
     history: &History,
-    settings: &RunSettings,
+    excused: &[Range<u64>],
 ) -> Vec<Outage<'history>> {
-    let without_quorum = spans_without_quorum(history, settings);
     let end = history.end();
     let ended = |request: &Operation| request.completed.unwrap_or(end);
     let wait_max = service.requests.iter().map(|request| ended(request).saturating_sub(request.invoked)).max();
@@ -156,7 +176,7 @@ fn outages<'history>(
         let requests: Vec<&Operation> = candidates.filter(|request| ended(request) > silence.start).collect();
 
         let waits = requests.iter().map(|request| request.invoked.max(silence.start)..ended(request).min(silence.end));
-        let parts = joined(waits).into_iter().flat_map(|wait| outside(wait, &without_quorum));
+        let parts = joined(waits).into_iter().flat_map(|wait| outside(wait, excused));
         let lengths: Vec<u64> = parts.map(|part| length_without_stalls(&part, history)).collect();
 
         let longest = lengths.iter().copied().max().unwrap_or(0);
@@ -183,7 +203,7 @@ fn outside(interval: Range<u64>, spans: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut start = interval.start;
     for span in spans.iter().filter(|span| span.end > interval.start && span.start < interval.end) {
         parts.push(start..span.start);
-        start = span.end;
+        start = start.max(span.end);
     }
 
     parts.push(start..interval.end);
@@ -191,7 +211,7 @@ fn outside(interval: Range<u64>, spans: &[Range<u64>]) -> Vec<Range<u64>> {
     parts
 }
 
-fn length_without_stalls(part: &Range<u64>, history: &History) -> u64 {
+pub(super) fn length_without_stalls(part: &Range<u64>, history: &History) -> u64 {
     let overlaps = history.standstills.iter().map(|stall| {
         let began = stall.time.saturating_sub(stall.took);
         stall.time.min(part.end).saturating_sub(began.max(part.start))
@@ -223,7 +243,7 @@ fn violation(outage: &Outage<'_>, service: &Service<'_>, history: &History) -> O
     Some(Violation::of("unavailable", explanation, &outage.requests[..outage.requests.len().min(SHOWN_MAX)]))
 }
 
-fn seconds(nanoseconds: u64) -> String {
+pub(super) fn seconds(nanoseconds: u64) -> String {
     format!("{:.1} s", nanoseconds as f64 / SECOND as f64)
 }
 

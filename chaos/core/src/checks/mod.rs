@@ -12,9 +12,12 @@ pub mod watch;
 
 mod all;
 mod availability;
+mod each_member;
 mod evidence;
 mod quorum;
 
-pub use all::check_all;
+pub use all::{check_all, check_each};
+pub use each_member::probe_key;
+pub use quorum::COMMAND_DETAIL;
 #[cfg(test)]
 pub(crate) mod testing;

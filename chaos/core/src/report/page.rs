@@ -21,6 +21,9 @@ const HOVER: &str = include_str!("hover.js");
 pub fn render(history: &History, settings: &RunSettings, verdicts: &[Verdict]) -> String {
     let figures = Figures::of(history);
     let time = Time { begin: 0, end: figures.duration };
+    let (empty, verdicts): (Vec<_>, Vec<_>) =
+        verdicts.iter().cloned().partition(|verdict| verdict.outcome == Judgement::Empty);
+    let verdicts = &verdicts[..];
     let good = verdicts.iter().all(Verdict::passes) && !verdicts.is_empty();
     let title = if good { "Nothing was lost" } else { "Some checks failed" };
 
@@ -30,7 +33,7 @@ pub fn render(history: &History, settings: &RunSettings, verdicts: &[Verdict]) -
         history.header.seed
     );
     out += &head(history, verdicts, &figures, good);
-    out += &verdict_table(verdicts);
+    out += &verdict_table(&[verdicts, &empty].concat());
 
     let violations =
         || verdicts.iter().flat_map(|verdict| verdict.violations.iter().map(move |found| (verdict, found)));
