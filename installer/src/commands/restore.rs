@@ -436,9 +436,7 @@ impl Restoring {
                 self.must_start_old_master = service.is_running();
                 service.stop()
             }
-            Step::ExportStore => {
-                store_dir::export(&self.installed.store_dir(), &self.staging.0.join(SNAPSHOT_FILE)).await
-            }
+            Step::ExportStore => self.export_store().await,
             Step::BuildStore { revision } => self.build_store(revision).await,
             Step::ReplaceStore => {
                 if store_dir::has_member(&self.staging.0.join(STORE_DIR)) {
@@ -453,6 +451,24 @@ impl Restoring {
             Step::ForgetOldMasters => self.forget_old_masters().await,
             Step::StartNode => join_node::beside_master(&mut self.machine).await,
         }
+    }
+
+    /// A master that has crashed has started with whatever its files said.
+    async fn export_store(&self) -> Result<()> {
+        let snapshot = self.staging.0.join(SNAPSHOT_FILE);
+        store_dir::export(&self.installed.store_dir(), &snapshot).await?;
+
+        let Some(missing) = missing_keys::first(&self.machine, &self.contents, &snapshot).await? else { return Ok(()) };
+        let refusal = Refusal::new(
+            format!("this master has objects that it cannot decrypt ({missing})"),
+            "put the key back, restart the master, and run the command again",
+        );
+        let mut plan = Plan::<Step>::of([]);
+        plan.require(Err(refusal), self.force)?;
+        for warning in plan.warnings {
+            eprintln!("warning: {warning}");
+        }
+        Ok(())
     }
 
     async fn build_store(&mut self, revision: i64) -> Result<()> {
