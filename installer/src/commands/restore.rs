@@ -334,19 +334,15 @@ impl Restoring {
                 holder = None;
             }
         }
-        let answering = if survey.is_none() { self.answering_masters().await } else { Vec::new() };
-        Ok(Observation {
-            source: self.source,
-            survey,
-            holder,
-            answering,
-            with_node: self.with_node,
-            now: Timestamp::now(),
-        })
+        Ok(Observation { source: self.source, survey, holder, with_node: self.with_node, now: Timestamp::now() })
     }
 
-    /// Requires the keys of the backup's objects, and protects its volumes.
+    /// Requires that the backup's cluster is gone and that it has its objects' keys, and protects its volumes.
     async fn check_backup(&self, plan: &mut Plan<Step>) -> Result<()> {
+        if self.installed.installation.master.is_none() {
+            plan.require(restore::require_none_answers(&self.answering_masters().await), self.force)?;
+        }
+
         let snapshot = self.staging.0.join(SNAPSHOT_FILE);
         if let Some(missing) = missing_keys::first(&self.machine, &self.contents, &snapshot).await? {
             let reason = format!("the backup has objects that it cannot decrypt ({missing})");

@@ -35,8 +35,6 @@ pub struct Observation {
     pub survey: Option<Survey>,
     /// The other host that answers for the virtual IP.
     pub holder: Option<Holder>,
-    /// On a machine that is no master: the backup's masters at whose addresses an API server answers.
-    pub answering: Vec<String>,
     pub with_node: bool,
     pub now: Timestamp,
 }
@@ -102,7 +100,6 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
                 )?;
                 plan.require(others_are_a_minority(survey), force)?;
             }
-            plan.require(none_answers(&seen.answering), force)?;
             let remedy = "stop the old masters first, or to test the backup beside them, pass --without-virtual-ip";
             plan.require(Holder::require_none(seen.holder, remedy), force)?;
 
@@ -150,8 +147,12 @@ fn no_other_serves(survey: &Survey, remedy: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Nodes could not tell the restored cluster from one that still serves, and would stop the pods that the backup lacks.
-fn none_answers(masters: &[String]) -> Result<(), Refusal> {
+/// The precondition on a machine that has no store with which to ask the backup's other masters. Nodes could not tell the restored cluster
+/// from one that still serves, and would stop the pods that the backup lacks.
+///
+/// # Errors
+/// An API server answers on these `masters`.
+pub fn require_none_answers(masters: &[String]) -> Result<(), Refusal> {
     if masters.is_empty() {
         return Ok(());
     }
@@ -212,17 +213,13 @@ mod tests {
 
     fn seen(source: Source, states: &str) -> Observation {
         let now = Timestamp::from_second(5).unwrap();
-        Observation { source, survey: Some(survey(states)), holder: None, answering: Vec::new(), with_node: false, now }
+        Observation { source, survey: Some(survey(states)), holder: None, with_node: false, now }
     }
 
     #[test]
     fn a_new_machine_makes_no_second_cluster_beside_the_backups_masters() {
-        let new_machine = Observation { survey: None, ..seen(BACKUP, "down") };
-        plan(&new_machine, false).unwrap();
-
-        let beside = Observation { answering: vec!["m2".into(), "m3".into()], ..new_machine };
-        assert_refused(plan(&beside, false), "an API server answers on m2, m3");
-        plan(&beside, true).unwrap();
+        require_none_answers(&[]).unwrap();
+        assert_refused(require_none_answers(&["m2".into(), "m3".into()]), "an API server answers on m2, m3");
     }
 
     #[test]
