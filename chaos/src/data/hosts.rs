@@ -20,11 +20,6 @@ pub(super) fn start(cluster: &Cluster) -> Result<()> {
         fs::create_dir_all(master.dir.join(DATA_DIR))?;
         symlink(cluster.component(&master).log(), service(&master).log())?;
     }
-
-    // Near a threshold of its disk a node erases deleted volumes, and the disk is the machine's.
-    for node in nodes(cluster) {
-        xebec_cluster::set_node_args(cluster, &node, &["--eviction-hard=memory.available<100Mi".to_owned()])?;
-    }
     xebec_cluster::up(cluster)
 }
 
