@@ -2,8 +2,8 @@
 //! `dropDisabledFields` of upstream's strategies).
 //!
 //! A write loses such a field. If Kubernetes has the feature on and Xebec lacks it, the write is refused instead, since
-//! its client counts on the field. So is an allocation that would grant more without it. None of this applies if the stored object
-//! uses the field already, or another one of its gate: what another release stored stays, and the fields of one feature depend on
+//! its client counts on the field. So is an allocation or a device that would grant more without it. None of this applies if the stored
+//! object uses the field already, or another one of its gate: what another release stored stays, and the fields of one feature depend on
 //! each other.
 
 use std::collections::HashSet;
@@ -113,12 +113,14 @@ impl Unserved {
         // A scheduler learns of a lowered version late. Its share of a device would be stored as the whole device, and its
         // pod could be bound before the device is attached.
         let limits_allocation = self.parent.starts_with("/status/allocation/")
-            && matches!(self.route.field.name, "shareID" | "bindingConditions")
-            && !self.asks_nothing;
+            && matches!(self.route.field.name, "shareID" | "bindingConditions");
+        // A partition would be stored as a device of its own, and allocated beside the one that it is part of.
+        let limits_device = self.route.field.name == "consumesCounters";
+        let would_grant_more = (limits_allocation || limits_device) && !self.asks_nothing;
 
         let why = match (self.reason, self.route.gate) {
             (Reason::Missing(feature), _) => format!("Xebec does not implement the feature {feature}"),
-            (_, Gate::Named(feature)) if limits_allocation => format!("the feature {feature} is off"),
+            (_, Gate::Named(feature)) if would_grant_more => format!("the feature {feature} is off"),
             _ => return None,
         };
         Some(Error::forbidden(&self.path, why))

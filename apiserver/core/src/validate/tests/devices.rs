@@ -38,12 +38,22 @@ fn claim(mut exactly: Value) -> Value {
 #[test]
 fn a_device_loses_the_later_fields_in_the_oldest_release() {
     let device = json!({"name": "d", "taints": [{"key": "k", "effect": "NoSchedule"}], "allowMultipleAllocations": true,
-        "consumesCounters": [{"counterSet": "s", "counters": {"c": {"value": "1"}}}],
         "bindsToNode": true, "bindingConditions": ["Ready"], "bindingFailureConditions": ["Failed"]});
     let stored = |release| create_in(release, slice_of(device.clone())).unwrap()["spec"]["devices"][0].take();
 
     assert_eq!(stored(OLDEST), json!({"name": "d"}));
     assert_eq!(stored(NEWEST), device);
+}
+
+#[test]
+fn a_new_partition_is_refused_if_it_would_lose_its_counters() {
+    let partition = slice_of(json!({"consumesCounters": [{"counterSet": "s", "counters": {"c": {"value": "1"}}}]}));
+    assert_eq!(fields(create_in(OLDEST, partition.clone())), ["spec.devices[0].consumesCounters"]);
+    assert_eq!(fields(create_in(OLDEST, slice_of(json!({"consumesCounters": []})))), VALID);
+
+    let stored = create_in(NEWEST, partition).unwrap();
+    let updated = update_in(OLDEST, &stored, "", json!({"spec": {"pool": {"generation": 2}}})).unwrap();
+    assert_eq!(updated["spec"]["devices"][0]["consumesCounters"][0]["counterSet"], "s");
 }
 
 #[test]
