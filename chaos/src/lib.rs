@@ -10,6 +10,7 @@ mod deprecated_methods;
 pub mod etcd;
 pub mod faults;
 mod installed;
+mod matrix;
 mod names;
 mod own_command;
 mod packet_filter;

@@ -33,3 +33,18 @@ pub(crate) fn drop_packets(host: &Host, kinds: &[(&str, &str)]) -> Result<()> {
 pub(crate) fn let_through(host: &Host) -> Result<()> {
     drop_packets(host, &[])
 }
+
+/// Drops the matching IP packets that arrive at a link, of a namespace or of this thread's; `None` ends that. ARP passes.
+pub(crate) fn drop_arriving(namespace: Option<&str>, link: &str, packets: Option<&str>) -> Result<()> {
+    let table = format!("netdev {TABLE}_{}", link.replace('-', "_"));
+    let mut rules = format!("add table {table}\ndelete table {table}\n");
+    if let Some(packets) = packets {
+        let hook = format!("type filter hook ingress device \"{link}\" priority 0");
+        rules += &format!("table {table} {{ chain ingress {{ {hook}; meta protocol ip {packets} drop; }}; }}\n");
+    }
+
+    match namespace {
+        Some(namespace) => run_with_input("ip", &["netns", "exec", namespace, "nft", "-f", "-"], &rules).map(drop),
+        None => run_with_input("nft", &["-f", "-"], &rules).map(drop),
+    }
+}

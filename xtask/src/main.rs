@@ -18,6 +18,7 @@ mod first_build;
 mod fuzz;
 mod kubernetes_release;
 mod lifecycle;
+mod matrix;
 mod parity;
 mod profile;
 mod release_check;
@@ -125,6 +126,9 @@ enum Command {
     /// injected bug, which the run should detect
     #[command(after_help = "--time 5m --seed S --faults NAMES --workload NAMES ...; all of them: -- --help")]
     Chaos(Forwarded),
+    /// Inject each gray failure into one host, and compare the store with etcd; with --installed, judge the virtual IP
+    #[command(after_help = "--faults NAMES --victim leader|follower --members N --jobs N --installed")]
+    Matrix(Forwarded),
     /// Require that three installed masters start and serve on slow disks, long links and throttled CPUs
     Slow(slow::Flags),
     /// Check the store under faults with the traffic and the validators of etcd's robustness tests
@@ -229,6 +233,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Advisories => tidy::advisories::require(),
         Command::RecordExported(flags) => exported::record(flags),
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
+        Command::Matrix(Forwarded { words }) => matrix::run(&words),
         Command::Slow(flags) => slow::run(&flags),
         Command::Robustness(flags) => robustness::run(&flags),
         Command::Failpoints { quick, only } => {

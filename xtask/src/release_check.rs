@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 31] = [
+const STEPS: [(&str, &str); 33] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -44,6 +44,8 @@ const STEPS: [(&str, &str); 31] = [
     ("chaos-data", "chaos --data --time 5m --out OUT"),
     ("failover", "bench failover --against PREVIOUS --turns 1 --out OUT"),
     ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,takeover,failover"),
+    ("matrix", "matrix --out OUT"),
+    ("matrix-installed", "matrix --installed --out OUT"),
     ("slow", "slow --time 1m --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),

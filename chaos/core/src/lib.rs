@@ -10,6 +10,7 @@ pub mod export;
 pub mod history;
 pub mod linear;
 pub mod live;
+pub mod matrix;
 pub mod report;
 pub mod verdict;
 

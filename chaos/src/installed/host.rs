@@ -30,8 +30,9 @@ use xebec_machine::{
     process::{self, Launch, Slot},
     shell,
 };
+use xebec_pki::ClientTls;
 
-use crate::cpu_quota::CpuGroup;
+use crate::{cpu_quota::CpuGroup, etcd::Etcd};
 
 pub const VIRTUAL_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 100);
 pub const BRIDGE: &str = "br0";
@@ -141,6 +142,18 @@ impl Host {
 
     pub fn log(&self) -> PathBuf {
         self.folder.join(format!("{}.log", self.name))
+    }
+
+    /// A client of its store member. It needs a tokio runtime.
+    pub fn store_client(&self) -> Result<Etcd> {
+        let certificates = self.config_dir().join("pki");
+        let tls = ClientTls {
+            ca: certificates.join("etcd/ca.crt"),
+            cert: Some(certificates.join("apiserver-etcd-client.crt")),
+            key: Some(certificates.join("apiserver-etcd-client.key")),
+            alpn: vec![b"h2".to_vec()],
+        };
+        Etcd::with_tls(&format!("https://{}:2379", self.address), &tls)
     }
 
     /// Replaces the program as a package does, without restarting anything.

@@ -3,13 +3,14 @@
 //! Each round begins with a healthy cluster, runs one [operation](operations) under one [fault](faults), heals the fault, and then
 //! [follows the advice](operator) of `xebec status` until that is content. A [client] writes Secrets throughout.
 //!
-//! With `--slow`, the same hosts are tested on [slow] hardware instead.
+//! With `--slow`, the same hosts are tested on [slow] hardware instead, and with `--matrix` under each [gray failure](matrix).
 
 mod client;
 mod cluster;
 mod faults;
 mod host;
 mod ledger;
+mod matrix;
 mod operations;
 mod operator;
 mod round;

@@ -15,7 +15,7 @@ use xebec_machine::{preflight, shell};
 use super::{
     cluster::Cluster,
     faults::{self, Fault},
-    host,
+    host, matrix,
     operations::Operation,
     operator, round,
     schedule::{self, Round},
@@ -26,7 +26,18 @@ use crate::{names, run::Flags};
 /// A rotation rewrites every Secret, so there should not be many.
 const WRITES_PER_SECOND_DEFAULT: u32 = 3;
 
+/// What is done with the masters. It is decided before they are installed, so that a wrong flag fails at once.
+enum Plan {
+    Rounds(Box<dyn Iterator<Item = Round>>),
+    Slow,
+    Matrix(matrix::Plan),
+}
+
 pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Result<()> {
+    if flags.matrix.is_chosen && flags.faults == ["list"] {
+        print!("{}", names::listing::<crate::matrix::faults::Fault>());
+        return Ok(());
+    }
     if flags.faults == ["list"] || flags.workload == ["list"] {
         print!("{}", if flags.faults == ["list"] { names::listing::<Fault>() } else { names::listing::<Operation>() });
         return Ok(());
@@ -40,11 +51,13 @@ pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Resu
 
 fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> Result<()> {
     let seed = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let mut operations: Vec<Operation> = names::chosen("--installed --workload", &flags.workload)?;
-    if flags.upgrade_to.is_some() && flags.workload.is_empty() {
-        operations.retain(|operation| !operation.needs_shared_state());
-    }
-    let rounds = schedule::rounds(seed, operations, names::chosen("--installed --faults", &flags.faults)?);
+    let plan = if flags.matrix.is_chosen {
+        Plan::Matrix(matrix::Plan::of(flags)?)
+    } else if !slow.conditions.is_empty() {
+        Plan::Slow
+    } else {
+        Plan::Rounds(Box::new(rounds(flags, seed)?))
+    };
 
     ensure!(preflight::is_root(), "--installed needs root, for network namespaces and simulated disks");
     for binary in flags.binary.iter().chain(&flags.upgrade_to) {
@@ -61,17 +74,26 @@ fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> R
         .and_then(|()| fs::create_dir(&scratch))
         .with_context(|| format!("failed to create {}", scratch.display()))?;
 
-    let result = Cluster::create(flags, &folder, &scratch, stop.child_token()).and_then(|cluster| {
-        if !slow.conditions.is_empty() {
-            return slow::run(&cluster, slow, flags.time);
+    let result = Cluster::create(flags, &folder, &scratch, stop.child_token()).and_then(|cluster| match plan {
+        Plan::Matrix(matrix) => matrix.run(&cluster, &folder),
+        Plan::Slow => slow::run(&cluster, slow, flags.time),
+        Plan::Rounds(rounds) => {
+            println!("{} --installed", flags.command(seed));
+            run_on(&cluster, flags, rounds)
         }
-        println!("{} --installed", flags.command(seed));
-        run_on(&cluster, flags, rounds)
     });
     let removed = fs::remove_dir_all(&scratch).with_context(|| format!("failed to remove {}", scratch.display()));
     println!("the commands' output and the masters' logs are in {}", folder.display());
     ensure!(!stop.is_cancelled(), "interrupted");
     with_cleanup(result, removed)
+}
+
+fn rounds(flags: &Flags, seed: u64) -> Result<impl Iterator<Item = Round> + use<>> {
+    let mut operations: Vec<Operation> = names::chosen("--installed --workload", &flags.workload)?;
+    if flags.upgrade_to.is_some() && flags.workload.is_empty() {
+        operations.retain(|operation| !operation.needs_shared_state());
+    }
+    Ok(schedule::rounds(seed, operations, names::chosen("--installed --faults", &flags.faults)?))
 }
 
 fn run_on(cluster: &Cluster, flags: &Flags, rounds: impl Iterator<Item = Round>) -> Result<()> {

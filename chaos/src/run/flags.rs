@@ -12,6 +12,7 @@ use crate::{
     etcd::Etcd,
     faults,
     installed::SlowFlags,
+    matrix::MatrixFlags,
     own_command::OwnCommand,
     plane::{self, Choice, PLANE_WORKLOADS, PlaneWorkload},
     workloads::{self, Pace, REQUEST_TIMEOUT, WORKLOADS, Workload},
@@ -174,6 +175,8 @@ pub struct Flags {
     pub data: bool,
     #[command(flatten)]
     pub slow: SlowFlags,
+    #[command(flatten)]
+    pub matrix: MatrixFlags,
 }
 
 impl Flags {
@@ -465,6 +468,10 @@ mod tests {
             &["--fault-keeps-quorum=reboot"],
             &["--installed", "--runs=2"],
             &["--data", "--workload=register"],
+            &["--matrix", "--time=1m"],
+            &["--matrix", "--fault-command=a=b"],
+            &["--matrix", "--installed", "--jobs=2"],
+            &["--victim=leader"],
         ] {
             assert!(checked(arguments).is_err(), "{arguments:?}");
         }

@@ -5,7 +5,7 @@ use futures::{FutureExt as _, future::LocalBoxFuture};
 use tokio_util::sync::CancellationToken;
 
 use super::{Flags, runner};
-use crate::{data, installed};
+use crate::{data, installed, matrix};
 
 impl Flags {
     /// Runs what the flags ask for. Boxed: compiled here once, and not into every program that waits for it.
@@ -16,6 +16,9 @@ impl Flags {
         if self.installed {
             let slow = self.slow.clone();
             return installed::run(self, slow, stop).boxed_local();
+        }
+        if self.matrix.is_chosen {
+            return matrix::run(self, stop).boxed_local();
         }
         if self.data {
             return data::run(self, stop).boxed_local();

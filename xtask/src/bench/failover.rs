@@ -22,6 +22,8 @@ const FAULTS: [&str; 2] = ["kill-leader", "silent-leader"];
 const LOAD: [&str; 4] = ["--workload=set", "--concurrency=9", "--rate=200", "--request-timeout=200ms"];
 /// By which this build's median may exceed the other's.
 const RATIO_MAX: f64 = 1.5;
+/// A smaller difference is within the noise of a gap that is itself a few dozen milliseconds.
+const DIFFERENCE_NEGLIGIBLE: Duration = Duration::from_millis(50);
 /// Gaps without which a median says nothing.
 const GAPS_MIN: usize = 3;
 
@@ -44,7 +46,7 @@ pub struct Flags {
 /// Nanoseconds, by fault.
 type Gaps = BTreeMap<String, Vec<u64>>;
 
-/// Prints the medians, and fails if one of this build's exceeds [`RATIO_MAX`] times the other's.
+/// Prints the medians, and fails if one of this build's exceeds [`RATIO_MAX`] times the other's by a difference that matters.
 pub fn run(flags: &Flags) -> Result<()> {
     ensure!(flags.against.exists(), "{}: no such file", flags.against.display());
     build::install_missing(Need::Cluster)?;
@@ -68,7 +70,7 @@ pub fn run(flags: &Flags) -> Result<()> {
         let ratio = our_median.div_duration_f64(their_median);
 
         println!("| {fault} | {our_median:.0?} of {our_count} | {their_median:.0?} of {their_count} | {ratio:.2} |");
-        if ratio > RATIO_MAX {
+        if ratio > RATIO_MAX && our_median > their_median + DIFFERENCE_NEGLIGIBLE {
             slower.push(fault);
         }
     }

@@ -2,13 +2,11 @@
 
 use std::{collections::HashMap, path::PathBuf, time::Duration};
 
-use anyhow::Result;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
-use xebec_pki::ClientTls;
 
 use super::record::{CONTROLLERS, SCHEDULER, STORE, SharedRecord};
-use crate::{etcd::Etcd, installed::host::Host};
+use crate::etcd::Etcd;
 
 /// Terms and times of election show a change that happened between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -16,18 +14,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a control loop logs when its term begins, and when it ends (`client/src/leadership.rs`).
 const ELECTED: &str = "became the leader";
 const DEPOSED: &str = "not the leader";
-
-/// A master's name, and a client of its store member.
-pub(super) fn store_client(host: &Host) -> Result<(String, Etcd)> {
-    let certificates = host.config_dir().join("pki");
-    let tls = ClientTls {
-        ca: certificates.join("etcd/ca.crt"),
-        cert: Some(certificates.join("apiserver-etcd-client.crt")),
-        key: Some(certificates.join("apiserver-etcd-client.key")),
-        alpn: vec![b"h2".to_vec()],
-    };
-    Ok((host.name.clone(), Etcd::with_tls(&format!("https://{}:2379", host.address), &tls)?))
-}
 
 /// Follows the leader of the highest term. It never returns.
 pub(super) async fn follow_store(members: Vec<(String, Etcd)>, record: SharedRecord) {

@@ -90,7 +90,8 @@ impl<'cluster> Run<'cluster> {
     fn start(&self) -> Result<Option<Host>> {
         let members = {
             let _context = self.runtime.enter();
-            self.cluster.hosts.iter().map(observers::store_client).collect::<Result<_>>()?
+            let named = |host: &Host| Ok((host.name.clone(), host.store_client()?));
+            self.cluster.hosts.iter().map(named).collect::<Result<_>>()?
         };
         self.spawn(observers::follow_store(members, self.record.clone()));
         let logs = self.cluster.hosts.iter().map(|host| (host.name.clone(), host.log())).collect();
