@@ -8,7 +8,7 @@ use crate::cluster_version::{ClusterVersion, DeprecatedUse};
 use crate::egress::Egress;
 use crate::filters::Fairness;
 use crate::http::{BodyBudget, Metrics};
-use crate::leadership::AbandonedCandidates;
+use crate::leadership::{AbandonedCandidates, PacketLoss};
 use crate::objects::{Objects, WebhookConverter};
 use crate::proxy::NodeStreams;
 use crate::storage::Pipeline;
@@ -61,6 +61,8 @@ pub struct App {
     pub store_health: Arc<StoreHealth>,
     /// The candidates that this server's previous process left in elections.
     pub abandoned_candidates: Arc<AbandonedCandidates>,
+    /// The pings of other masters that lead.
+    pub packet_loss: Arc<PacketLoss>,
     /// Routes to aggregated API servers.
     pub aggregator: Arc<Aggregator>,
     /// The clients of deprecated API versions.

@@ -234,6 +234,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
         draining: stop.child_token(),
         store_health: Arc::new(StoreHealth::new(stop.clone())),
         abandoned_candidates: Arc::default(),
+        packet_loss: Arc::default(),
         aggregator: Arc::new(aggregator),
         deprecated_use: Arc::default(),
         _converter: converter,

@@ -27,7 +27,7 @@ use crate::{
         self,
         cell::{Attempt, Cell, Role},
         clients::{self, Window},
-        faults::Victim,
+        faults::{Fault, Victim},
         report,
     },
     names,
@@ -35,6 +35,8 @@ use crate::{
 };
 
 const WARM_UP: Duration = Duration::from_secs(1);
+/// For so long a store member counts as slow after its timers were late. The next cell would have two ill masters.
+const LATENESS_MEMORY: Duration = Duration::from_secs(20);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// More than the requests in flight, so that no two of them conflict.
 const OBJECTS: u64 = 32;
@@ -105,7 +107,12 @@ impl Matrix<'_> {
         let attempt = Attempt { violations: xebec.violations_at_virtual_ip(), xebec, etcd: None };
         report::print_attempt(cell, &attempt);
 
-        self.cluster.retry(STEP_MAX, || self.check_healthy()).context("the cluster does not recover by itself")?;
+        // As systemd would: a master exits when its store does.
+        let recover = || holder.start().and_then(|()| self.check_healthy());
+        self.cluster.retry(SERVE_MAX, recover).context("the cluster does not recover by itself")?;
+        if matches!(cell.fault, Fault::Stalls | Fault::Cpu) {
+            thread::sleep(LATENESS_MEMORY);
+        }
         Ok(attempt)
     }
 

@@ -237,6 +237,7 @@ impl VirtualIp<'_> {
         probed: &watch::Sender<Option<Instant>>,
     ) -> Result<Option<Holder>> {
         let mut lifetime = Lifetime::default();
+        let mut is_elected = self.is_elected.subscribe();
         let mut claims = 0;
         let mut last_claim = Instant::now();
 
@@ -247,15 +248,20 @@ impl VirtualIp<'_> {
             neighbors.announce()?;
             // A host that was given the address by hand does not announce it.
             neighbors.send_probe()?;
-            sleep(RENEWAL_INTERVAL).await;
+            // A master that keeps stalling may run only for a moment after it has learned of its successor.
+            tokio::select! {
+                () = sleep(RENEWAL_INTERVAL) => {}
+                _ = is_elected.changed() => {}
+            }
             lifetime.record_renewal(renewed.elapsed().saturating_sub(RENEWAL_INTERVAL));
 
             let messages = neighbors.take_messages()?;
-            if !self.is_elected() && (messages.is_probed || messages.claim.is_some()) {
-                return Ok(None);
-            }
             if messages.is_probed {
                 probed.send_replace(Some(Instant::now()));
+            }
+            let is_probed = probed.borrow().is_some_and(|seen| seen.elapsed() < RENEWAL_INTERVAL);
+            if !self.is_elected() && (is_probed || messages.claim.is_some()) {
+                return Ok(None);
             }
 
             if let Some(holder) = messages.claim {

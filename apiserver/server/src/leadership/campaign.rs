@@ -8,7 +8,7 @@ use super::abandoned::retry_revocation;
 use super::failure_detector::revoke_when_failed;
 use super::fence::Holder;
 use super::renewals::Renewals;
-use super::{AbandonedCandidates, Fence};
+use super::{AbandonedCandidates, Fence, PacketLoss};
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use crate::store_health::StoreHealth;
 use crate::ticks;
@@ -68,6 +68,8 @@ pub struct Candidacy {
     pub store_health: Arc<StoreHealth>,
     /// The candidates of this API server's previous process.
     pub abandoned: Arc<AbandonedCandidates>,
+    /// This API server's pings of the leaders' hosts.
+    pub packet_loss: Arc<PacketLoss>,
 }
 
 /// Campaigns until leadership is lost or the receiver of `lines` is gone; then the lease is revoked, so that the next
@@ -162,7 +164,7 @@ impl Candidate<'_> {
 
     /// Enters the election and follows it, until the client disconnects or the candidate's key is gone.
     async fn follow_election(&self, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
-        let Candidacy { name, server, .. } = self.candidacy;
+        let name = &self.candidacy.name;
         let ours = self.enter().await?;
         let mut watch = None;
         let mut failure_detector: Option<(Holder, AbortOnDropHandle<()>)> = None;
@@ -176,7 +178,8 @@ impl Candidate<'_> {
             let leads = leader.create_revision == ours.create_revision;
             let rival = Holder::of(&leader).filter(|_| !leads);
             if failure_detector.as_ref().map(|(watched, _)| *watched) != rival {
-                let begin = |holder| tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, *server));
+                let begin =
+                    |holder| tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, self.candidacy.clone()));
                 failure_detector = rival.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
             }
 

@@ -1,11 +1,11 @@
 //! Failure detector: a waiting candidate ends the leadership of a leader that has failed, long before its lease expires.
 //!
-//! There are two kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). A lease that
+//! There are three kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). A lease that
 //! is not renewed proves nothing if the store was out of reach, or if all masters are slow. So that counts only after the
 //! [silence](crate::store::Timeouts::silence) that the store's latencies allow, during which this server's own requests were
-//! answered (ADR 0115).
+//! answered (ADR 0115). And the leader's host may [lose packets](super::packet_loss) where others do not.
 
-use super::campaign::LEASE_SECONDS;
+use super::campaign::{Candidacy, LEASE_SECONDS};
 use super::fence::Holder;
 use crate::store::{Store, StoreError, Timeouts};
 use crate::ticks::until_tick;
@@ -29,11 +29,14 @@ const AGE_RESOLUTION: Duration = Duration::from_secs(1);
 const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until the leader that holds this lease has failed, then revokes the lease. Lease IDs are not reused, so a false positive
-/// costs that leader its leadership and nothing else. `own` is this API server's address.
-pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, own: SocketAddr) {
+/// costs that leader its leadership and nothing else.
+pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, candidacy: Candidacy) {
+    let own = candidacy.server;
+    let host = holder.server.ip();
     let reason = tokio::select! {
         () = wait_for_exit(holder.server), if holder.server != own => "its API server has exited",
         () = wait_for_silence(&store.timeouts, || store.lease_age(holder.lease)) => "its lease is not renewed",
+        () = candidacy.packet_loss.wait(&store, host, own.ip()), if host != own.ip() => "its host loses packets",
     };
     tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), reason, "the leader has failed; revoking its lease");
 

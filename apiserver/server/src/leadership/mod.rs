@@ -4,6 +4,8 @@ mod abandoned;
 mod campaign;
 mod failure_detector;
 mod fence;
+mod packet_loss;
+mod ping;
 mod renewals;
 
 pub use abandoned::AbandonedCandidates;
@@ -11,6 +13,7 @@ pub use abandoned::AbandonedCandidates;
 use campaign::Line;
 pub use campaign::{Candidacy, campaign};
 pub use fence::{Fence, valid_name};
+pub use packet_loss::PacketLoss;
 
 #[cfg(test)]
 mod tests;

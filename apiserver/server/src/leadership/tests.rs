@@ -26,6 +26,7 @@ fn candidacy(server: SocketAddr, serving: &CancellationToken) -> Candidacy {
         server,
         store_health: Arc::new(StoreHealth::new(serving.clone())),
         abandoned: Arc::default(),
+        packet_loss: Arc::default(),
     }
 }
 

@@ -53,7 +53,15 @@ pub async fn leadership(app: &App, user: &User, method: &Method, name: &str, que
     let server = app.settings.address;
     let store_health = Arc::clone(&app.store_health);
     let abandoned = Arc::clone(&app.abandoned_candidates);
-    let candidacy = Candidacy { name: name.to_owned(), identity: identity.to_owned(), server, store_health, abandoned };
+    let packet_loss = Arc::clone(&app.packet_loss);
+    let candidacy = Candidacy {
+        name: name.to_owned(),
+        identity: identity.to_owned(),
+        server,
+        store_health,
+        abandoned,
+        packet_loss,
+    };
     // The campaign notices by itself when the client goes: its receiver is dropped with the body.
     tokio::spawn(campaign(store, candidacy, sender, stop));
 
