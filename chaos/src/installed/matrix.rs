@@ -60,7 +60,7 @@ impl Plan {
     pub(super) fn of(flags: &Flags) -> Result<Self> {
         let faults = names::chosen("--matrix --faults", &flags.faults)?;
         let cell_time = flags.matrix.installed_cell_time()?;
-        matrix::faults::check_possible()?;
+        matrix::faults::check_possible(&faults)?;
         Ok(Self { cells: Cell::all(&faults, flags.matrix.victim, &[3]), cell_time })
     }
 

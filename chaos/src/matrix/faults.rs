@@ -124,11 +124,15 @@ impl Fault {
     }
 }
 
-/// Fails unless this machine can inject every fault.
-pub(crate) fn check_possible() -> Result<()> {
+/// Fails unless this machine can inject these faults.
+pub(crate) fn check_possible(faults: &[Fault]) -> Result<()> {
     ensure!(preflight::is_root(), "--matrix needs root, for network namespaces and simulated disks");
-    ensure!(delay::is_possible(), "--matrix needs iptables, and a kernel with nfnetlink_queue");
-    ensure!(cpu_quota::is_possible(), "--matrix needs cgroups that limit CPU time");
+    if faults.contains(&Fault::Delay) {
+        ensure!(delay::is_possible(), "the fault delay needs iptables, and a kernel with nfnetlink_queue");
+    }
+    if faults.contains(&Fault::Cpu) {
+        ensure!(cpu_quota::is_possible(), "the fault cpu needs cgroups that limit CPU time");
+    }
     Ok(())
 }
 

@@ -49,7 +49,6 @@ fn run_all(flags: &Flags, stop: &CancellationToken) -> Result<()> {
     let cell_time = flags.matrix.store_cell_time()?;
     let etcd = flags.etcd.as_ref().context("--matrix needs --etcd, the program to compare with")?;
     let etcd_results = EtcdResults::open(flags.matrix.etcd_results.clone(), etcd, cell_time)?;
-    faults::check_possible()?;
 
     let name = format!("{}-matrix", jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S"));
     let folder = std::path::absolute(flags.out.join(name))?;
@@ -81,6 +80,8 @@ fn cells(flags: &Flags) -> Result<Vec<Cell>> {
     for fault in &faults {
         ensure!(!fault.needs_master(), "{} needs --installed", names::name(fault));
     }
+
+    faults::check_possible(&faults)?;
 
     let sizes = flags.members.as_ref().map_or(&SIZES[..], std::slice::from_ref);
     Ok(Cell::all(&faults, flags.matrix.victim, sizes))

@@ -40,12 +40,21 @@ fn a_reset_that_ignores_the_stores_refusal_is_found() -> Result<()> {
 /// The conditions are mild, since a development build shares the machine; `cargo xtask slow` has the real ones.
 #[test]
 fn installed_masters_serve_when_disks_and_links_become_slow() -> Result<()> {
+    passes(&["--slow=syncs=100ms,round-trip=100ms", "--mid-run", "--time=20s"])
+}
+
+#[test]
+fn the_virtual_ip_leaves_a_master_that_loses_large_packets() -> Result<()> {
+    passes(&["--matrix", "--faults=mtu", "--victim=follower"])
+}
+
+/// Requires that `xebec chaos --installed` passes with these arguments.
+fn passes(arguments: &[&str]) -> Result<()> {
     let binary = env::var("XEBEC_BINARY").context("XEBEC_BINARY is not set: run `cargo xtask test`")?;
     let out = tempfile::tempdir()?;
 
     let mut command = Command::new(binary);
-    command.args(["chaos", "--installed", "--slow=syncs=100ms,round-trip=100ms", "--mid-run", "--time=20s"]);
-    let output = command.arg("--out").arg(out.path()).output()?;
+    let output = command.args(["chaos", "--installed"]).args(arguments).arg("--out").arg(out.path()).output()?;
 
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success() && printed.contains("passed"), "{printed}");
